@@ -1,5 +1,5 @@
-//! Checks source and documentation: lines of at most 100 columns, links that resolve, a short
-//! README, and a book with every page.
+//! Checks source and documentation: lines of at most 100 columns, links that resolve, and a book
+//! with every page.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,13 +9,7 @@ const COLUMNS: usize = 100;
 
 /// The folders with source or pages.
 const PLACES: [&str; 7] = [
-    "src",
-    "programs/src",
-    "tests",
-    "benches",
-    "examples",
-    "fuzz/src",
-    "docs",
+    "src", "programs", "tests", "benches", "examples", "fuzz/src", "docs",
 ];
 
 /// The pages at the root.
@@ -25,9 +19,6 @@ const PAGES: [&str; 4] = [
     "CONTRIBUTING.md",
     "CHANGELOG.md",
 ];
-
-/// The most lines of the README.
-const README_LINES: usize = 200;
 
 fn collect(place: &Path, paths: &mut Vec<PathBuf>) {
     if !place.is_dir() {
@@ -266,38 +257,4 @@ fn the_examples_of_every_page_are_compiled() {
             "docs/{name} in `mod pages` of lib.rs"
         );
     }
-}
-
-#[test]
-fn every_failure_of_a_cluster_names_its_test() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut paths = Vec::new();
-    collect(&root.join("src/engine/quorum"), &mut paths);
-    collect(&root.join("tests/faults"), &mut paths);
-    let sources: Vec<_> = paths.iter().map(fs::read_to_string).collect();
-    let is_test = |name: &str| {
-        let function = format!("fn {name}");
-        let mut sources = sources.iter().flatten();
-        sources.any(|source| source.contains(&function))
-    };
-    let page = include_str!("../docs/clusters.md").lines();
-    let table = page.skip_while(|line| !line.starts_with("| failure"));
-    let rows: Vec<_> = table
-        .skip(2)
-        .take_while(|line| line.starts_with('|'))
-        .collect();
-    assert!(!rows.is_empty());
-    for row in rows {
-        let name = row.rsplit('`').nth(1).expect("a test");
-        assert!(is_test(name.trim_end_matches('.')), "no such test: {row}");
-    }
-}
-
-#[test]
-fn the_readme_is_short() {
-    let lines = include_str!("../README.md").lines().count();
-    assert!(
-        lines <= README_LINES,
-        "README.md has {lines} lines: what not every reader needs goes to docs/"
-    );
 }

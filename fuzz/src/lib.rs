@@ -1,6 +1,6 @@
 //! The fuzz targets. Each takes an input, and panics if it shows a bug.
 //!
-//! `tests/hostile/corpus.rs` of the main package includes this file and replays the corpus through
+//! `tests/corpus.rs` of the main package includes this file and replays the corpus through
 //! it, so nothing here may need more than that package's dev-dependencies.
 
 mod conversation;

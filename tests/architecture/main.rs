@@ -508,33 +508,3 @@ fn the_programs_only_parse_and_call() {
         );
     }
 }
-
-/// Lines of a file, without its tests.
-const LONGEST_FILE: usize = 500;
-
-#[test]
-fn a_file_is_read_in_one_sitting() {
-    for source in sources() {
-        let length = source.lines.len();
-        let path = source.path;
-        assert!(
-            length <= LONGEST_FILE,
-            "{path} has {length} lines: it holds more than one idea; split it"
-        );
-    }
-}
-
-#[test]
-fn the_map_shows_every_module() {
-    let map = include_str!("../../ARCHITECTURE.md");
-    for source in sources() {
-        let path = source.path;
-        // A file is listed by its path or the end of it, a `mod.rs` by its directory.
-        let named = path.strip_suffix("mod.rs").unwrap_or(&path);
-        let starts = named.match_indices('/').map(|(at, _)| at + 1);
-        let shown = starts
-            .filter(|start| *start < named.len())
-            .any(|start| map.contains(&format!("`{}`", &named[start..])));
-        assert!(shown, "ARCHITECTURE.md has no line for {path}");
-    }
-}

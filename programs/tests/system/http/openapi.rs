@@ -1,0 +1,133 @@
+//! The description of the API says what the servers do.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::api::Api;
+use crate::support::group::Group;
+
+const DOCUMENT: &str = include_str!("../../../src/lockd/gateway/openapi.json");
+
+/// Follows a reference within the document.
+fn resolve<'a>(document: &'a Value, value: &'a Value) -> &'a Value {
+    match value["$ref"].as_str() {
+        Some(reference) => {
+            let found = document.pointer(reference.trim_start_matches('#'));
+            found.unwrap_or_else(|| panic!("{reference} is missing"))
+        }
+        None => value,
+    }
+}
+
+/// Checks that an answer has exactly the fields of its schema, and notes them.
+fn check(document: &Value, schema: &Value, answer: &Value, seen: &mut BTreeSet<String>) {
+    let schema = resolve(document, schema);
+    match answer {
+        Value::Object(fields) => {
+            for (name, value) in fields {
+                let known = &schema["properties"][name];
+                assert!(!known.is_null(), "`{name}` is not described: {answer}");
+                seen.insert(name.clone());
+                check(document, known, value, seen);
+            }
+            for required in schema["required"].as_array().into_iter().flatten() {
+                let name = required.as_str().expect("a name");
+                assert!(fields.contains_key(name), "`{name}` is missing: {answer}");
+            }
+        }
+        Value::Array(values) => {
+            for value in values {
+                check(document, &schema["items"], value, seen);
+            }
+        }
+        Value::String(_) => assert_eq!(schema["type"], "string", "{answer}"),
+        Value::Number(_) => assert_eq!(schema["type"], "integer", "{answer}"),
+        Value::Bool(_) => assert_eq!(schema["type"], "boolean", "{answer}"),
+        Value::Null => panic!("no field is null"),
+    }
+}
+
+#[tokio::test]
+async fn the_openapi_document_describes_every_request_and_answer() {
+    let document: Value = serde_json::from_str(DOCUMENT).expect("JSON");
+    let api = Api::start(Group::pair()).await;
+    assert_eq!(api.ask(0, "GET /openapi.json", "", "").await.1, document);
+
+    let session = api.open(0, "name=one").await;
+    let waiter = api.open(0, "").await;
+    let (one, other) = (session.as_str(), waiter.as_str());
+    let mut seen = BTreeSet::new();
+    let mut asked = BTreeSet::new();
+    for (method, path, query, session, form) in [
+        ("post", "/v1/sessions", "", "", "lease=30s&name=x"),
+        ("post", "/v1/sessions", "", "", "lease=x"),
+        (
+            "post",
+            "/v1/locks/acquire",
+            "",
+            one,
+            "name=a&wait=0s&permits=1",
+        ),
+        (
+            "post",
+            "/v1/locks/acquire",
+            "",
+            one,
+            "name=b&mode=exclusive",
+        ),
+        ("post", "/v1/locks/acquire", "", other, "name=a"),
+        ("post", "/v1/sessions/renew", "", one, ""),
+        ("get", "/v1/locks", "?prefix=a", "", ""),
+        ("get", "/v1/lock", "?name=a", "", ""),
+        ("post", "/v1/locks/release", "", one, "name=a"),
+        ("post", "/v1/locks/release", "", one, "name=a"),
+        ("delete", "/v1/sessions", "", one, ""),
+        ("post", "/v1/sessions/renew", "", one, ""),
+    ] {
+        let line = format!("{} {path}{query}", method.to_uppercase());
+        let (status, answer) = api.ask(0, &line, session, form).await;
+        let operation = &document["paths"][path][method];
+        asked.insert((path, method));
+
+        let described = &operation["responses"][status.to_string()];
+        assert!(!described.is_null(), "{line}: {status} is not described");
+        let schema = &resolve(&document, described)["content"]["application/json"]["schema"];
+        if !schema.is_null() || !answer.is_null() {
+            check(&document, schema, &answer, &mut seen);
+        }
+        let content = &operation["requestBody"]["content"];
+        let form_schema = &content["application/x-www-form-urlencoded"]["schema"];
+        for parameter in form.split('&').filter_map(|it| Some(it.split_once('=')?.0)) {
+            let known = &form_schema["properties"][parameter];
+            assert!(!known.is_null(), "{line}: `{parameter}` is not described");
+            asked.insert((path, parameter));
+        }
+    }
+    for (path, operations) in document["paths"].as_object().expect("paths") {
+        for (method, operation) in operations.as_object().expect("operations") {
+            assert!(
+                asked.contains(&(path, method)),
+                "nobody asks {method} {path}"
+            );
+            let content = &operation["requestBody"]["content"];
+            let form = &content["application/x-www-form-urlencoded"]["schema"]["properties"];
+            for parameter in form.as_object().into_iter().flat_map(|it| it.keys()) {
+                assert!(
+                    asked.contains(&(path, parameter)),
+                    "nobody sends `{parameter}`"
+                );
+            }
+        }
+    }
+    for name in [
+        "session",
+        "lease_seconds",
+        "token",
+        "tokens",
+        "lock",
+        "truncated",
+    ] {
+        assert!(seen.contains(name), "no answer has `{name}`");
+    }
+}

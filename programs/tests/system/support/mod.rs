@@ -1,0 +1,40 @@
+//! What the tests of several features have in common.
+
+pub(crate) mod edition;
+pub(crate) mod group;
+pub(crate) mod load;
+pub(crate) mod one_sided;
+pub(crate) mod program;
+pub(crate) mod terminal;
+pub(crate) mod traced;
+
+use std::fmt::Display;
+use std::fs;
+use std::io::{self, Write as _};
+use std::process::Command;
+
+use lockservice::testkit::Process;
+
+/// Says that a test does nothing here, and why.
+pub(crate) fn say_skipped(why: impl Display) {
+    // Not `eprintln`, which shows nothing of a test that passes.
+    let _ = writeln!(io::stderr(), "skipped: {why}");
+}
+
+/// Why `unshare` gives no new namespaces with these options, if so.
+pub(crate) fn missing_namespaces(options: &[&str]) -> Option<&'static str> {
+    let unshared = Command::new("unshare").args(options).arg("true").output();
+    let can_unshare = unshared.is_ok_and(|output| output.status.success());
+    (!can_unshare).then_some("it needs root, and `unshare`")
+}
+
+/// Returns what the system says about the memory of a process, in KiB: `VmRSS` is what it uses now,
+/// and `VmHWM` the most that it has used.
+pub(crate) fn memory(process: &Process, what: &str) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{}/status", process.id()));
+    let status = status.expect("the process runs");
+    let mut lines = status.lines().filter_map(|line| line.split_once(':'));
+    let (_, kib) = lines.find(|(name, _)| *name == what).expect("its memory");
+    let kib = kib.trim().strip_suffix(" kB").expect("a unit");
+    kib.parse().expect("a number")
+}

@@ -1,0 +1,24 @@
+//! TLS on real processes with real certificates: who is let in, who is not, and what they are told.
+
+#[path = "../../../../fuzz/src/tls.rs"]
+#[expect(unreachable_pub, reason = "it belongs to the fuzzer")]
+mod fuzzed;
+
+mod access;
+mod admin;
+mod certificates;
+mod check;
+mod clients;
+mod cluster;
+mod first_steps;
+mod handshakes;
+mod http;
+mod migration;
+mod pair;
+mod peers;
+mod quotas;
+mod raw;
+mod reload;
+mod secrets;
+mod tokens;
+mod torture;

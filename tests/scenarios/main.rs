@@ -1,0 +1,18 @@
+//! The failures that users fear most, on real sockets, with the servers on threads of this process.
+
+#[expect(dead_code, reason = "the tests of the programs use the rest")]
+mod suite;
+
+mod pair {
+    use lockservice::testkit::PairOptions;
+
+    use crate::suite::{engines::Replicas, scenarios};
+
+    scenarios!(Replicas::pair(PairOptions::threads()).await);
+}
+
+mod cluster {
+    use crate::suite::{engines::Replicas, scenarios};
+
+    scenarios!(Replicas::cluster().await);
+}
