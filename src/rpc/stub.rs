@@ -6,12 +6,17 @@
 use std::io;
 use std::sync::Arc;
 
+use serde::Serialize;
 use tarpc::client::stub::Stub;
-use tarpc::client::{Channel, RpcError};
+use tarpc::client::{Channel, Config, NewClient, RequestDispatch, RpcError};
 use tarpc::context::Context;
-use tarpc::{ChannelError, RequestName};
+use tarpc::{ChannelError, RequestName, Response};
 
+use super::codec::Incoming;
+use super::framing::{ClientTransport, client_transport};
+use crate::config::MAX_FRAME_BYTES;
 use crate::service::Kind;
+use crate::transport::Stream;
 
 /// A stub for tarpc's clients, which compares the methods of requests and responses.
 #[derive(Debug)]
@@ -22,6 +27,26 @@ impl<Req, Resp> Checked<Req, Resp> {
     #[must_use]
     pub const fn new(channel: Channel<Req, Resp>) -> Self {
         Self(channel)
+    }
+}
+
+impl<Req: Serialize, Resp> Checked<Req, Resp>
+where
+    Response<Resp>: Incoming,
+{
+    /// Creates a client on a stream whose preface is done. Calls beyond `max_in_flight` wait.
+    ///
+    /// The future transfers the bytes. It ends with the connection, or with the last client.
+    pub(crate) fn over(
+        stream: Stream,
+        max_in_flight: usize,
+    ) -> (Self, RequestDispatch<Req, Resp, ClientTransport<Req, Resp>>) {
+        let mut config = Config::default();
+        config.max_in_flight_requests = max_in_flight;
+        config.pending_request_buffer = max_in_flight;
+        let transport = client_transport(stream, MAX_FRAME_BYTES);
+        let NewClient { client, dispatch } = tarpc::client::new(config, transport);
+        (Self::new(client), dispatch)
     }
 }
 
@@ -63,15 +88,12 @@ pub fn unhurried() -> Context {
 #[cfg(test)]
 mod tests {
     use futures::{SinkExt as _, StreamExt as _};
-    use tarpc::client::NewClient;
     use tarpc::{ClientMessage, Response, context};
     use tokio::io::duplex;
 
     use super::*;
-    use crate::config::MAX_FRAME_BYTES;
-    use crate::rpc::{client_transport, server_transport};
+    use crate::rpc::server_transport;
     use crate::service::{LockServiceClient, LockServiceRequest, LockServiceResponse, Refusal};
-    use crate::transport::Stream;
 
     /// Answers one request with `answer`.
     async fn lie(stream: Stream, answer: LockServiceResponse) {
@@ -90,11 +112,9 @@ mod tests {
     #[tokio::test]
     async fn an_answer_to_another_method_is_a_connection_error() {
         let (near, far) = duplex(MAX_FRAME_BYTES);
-        let transport = client_transport(Stream::new(near), MAX_FRAME_BYTES);
-        let NewClient { client, dispatch } =
-            tarpc::client::new(tarpc::client::Config::default(), transport);
+        let (client, dispatch) = Checked::over(Stream::new(near), 1);
         tokio::spawn(dispatch);
-        let client = LockServiceClient::from(Checked::new(client));
+        let client = LockServiceClient::from(client);
         let answer = LockServiceResponse::CloseSession(Err(Refusal::NotReady));
         let (status, ()) = tokio::join!(
             client.status(context::current()),

@@ -6,14 +6,13 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use tarpc::client::{Config, NewClient};
 use tokio::time::sleep;
 
-use crate::config::{LOOK_UP_AGAIN, LOOK_UP_EVERY, MAX_FRAME_BYTES};
+use crate::config::{LOOK_UP_AGAIN, LOOK_UP_EVERY};
 use crate::engine::PairConfig;
 use crate::engine::pair::protocol::{ReplicationClient, ReplicationRequest, ReplicationResponse};
 use crate::metrics::Metrics;
-use crate::rpc::{Checked, DialError, Purpose, RunId, client_transport, dial_for_relay};
+use crate::rpc::{Checked, DialError, Purpose, RunId, dial_for_relay};
 use crate::throttle::Warnings;
 use crate::transport::{Addr, Fingerprint, Network, Redial, SmallSegments};
 use crate::types::ServerId;
@@ -108,18 +107,13 @@ impl Peer {
             &*self.network
         };
         let (stream, version) = dial_for_relay(network, &self.address, purpose).await?;
-        let mut config = Config::default();
-        config.max_in_flight_requests = max_in_flight;
-        config.pending_request_buffer = max_in_flight;
-        let transport = client_transport(stream, MAX_FRAME_BYTES);
-        let NewClient { client, dispatch } = tarpc::client::new(config, transport);
+        let (client, dispatch) = Checked::over(stream, max_in_flight);
         let peer = self.clone();
         let running = dispatch
             .map(move |ended| peer.warn_of_end(what, ended))
             .boxed();
-        let client = Checked::new(client).into();
         Ok(Connection {
-            client,
+            client: client.into(),
             version,
             running,
         })
