@@ -1,6 +1,5 @@
 //! The failures that users fear most, on real sockets, with the servers on threads of this process.
 
-#[expect(dead_code, reason = "the tests of the programs use the rest")]
 mod suite;
 
 mod pair {

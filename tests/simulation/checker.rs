@@ -61,6 +61,7 @@ fn a_server_without_sessions_is_refuted() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn handlers_that_forward_outside_the_order_are_refuted() {
     is_refuted(Fault::OutsideTheOrder);
 }

@@ -395,6 +395,7 @@ fn id(session: SessionId, seq: u64) -> CallId {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn no_order_of_events_loses_an_answer_or_gives_an_old_one() {
     explore(State::new(Scope {
         requests: &[LOCKS[0], LOCKS[1], READ],
@@ -404,6 +405,7 @@ fn no_order_of_events_loses_an_answer_or_gives_an_old_one() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn no_order_of_events_ends_a_lease_that_its_session_relies_on() {
     explore(State::with_leases(Scope {
         requests: &[POLL],

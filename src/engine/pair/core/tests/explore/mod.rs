@@ -21,8 +21,8 @@
 //! is silent for that long. A lease or the wait of a poll may end at any moment, because the client
 //! may have been seen last at any earlier one.
 //!
-//! `EXPLORE="stop halts" cargo test --release --lib explore -- --nocapture` explores the scopes
-//! with those names. `scope.rs` has more of them than `cargo test` has time for.
+//! `just explore stop halts` explores the scopes with those names. `scope.rs` has more of them than
+//! CI has time for.
 
 mod actions;
 mod acts;
@@ -58,53 +58,8 @@ fn explore(name: &str) {
 }
 
 #[test]
-fn every_state_of_a_pair_that_forms_is_safe() {
-    explore("forming");
-}
-
-#[test]
-fn every_state_of_a_pair_with_a_server_that_halts_is_safe() {
-    explore("halt");
-}
-
-#[test]
 fn every_state_of_a_pair_that_loses_frames_is_safe() {
     explore("hole");
-}
-
-#[test]
-fn every_state_of_a_pair_with_a_server_that_is_asked_to_stop_is_safe() {
-    explore("end");
-}
-
-#[test]
-fn every_state_of_a_pair_whose_connections_break_is_safe() {
-    explore("reset");
-}
-
-#[test]
-fn every_state_of_a_pair_whose_primary_stops_is_safe() {
-    explore("stop-primary");
-}
-
-#[test]
-fn every_state_of_a_pair_whose_backup_stops_is_safe() {
-    explore("stop-backup");
-}
-
-#[test]
-fn every_state_of_a_pair_that_receives_late_copies_is_safe() {
-    explore("close-session");
-}
-
-#[test]
-fn every_state_of_a_lock_that_is_passed_on_while_a_server_halts_is_safe() {
-    explore("owned-halt");
-}
-
-#[test]
-fn every_state_of_a_lock_whose_holder_is_silent_is_safe() {
-    explore("owned-lease");
 }
 
 #[test]
@@ -113,44 +68,12 @@ fn every_state_of_two_locks_that_are_granted_at_once_is_safe() {
 }
 
 #[test]
-fn every_state_of_a_lock_that_two_wait_for_is_safe() {
-    explore("queue");
-}
-
-#[test]
-fn every_state_of_permits_with_different_limits_is_safe() {
-    explore("permits");
-}
-
-#[test]
-fn every_state_of_a_shared_lock_with_an_exclusive_waiter_is_safe() {
-    explore("shared");
-}
-
-#[test]
-fn every_state_of_a_shared_lock_with_a_late_sharer_is_safe() {
-    explore("shared-comer");
-}
-
-#[test]
-fn every_state_of_a_lock_that_is_broken_while_one_waits_for_it_is_safe() {
-    explore("broken");
-}
-
-#[test]
-fn every_state_of_a_lock_that_is_retained_and_released_is_safe() {
-    explore("retained");
-}
-
-#[test]
-fn every_state_of_two_locks_that_are_acquired_crosswise_is_safe() {
-    explore("crosswise");
-}
-
-#[test]
+#[ignore = "takes a minute: `.ci/run exhaustive` runs it"]
 #[expect(clippy::disallowed_methods, reason = "a long run is asked for by name")]
 fn every_state_of_the_requested_scopes_is_safe() {
-    let names = std::env::var("EXPLORE").unwrap_or_default();
+    const USUAL: &str = "forming halt end reset stop-primary stop-backup close-session owned-halt \
+                         owned-lease queue permits shared shared-comer broken retained crosswise";
+    let names = std::env::var("EXPLORE").unwrap_or_else(|_| USUAL.to_owned());
     // The other engine has a scope of that name.
     let scopes = names.split_whitespace().filter(|name| *name != "quorum");
     scopes.for_each(explore);
