@@ -1,7 +1,6 @@
 //! Log events that say who did something, or tried to, for an audit log.
 
 use super::access::Caller;
-use super::policy::needed;
 use crate::service::{Answer, Refusal, Request, Resource};
 use crate::types::{ClientAddress, LockName, Token};
 
@@ -13,11 +12,16 @@ pub const AUDIT: &str = "lockservice::audit";
 pub const AUDITED: [&str; 2] = [AUDIT, "lockservice::engine"];
 
 /// Logs that a request was denied. What repeats is counted, and logged once a minute.
-pub(super) fn denied(caller: &Caller, client: &ClientAddress, request: &Request, why: Refusal) {
+pub(super) fn denied(
+    caller: &Caller,
+    client: &ClientAddress,
+    lock: Option<&LockName>,
+    why: Refusal,
+) {
     let Refusal::Denied(denial) = why else {
         return exceeded(caller, client, why);
     };
-    let lock = needed(request).map(|(_, name)| name.as_str());
+    let lock = lock.map(LockName::as_str);
     let (identity, credentials) = (caller.name(), caller.credentials());
     let kind = format!("{credentials} {denial} {lock:?}");
     if let Some(skipped) = caller.tenant.denials.pass(&kind) {

@@ -50,7 +50,9 @@ pub use self::audit::{AUDIT, AUDITED};
 use self::busy_poll::{Window, busy_poll};
 #[cfg(feature = "tls")]
 #[doc(hidden)]
-pub use self::gateway::{Gateway, GatewayClient, GatewayConnection};
+pub use self::gateway::{
+    Gateway, GatewayClient, GatewayConnection, GatewayError, GatewaySession, NoSecret, Secret,
+};
 #[doc(hidden)]
 pub use self::observer::{Observer, SomeLocks};
 use self::permits::ConnectionPermits;

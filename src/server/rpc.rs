@@ -10,6 +10,7 @@ use tarpc::trace;
 
 use super::access::Caller;
 use super::owned_times::OwnedTimes;
+use super::policy::needed;
 use super::request_timer::RequestTimer;
 use super::{Shared, audit};
 use crate::engine::RequestTrace;
@@ -94,7 +95,8 @@ impl ClientHandler {
             && let Err(refusal) = caller.check(&mut request)
         {
             shared.metrics.count_denial(refusal);
-            audit::denied(caller, address, &request, refusal);
+            let lock = needed(&request).map(|(_, name)| name);
+            audit::denied(caller, address, lock, refusal);
             return Either::Left(ready(Err(refusal)).boxed());
         }
         self.sign(&mut request);

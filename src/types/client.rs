@@ -19,10 +19,27 @@ impl ClientId {
     /// The bits that say who it is: an [`IdentityHash`], or 0.
     const IDENTITY: u128 = 0xffff_ffff << 64;
 
+    /// The variant bits of a UUID. Those of a clerk's id are `10`.
+    #[cfg(feature = "server")]
+    const STATELESS: u128 = 0b11 << 62;
+
     /// Returns a new random id.
     #[must_use]
     pub fn random() -> Self {
         Self(Uuid::new_v4())
+    }
+
+    /// Returns a new random id for a client of the gateway.
+    #[cfg(all(feature = "server", feature = "tls"))]
+    pub(crate) fn stateless() -> Self {
+        Self::from_u128(Self::random().as_u128() | Self::STATELESS)
+    }
+
+    /// Whether the client keeps no state: it reads the number of each call from its session, so
+    /// others may use numbers up, and it needs no notifications of broken locks.
+    #[cfg(feature = "server")]
+    pub(crate) const fn is_stateless(self) -> bool {
+        self.as_u128() & Self::STATELESS == Self::STATELESS
     }
 
     /// Returns an id with a given value, for tests.

@@ -16,6 +16,7 @@ use lockservice::types::ServerId;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::fault_scheduler::ServerFaults;
+use super::http::Gateways;
 use super::lock_model::LockModel;
 use super::network::{ClientNetwork, Faults, HOSTS, client_host, owner_host};
 use super::rng::Rng;
@@ -75,6 +76,7 @@ struct Inner {
     gone: RefCell<Vec<bool>>,
     clients: usize,
     model: LockModel,
+    gateways: Gateways,
     violations: RefCell<Vec<String>>,
     event_log: RefCell<String>,
     end: RefCell<Option<FinalState>>,
@@ -102,6 +104,7 @@ impl Context {
             gone: RefCell::new(vec![false; clients + owners]),
             clients,
             model: LockModel::default(),
+            gateways: Gateways::default(),
             violations: RefCell::default(),
             event_log: RefCell::default(),
             end: RefCell::default(),
@@ -126,6 +129,10 @@ impl Context {
 
     pub(crate) fn recorder(&self) -> &Recorder {
         &self.0.recorder
+    }
+
+    pub(crate) fn gateways(&self) -> Gateways {
+        self.0.gateways.clone()
     }
 
     pub(crate) fn model(&self) -> &LockModel {

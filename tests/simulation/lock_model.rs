@@ -40,24 +40,30 @@ pub(crate) struct LockModel {
     lost: Cell<u64>,
     learned: Cell<u64>,
     retained: Cell<u64>,
+    over_http: Cell<u64>,
 }
 
 /// Why a lock is held.
 #[derive(Debug)]
 enum Holder {
     Guard(Rc<Held>),
-    /// Its owner has released it, but it is retained.
-    Retained {
+    /// It is retained after its release, or held within the lease of an HTTP client.
+    Promised {
         granted: Duration,
         until: Duration,
     },
 }
 
 impl Holder {
+    fn over_http(until: Duration) -> Self {
+        let (granted, until) = (now(), until.saturating_sub(CLOCKS_DIFFER));
+        Self::Promised { granted, until }
+    }
+
     fn granted(&self) -> Duration {
         match self {
             Self::Guard(held) => held.granted,
-            Self::Retained { granted, .. } => *granted,
+            Self::Promised { granted, .. } => *granted,
         }
     }
 
@@ -65,7 +71,7 @@ impl Holder {
     fn until(&self) -> Duration {
         match self {
             Self::Guard(held) => held.safe_until().max(held.retained_until()),
-            Self::Retained { until, .. } => *until,
+            Self::Promised { until, .. } => *until,
         }
     }
 
@@ -171,6 +177,8 @@ pub(crate) struct Ownership {
     pub(crate) learned: u64,
     /// Locks that stayed held after their owners had released them, as requested.
     pub(crate) retained: u64,
+    /// Grants to HTTP clients.
+    pub(crate) over_http: u64,
 }
 
 impl Ownership {
@@ -242,6 +250,47 @@ impl LockModel {
         Ok(held)
     }
 
+    /// Records a grant to an HTTP client, which relies on it `until` then.
+    pub(crate) fn granted_over_http(
+        &self,
+        name: &LockName,
+        token: Token,
+        mode: LockMode,
+        until: Duration,
+    ) -> Result<(), String> {
+        let (holder, is_over) = (Holder::over_http(until), |it: &Holder| it.is_over(now()));
+        if is_over(&holder) {
+            return Ok(());
+        }
+        self.over_http.set(self.over_http.get() + 1);
+        let grant = holders::Granted {
+            token,
+            most: mode.most_holders(),
+            // An abandoned request may have acquired it long ago.
+            asked_after: None,
+        };
+        let mut holders = self.holders.borrow_mut();
+        let granted = holders.granted(name, grant, holder, is_over);
+        granted.map_err(|wrong| format!("{name}: {wrong}"))
+    }
+
+    pub(crate) fn renewed_over_http(&self, name: &LockName, token: Token, until: Duration) {
+        let holder = Holder::over_http(until);
+        self.holders.borrow_mut().left(name, token, holder);
+    }
+
+    pub(crate) fn given_up_over_http(&self, name: &LockName, token: Token) {
+        self.holders.borrow_mut().given_up(name, token);
+    }
+
+    /// Checks that a grant which a live session has lost was broken.
+    pub(crate) fn taken_over_http(&self, name: &LockName, token: Token) -> Result<(), String> {
+        if self.breaks.may_be_broken(name, token) {
+            return Ok(());
+        }
+        Err(format!("{name}: token {token} is gone without a break"))
+    }
+
     /// Records that an owner is about to release the lock, or has lost it.
     pub(crate) fn given_up(&self, held: Rc<Held>) -> Result<GivenUp, String> {
         let (name, token) = (held.guard.name().clone(), held.guard.token());
@@ -249,7 +298,7 @@ impl LockModel {
         let retained_until = held.retained_until.get().filter(|until| now < *until);
         if let Some(until) = retained_until {
             let granted = held.granted;
-            let retained = Holder::Retained { granted, until };
+            let retained = Holder::Promised { granted, until };
             self.holders.borrow_mut().left(&name, token, retained);
             self.retained.set(self.retained.get() + 1);
         } else {
@@ -409,7 +458,7 @@ impl LockModel {
         let holders = self.holders.borrow();
         let owner = |(_, holder): (_, &Holder)| match holder {
             Holder::Guard(held) => Some(held.owner),
-            Holder::Retained { .. } => None,
+            Holder::Promised { .. } => None,
         };
         holders.of(name).filter_map(owner).last()
     }
@@ -441,6 +490,7 @@ impl LockModel {
             breaks: self.breaks.take(),
             learned: self.learned.get(),
             retained: self.retained.get(),
+            over_http: self.over_http.get(),
         })
     }
 }

@@ -121,10 +121,11 @@ impl Members {
             let mut options = MemberOptions::new("unused".into(), listen);
             options.network = network;
             options.trust.access = Some(super::access());
-            let disk = members.disk(me);
+            let (disk, gateways) = (members.disk(me), context.gateways());
             async move {
                 let bound = Server::bind_simulated(options, &disk).await;
                 let server = bound.map_err(|error| error.to_string())?;
+                gateways.publish(me, &server);
                 let stop = stop.map(|_| ());
                 server.run(stop).await.map_err(|error| error.to_string())
             }

@@ -33,6 +33,8 @@ pub(crate) struct Owners {
     pub(crate) breaks: u64,
     /// One grant in this many is retained; 0 for none.
     pub(crate) retains: u64,
+    /// How many of them are HTTP clients.
+    pub(crate) over_http: usize,
 }
 
 impl Owners {
@@ -46,6 +48,7 @@ impl Owners {
         hedge_delay: Duration::ZERO,
         breaks: 0,
         retains: 0,
+        over_http: 0,
     };
 
     pub(crate) fn names(&self) -> impl Iterator<Item = String> {
@@ -66,11 +69,11 @@ impl Owners {
     }
 }
 
-fn name(number: u64) -> String {
+pub(crate) fn name(number: u64) -> String {
     format!("owned-{number}")
 }
 
-fn lock_name(name: String) -> LockName {
+pub(crate) fn lock_name(name: String) -> LockName {
     LockName::new(name).expect("a name")
 }
 
@@ -82,6 +85,10 @@ pub(crate) async fn run(
     mut rng: Rng,
 ) -> turmoil::Result {
     while !context.is_over() {
+        if number < owners.over_http {
+            super::http::session(&context, number, &owners, rng.fork()).await;
+            continue;
+        }
         let builder = context
             .clerk(&owner_host(number))
             .hedge_delay(owners.hedge_delay)

@@ -15,6 +15,7 @@
 //!
 //! Everything here is pure: the caller passes in `now`, and gets plans, commands and answers.
 
+mod broken;
 mod deadlines;
 mod event;
 mod fullness;
@@ -48,7 +49,7 @@ use self::retentions::Retentions;
 pub(crate) use self::tests::Moments;
 use super::Now;
 use crate::config::Limits;
-use crate::machine::{Command, Machine, Outcome};
+use crate::machine::{CallRefusal, Command, Machine, Outcome};
 use crate::service::{Acquired, Answer, CallId, Refusal, Resource};
 use crate::types::{Lease, Seq, SessionId, Token, View};
 
@@ -61,6 +62,8 @@ pub(crate) struct Leader<T> {
     polls: Polls<T>,
     /// The sessions with new notifications since polls were last answered.
     notified: Vec<SessionId>,
+    /// Since when a break waits for room in which session: see `broken.rs`.
+    unacknowledged: Option<(Now, SessionId)>,
     /// What was last reported about limits.
     fullness: Fullness,
 }
@@ -95,6 +98,7 @@ impl<T> Leader<T> {
             retentions,
             polls: Polls::new(),
             notified: Vec::new(),
+            unacknowledged: None,
             fullness: Fullness::default(),
         }
     }
@@ -127,6 +131,11 @@ impl<T> Leader<T> {
                 Some(info) => self.begin(now, *session, info.lease),
             },
             Command::Retain { id, acquired, .. } => self.retained(now, machine, id, *acquired),
+            Command::Break { name, token, .. }
+                if outcome == Outcome::Refused(CallRefusal::TooManyBroken) =>
+            {
+                return Err(self.refuse_break(now, machine, name, *token));
+            }
             // Nothing is left to time.
             Command::Break { token, .. } if machine.retention(*token).is_none() => {
                 self.retentions.end(*token);
@@ -164,6 +173,10 @@ impl<T> Leader<T> {
             let session = *session;
             Some(Command::Expire { session, seen })
         }));
+        // After `Expire`, which would take them for signs of life.
+        if let Some((_, session)) = self.unacknowledged.take() {
+            commands.extend(broken::acknowledgements(machine, session));
+        }
         let mut owners = silent.iter();
         let owner = owners.find_map(|session| SessionOwner::of_session(machine, *session));
         let count = silent.len();
@@ -232,7 +245,8 @@ impl<T> Leader<T> {
     /// then.
     pub(crate) fn next_expiry(&self) -> Now {
         let sweep = self.last_seen.next_sweep();
-        let due = [self.leases.next_due(), self.retentions.next_due()];
+        let broken = self.unacknowledged.map(|(since, _)| since);
+        let due = [self.leases.next_due(), self.retentions.next_due(), broken];
         due.into_iter().flatten().fold(sweep, Now::min)
     }
 

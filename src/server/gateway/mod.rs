@@ -4,6 +4,9 @@
 //! behind a proxy, each request on a connection may come from somebody else. So who the client is,
 //! and how many connections its identity has, is decided for each request.
 
+mod secret;
+mod session;
+
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
@@ -11,14 +14,16 @@ use tarpc::trace;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::Shared;
+pub use self::secret::{NoSecret, Secret};
+pub use self::session::{GatewayError, GatewaySession};
 use super::access::Caller;
 use super::connection::{Permits, log_rejection, permit};
 use super::observer::{Observer, SomeLocks, list};
 use super::rpc::ClientHandler;
+use super::{Shared, audit};
 use crate::engine::RequestTrace;
 use crate::rpc::Rejection;
-use crate::service::{Answer, LockInfo, Refusal, Request, RequestHandler as _, Right};
+use crate::service::{Answer, Denial, LockInfo, Refusal, Request, RequestHandler as _, Right};
 use crate::transport::{AccessToken, Security, Stream};
 use crate::types::{ClientAddress, LockName};
 
@@ -41,6 +46,7 @@ pub struct GatewayClient {
     shared: Arc<Shared>,
     security: Option<Security>,
     caller: Option<Arc<Caller>>,
+    address: ClientAddress,
     handler: ClientHandler,
     _permits: Permits,
 }
@@ -95,8 +101,9 @@ impl GatewayConnection {
             runtime: self.runtime.clone(),
             shared: shared.clone(),
             security: security.cloned(),
-            handler: ClientHandler::new(shared.clone(), address, caller.clone()),
+            handler: ClientHandler::new(shared.clone(), address.clone(), caller.clone()),
             caller,
+            address,
         })
     }
 }
@@ -117,26 +124,32 @@ impl GatewayClient {
             .await
     }
 
-    /// The holders and waiters of a lock, for the gateway's own decisions, and whether the client
-    /// may see them.
-    ///
-    /// # Errors
-    ///
-    /// [`Refusal`] if the server cannot answer now.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe.
-    pub async fn inspect(&self, name: &LockName) -> Result<(Box<LockInfo>, bool), Refusal> {
-        let may_look = |caller: &Caller| {
-            let identity = caller.identity.as_ref();
-            identity.is_some_and(|identity| identity.may(Right::Look, name))
+    /// Whether the access policy gives the client this right.
+    fn may(&self, right: Right, name: &LockName) -> Result<(), Denial> {
+        let Some(caller) = &self.caller else {
+            return Ok(());
         };
-        let is_visible = self.caller.as_deref().is_none_or(may_look);
+        let identity = caller.identity.as_ref().ok_or(Denial::Unknown)?;
+        let has_right = identity.may(right, name);
+        has_right.then_some(()).ok_or(Denial::Lacks(right))
+    }
+
+    /// The same, and counts and audits a denial.
+    fn authorize(&self, right: Right, name: &LockName) -> Result<(), Refusal> {
+        let allowed = self.may(right, name).map_err(Refusal::from);
+        if let (Some(caller), Err(refusal)) = (&self.caller, allowed) {
+            self.shared.metrics.count_denial(refusal);
+            audit::denied(caller, &self.address, Some(name), refusal);
+        }
+        allowed
+    }
+
+    /// The holders and waiters of a lock, whether or not the client may see them.
+    async fn inspect(&self, name: &LockName) -> Result<Box<LockInfo>, Refusal> {
         let (shared, name) = (self.shared.clone(), name.clone());
         let show = Request::Show { name };
         let lock = async move { shared.engine.submit(show, RequestTrace::default()).await };
-        Ok((self.ask(lock).await?.try_into()?, is_visible))
+        self.ask(lock).await?.try_into()
     }
 
     /// Waits until the client must prove again who it is. Returns the reason.

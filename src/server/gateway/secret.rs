@@ -3,21 +3,21 @@
 use std::fmt;
 use std::str::FromStr;
 
-use lockservice::types::{ClientId, SessionId};
+use crate::types::{ClientId, SessionId};
 
 /// The digits of a client's id.
 const CLIENT_DIGITS: usize = 32;
 
 /// The id of a client and the number of its session, which say to every server which one it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Secret {
+pub struct Secret {
     pub(super) client: ClientId,
     pub(super) session: SessionId,
 }
 
-/// A text is no secret of a session.
+/// The text is not the secret of a session.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct NoSecret;
+pub struct NoSecret;
 
 impl fmt::Display for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,51 +1,78 @@
 //! Acts for the session of a client, without any memory of it.
 //!
-//! Two requests of one session may arrive at two servers at once, for example because the client
-//! has given one up. So each change first reads the session's queue entry for the lock, and is
-//! sent with the number that the session's next call had then, also as its first incomplete one.
-//! The machine executes it only if no other call of the session was executed since: it is a
-//! compare-and-swap on the session. So:
+//! Several requests of one session may run at several servers at once, for example because the
+//! client has given one up. Two rules keep that safe.
 //!
-//! - A session has at most one queue entry for a lock, whatever is repeated, at whichever server.
-//! - A call that is still on its way when the session releases the lock comes too late.
-//! - The answer to a call may be that to another one, which had the same number. So it proves
-//!   nothing, and clients are told only what an inspection has shown.
+//! **Every change is a compare-and-swap.** It first reads the session's queue entry, and is sent
+//! with the number that the session's next call had then, also as its first incomplete one. The
+//! machine executes it only if no other call of the session was executed since. So a session has at
+//! most one entry for a lock. The reply may belong to another call with the same number, so clients
+//! are told only what a read has shown.
+//!
+//! **A grant is reported only after a fence.** A request whose wait is over leaves the queue by
+//! `Release`. A grant is not a call of the session, so that `Release` also frees a lock that was
+//! granted after the read. A fence is a call without effect that uses up the session's next number.
+//! A `Release` that was decided before the grant has then been executed, which the next read shows,
+//! or never will be.
 
 use std::cmp::min;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::failure::Failure;
-use super::secret::Secret;
-use lockservice::server::GatewayClient;
-use lockservice::service::{
+use super::{GatewayClient, Secret};
+use crate::service::{
     AcquireOptions, CallId, FoundEntry, HoldingState, Holdings, InView, LockInfo, LockMode,
-    Notifications, Opened, Refusal, Request, SessionEntry, SessionTerms,
+    Notifications, Opened, Refusal, Request, Revision, Right, SessionEntry, SessionTerms,
 };
-use lockservice::types::{ClientId, LockName, Seq, Token};
+use crate::types::{ClientId, LockName, Seq, Token};
 
 /// The pause after a poll that has brought nothing. A session has one poll at a time, so requests
 /// that wait for several of its locks end each other's.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The session of a client.
-pub(super) struct ClientSession<'a> {
+/// The session of a client, for one request. Any of its futures may be dropped, and any request
+/// repeated at any server.
+#[derive(Debug)]
+pub struct GatewaySession<'a> {
     client: &'a GatewayClient,
     secret: Secret,
 }
 
-impl<'a> ClientSession<'a> {
-    pub(super) const fn new(client: &'a GatewayClient, secret: Secret) -> Self {
+/// Why a lock was not acquired or released.
+#[derive(Debug, thiserror::Error)]
+pub enum GatewayError {
+    /// The server refused a step. Earlier ones may have had an effect.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// The wait is over. Has the lock, if the client may see it.
+    #[error("the lock is held by others")]
+    Held(Option<Box<LockInfo>>),
+    /// The queue entry of the session has ended meanwhile.
+    #[error("the wait was ended by another request of the session, or by a break")]
+    Withdrawn,
+    /// The session has a queue entry with another mode.
+    #[error("the session holds or awaits the lock in another mode: release it first")]
+    OtherMode,
+    /// There was nothing to release.
+    #[error("the session neither holds nor awaits the lock, or not by that token")]
+    NotHeld,
+}
+
+impl<'a> GatewaySession<'a> {
+    /// Continues a session.
+    #[must_use]
+    pub const fn new(client: &'a GatewayClient, secret: Secret) -> Self {
         Self { client, secret }
     }
 
-    /// Opens a session. Returns what names it.
-    pub(super) async fn open(
-        client: &'a GatewayClient,
-        terms: SessionTerms,
-    ) -> Result<Secret, Refusal> {
-        let id = ClientId::random();
+    /// Opens a session, and returns its secret.
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal`]. A session that was opened all the same ends with its lease.
+    pub async fn open(client: &GatewayClient, terms: SessionTerms) -> Result<Secret, Refusal> {
+        let id = ClientId::stateless();
         let request = Request::OpenSession {
             client: id,
             terms: Some(terms.into()),
@@ -56,15 +83,26 @@ impl<'a> ClientSession<'a> {
     }
 
     /// Closes the session, which releases its locks.
-    pub(super) async fn close(&self) -> Result<(), Refusal> {
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal`], as for every client.
+    pub async fn close(&self) -> Result<(), Refusal> {
         let Secret { client, session } = self.secret;
         let request = Request::CloseSession { client, session };
         self.client.request(request).await?.try_into()
     }
 
-    /// Renews the lease. Returns the tokens of all locks that the session holds.
-    pub(super) async fn renew(&self) -> Result<Vec<Token>, Refusal> {
+    /// Renews the lease. Returns the tokens of the locks that the session has held throughout.
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal`], as for every client.
+    pub async fn renew(&self) -> Result<Vec<Token>, Refusal> {
         let Secret { client, session } = self.secret;
+        // The read of any lock has the number of the next call.
+        let found = self.find(&LockName::new("-")?).await?;
+        let fenced = self.fence(&found.answer).await?;
         let (mut tokens, mut next) = (vec![], Some(Seq(0)));
         while let Some(from) = next {
             let request = Request::Holdings {
@@ -74,7 +112,7 @@ impl<'a> ClientSession<'a> {
             };
             let page: Box<InView<Holdings>> = self.client.request(request).await?.try_into()?;
             tokens.extend(page.answer.holdings.iter().filter_map(|it| match it.state {
-                HoldingState::Held { token, .. } => Some(token),
+                HoldingState::Held { token, .. } => (token.0 <= fenced.0).then_some(token),
                 HoldingState::Queued | HoldingState::Broken => None,
             }));
             next = page.answer.next;
@@ -82,71 +120,101 @@ impl<'a> ClientSession<'a> {
         Ok(tokens)
     }
 
-    /// Acquires a lock, or waits for it until `deadline`. Returns the token by which the session
-    /// holds it, also if it has held it before.
+    /// Acquires a lock, waiting for at most `wait`. Returns the token by which the session holds
+    /// it, also if it has held it before.
+    ///
+    /// # Errors
+    ///
+    /// [`GatewayError`], except `NotHeld`.
     ///
     /// # Cancel safety
     ///
     /// The session keeps its place in the queue, where the next request continues to wait.
-    pub(super) async fn acquire(
+    pub async fn acquire(
         &self,
         name: &LockName,
         mode: LockMode,
-        deadline: Instant,
-    ) -> Result<Token, Failure> {
-        let (mut has_waited, mut has_left) = (false, false);
+        wait: Duration,
+    ) -> Result<Token, GatewayError> {
+        self.client.authorize(Right::Lock, name)?;
+        let deadline = Instant::now() + wait;
+        // A client that polls a held lock writes nothing, and does not disturb its holders.
+        if wait.is_zero() {
+            let lock = self.client.inspect(name).await?;
+            if is_certainly_full(&lock, mode) && self.find(name).await?.answer.entry.is_none() {
+                return Err(self.held(lock));
+            }
+        }
+        let (mut fenced, mut had_entry, mut has_left) = (Revision(0), false, false);
         loop {
             let found = self.find(name).await?;
-            let is_over = Instant::now() >= deadline;
             match found.answer.entry {
-                Some(entry) if entry.mode != mode => return Err(Failure::OtherMode),
+                Some(entry) if entry.mode != mode => return Err(GatewayError::OtherMode),
                 Some(SessionEntry {
                     token: Some(token), ..
-                }) => return Ok(token),
-                Some(entry) if is_over => {
+                }) => {
+                    if token.0 <= fenced.0 {
+                        return Ok(token);
+                    }
+                    fenced = self.fence(&found.answer).await?;
+                }
+                Some(entry) if Instant::now() >= deadline => {
                     self.give_up(&found.answer, entry.acquired).await?;
                     has_left = true;
                 }
-                Some(entry) => {
-                    self.wait(&found, entry.acquired, deadline).await?;
-                    has_waited = true;
-                }
-                None if has_waited && !has_left => return Err(Failure::Withdrawn),
+                Some(entry) => self.wait(&found, entry.acquired, deadline).await?,
+                None if has_left => return Err(self.held(self.client.inspect(name).await?)),
+                None if had_entry => return Err(GatewayError::Withdrawn),
                 None => {
-                    if is_over {
-                        let (lock, is_visible) = self.client.inspect(name).await?;
-                        if !admits(&lock, mode) {
-                            return Err(Failure::Held(is_visible.then_some(lock)));
-                        }
-                    }
+                    // Without a queue entry, no read could tell a refusal from a lost swap.
                     let options = AcquireOptions { mode, waits: true };
                     let (id, name) = (self.next_call(&found.answer), name.clone());
                     self.call(Request::Acquire { id, name, options }).await?;
                 }
             }
+            had_entry = found.answer.entry.is_some();
         }
     }
 
-    /// Releases a lock, or leaves its queue.
-    pub(super) async fn release(&self, name: &LockName) -> Result<(), Failure> {
-        let (mut was_there, mut has_called) = (false, false);
-        loop {
-            let found = self.find(name).await?.answer;
-            match found.entry {
-                None if was_there => return Ok(()),
-                None if has_called => return Err(Failure::NotHeld),
-                entry => {
-                    was_there = entry.is_some();
-                    // Without an entry, it releases nothing, but earlier calls come too late then.
-                    let acquired = entry.map_or(found.next_call, |entry| entry.acquired);
-                    self.give_up(&found, acquired).await?;
-                    has_called = true;
-                }
-            }
+    /// Releases a lock, or leaves its queue. With a `token`, releases only that grant.
+    ///
+    /// # Errors
+    ///
+    /// [`GatewayError::NotHeld`] or [`GatewayError::Refused`].
+    pub async fn release(&self, name: &LockName, token: Option<Token>) -> Result<(), GatewayError> {
+        let mut found = self.find(name).await?.answer;
+        // A retry may overtake this request, and the client may then acquire the lock again.
+        let newest = found.next_call;
+        let is_meant = |entry: &SessionEntry| {
+            entry.acquired <= newest && (token.is_none() || token == entry.token)
+        };
+        if found.entry.is_none() {
+            // An `Acquire` may be on its way.
+            self.fence(&found).await?;
+            found = self.find(name).await?.answer;
         }
+        let mut result = Err(GatewayError::NotHeld);
+        while let Some(entry) = found.entry.filter(is_meant) {
+            self.give_up(&found, entry.acquired).await?;
+            found = self.find(name).await?.answer;
+            result = Ok(());
+        }
+        result
     }
 
-    /// Looks at what the session has of a lock, and renews its lease.
+    fn held(&self, lock: Box<LockInfo>) -> GatewayError {
+        let is_visible = self.client.may(Right::Look, &lock.name).is_ok();
+        GatewayError::Held(is_visible.then_some(lock))
+    }
+
+    /// Makes sure that no call is executed any more that was decided by this read or an earlier
+    /// one. Returns the highest token that a later read may report.
+    async fn fence(&self, found: &FoundEntry) -> Result<Revision, Refusal> {
+        self.give_up(found, found.next_call).await?;
+        Ok(found.through)
+    }
+
+    /// Reads what the session has of a lock, and renews its lease.
     async fn find(&self, name: &LockName) -> Result<Box<InView<FoundEntry>>, Refusal> {
         let Secret { client, session } = self.secret;
         let name = name.clone();
@@ -164,7 +232,7 @@ impl<'a> ClientSession<'a> {
         self.call(Request::Release { id, acquired }).await
     }
 
-    /// The id of a call that is executed only if no other one was since the inspection.
+    /// The id of a call that is executed only if no other one was since the read.
     const fn next_call(&self, found: &FoundEntry) -> CallId {
         CallId {
             client: self.secret.client,
@@ -174,7 +242,7 @@ impl<'a> ClientSession<'a> {
         }
     }
 
-    /// Sends a call. Whether it was executed is for the next inspection to say.
+    /// Sends a call. Whether it was executed is for the next read to say.
     async fn call(&self, request: Request) -> Result<(), Refusal> {
         match self.client.request(request).await {
             Ok(_) | Err(Refusal::GivenUp) => Ok(()),
@@ -182,7 +250,7 @@ impl<'a> ClientSession<'a> {
         }
     }
 
-    /// Waits until the call `acquired` may have got its lock since the inspection, but not beyond
+    /// Waits until the call `acquired` may have got its lock since the read, but not beyond
     /// `deadline`.
     async fn wait(
         &self,
@@ -208,10 +276,10 @@ impl<'a> ClientSession<'a> {
     }
 }
 
-/// Whether a lock would be granted at once.
-fn admits(lock: &LockInfo, mode: LockMode) -> bool {
+/// Whether the listed entries alone keep a request out. Entries that a truncated listing omits
+/// cannot change that; in every other case the machine decides.
+fn is_certainly_full(lock: &LockInfo, mode: LockMode) -> bool {
     let limits = lock.holders().map(|holder| holder.mode.most_holders());
     let most = limits.fold(mode.most_holders(), min);
-    let holders = lock.holders().count() as u64;
-    !lock.is_unowned && lock.waiters == 0 && holders < u64::from(most)
+    lock.is_unowned || lock.waiters > 0 || lock.holders().count() as u64 >= u64::from(most)
 }

@@ -76,7 +76,7 @@ impl Gate {
     fn refuse<T>(&self, request: &Request<T>) -> Option<Answer> {
         match self {
             Self::Administrators(is_admin) if !is_admin() => {
-                let why = "only administrators get in: connect with TLS, and a certificate whose \
+                let why = "administrators only: connect with TLS, and a certificate whose \
                            identity has `admin = true` in the access policy\n";
                 return Some(text(StatusCode::FORBIDDEN, why));
             }
@@ -91,10 +91,7 @@ impl Gate {
         if [Method::GET, Method::HEAD].contains(request.method()) {
             return None;
         }
-        let mut answer = text(
-            StatusCode::METHOD_NOT_ALLOWED,
-            "nothing here can be changed\n",
-        );
+        let mut answer = text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed\n");
         let allowed = HeaderValue::from_static("GET, HEAD");
         answer.headers_mut().insert(header::ALLOW, allowed);
         Some(answer)

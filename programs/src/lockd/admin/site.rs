@@ -74,7 +74,7 @@ impl Site {
             "/metrics" => metrics::answer(request, &self.statuses().await).await,
             "/api/v1/events" => typed(StatusCode::OK, JSON, events::json()),
             "/api/v1/latency" => typed(StatusCode::OK, JSON, self.latency.json()),
-            _ => text(StatusCode::NOT_FOUND, "there is nothing here\n"),
+            _ => text(StatusCode::NOT_FOUND, "not found\n"),
         }
     }
 

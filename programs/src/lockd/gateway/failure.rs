@@ -1,43 +1,43 @@
 //! Why a request is not granted: a status for programs, and a text for people.
 
 use hyper::StatusCode;
-use hyper::header::{HeaderValue, RETRY_AFTER};
+use hyper::header::{ALLOW, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use serde::Serialize;
 
 use crate::lockc::locks::LockView;
 use crate::lockd::http::answer::{Answer, json};
 use lockservice::rpc::Rejection;
-use lockservice::service::{Denial, LockInfo, Refusal, Resource};
+use lockservice::server::GatewayError;
+use lockservice::service::{Denial, Refusal, Resource};
 
 /// Why a request is not granted.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
     #[error("{0}")]
     Invalid(String),
-    #[error("name the session in the header `Lock-Session`, as `POST /v1/sessions` returned it")]
+    #[error("the `Lock-Session` header must have a session that `POST /v1/sessions` returned")]
     NoSession,
     #[error("{0}")]
     Host(&'static str),
-    #[error("this is not for web pages")]
+    #[error("cross-origin requests are not allowed")]
     WebPage,
-    #[error("there is nothing here: see /openapi.json")]
+    #[error("unknown path: see /openapi.json")]
     NoPath,
-    #[error("the server refuses the connection: {0}")]
+    #[error("method not allowed: expected one of {0}")]
+    Method(&'static str),
+    #[error("connection rejected: {0}")]
     Rejected(#[from] Rejection),
     #[error("{0}")]
-    Refused(#[from] Refusal),
+    Session(#[from] GatewayError),
     /// Whether the client may still do this is for its next request to find out.
     #[error("the request was ended: {0}")]
     Ended(&'static str),
-    /// With the lock, if the client may see it.
-    #[error("others hold the lock")]
-    Held(Option<Box<LockInfo>>),
-    #[error("the session does not wait for the lock any more: another request has ended that")]
-    Withdrawn,
-    #[error("the session holds or awaits the lock in another mode: release it first")]
-    OtherMode,
-    #[error("the session neither holds nor awaits the lock")]
-    NotHeld,
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        Self::Session(refusal.into())
+    }
 }
 
 /// The answer. Field names are a contract.
@@ -53,41 +53,31 @@ impl Failure {
     /// The status, and a name that never changes.
     const fn kind(&self) -> (StatusCode, &'static str) {
         match self {
-            Self::Invalid(_) | Self::Refused(Refusal::InvalidName(_)) => {
-                (StatusCode::BAD_REQUEST, "invalid")
-            }
+            Self::Invalid(_) => (StatusCode::BAD_REQUEST, "invalid"),
             Self::NoSession => (StatusCode::BAD_REQUEST, "no_session"),
-            Self::Refused(Refusal::Denied(Denial::Unknown)) => {
-                (StatusCode::UNAUTHORIZED, "unknown_client")
-            }
-            Self::Refused(Refusal::Denied(_)) => (StatusCode::FORBIDDEN, "denied"),
             Self::WebPage => (StatusCode::FORBIDDEN, "web_page"),
             Self::Host(_) => (StatusCode::FORBIDDEN, "host"),
             Self::NoPath => (StatusCode::NOT_FOUND, "no_path"),
-            Self::NotHeld => (StatusCode::NOT_FOUND, "not_held"),
-            Self::Held(_) => (StatusCode::CONFLICT, "held"),
-            Self::Withdrawn => (StatusCode::CONFLICT, "withdrawn"),
-            Self::OtherMode => (StatusCode::CONFLICT, "other_mode"),
-            Self::Refused(Refusal::UnknownSession) => (StatusCode::GONE, "session_ended"),
-            Self::Refused(Refusal::Overloaded(Resource::Quota(_)))
-            | Self::Rejected(Rejection::QuotaUsedUp { .. }) => {
+            Self::Method(_) => (StatusCode::METHOD_NOT_ALLOWED, "no_path"),
+            Self::Session(GatewayError::NotHeld) => (StatusCode::NOT_FOUND, "not_held"),
+            Self::Session(GatewayError::Held(_)) => (StatusCode::CONFLICT, "held"),
+            Self::Session(GatewayError::Withdrawn) => (StatusCode::CONFLICT, "withdrawn"),
+            Self::Session(GatewayError::OtherMode) => (StatusCode::CONFLICT, "other_mode"),
+            Self::Session(GatewayError::Refused(refusal)) => kind_of(*refusal),
+            Self::Rejected(Rejection::QuotaUsedUp { .. }) => {
                 (StatusCode::TOO_MANY_REQUESTS, "quota")
             }
-            Self::Rejected(Rejection::Busy) | Self::Refused(Refusal::Overloaded(_)) => {
-                (StatusCode::SERVICE_UNAVAILABLE, "overloaded")
-            }
+            Self::Rejected(Rejection::Busy) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
             Self::Rejected(_) => (StatusCode::FORBIDDEN, "rejected"),
-            Self::Refused(Refusal::NotReady | Refusal::NoCluster | Refusal::Interrupted)
-            | Self::Ended(_) => (StatusCode::SERVICE_UNAVAILABLE, "not_ready"),
-            Self::Refused(_) => (StatusCode::INTERNAL_SERVER_ERROR, "internal"),
+            Self::Ended(_) => (StatusCode::SERVICE_UNAVAILABLE, "not_ready"),
         }
     }
 
     pub(super) fn answer(self) -> Answer {
         let (status, error) = self.kind();
         let message = self.to_string();
-        let lock = match self {
-            Self::Held(lock) => lock.map(|lock| LockView::whole(&lock)),
+        let lock = match &self {
+            Self::Session(GatewayError::Held(lock)) => lock.as_deref().map(LockView::whole),
             _ => None,
         };
         let failure = FailureView {
@@ -96,15 +86,31 @@ impl Failure {
             lock,
         };
         let mut answer = json(status, &failure);
-        if [
-            StatusCode::TOO_MANY_REQUESTS,
-            StatusCode::SERVICE_UNAVAILABLE,
-        ]
-        .contains(&status)
-        {
-            let second = HeaderValue::from_static("1");
-            answer.headers_mut().insert(RETRY_AFTER, second);
-        }
+        let (name, value) = match (self, status) {
+            (Self::Method(allowed), _) => (ALLOW, allowed),
+            (_, StatusCode::UNAUTHORIZED) => (WWW_AUTHENTICATE, r#"Bearer realm="lockd""#),
+            (_, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) => {
+                (RETRY_AFTER, "1")
+            }
+            _ => return answer,
+        };
+        let value = HeaderValue::from_static(value);
+        answer.headers_mut().insert(name, value);
         answer
+    }
+}
+
+const fn kind_of(refusal: Refusal) -> (StatusCode, &'static str) {
+    match refusal {
+        Refusal::InvalidName(_) => (StatusCode::BAD_REQUEST, "invalid"),
+        Refusal::Denied(Denial::Unknown) => (StatusCode::UNAUTHORIZED, "unknown_client"),
+        Refusal::Denied(_) => (StatusCode::FORBIDDEN, "denied"),
+        Refusal::UnknownSession => (StatusCode::GONE, "session_ended"),
+        Refusal::Overloaded(Resource::Quota(_)) => (StatusCode::TOO_MANY_REQUESTS, "quota"),
+        Refusal::Overloaded(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
+        Refusal::NotReady | Refusal::NoCluster | Refusal::Interrupted => {
+            (StatusCode::SERVICE_UNAVAILABLE, "not_ready")
+        }
+        _ => (StatusCode::INTERNAL_SERVER_ERROR, "internal"),
     }
 }

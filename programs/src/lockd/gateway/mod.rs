@@ -5,8 +5,6 @@
 
 mod failure;
 mod parameters;
-mod secret;
-mod session;
 mod site;
 
 use clap::Args;

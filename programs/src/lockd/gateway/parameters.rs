@@ -1,7 +1,7 @@
-//! The parameters of a request: in the query of a GET, and as a form in the body of a POST.
+//! The parameters of a request: in its query, and in its body as a form or as JSON.
 
 use std::collections::BTreeMap;
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::num::NonZeroU32;
 use std::time::Duration;
 
@@ -9,9 +9,12 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
 use hyper::http::request::Parts;
+use serde::de::{Deserializer as _, Error as _, MapAccess, Visitor};
+use serde_json::Value;
 use tokio::time::timeout;
 
 use super::failure::Failure;
+use crate::lockd::http::answer::JSON;
 use crate::options;
 use lockservice::config::LONGEST_WAIT;
 use lockservice::service::LockMode;
@@ -37,34 +40,39 @@ impl Parameters {
     pub(super) async fn read(head: &Parts, body: Incoming) -> Result<Self, Failure> {
         let body = Limited::new(body, MAX_FORM_BYTES).collect();
         let body = timeout(FORM_TIMEOUT, body).await;
-        let body = body.map_err(|_| invalid("the body", "it takes too long"))?;
-        let body = body.map_err(|error| invalid("the body", error))?.to_bytes();
+        let body = body.map_err(|_| invalid("the body timed out"))?;
+        let unread = |error| format!("cannot read a body of up to {MAX_FORM_BYTES} bytes: {error}");
+        let body = body.map_err(|error| invalid(unread(error)))?.to_bytes();
         let kind = head.headers.get(CONTENT_TYPE);
-        let is_form = kind.is_none_or(|kind| kind.as_bytes().starts_with(FORM.as_bytes()));
-        if !body.is_empty() && !is_form {
-            return Err(invalid(
-                "the body",
-                format!("parameters are sent as {FORM}"),
-            ));
-        }
-        let query = head.uri.query().unwrap_or_default();
-        Self::parse(&[query.as_bytes(), &body])
+        let kind = kind.map_or(FORM, |kind| kind.to_str().unwrap_or_default());
+        Self::parse(head.uri.query().unwrap_or_default(), kind, &body)
     }
 
-    fn parse(texts: &[&[u8]]) -> Result<Self, Failure> {
+    fn parse(query: &str, content_type: &str, body: &[u8]) -> Result<Self, Failure> {
+        let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+        let media_type = content_type.split(';').next().unwrap_or_default().trim();
+        let is = |expected: &str| media_type.eq_ignore_ascii_case(expected);
+        let mut pairs = form(query.as_bytes());
+        pairs.extend(match body.trim_ascii_start().first() {
+            None => Vec::new(),
+            // `curl -d` calls everything a form.
+            Some(b'{') if is(FORM) => json(body)?,
+            Some(_) if is(FORM) => form(body),
+            Some(_) if is(JSON) => json(body)?,
+            Some(_) => return Err(invalid(format!("`Content-Type` must be {FORM} or {JSON}"))),
+        });
         let mut parameters = BTreeMap::new();
-        for (key, value) in texts.iter().flat_map(|text| form_urlencoded::parse(text)) {
-            let key = key.into_owned();
-            if value.contains(char::REPLACEMENT_CHARACTER) {
-                return Err(invalid(
-                    &key,
-                    "it is not UTF-8, or has the character U+FFFD",
-                ));
+        for (key, value) in pairs {
+            if [&key, &value]
+                .iter()
+                .any(|it| it.contains(char::REPLACEMENT_CHARACTER))
+            {
+                return Err(invalid(format!("`{key}` must be UTF-8, without U+FFFD")));
             }
             if parameters.contains_key(&key) {
-                return Err(invalid(&key, "it is there twice"));
+                return Err(invalid(format!("`{key}` must be given only once")));
             }
-            parameters.insert(key, value.into_owned());
+            parameters.insert(key, value);
         }
         Ok(Self(parameters))
     }
@@ -77,19 +85,19 @@ impl Parameters {
     ) -> Result<Option<T>, Failure> {
         let value = self.0.remove(key);
         let parsed = value.map(|value| parse(&value)).transpose();
-        parsed.map_err(|error| invalid(key, error))
+        parsed.map_err(|error| invalid(format!("invalid `{key}`: {error}")))
     }
 
     pub(super) fn lock(&mut self) -> Result<LockName, Failure> {
         let name = self.take("name", str::parse::<LockName>)?;
-        name.ok_or_else(|| invalid("name", "it is missing"))
+        name.ok_or_else(|| invalid("`name` is required"))
     }
 
     /// How long to wait; not at all by default.
     pub(super) fn wait(&mut self) -> Result<Duration, Failure> {
         let wait = self.take("wait", options::span)?.unwrap_or_default();
         if wait > LONGEST_WAIT {
-            return Err(invalid("wait", "it is at most an hour"));
+            return Err(invalid("`wait` must be at most one hour"));
         }
         Ok(wait)
     }
@@ -99,9 +107,9 @@ impl Parameters {
         let lease = self.take("lease", options::lease)?;
         let lease = lease.map_or(LEASE, Duration::from);
         if lease.subsec_nanos() > 0 {
-            return Err(invalid("lease", "it has whole seconds"));
+            return Err(invalid("`lease` must be a whole number of seconds"));
         }
-        Lease::new(lease).map_err(|error| invalid("lease", error))
+        Lease::new(lease).map_err(|error| invalid(format!("invalid `lease`: {error}")))
     }
 
     pub(super) fn mode(&mut self) -> Result<LockMode, Failure> {
@@ -109,10 +117,10 @@ impl Parameters {
         let mode = self.take("mode", |mode| match mode {
             "exclusive" => Ok(LockMode::Exclusive),
             "shared" => Ok(LockMode::Shared),
-            _ => Err("it is `exclusive` or `shared`"),
+            _ => Err("expected `exclusive` or `shared`"),
         })?;
         match (mode, permits) {
-            (Some(_), Some(_)) => Err(invalid("permits", "there is a mode too")),
+            (Some(_), Some(_)) => Err(invalid("`permits` conflicts with `mode`")),
             (None, Some(permits)) => Ok(LockMode::Permits(permits)),
             (mode, None) => Ok(mode.unwrap_or_default()),
         }
@@ -121,14 +129,57 @@ impl Parameters {
     /// Checks that nothing is left, such as a parameter that is misspelt.
     pub(super) fn end(&self) -> Result<(), Failure> {
         match self.0.keys().next() {
-            Some(key) => Err(invalid(key, "there is no such parameter here")),
+            Some(key) => Err(invalid(format!("unknown parameter `{key}`"))),
             None => Ok(()),
         }
     }
 }
 
-fn invalid(what: &str, why: impl Display) -> Failure {
-    Failure::Invalid(format!("{what}: {why}"))
+fn invalid(why: impl Into<String>) -> Failure {
+    Failure::Invalid(why.into())
+}
+
+/// Parses a form. A line end that is not percent-encoded comes from `echo` or an editor, and
+/// would name another lock, so it separates parameters as `&` does.
+fn form(text: &[u8]) -> Vec<(String, String)> {
+    let lines = text.split(|byte| matches!(byte, b'\r' | b'\n'));
+    lines
+        .flat_map(|line| form_urlencoded::parse(line).into_owned())
+        .collect()
+}
+
+fn json(text: &[u8]) -> Result<Vec<(String, String)>, Failure> {
+    let mut json = serde_json::Deserializer::from_slice(text);
+    let pairs = json.deserialize_map(Fields);
+    let pairs = pairs.and_then(|pairs| json.end().map(|()| pairs));
+    pairs.map_err(|error| invalid(format!("invalid JSON body: {error}")))
+}
+
+/// Reads the fields of an object as text. A map would silently drop a repeated one.
+struct Fields;
+
+impl<'de> Visitor<'de> for Fields {
+    type Value = Vec<(String, String)>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let mut pairs = Vec::new();
+        while let Some((key, value)) = map.next_entry::<String, Value>()? {
+            match value {
+                Value::Null => {}
+                Value::String(text) => pairs.push((key, text)),
+                Value::Number(number) => pairs.push((key, number.to_string())),
+                _ => {
+                    let why = format!("`{key}` must be a string or a number");
+                    return Err(A::Error::custom(why));
+                }
+            }
+        }
+        Ok(pairs)
+    }
 }
 
 #[cfg(test)]
@@ -137,7 +188,7 @@ mod tests {
 
     #[test]
     fn every_parameter_is_there_once_and_known() {
-        let parse = |form: &str| Parameters::parse(&[form.as_bytes(), b"wait=2s"]);
+        let parse = |form: &str| Parameters::parse("wait=2s", FORM, form.as_bytes());
         let mut parameters = parse("name=a%2Fb+%25%C3%A4&permits=3").expect("a form");
         assert_eq!(parameters.lock().expect("a name").as_str(), "a/b %ä");
         assert_eq!(parameters.wait().expect("a time"), Duration::from_secs(2));

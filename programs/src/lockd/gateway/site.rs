@@ -6,21 +6,18 @@ use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, ORIGIN};
 use hyper::{Method, Request, StatusCode};
 use serde::Serialize;
-use tokio::time::Instant;
 
 use super::failure::Failure;
 use super::parameters::Parameters;
-use super::secret::Secret;
-use super::session::ClientSession;
 use crate::lockc::locks::prefix;
 use crate::lockd::http;
 use crate::lockd::http::answer::{self, Answer, JSON, MAX_LOCKS, empty, json, typed};
 use crate::lockd::tls::check_local;
 use lockservice::config::LONGEST_WAIT;
-use lockservice::server::{Gateway, GatewayClient, GatewayConnection};
+use lockservice::server::{Gateway, GatewayClient, GatewayConnection, GatewaySession, Secret};
 use lockservice::service::{self, LockInfo, SessionTerms};
 use lockservice::transport::{Addr, Stream};
-use lockservice::types::SessionName;
+use lockservice::types::{SessionName, Token};
 
 const SESSION: HeaderName = HeaderName::from_static("lock-session");
 
@@ -129,23 +126,29 @@ impl LockRequest {
         path: &str,
         parameters: Parameters,
     ) -> Result<Answer, Failure> {
-        match (method, path) {
-            (&Method::POST, "/v1/sessions") => self.open(parameters).await,
-            (&Method::POST, "/v1/sessions/renew") => self.renew(&parameters).await,
-            (&Method::DELETE, "/v1/sessions") => self.close(&parameters).await,
-            (&Method::POST, "/v1/locks/acquire") => self.acquire(parameters).await,
-            (&Method::POST, "/v1/locks/release") => self.release(parameters).await,
-            (&Method::GET, "/v1/locks") => self.list(parameters).await,
-            (&Method::GET, "/v1/lock") => self.show(parameters).await,
-            (&Method::GET, "/openapi.json") => Ok(typed(StatusCode::OK, JSON, OPENAPI)),
+        // hyper leaves out the body of the response to a HEAD.
+        match (method.as_str(), path) {
+            ("POST", "/v1/sessions") => self.open(parameters).await,
+            ("DELETE", "/v1/sessions") => self.close(&parameters).await,
+            (_, "/v1/sessions") => Err(Failure::Method("POST, DELETE")),
+            ("POST", "/v1/sessions/renew") => self.renew(&parameters).await,
+            ("POST", "/v1/locks/acquire") => self.acquire(parameters).await,
+            ("POST", "/v1/locks/release") => self.release(parameters).await,
+            (_, "/v1/sessions/renew" | "/v1/locks/acquire" | "/v1/locks/release") => {
+                Err(Failure::Method("POST"))
+            }
+            ("GET" | "HEAD", "/v1/locks") => self.list(parameters).await,
+            ("GET" | "HEAD", "/v1/lock") => self.show(parameters).await,
+            ("GET" | "HEAD", "/openapi.json") => Ok(typed(StatusCode::OK, JSON, OPENAPI)),
+            (_, "/v1/locks" | "/v1/lock" | "/openapi.json") => Err(Failure::Method("GET, HEAD")),
             _ => Err(Failure::NoPath),
         }
     }
 
-    fn session(&self) -> Result<ClientSession<'_>, Failure> {
+    fn session(&self) -> Result<GatewaySession<'_>, Failure> {
         let session = self
             .secret
-            .map(|secret| ClientSession::new(&self.client, secret));
+            .map(|secret| GatewaySession::new(&self.client, secret));
         session.ok_or(Failure::NoSession)
     }
 
@@ -160,7 +163,7 @@ impl LockRequest {
             address: None,
         };
         let opened = OpenedView {
-            session: ClientSession::open(&self.client, terms).await?.to_string(),
+            session: GatewaySession::open(&self.client, terms).await?.to_string(),
             lease_seconds: lease.duration().as_secs(),
         };
         Ok(json(StatusCode::CREATED, &opened))
@@ -181,17 +184,18 @@ impl LockRequest {
 
     async fn acquire(&self, mut parameters: Parameters) -> Result<Answer, Failure> {
         let (name, mode) = (parameters.lock()?, parameters.mode()?);
-        let deadline = Instant::now() + parameters.wait()?;
+        let wait = parameters.wait()?;
         parameters.end()?;
-        let token = self.session()?.acquire(&name, mode, deadline).await?;
+        let token = self.session()?.acquire(&name, mode, wait).await?;
         let token = token.into();
         Ok(json(StatusCode::OK, &AcquiredView { token }))
     }
 
     async fn release(&self, mut parameters: Parameters) -> Result<Answer, Failure> {
         let name = parameters.lock()?;
+        let token = parameters.take("token", str::parse::<Token>)?;
         parameters.end()?;
-        self.session()?.release(&name).await?;
+        self.session()?.release(&name, token).await?;
         Ok(empty())
     }
 

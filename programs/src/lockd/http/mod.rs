@@ -176,7 +176,10 @@ pub(super) fn check_host<T>(request: &Request<T>) -> Result<(), &'static str> {
     if is_this_machine(request) {
         return Ok(());
     }
-    Err("use the address of this machine, such as 127.0.0.1 or localhost")
+    Err(
+        "on a loopback port, the `Host` header must be `localhost` or an IP address: have a \
+         proxy set it",
+    )
 }
 
 fn is_this_machine<T>(request: &Request<T>) -> bool {

@@ -86,7 +86,7 @@ async fn a_web_page_cannot_lock() {
     let request = "GET /v1/locks HTTP/1.1\r\nHost: rebound.example\r\nConnection: close\r\n\r\n";
     let answer = api.send_text(0, request).await.expect("it answers");
     assert!(
-        answer.status == 403 && answer.body.contains("localhost"),
+        answer.status == 403 && answer.body.contains("`Host` header"),
         "{answer:?}"
     );
 }
@@ -135,10 +135,6 @@ async fn names_may_have_any_characters_and_mistakes_are_told() {
     }
     let (status, error) = api.try_acquire(0, "no-secret", "name=a").await;
     assert_eq!((status, &error["error"]), (400, &"no_session".into()));
-    let json = "Content-Type: application/json\r\n";
-    let refused = send(&api, "POST /v1/sessions", json, "{}").await;
-    assert_eq!(refused, (400, "invalid".into()));
-    assert_eq!(send(&api, "PUT /v1/sessions", "", "").await.0, 404);
 }
 
 #[tokio::test]
@@ -164,4 +160,38 @@ async fn a_request_that_waits_ends_when_its_client_is_locked_out() {
     };
     let ((status, denied), ()) = tokio::join!(waits, lock_out);
     assert_eq!((status, &denied["error"]), (401, &"unknown_client".into()));
+}
+
+#[tokio::test]
+async fn a_client_without_the_right_does_not_learn_whether_a_lock_is_held() {
+    for group in [Group::pair(), Group::cluster()] {
+        let policy = format!(
+            "[[identity]]\nname = 'local'\nuid = [{}]\nroles = ['all']\n\
+             [[identity]]\nname = 'ci'\ntoken-sha256 = ['{HASH}']\nroles = ['ci']\n\
+             [role.all]\n'*' = ['lock']\n[role.ci]\n'ci/*' = ['lock']\n",
+            getuid().as_raw()
+        );
+        let file = group.path().join("access.toml");
+        fs::write(&file, policy).expect("a file");
+        let group = group.with(&[format!("--access={}", file.display())]);
+        let api = Api::start_on_sockets(group).await;
+        api.acquire(0, &api.open(0, "").await, "name=app/held")
+            .await;
+        let bearer = format!("\r\nAuthorization: Bearer {TOKEN}");
+        let (_, opened) = api.ask(0, "POST /v1/sessions", &bearer, "").await;
+        let ci = opened["session"].as_str().expect("a secret").to_owned() + &bearer;
+        for name in ["app/held", "app/free"] {
+            assert_eq!(
+                api.try_acquire(0, &ci, &format!("name={name}")).await.0,
+                403
+            );
+            let is_denial = |line: &str| line.contains("denied") && line.contains(name);
+            let is_audited = async || api.group.log(0).lines().any(is_denial);
+            wait_until("the denial is audited", TIMEOUT, is_audited).await;
+        }
+        let unknown = api.send(0, "GET /v1/locks", "Authorization: Bearer x\r\n", "");
+        let unknown = unknown.await.expect("it answers");
+        assert_eq!(unknown.status, 401);
+        assert!(unknown.headers.contains("www-authenticate: Bearer"));
+    }
 }

@@ -4,5 +4,7 @@ mod api;
 mod clients;
 mod examples;
 mod failover;
+mod grants;
 mod openapi;
 mod queue;
+mod requests;

@@ -80,6 +80,7 @@ async fn the_openapi_document_describes_every_request_and_answer() {
         ("post", "/v1/sessions/renew", "", one, ""),
         ("get", "/v1/locks", "?prefix=a", "", ""),
         ("get", "/v1/lock", "?name=a", "", ""),
+        ("post", "/v1/locks/release", "", one, "name=a&token=1"),
         ("post", "/v1/locks/release", "", one, "name=a"),
         ("post", "/v1/locks/release", "", one, "name=a"),
         ("delete", "/v1/sessions", "", one, ""),
@@ -99,7 +100,7 @@ async fn the_openapi_document_describes_every_request_and_answer() {
         let content = &operation["requestBody"]["content"];
         let form_schema = &content["application/x-www-form-urlencoded"]["schema"];
         for parameter in form.split('&').filter_map(|it| Some(it.split_once('=')?.0)) {
-            let known = &form_schema["properties"][parameter];
+            let known = &resolve(&document, form_schema)["properties"][parameter];
             assert!(!known.is_null(), "{line}: `{parameter}` is not described");
             asked.insert((path, parameter));
         }
@@ -111,7 +112,9 @@ async fn the_openapi_document_describes_every_request_and_answer() {
                 "nobody asks {method} {path}"
             );
             let content = &operation["requestBody"]["content"];
-            let form = &content["application/x-www-form-urlencoded"]["schema"]["properties"];
+            let form = &content["application/x-www-form-urlencoded"]["schema"];
+            assert_eq!(form, &content["application/json"]["schema"]);
+            let form = &resolve(&document, form)["properties"];
             for parameter in form.as_object().into_iter().flat_map(|it| it.keys()) {
                 assert!(
                     asked.contains(&(path, parameter)),
@@ -130,4 +133,21 @@ async fn the_openapi_document_describes_every_request_and_answer() {
     ] {
         assert!(seen.contains(name), "no answer has `{name}`");
     }
+}
+
+/// A generated client sends every default.
+#[tokio::test]
+async fn the_defaults_of_the_document_go_together_with_permits() {
+    let api = Api::start(Group::pair()).await;
+    let document = api.ask(0, "GET /openapi.json", "", "").await.1;
+    let content = &document["paths"]["/v1/locks/acquire"]["post"]["requestBody"]["content"];
+    let schema = resolve(
+        &document,
+        &content["application/x-www-form-urlencoded"]["schema"],
+    );
+    let parameters = schema["properties"].as_object().expect("parameters").iter();
+    let defaults = parameters.filter_map(|(name, it)| Some([name, it["default"].as_str()?]));
+    let defaults: Vec<_> = defaults.map(|pair| pair.join("=")).collect();
+    let form = format!("name=a&permits=2&{}", defaults.join("&"));
+    api.acquire(0, &api.open(0, "").await, &form).await;
 }

@@ -1,0 +1,198 @@
+//! Owners that use the gateway, as HTTP clients do: they repeat requests at any server, send
+//! several of one session at once, and abandon some, which run on. They share locks and the model
+//! with the clerks. Parsing HTTP is left out.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::future::select_ok;
+use futures::{FutureExt as _, TryFutureExt as _};
+use lockservice::Server;
+use lockservice::server::{Gateway, GatewayClient, GatewayError, GatewaySession, Secret};
+use lockservice::service::{LockMode, Refusal, SessionTerms};
+use lockservice::transport::Stream;
+use lockservice::types::{Lease, LockName, ServerId, Token};
+use rustix::process::geteuid;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::context::{Context, pass};
+use super::lock_model::now;
+use super::owners::{Owners, lock_name, name};
+use super::rng::Rng;
+
+/// What a request without a response counts as.
+const LOST: Refusal = Refusal::Interrupted;
+
+/// The gateway of each server's latest process.
+#[derive(Clone, Default)]
+pub(crate) struct Gateways(Arc<Mutex<BTreeMap<ServerId, (Handle, Gateway)>>>);
+
+impl Gateways {
+    /// Called in the process of the server.
+    pub(crate) fn publish(&self, id: ServerId, server: &Server) {
+        let mut all = self.0.lock().expect("no panic holds it");
+        all.insert(id, (Handle::current(), server.gateway()));
+    }
+
+    fn connect(&self, id: ServerId) -> Option<(Handle, Gateway)> {
+        self.0.lock().expect("no panic holds it").get(&id).cloned()
+    }
+}
+
+/// Runs one session of an owner.
+pub(crate) async fn session(context: &Context, number: usize, owners: &Owners, rng: Rng) {
+    let mut client = Client {
+        context,
+        number,
+        owners,
+        rng,
+        running: JoinSet::new(),
+    };
+    if let Err(wrong) = client.work().await {
+        context.report_violation(format!("HTTP owner {number}: {wrong}"));
+    }
+}
+
+struct Client<'a> {
+    context: &'a Context,
+    number: usize,
+    owners: &'a Owners,
+    rng: Rng,
+    /// Its requests at the servers.
+    running: JoinSet<()>,
+}
+
+impl Client<'_> {
+    /// Sends a request to any server. It runs on if the response is dropped or comes too late.
+    fn send<T, F, R>(
+        &mut self,
+        request: R,
+    ) -> impl Future<Output = Result<T, GatewayError>> + use<T, F, R>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, GatewayError>> + Send,
+        R: FnOnce(GatewayClient) -> F + Send + 'static,
+    {
+        let (respond, response) = oneshot::channel();
+        let server = self.context.any_server(&mut self.rng);
+        let delay = self.rng.pick(&[5, 5, 5, 30, 200]);
+        let delay = self.rng.millis(0..delay);
+        let hangs_up = self.rng.one_in(10).then(|| self.rng.millis(0..100));
+        if let Some((process, gateway)) = self.context.gateways().connect(server) {
+            let serve = async move {
+                pass(delay).await;
+                let stream = Stream::of_user(tokio::io::duplex(1).0, geteuid().as_raw());
+                let connection = gateway.connect(&stream, "http".to_owned())?;
+                let request = request(connection.client(None).ok()?);
+                let result = timeout(hangs_up.unwrap_or(Duration::from_hours(1)), request).await;
+                respond.send(result.ok()?).ok()
+            };
+            self.running.spawn_on(serve.map(drop), &process);
+        }
+        let response = timeout(4 * self.owners.lease, response);
+        async move {
+            pass(Duration::from_millis(5)).await;
+            response.await.map_err(|_| LOST)?.map_err(|_| LOST)?
+        }
+    }
+
+    async fn work(&mut self) -> Result<(), String> {
+        let terms = SessionTerms::nameless(Lease::new(self.owners.lease).expect("a lease"));
+        let terms = Arc::unwrap_or_clone(terms);
+        let open = async move |client| Ok(GatewaySession::open(&client, terms).await?);
+        let Ok(secret) = self.send(open).await else {
+            pass(self.owners.hedge_delay).await;
+            return Ok(());
+        };
+        for _ in 0..self.rng.within(1..12) {
+            if self.context.is_over() || !self.take_turn(secret).await? {
+                break;
+            }
+        }
+        let close = async move |client| Ok(GatewaySession::new(&client, secret).close().await?);
+        // Otherwise its lease ends it.
+        let _ = self.send(close).await;
+        Ok(())
+    }
+
+    /// Tries to acquire, hold and release a lock. Returns whether the session can be used again.
+    async fn take_turn(&mut self, secret: Secret) -> Result<bool, String> {
+        let name = lock_name(name(self.rng.within(0..self.owners.locks)));
+        let mode = match self.rng.within(0..9) {
+            0 => LockMode::Shared,
+            1 => LockMode::Permits(NonZeroU32::MIN.saturating_add(1)),
+            _ => LockMode::Exclusive,
+        };
+        let sent = now();
+        let attempts = (0..self.rng.within(1..5)).map(|_| {
+            let wait = self.rng.pick(&[1, 50, 200, self.owners.lease_millis()]);
+            let (name, wait) = (name.clone(), self.rng.millis(0..wait));
+            let acquire = async move |client| {
+                let session = GatewaySession::new(&client, secret);
+                session.acquire(&name, mode, wait).await
+            };
+            self.send(acquire).boxed_local()
+        });
+        let token = match select_ok(attempts).map_ok(|(token, _)| token).await {
+            Ok(token) => token,
+            Err(GatewayError::Refused(Refusal::UnknownSession)) => return Ok(false),
+            Err(_) => return Ok(true),
+        };
+        self.context.note_owner_answer(self.number);
+        let (model, until) = (self.context.model(), sent + self.owners.lease);
+        model.granted_over_http(&name, token, mode, until)?;
+        self.hold(secret, &name, token, until).await?;
+        model.given_up_over_http(&name, token);
+        Ok(self.release(secret, &name, token).await)
+    }
+
+    /// Holds a lock for a while, and checks that renewals report it.
+    async fn hold(
+        &mut self,
+        secret: Secret,
+        name: &LockName,
+        token: Token,
+        mut until: Duration,
+    ) -> Result<(), String> {
+        let model = self.context.model();
+        for _ in 0..self.rng.within(1..3) {
+            pass(self.rng.millis(0..self.owners.hold)).await;
+            let sent = now();
+            let renew =
+                async move |client| Ok(GatewaySession::new(&client, secret).renew().await?);
+            match self.send(renew).await {
+                Ok(tokens) if tokens.contains(&token) => {
+                    until = sent + self.owners.lease;
+                    model.renewed_over_http(name, token, until);
+                }
+                Ok(_) => return model.taken_over_http(name, token),
+                Err(GatewayError::Refused(Refusal::UnknownSession)) if now() < until => {
+                    return Err(format!("its session has ended before {until:?}"));
+                }
+                Err(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the lock is certainly released. Only a release by token may be abandoned.
+    async fn release(&mut self, secret: Secret, name: &LockName, token: Token) -> bool {
+        let (token, copies) = self
+            .rng
+            .pick(&[(None, 1), (Some(token), 1), (Some(token), 3)]);
+        let attempts = (0..copies).map(|_| {
+            let name = name.clone();
+            let release = async move |client| {
+                let session = GatewaySession::new(&client, secret);
+                session.release(&name, token).await
+            };
+            self.send(release).boxed_local()
+        });
+        select_ok(attempts).await.is_ok()
+    }
+}
