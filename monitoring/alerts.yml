@@ -63,16 +63,21 @@ groups:
           description: After that, no client and no other server can connect to it.
 
       - alert: LockdNearLimit
-        expr: |
-          label_replace(sum without (kind) (lockd_locks), "resource", "locks", "", "") > on (instance, resource) 0.8 * lockd_limit
-          or label_replace(lockd_sessions, "resource", "sessions", "", "") > on (instance, resource) 0.8 * lockd_limit
-          or label_replace(lockd_connections{purpose="client"}, "resource", "connections", "", "") > on (instance, resource) 0.8 * lockd_limit
-          or label_replace(lockd_state_bytes, "resource", "state_bytes", "", "") > on (instance, resource) 0.8 * lockd_limit
+        expr: lockd_usage / lockd_limit > 0.8
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has used 80 % of its {{ $labels.resource }}"
           description: Beyond the limit, requests are refused. See "Limits" in docs/operations.md.
+
+      # Bursts of calls, and the quota of calls per second, fall between two scrapes of a gauge.
+      - alert: LockdOverloaded
+        expr: sum by (instance) (rate(lockd_requests_total{result="overloaded"}[5m])) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing requests at a limit or a quota"
+          description: The error that clients get names the limit.
 
       - alert: LockdNearQuota
         expr: max by (job, identity, resource) (lockd_identity_usage / lockd_identity_quota) > 0.8

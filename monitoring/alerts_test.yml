@@ -11,10 +11,8 @@ tests:
       - { series: 'lockd_role{job="lockd", instance="a", role="primary"}', values: "1x30" }
       - { series: 'lockd_role{job="lockd", instance="b", role="backup"}', values: "1x30" }
       - { series: 'lockd_view{job="lockd", instance="a"}', values: "1 2 3 3x28" }
-      - { series: 'lockd_locks{job="lockd", instance="a", kind="owned"}', values: "4x30" }
-      - { series: 'lockd_locks{job="lockd", instance="a", kind="unowned"}', values: "3x30" }
-      - { series: 'lockd_connections{job="lockd", instance="a", purpose="client"}', values: "7x30" }
-      - { series: 'lockd_connections{job="lockd", instance="a", purpose="server"}', values: "2x30" }
+      - { series: 'lockd_usage{job="lockd", instance="a", resource="locks"}', values: "7x30" }
+      - { series: 'lockd_usage{job="lockd", instance="a", resource="connections"}', values: "7x30" }
       - { series: 'lockd_limit{job="lockd", instance="a", resource="connections"}', values: "10x30" }
       - { series: 'lockd_limit{job="lockd", instance="a", resource="locks"}', values: "10x30" }
       - { series: 'lockd_identity_usage{job="lockd", instance="a", identity="ci", resource="locks"}', values: "7x30" }
@@ -39,7 +37,8 @@ tests:
       - { series: 'lockd_answers{job="other", instance="d"}', values: "1x30" }
       - { series: 'lockd_view{job="lockd", instance="a"}', values: "1+1x30" }
       - { series: 'lockd_locks{job="lockd", instance="a", kind="owned"}', values: "5x30" }
-      - { series: 'lockd_locks{job="lockd", instance="a", kind="unowned"}', values: "4x30" }
+      - { series: 'lockd_usage{job="lockd", instance="a", resource="locks"}', values: "10x30" }
+      - { series: 'lockd_requests_total{job="lockd", instance="a", method="lock", result="overloaded"}', values: "0+1x30" }
       - { series: 'lockd_limit{job="lockd", instance="a", resource="locks"}', values: "10x30" }
       - { series: 'lockd_identity_usage{job="lockd", instance="a", identity="ci", resource="locks"}', values: "9x30" }
       - { series: 'lockd_identity_quota{job="lockd", instance="a", identity="ci", resource="locks"}', values: "10x30" }
@@ -76,3 +75,4 @@ tests:
           - { labels: '{alertname="LockdDenials"}', value: 1 }
           - { labels: '{alertname="LockdReloadRefused"}', value: 1 }
           - { labels: '{alertname="LockdAuditLinesLost"}', value: 1 }
+          - { labels: '{alertname="LockdOverloaded"}', value: 1 }

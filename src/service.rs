@@ -30,7 +30,7 @@ pub use self::access::{AccessStatus, Denial, Right};
 pub(crate) use self::dispatch::tests::exchanges;
 pub use self::dispatch::{Dispatch, RequestHandler};
 pub use self::extensible::Extensible;
-pub use self::limits::{DifferentLimits, StateLimits};
+pub use self::limits::{DifferentLimits, LimitUsage, StateLimits};
 pub(crate) use self::listing::find_locks;
 pub use self::obstacle::Obstacle;
 pub use self::owned::{

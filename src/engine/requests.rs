@@ -69,6 +69,7 @@ impl UsageQuery {
 pub(crate) struct Requests {
     driver: mpsc::Sender<FromClient>,
     calls: Arc<Semaphore>,
+    max_calls: usize,
 }
 
 /// A request that was sent to the driver.
@@ -83,8 +84,14 @@ impl Requests {
     /// Accepts up to `calls` unanswered requests.
     pub(super) fn new(calls: usize) -> (Self, mpsc::Receiver<FromClient>) {
         let (driver, inbox) = mpsc::channel(INBOX);
-        let calls = Arc::new(Semaphore::new(calls.min(Semaphore::MAX_PERMITS)));
-        (Self { driver, calls }, inbox)
+        let max_calls = calls.min(Semaphore::MAX_PERMITS);
+        let calls = Arc::new(Semaphore::new(max_calls));
+        let requests = Self {
+            driver,
+            calls,
+            max_calls,
+        };
+        (requests, inbox)
     }
 
     /// Submits a request immediately; the future waits until its answer is safe.
@@ -145,7 +152,9 @@ impl Requests {
     pub(super) async fn status(&self) -> EngineStatus {
         let (to, status) = oneshot::channel();
         let _ = self.driver.send(FromClient::Status { to }).boxed().await;
-        status.await.unwrap_or_default()
+        let mut status = status.await.unwrap_or_default();
+        status.usage.calls = (self.max_calls - self.calls.available_permits()) as u64;
+        status
     }
 
     /// Replaces the quotas of all identities.

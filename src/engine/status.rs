@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::service::{DifferentLimits, MemberStatus, Obstacle, RoleName};
+use crate::service::{DifferentLimits, LimitUsage, MemberStatus, Obstacle, RoleName};
 use crate::types::{ClusterId, Digest, OpNumber, View};
 
 /// The part of [`ServerStatus`](crate::service::ServerStatus) that the engine knows.
@@ -44,4 +44,6 @@ pub struct EngineStatus {
     pub state_bytes: u64,
     /// New locks are refused from this estimate on, if not from the server's own limit on.
     pub state_limit: Option<u64>,
+    /// What counts against the other limits.
+    pub usage: LimitUsage,
 }

@@ -156,6 +156,7 @@ impl Shared {
             #[cfg(not(feature = "tls"))]
             certificate: None,
             access,
+            usage: Some(status.usage),
         }
     }
 }

@@ -18,6 +18,18 @@ pub struct StateLimits {
     pub memory: Option<u64>,
 }
 
+/// What counts against the limits of a server, in the units of those limits.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LimitUsage {
+    /// Sessions. Each 256 bytes of their names and addresses count as one more.
+    pub clients: u64,
+    /// Held locks, queue entries and retentions. An owned lock counts as two.
+    pub locks: u64,
+    /// Calls in flight.
+    pub calls: u64,
+}
+
 /// The limits of two servers that do not have the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DifferentLimits {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AccessStatus, DifferentLimits, Obstacle, RoleName};
+use super::{AccessStatus, DifferentLimits, LimitUsage, Obstacle, RoleName};
 use crate::types::{ClusterId, Digest, MemberId, OpNumber, ProcessId, ServerId, Term, View};
 
 /// The additional status of a member of a cluster of three or five servers.
@@ -97,6 +97,8 @@ pub struct ServerStatus {
     pub certificate: Option<Duration>,
     /// Its access policy; `None` if everybody may do everything.
     pub access: Option<AccessStatus>,
+    /// What counts against its limits; `None` from a release that does not report it.
+    pub usage: Option<LimitUsage>,
 }
 
 impl ServerStatus {
@@ -143,6 +145,7 @@ impl ServerStatus {
             version: String::new(),
             certificate: None,
             access: None,
+            usage: None,
         }
     }
 }

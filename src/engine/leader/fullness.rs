@@ -9,7 +9,7 @@ mod tests;
 use super::LeaderEvent;
 use crate::config::{Limits, TEXT_BYTES_PER_CLIENT};
 use crate::machine::{Machine, footprint};
-use crate::service::Resource;
+use crate::service::{LimitUsage, Resource};
 
 /// What was last reported. Each state is reported once while use rises, and again after it has
 /// fallen.
@@ -55,6 +55,15 @@ pub(super) fn lacking_for_client(machine: &Machine, limits: &Limits) -> Option<R
         Some(Resource::Memory)
     } else {
         None
+    }
+}
+
+/// What the state uses of the limits, counted as the refusals above count it.
+pub(crate) fn limit_usage(machine: &Machine) -> LimitUsage {
+    LimitUsage {
+        clients: clients(machine),
+        locks: held(machine),
+        ..LimitUsage::default()
     }
 }
 

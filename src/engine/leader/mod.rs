@@ -36,6 +36,7 @@ use std::time::Duration;
 
 pub use self::event::{LeaderEvent, SessionOwner};
 use self::fullness::Fullness;
+pub(crate) use self::fullness::limit_usage;
 use self::last_seen::LastSeen;
 use self::leases::Leases;
 pub(crate) use self::plan::{Basis, Plan};

@@ -19,6 +19,7 @@ use super::core::{Core, Effect, Fault, Input, Reply, Settings};
 use super::entry::Round;
 use super::raft::{Consensus, FromLog, Stopped};
 use super::raft_state::{RaftRole, RaftState};
+use crate::engine::leader::limit_usage;
 use crate::engine::report::report_leader;
 use crate::engine::requests::{FromClient, ReplyTo};
 use crate::engine::{EngineStatus, LoadCounter, Now};
@@ -280,6 +281,7 @@ impl Driver {
             unowned_locks: machine.unowned_locks(),
             waiters: machine.waiters(),
             state_bytes: machine.footprint(),
+            usage: limit_usage(machine),
             ..EngineStatus::default()
         }
     }

@@ -4,8 +4,8 @@
 //! identities in the access policy. So the number of series has a limit, whatever clients do.
 
 mod output;
+mod usage;
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -27,9 +27,6 @@ use lockservice::service::{RoleName, ServerStatus};
 
 const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-
-/// How many identities have series of their own.
-const MAX_IDENTITIES: usize = 200;
 
 /// How long a server may take to say what its identities use. Without that, the rest is returned.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -83,8 +80,8 @@ impl Collector for Scrape {
             servers: &self.0,
         };
         state(&mut output)?;
-        limits(&mut output)?;
-        identities(&mut output)?;
+        usage::limits(&mut output)?;
+        usage::identities(&mut output)?;
         member(&mut output)?;
         counts(&mut output)?;
         process_metrics(&mut output)
@@ -196,74 +193,6 @@ fn state(output: &mut Output<'_, '_>) -> fmt::Result {
                 .and_then(|status| status.access.as_ref());
             let sample = access.map(|it| (vec![("digest", it.policy.to_string())], 1.0));
             sample.into_iter().collect()
-        },
-    )
-}
-
-fn limits(output: &mut Output<'_, '_>) -> fmt::Result {
-    let help = "The limits of the server. New locks, sessions and connections are refused there.";
-    output.gauges("lockd_limit", help, |server| {
-        let Some(limits) = &server.limits else {
-            return vec![];
-        };
-        let state_bytes = server.status.as_ref().and_then(|status| status.state_limit);
-        let limits = [
-            ("connections", Some(limits.connections as u64)),
-            ("sessions", Some(limits.clients)),
-            ("locks", Some(limits.locks)),
-            ("state_bytes", state_bytes),
-        ];
-        let samples = limits.into_iter().filter_map(|(resource, limit)| {
-            Some((vec![("resource", resource.to_owned())], limit? as f64))
-        });
-        samples.collect()
-    })
-}
-
-/// What the clients of each identity of the access policy use, and what they may use.
-fn identities(output: &mut Output<'_, '_>) -> fmt::Result {
-    let sample = |identity: &str, resource: &str, value: u64| {
-        let labels = [("identity", identity), ("resource", resource)];
-        let labels = labels.map(|(label, value)| (label, value.to_owned()));
-        (labels.to_vec(), value as f64)
-    };
-    output.gauges(
-        "lockd_identity_usage",
-        "What the clients of an identity use. Only connections are those of this server alone.",
-        |server| {
-            let mut used = BTreeMap::<_, u64>::new();
-            for (index, it) in server.usage.iter().enumerate() {
-                let identity = if index < MAX_IDENTITIES {
-                    &it.name
-                } else {
-                    "other"
-                };
-                *used.entry((identity, "connections")).or_default() += it.connections as u64;
-                *used.entry((identity, "sessions")).or_default() += it.sessions;
-                *used.entry((identity, "locks")).or_default() += it.locks;
-            }
-            let used = used.into_iter();
-            used.map(|((identity, resource), used)| sample(identity, resource, used))
-                .collect()
-        },
-    )?;
-    output.gauges(
-        "lockd_identity_quota",
-        "What the clients of an identity may use.",
-        |server| {
-            let identities = server.usage.iter().take(MAX_IDENTITIES);
-            let quotas = identities.flat_map(|it| {
-                let quotas = [
-                    ("connections", it.quotas.connections),
-                    ("sessions", it.quotas.sessions),
-                    ("locks", it.quotas.locks),
-                ];
-                let quotas = quotas.into_iter();
-                quotas.filter_map(|(resource, quota)| {
-                    Some(sample(&it.name, resource, quota?.get().into()))
-                })
-            });
-            quotas.collect()
         },
     )
 }

@@ -371,6 +371,35 @@ async fn what_each_identity_uses_is_told() {
     }
 }
 
+/// The alert `LockdNearLimit` divides the usage by the limit.
+#[tokio::test]
+async fn usage_has_reached_the_limit_when_refusals_begin() {
+    let limits = ["--max-locks=10", "--max-clients=6"].map(str::to_owned);
+    // The primary has the default limits, and applies those of its backup.
+    let mut pair = Group::pair();
+    pair.start_next().await;
+    for group in [pair, Group::cluster()] {
+        let mut group = group.with(&limits);
+        group.start_all().await;
+        let (mut clerks, mut guards) = (vec![group.clerk().await], Vec::new());
+        while let Ok(guard) = clerks[0].acquire(guards.len().to_string()).await {
+            guards.push(guard);
+        }
+        assert_eq!(guards.len(), 5);
+        while let Ok(clerk) = Clerk::connect(group.servers()).await {
+            clerks.push(clerk);
+        }
+        let is_full = async || {
+            let series = scrape(&group, 0).await;
+            ["connections", "calls", "sessions", "locks"].map(|resource| {
+                let of = |metric| series[&format!(r#"{metric}{{resource="{resource}"}}"#)];
+                of("lockd_usage") >= of("lockd_limit")
+            }) == [false, false, true, true]
+        };
+        wait_until("sessions and locks are at their limits", TIMEOUT, is_full).await;
+    }
+}
+
 /// Locks one name for each number, which begins with `prefix`.
 async fn lock_all(clerk: &Clerk, prefix: &str, numbers: Range<u32>) {
     let calls = iter(numbers).map(|number| clerk.lock(format!("{prefix}/{number}")));

@@ -1,37 +1,19 @@
-use std::time::Duration;
-
 use super::*;
-use crate::types::{Digest, OpNumber, ProcessId, ServerId, View};
+use crate::types::{Digest, OpNumber, ServerId, View};
 
 fn pair() -> [ServerStatus; 2] {
     let primary = ServerStatus {
-        server: Some(ServerId::A),
         role: RoleName::Primary,
         view: Some(View::first(ServerId::A)),
         op: OpNumber(7),
         digest: Digest(1),
         acked: Some(OpNumber(7)),
         in_sync: true,
-        unconfirmed: false,
-        last_contact: None,
-        obstacle: None,
-        member: None,
-        different_limits: None,
-        cluster: None,
         clients: 2,
         locks: 3,
         unowned_locks: 3,
-        waiters: 0,
-        uptime: Duration::ZERO,
         state_bytes: 2_560,
-        state_limit: None,
-        memory_limit: None,
-        process: ProcessId::from_u128(1),
-        cpu_time: Duration::ZERO,
-        busy_poll: Duration::ZERO,
-        version: String::new(),
-        certificate: None,
-        access: None,
+        ..ServerStatus::starting(ServerId::A)
     };
     let backup = ServerStatus {
         server: Some(ServerId::B),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::primary::ReplicationMode;
 use super::replication_queue::ReplicationQueue;
 use super::{Core, EngineStatus, Now, Role};
+use crate::engine::leader::limit_usage;
 use crate::engine::pair::protocol::{Introduction, PeerState};
 use crate::machine::Machine;
 use crate::service::{Obstacle, RoleName};
@@ -59,6 +60,7 @@ impl<T> Core<T> {
             waiters: machine.map_or(0, Machine::waiters),
             state_bytes: machine.map_or(0, Machine::footprint),
             state_limit: limits.memory.map(|_| limits.lock_bytes()),
+            usage: machine.map(limit_usage).unwrap_or_default(),
         }
     }
 
