@@ -1,44 +1,235 @@
 #!/bin/sh
 # Runs a command while it holds a lock: lock.sh NAME COMMAND [ARGUMENT...]
-# LOCK_URLS names the `lockd --http` of all servers: "http://10.0.0.1:5190 http://10.0.0.2:5190"
+#
+# LOCK_URLS           the `lockd --http` of all servers: "http://10.0.0.1:5190 http://10.0.0.2:5190"
+# LOCK_LEASE_SECONDS  the lease: 30 by default, at least 10
+#
+# Waits up to 30 s for the lock, and exits with 1 without it. The command gets its fencing token in
+# LOCK_TOKEN, and the script exits with the command's status.
+#
+# If the lock is broken, or not renewed for two thirds of the lease, the command and the processes
+# that it started get SIGTERM, and SIGKILL a sixth of the lease later. A status of 0 becomes 75.
+#
+# It cannot stop processes of another user (sudo), work handed to a daemon or another machine, what
+# the command leaves running when it exits by itself, or anything while the watchdog below is
+# paused or killed. Against those, have the resource check the token.
+#
+# Variables begin with `_`, so that they do not overwrite the command's environment.
 set -eu
 
-# Asks one server after the other until one can answer. Takes a path, and options of curl.
-ask() {
-    path=$1
+fail() {
+    printf 'lock.sh: %s\n' "$1" >&2
+    exit "${2:-1}"
+}
+
+# Prints a time in seconds. Both clocks count a suspend, but only the second can be set back.
+now() {
+    if [ -r /proc/uptime ]; then cut -d. -f1 /proc/uptime; else date +%s; fi
+}
+
+# request URL SECONDS [CURL OPTION...] sets _sent, _code and _reply. Fails if it should be retried.
+request() {
+    _sent=$(now) _target=$1
     shift
-    for _ in 1 2 3; do
-        for url in $LOCK_URLS; do
-            answer=$(curl -s -m 40 -H "Lock-Session: $session" -w ' %{http_code}' "$@" \
-                "$url$path") || continue
-            case $answer in
-                *' 2'??) echo "${answer% *}"; return ;;
-                *' 429' | *' 503') ;; # another server, or later
-                *) echo "$answer" >&2; return 1 ;;
-            esac
-        done
-        sleep 1
+    # The session is a secret, and `ps` shows arguments to every user.
+    _reply=$(echo "header = \"Lock-Session: $_session\"" |
+        curl -gs -K - -w ' %{http_code}' -m "$@" "$_target") || _reply=' 000'
+    _code=${_reply##* }
+    case $_code in 000 | 408 | 429 | 5??) return 1 ;; esac
+}
+
+next_server() {
+    _urls="${_urls#* }${_urls%% *} "
+}
+
+# try_each PATH [CURL OPTION...] tries each server once, starting with the last one that replied.
+try_each() {
+    _path=$1
+    shift
+    for _url in $_urls; do
+        if request "$_url$_path" 3 "$@"; then return 0; fi
+        next_server
     done
     return 1
 }
 
-lock=$1
-shift
-session= command= renewals=
-session=$(ask /v1/sessions -d lease=30s | sed -n 's/.*"session": "\(.*\)".*/\1/p')
-trap 'kill $renewals 2>/dev/null || :; ask /v1/sessions -X DELETE >/dev/null' EXIT
-trap 'exit 143' INT TERM
-LOCK_TOKEN=$(ask /v1/locks/acquire -d wait=30s --data-urlencode "name=$lock" |
-    sed -n 's/.*"token": \([0-9]*\).*/\1/p')
-[ "$LOCK_TOKEN" ]
-export LOCK_TOKEN
+# The same for three rounds. Exits unless the request succeeds.
+ask() {
+    for _round in 1 2 3; do
+        if try_each "$@"; then
+            case $_code in 2??) return 0 ;; *) fail "$_reply" ;; esac
+        fi
+        sleep 1
+    done
+    fail "no server responded: $LOCK_URLS"
+}
 
-"$@" &
-command=$!
-trap 'kill $command; wait $command' INT TERM
-# If the lock cannot be kept, the command ends before others can get it.
-while sleep 10 && kill -0 $command; do
-    ask /v1/sessions/renew -m 2 -X POST | grep -qw "$LOCK_TOKEN" || kill $command
-done >/dev/null 2>&1 &
-renewals=$!
-wait $command
+# Prints a field of the reply: a number, a secret, or numbers with commas between them.
+field() {
+    printf '%s\n' "$(printf %s "$_reply" | tr -d ' \n"[')" |
+        sed -n "s/.*[{,]$1:\([^]}:]*\)[]},].*/\1/p"
+}
+
+reply_has_token() {
+    case ,$(field tokens), in *,"$LOCK_TOKEN",*) ;; *) return 1 ;; esac
+}
+
+# A silent server looks like a long wait, so each request is cut short and repeated at the next
+# server that renews the lease. The session keeps its place in the queue.
+acquire() {
+    _until=$(($(now) + 30))
+    while _wait=$((_until - $(now))) && [ "$_wait" -gt 0 ]; do
+        if request "${_urls%% *}/v1/locks/acquire" $((_lease / 3)) -d "wait=${_wait}s" "$@"; then
+            case $_code in 200) return 0 ;; *) fail "$_reply" ;; esac
+        fi
+        sleep 1
+        next_server
+        ask /v1/sessions/renew -X POST
+    done
+    ask /v1/locks/acquire "$@"
+}
+
+# Prints "PID STATE PARENT" for each process, and "PID" for those with _mark in their environment.
+processes() {
+    if [ -r /proc/self/status ]; then
+        cat /proc/[0-9]*/status |
+            LC_ALL=C awk '/^State:/ { s = $2 } /^Pid:/ { pid = $2 } /^PPid:/ { print pid, s, $2 }'
+        grep -l "$_mark" /proc/[0-9]*/environ | cut -d/ -f3
+    else
+        ps -A -o pid= -o state= -o ppid=
+        ps axeww | LC_ALL=C awk "/${_mark%=*}[=]/ { print \$1 }"
+    fi 2>/dev/null
+}
+
+# Updates _job, the command's live processes: descendants, and orphans by their mark. Fails if there
+# are none. A process group would be simpler, but sh cannot make one without a terminal, and with
+# one it would take the terminal from the rest of a pipeline.
+find_job() {
+    _job=$(processes | awk -v known="$_job" '
+        BEGIN { split(known, pids); for (i in pids) job[pids[i]] }
+        NF == 1 { job[$1] }
+        NF > 2 && $2 !~ /^Z/ { parent[$1] = $3 }
+        END {
+            do {
+                grew = 0
+                for (pid in parent) if (!(pid in job) && (parent[pid] in job)) grew = job[pid] = 1
+            } while (grew)
+            for (pid in job) if (pid in parent) printf "%s ", pid
+        }')
+    [ "$_job" ]
+}
+
+signal_job() {
+    find_job || return 1
+    for _pid in $_job; do kill -s "$1" "$_pid" 2>/dev/null || :; done
+}
+
+# Renews the lease at one server until the watchdog is gone. Prints "lost", or when each successful
+# renewal was sent: the lease runs from then, however late the reply is.
+renew_at() {
+    _due=$((_sent + _lease / 3))
+    while sleep 1 && echo; do
+        if [ "$(now)" -ge "$_due" ] && request "$1/v1/sessions/renew" $((_lease / 3)) -X POST; then
+            case $_reply in
+                *'"tokens"'*' 200')
+                    if reply_has_token; then echo "$_sent"; else echo lost; fi
+                    _due=$((_sent + _lease / 3))
+                    ;;
+                *' 410') echo lost ;;
+            esac
+        fi
+    done
+}
+
+# Prints what all renewals report, and an empty line each second. No server delays another.
+events() {
+    for _url in $_urls; do renew_at "$_url" & done
+    while sleep 1 && echo; do :; done &
+}
+
+# Reads events until the job has ended, or stops the job in time. It never waits for the network.
+watchdog() {
+    while read -r _event && [ "$_event" != lost ]; do
+        kill -0 "$_command" || find_job || return 0
+        if [ "${_event:-0}" -gt "$_sent" ]; then _sent=$_event; fi
+        [ "$(now)" -lt $((_sent + _stop_after)) ] || break
+    done
+    trap '' USR1
+    # After a pause, the grace may be over already.
+    _until=$(($(now) + _lease / 6)) _latest=$((_sent + _lease * 5 / 6))
+    [ "$_until" -le "$_latest" ] || _until=$_latest
+    signal_job TERM
+    while [ "$(now)" -lt "$_until" ] && find_job; do sleep 1; done
+    # A stopped process cannot start another between the search and the kill.
+    while signal_job STOP && signal_job KILL; do sleep 1; done
+    return 75
+}
+
+# Signals to the whole process group, such as Ctrl-C and Ctrl-Z, must not end the protection.
+shield() {
+    trap '' HUP INT QUIT TERM TSTP TTIN TTOU
+    exec 2>/dev/null
+}
+
+# Like `wait`, but continues after a signal.
+wait_for() {
+    _before='' _result=127
+    while [ "$_signals" != "$_before" ]; do
+        _before=$_signals
+        wait "$1"
+        _waited=$?
+        # A shell may forget a status once it has reported it.
+        [ "$_waited" = 127 ] || _result=$_waited
+    done
+    return "$_result"
+}
+
+[ $# -gt 0 ] || fail 'usage: lock.sh NAME COMMAND [ARGUMENT...]' 2
+_urls='' _session='' _job='' _signals=0 _lease=${LOCK_LEASE_SECONDS:-30}
+for _url in ${LOCK_URLS-}; do _urls="$_urls${_url%/} "; done
+[ "$_urls" ] || fail 'LOCK_URLS must list the URLs of the servers' 2
+case $_lease in
+    *[!0-9]* | 0* | ?) fail "LOCK_LEASE_SECONDS must be a whole number from 10, not $_lease" 2 ;;
+esac
+_stop_after=$((_lease * 2 / 3))
+for _tool in curl awk; do command -v "$_tool" >/dev/null || fail "$_tool is not installed"; done
+
+trap 'exit 143' HUP INT QUIT TERM
+ask /v1/sessions -d "lease=${_lease}s"
+_session=$(field session)
+trap 'try_each /v1/sessions -X DELETE || :' EXIT
+acquire --data-urlencode "name=$1"
+shift
+LOCK_TOKEN=$(field token)
+[ "$LOCK_TOKEN" ] || fail "expected a token, got $_reply"
+export LOCK_TOKEN
+# The grant may be old by now, so the deadline counts from a renewal.
+ask /v1/sessions/renew -X POST
+if ! reply_has_token || [ "$(now)" -ge $((_sent + _stop_after)) ]; then
+    fail 'the lock was lost before the command started'
+fi
+
+set +e
+_mark="UNDER_LOCK_$$_$LOCK_TOKEN=1"
+trap '_signals=1' HUP INT QUIT TERM
+# sh gives a background command /dev/null as stdin, so ours is passed on by another descriptor.
+(exec 7<&0) 2>/dev/null || exec </dev/null
+{ (export "${_mark?}" && exec "$@") <&7 7<&- & } 7<&0
+_command=$! _job=$!
+# A writer before us in a pipeline must notice when the command stops reading.
+exec </dev/null >/dev/null
+(shield && events) | (shield && watchdog) &
+_watchdog=$!
+trap '_signals=$((_signals + 1)); signal_job TERM' HUP INT QUIT TERM
+[ "$_signals" = 0 ] || signal_job TERM
+
+# Without stderr, or the shell would report each process that a signal has ended.
+{
+    wait_for "$_command"
+    _status=$?
+    # After a signal, the lock is held until the last process of the job has exited.
+    [ "$_signals" != 0 ] || kill -s USR1 "$_watchdog"
+    wait_for "$_watchdog"
+} 2>/dev/null
+[ $? != 75 ] || fail 'the lock was lost, so the command was stopped' $((_status ? _status : 75))
+exit "$_status"

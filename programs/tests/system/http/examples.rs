@@ -1,47 +1,150 @@
-//! The examples for other languages.
+//! The HTTP examples: no work goes on once the next holder has the lock.
 
-use std::path::Path;
-use std::process::{self, Stdio};
+use std::os::unix::process::ExitStatusExt as _;
+use std::process;
 
-use rustix::process::{Pid, Signal, kill_process};
-use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::process::{Child, Command};
+use futures::future::join_all;
+use rustix::process::Signal;
+use tempfile::NamedTempFile;
+use tokio::io::{AsyncWriteExt as _, copy, copy_bidirectional, sink};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::process::Command;
+use tokio::sync::watch;
 
 use super::api::Api;
 use crate::support::group::Group;
+use crate::support::program::Program;
 use crate::support::say_skipped;
 
-/// Whether an example can run here. Otherwise it says so.
-fn has(program: &str) -> bool {
-    let mut command = process::Command::new(program);
-    let is_there = command.arg("--version").output().is_ok();
-    if !is_there {
-        say_skipped(format!("there is no {program}"));
+/// Runs `$WORK` as a grandchild. Every script here is run by `sh` in the examples' directory.
+const SHELL: &str = r#"exec sh lock.sh "$NAME" sh -c 'sh -c "$WORK"; :'"#;
+
+/// Runs `$BLOCK` under the lock.
+const PYTHON: &str = r#"exec python3 -uBc "$PROGRAM""#;
+
+const PROGRAM: &str = r#"
+import contextlib, os, subprocess, threading, time, lock
+def hold():
+    with lock.lock(os.environ["NAME"], os.getenv("WAIT", "1m"), lease_seconds=10) as token:
+        os.environ["LOCK_TOKEN"] = str(token)
+        exec(os.getenv("BLOCK", """subprocess.run('sh -c "$WORK"; :', shell=True)"""))
+threading.Thread(target=hold).start() if os.getenv("THREAD") else hold()
+"#;
+
+/// Prints its token, and then a line if it lives to see `$FLAG` removed.
+const WORK: &str = r#"trap "${ON_TERM-}" TERM; echo $LOCK_TOKEN
+while [ -e "$FLAG" ]; do sleep 0.2; done; echo working"#;
+
+/// The same for a Python block that swallows the interrupt.
+const STUBBORN: &str = r#"
+print(token)
+while os.path.exists(os.environ["FLAG"]):
+    with contextlib.suppress(KeyboardInterrupt): time.sleep(0.2)
+print("working")"#;
+
+/// Starts the servers, or says that the test is skipped.
+async fn start(group: Group) -> Option<Api> {
+    for program in ["curl", "python3"] {
+        let version = process::Command::new(program).arg("--version").output();
+        if !version.is_ok_and(|output| output.status.success()) {
+            say_skipped(format!("the HTTP examples need {program}"));
+            return None;
+        }
     }
-    is_there
+    Some(Api::start(group).await)
 }
 
-/// A command that runs an example.
-fn example(api: &Api, program: &str, file: &str) -> Command {
-    let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/http");
-    let mut command = Command::new(program);
-    // The first server is gone.
-    let urls = format!("http://127.0.0.1:1 {}", api.urls());
-    command.arg(examples.join(file)).env("LOCK_URLS", urls);
-    command.kill_on_drop(true).stdout(Stdio::piped());
+fn shell(urls: &str, name: &str) -> Command {
+    let mut command = Command::new("sh");
+    command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/http"));
+    command.envs([("LOCK_URLS", urls), ("LOCK_LEASE_SECONDS", "10")]);
+    command.envs([("NAME", name), ("WORK", WORK), ("PROGRAM", PROGRAM)]);
+    command.env("no_proxy", "*");
     command
 }
 
-/// Starts the shell script, with a command that prints its token and never ends.
-async fn start_endless(api: &Api) -> (Child, String) {
-    let mut script = example(api, "sh", "lock.sh");
-    let command = "echo $LOCK_TOKEN; exec sleep 1000";
-    let script = script.args(["job", "sh", "-c", command]).spawn();
-    let mut script = script.expect("there is a shell");
-    let output = script.stdout.as_mut().expect("it is a pipe");
-    let token = BufReader::new(output).lines().next_line().await;
-    let token = token.expect("it reads").expect("the command runs");
-    (script, token)
+/// A running example.
+struct Job {
+    program: Program,
+    flag: NamedTempFile,
+}
+
+impl Job {
+    fn start(urls: &str, name: &str, script: &str) -> Self {
+        let flag = NamedTempFile::new().expect("a file");
+        let mut command = shell(urls, name);
+        command.args(["-c", script]).env("FLAG", flag.path());
+        let program = Program::start(command);
+        Self { program, flag }
+    }
+
+    async fn token(&mut self) -> u64 {
+        self.program.line().await.parse().expect("a token")
+    }
+
+    /// Lets the work end. Returns the status as a shell shows it, the rest of stdout, and stderr.
+    async fn finish(mut self) -> (i32, String, String) {
+        drop(self.flag);
+        let (out, err) = self.program.rest().await;
+        let status = self.program.exited().await;
+        let code = status.code().or_else(|| Some(128 + status.signal()?));
+        (code.expect("it has exited"), out, err)
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Proxy {
+    Forwards,
+    Silent,
+    Replies(u16),
+}
+
+/// Returns the URL of a proxy in front of the first server.
+async fn proxy(api: &Api, behaviour: watch::Receiver<Proxy>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let url = format!("http://{}", listener.local_addr().expect("it is bound"));
+    let server = api.addresses[0].clone();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(serve(client, server.clone(), *behaviour.borrow()));
+        }
+    });
+    url
+}
+
+async fn serve(mut client: TcpStream, server: String, proxy: Proxy) -> std::io::Result<u64> {
+    match proxy {
+        Proxy::Forwards => {
+            copy_bidirectional(&mut client, &mut TcpStream::connect(server).await?).await?;
+        }
+        Proxy::Silent => {}
+        Proxy::Replies(status) => {
+            let reply = format!("HTTP/1.1 {status} Error\r\nContent-Length: 6\r\n\r\n<html>");
+            client.write_all(reply.as_bytes()).await?;
+        }
+    }
+    copy(&mut client, &mut sink()).await
+}
+
+/// Returns the URLs of five proxies, and the switch for all of them.
+async fn five_proxies(api: &Api) -> (String, watch::Sender<Proxy>) {
+    let (switch, behaviour) = watch::channel(Proxy::Forwards);
+    let urls = join_all((0..5).map(|_| proxy(api, behaviour.clone()))).await;
+    (urls.join(" "), switch)
+}
+
+/// Waits for a lock in a session with this lease, and returns the session.
+async fn take(api: &Api, name: &str, lease: &str) -> String {
+    let session = api.open(0, &format!("lease={lease}")).await;
+    let form = format!("name={name}&wait=1m");
+    api.acquire(0, &session, &form).await;
+    session
+}
+
+/// Lets more than the examples' lease pass on the servers' clock.
+async fn outlast_a_lease(api: &Api, timer: &str) {
+    take(api, timer, "11s").await;
+    take(api, timer, "1m").await;
 }
 
 async fn assert_nothing_held(api: &Api) {
@@ -50,53 +153,153 @@ async fn assert_nothing_held(api: &Api) {
 }
 
 #[tokio::test]
-async fn the_shell_script_runs_a_command_under_a_lock() {
-    if !has("curl") {
+async fn the_examples_get_past_dead_servers_and_proxy_errors() {
+    let Some(api) = start(Group::cluster()).await else {
         return;
+    };
+    // Bound, but not listening.
+    let dead = TcpSocket::new_v4().expect("a socket");
+    dead.bind(([127, 0, 0, 1], 0).into()).expect("a port");
+    let mut urls = vec![format!(
+        "http://{}",
+        dead.local_addr().expect("it is bound")
+    )];
+    for status in [502, 504] {
+        urls.push(proxy(&api, watch::channel(Proxy::Replies(status)).1).await);
     }
-    let api = Api::start(Group::pair()).await;
-    let mut script = example(&api, "sh", "lock.sh");
-    script.args(["a b/%", "sh", "-c", "echo $LOCK_TOKEN; exit 3"]);
-    let output = script.output().await.expect("there is a shell");
-    assert_eq!(output.status.code(), Some(3), "{output:?}");
-    let token = String::from_utf8_lossy(&output.stdout);
-    assert!(token.trim().parse::<u64>().is_ok(), "{output:?}");
+    let urls = format!("{} {}", urls.join(" "), api.urls());
+    for (script, status, expected) in [
+        (
+            "echo in | sh lock.sh 'a b/%' sh -c 'cat; exit 3'",
+            3,
+            "in\n",
+        ),
+        ("sh lock.sh a echo no stdin <&-", 0, "no stdin\n"),
+        ("python3 lock.py", 0, "the lock is held by token"),
+    ] {
+        let (code, out, err) = Job::start(&urls, "", script).finish().await;
+        assert_eq!((code, &*err), (status, ""), "{script}");
+        assert!(out.starts_with(expected), "{script}: {out}");
+        assert_nothing_held(&api).await;
+    }
+}
+
+async fn stops_in_time(api: &Api, name: String, script: &str) {
+    let (urls, switch) = five_proxies(api).await;
+    let mut job = Job::start(&urls, &name, script);
+    job.token().await;
+    switch.send_replace(Proxy::Silent);
+    take(api, &name, "1m").await;
+    switch.send_replace(Proxy::Forwards);
+    let (_, out, err) = job.finish().await;
+    assert_eq!(out, "", "{script}: {err}");
+}
+
+#[tokio::test]
+async fn with_silent_servers_all_work_stops_before_the_next_holder_starts() {
+    let Some(api) = start(Group::pair()).await else {
+        return;
+    };
+    let scripts = [
+        SHELL.to_owned(),
+        format!("{SHELL} | cat & wait"),
+        r#"sh lock.sh "$NAME" sh -c '(sh -c "$WORK" &) | cat'"#.to_owned(),
+        PYTHON.to_owned(),
+        format!("{PYTHON} | cat & wait"),
+        format!("export THREAD=1; {PYTHON}"),
+        format!("export BLOCK='{STUBBORN}'; {PYTHON}"),
+    ];
+    let cases = scripts.iter().enumerate();
+    join_all(cases.map(|(case, script)| stops_in_time(&api, case.to_string(), script))).await;
+}
+
+#[tokio::test]
+async fn one_responding_server_keeps_the_lock_and_the_place_in_the_queue() {
+    let Some(api) = start(Group::pair()).await else {
+        return;
+    };
+    let case = async |name, script| {
+        let (urls, switch) = five_proxies(&api).await;
+        let mut holder = Job::start(&format!("{urls} {}", api.urls()), name, script);
+        let token = holder.token().await;
+        switch.send_replace(Proxy::Silent);
+        let mut waiter = Job::start(&api.urls(), name, script);
+        api.has_waiters(0, name, 1).await;
+        outlast_a_lease(&api, &format!("{name}-timer")).await;
+        switch.send_replace(Proxy::Replies(502));
+        let finished = (0, "working\n".to_owned(), String::new());
+        assert_eq!(holder.finish().await, finished, "{script}");
+        assert!(waiter.token().await > token);
+        assert_eq!(waiter.finish().await, finished, "{script}");
+    };
+    tokio::join!(case("sh", SHELL), case("py", PYTHON));
+}
+
+#[tokio::test]
+async fn a_broken_lock_stops_the_work() {
+    let Some(api) = start(Group::cluster()).await else {
+        return;
+    };
+    let case = async |name, script, status| {
+        let mut job = Job::start(&api.urls(), name, script);
+        let token = job.token().await.to_string();
+        let args = ["break", name, "--token", &token, "--reason=test"];
+        api.group.lockc().args(args).assert().success();
+        job.program.exited().await;
+        let (code, out, err) = job.finish().await;
+        assert_eq!((code, &*out), (status, ""), "{script}: {err}");
+        assert!(err.contains("the lock was lost"), "{script}: {err}");
+    };
+    tokio::join!(case("sh", SHELL, 128 + 15), case("py", PYTHON, 128 + 2));
+}
+
+#[tokio::test]
+async fn a_terminated_script_holds_the_lock_until_its_last_process_has_exited() {
+    let Some(api) = start(Group::pair()).await else {
+        return;
+    };
+    let script = format!("export ON_TERM='echo cleaning up'; {SHELL}");
+    let mut job = Job::start(&api.urls(), "job", &script);
+    job.token().await;
+    job.program.send(Signal::TERM);
+    assert_eq!(job.program.line().await, "cleaning up");
+    let next = api.open(0, "").await;
+    assert_eq!(api.try_acquire(0, &next, "name=job&wait=1s").await.0, 409);
+    assert_eq!(job.finish().await.0, 128 + 15);
     assert_nothing_held(&api).await;
 }
 
 #[tokio::test]
-async fn the_shell_script_ends_its_command_if_the_lock_is_lost_or_it_is_asked_to() {
-    if !has("curl") {
+async fn a_waiter_that_gives_up_leaves_the_queue() {
+    let Some(api) = start(Group::pair()).await else {
         return;
-    }
-    let api = Api::start(Group::pair()).await;
-    let (script, token) = start_endless(&api).await;
-    let mut breaking = api.group.lockc();
-    breaking
-        .args(["break", "job", "--token", &token, "--reason=test"])
-        .assert()
-        .success();
-    let output = script.wait_with_output().await.expect("it ends");
-    assert_eq!(output.status.code(), Some(128 + 15), "{output:?}");
+    };
+    let holder = take(&api, "job", "1h").await;
+    let impatient = format!("export WAIT=100ms; {PYTHON}");
+    let (_, _, err) = Job::start(&api.urls(), "job", &impatient).finish().await;
+    assert!(err.contains("HTTP Error 409"), "{err}");
 
-    let (script, _) = start_endless(&api).await;
-    let pid = script.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
-    kill_process(pid.expect("it runs"), Signal::TERM).expect("it runs");
-    let output = script.wait_with_output().await.expect("it ends");
-    assert_eq!(output.status.code(), Some(128 + 15), "{output:?}");
+    let exits = "import signal, sys; signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))";
+    for script in [SHELL, &format!("PROGRAM=\"{exits}$PROGRAM\"; {PYTHON}")] {
+        let job = Job::start(&api.urls(), "job", script);
+        api.has_waiters(0, "job", 1).await;
+        job.program.send(Signal::TERM);
+        assert_eq!(job.finish().await.0, 128 + 15, "{script}");
+    }
+    api.release(0, &holder, "name=job").await;
     assert_nothing_held(&api).await;
 }
 
+#[cfg(target_os = "linux")] // for the options of `script`
 #[tokio::test]
-async fn the_python_example_holds_a_lock() {
-    if !has("python3") {
+async fn the_command_of_the_script_can_use_the_terminal() {
+    let Some(api) = start(Group::pair()).await else {
         return;
-    }
-    let api = Api::start(Group::pair()).await;
-    let output = example(&api, "python3", "lock.py").output().await;
-    let output = output.expect("there is Python");
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{output:?}");
-    assert!(text.contains("held by token"), "{text}");
-    assert_nothing_held(&api).await;
+    };
+    let mut script = shell(&api.urls(), "job");
+    script.args(["-c", r#"SHELL=/bin/sh exec script "$@""#, "-"]);
+    let line = "sh lock.sh job sh -c 'read a; read b </dev/tty; echo $a+$b'";
+    let mut terminal = crate::support::terminal::Terminal::start(script, line);
+    terminal.types("1\n2\n").await;
+    terminal.shows("1+2").await;
 }
