@@ -3,6 +3,7 @@
 
 mod admin;
 mod cli;
+mod compatibility;
 mod faults;
 mod hostile;
 mod http;

@@ -1,0 +1,100 @@
+//! The release's data directory, configuration and policy open whole.
+
+use serde_json::Value;
+
+use super::site::{Site, fixture};
+
+/// Whether `now` has everything that `released` has. Objects may have gained fields.
+fn includes(now: &Value, released: &Value) -> bool {
+    match (now, released) {
+        (_, Value::Object(fields)) => fields.iter().all(|(key, value)| match key.as_str() {
+            // It counts down from a day.
+            "retained_seconds" => now[key].as_u64() > Some(86_000),
+            _ => includes(&now[key], value),
+        }),
+        (Value::Array(now), Value::Array(released)) => {
+            now.len() == released.len() && now.iter().zip(released).all(|(a, b)| includes(a, b))
+        }
+        _ => now == released,
+    }
+}
+
+/// Returns the highest token.
+async fn assert_has_released_locks(site: &Site) -> u64 {
+    let (locks, mut highest) = (fixture("locks.jsonl"), None);
+    for line in locks.lines() {
+        let released: Value = serde_json::from_str(line).expect("JSON");
+        let name = released["name"].as_str().expect("a name");
+        let shown = site.lockc("show --json").arg(name).assert().success();
+        let now = serde_json::from_slice(&shown.get_output().stdout).expect("JSON");
+        assert!(includes(&now, &released), "{now}\nwas\n{released}");
+        highest = highest.max(now["holders"][0]["token"].as_u64());
+    }
+    let listed = site.json("GET /v1/locks", "", "").await;
+    let listed = listed["locks"].as_array().expect("a list");
+    assert_eq!(listed.len(), locks.lines().count(), "{listed:?}");
+    highest.expect("some are owned")
+}
+
+#[tokio::test]
+async fn a_released_data_directory_keeps_its_locks_sessions_and_queues() {
+    let mut site = Site::member().await;
+    assert_has_released_locks(&site).await;
+    // By now this build has appended to the release's log.
+    site.restart(&["--config member.toml"]).await;
+    let highest = assert_has_released_locks(&site).await;
+
+    let sessions = fixture("sessions.txt");
+    for source in ["snapshot", "log"] {
+        let [holder, waiter] = ["first", "second"].map(|who| {
+            let prefix = format!("{source} {who} ");
+            let secret = sessions.lines().find_map(|line| line.strip_prefix(&prefix));
+            secret.expect("a session")
+        });
+        let form = format!("name={source}/exclusive");
+        site.json("POST /v1/locks/release", holder, &form).await;
+        let renewed = site.json("POST /v1/sessions/renew", waiter, "").await;
+        let tokens = renewed["tokens"].as_array().expect("a list");
+        assert_eq!(tokens.len(), 3, "shared, permits and now exclusive");
+        assert!(tokens.iter().any(|token| token.as_u64() > Some(highest)));
+    }
+}
+
+#[tokio::test]
+async fn the_limits_and_quotas_of_released_files_apply() {
+    for site in [Site::pair().await, Site::member().await] {
+        let metrics = site.metrics().await;
+        for (series, value) in [
+            (r#"lockd_limit{resource="sessions"}"#, 3000.0),
+            (r#"lockd_limit{resource="locks"}"#, 4000.0),
+            (
+                r#"lockd_identity_quota{identity="billing",resource="locks"}"#,
+                100.0,
+            ),
+        ] {
+            let found = metrics.lines().find_map(|line| line.strip_prefix(series));
+            assert_eq!(
+                found.map(|it| it.trim().parse()),
+                Some(Ok(value)),
+                "{series}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_released_policy_allows_and_denies_the_same() {
+    let site = Site::new();
+    for (question, code) in [
+        ("billing lock billing/a", 0),
+        ("billing look billing/a", 0),
+        ("billing break billing/a", 1),
+        ("billing lock leader/billing", 0),
+        ("billing lock leader/billing2", 1),
+        ("ops break other", 0),
+    ] {
+        site.lockc(&format!("access check --as {question}"))
+            .assert()
+            .code(code);
+    }
+}

@@ -1,0 +1,134 @@
+//! No released command, option, variable, metric or route disappears.
+
+use std::collections::BTreeSet;
+
+use assert_cmd::Command;
+use lockservice::testkit::wait_until;
+
+use super::site::{Site, fixture};
+use crate::support::group::TIMEOUT;
+
+fn help(command: &str) -> String {
+    let mut words = command.split(' ');
+    let mut program = Command::new(match words.next() {
+        Some("lockd") => env!("CARGO_BIN_EXE_lockd"),
+        _ => env!("CARGO_BIN_EXE_lockc"),
+    });
+    let shown = program
+        .env_clear()
+        .args(words)
+        .arg("--help")
+        .assert()
+        .success();
+    String::from_utf8_lossy(&shown.get_output().stdout).into_owned()
+}
+
+/// Returns each `--flag` of a help text, and `--flag=VARIABLE` if it has one.
+fn options(help: &str) -> BTreeSet<String> {
+    let help = help.replace("\n      --", "\n  --");
+    let mut found = BTreeSet::new();
+    for option in help.split("\n  -").skip(1).map(|rest| format!("-{rest}")) {
+        let variable = option
+            .split_once("[env:")
+            .and_then(|it| it.1.split_once('='));
+        for flag in option
+            .split_whitespace()
+            .take_while(|it| it.starts_with('-'))
+        {
+            let flag = flag.trim_end_matches(',');
+            found.extend(variable.map(|(name, _)| format!("{flag}={}", name.trim())));
+            found.insert(flag.to_owned());
+        }
+    }
+    found
+}
+
+#[test]
+fn every_released_command_has_its_options_and_variables() {
+    for line in fixture("commands.txt").lines() {
+        let (command, released) = line.split_once(": ").expect("options");
+        let now = options(&help(command));
+        for option in released.split(' ') {
+            assert!(now.contains(option), "`{command}` has lost {option}");
+        }
+    }
+    // The help does not show this alias, but an unknown option before `--help` is an error.
+    help("lockd primary --record-ttl 1m");
+}
+
+#[tokio::test]
+async fn every_released_metric_has_its_type_and_labels() {
+    let mut metrics = String::new();
+    for site in [Site::pair().await, Site::member().await] {
+        site.lockc("lock a").assert().success();
+        metrics += &site.metrics().await;
+    }
+    for line in fixture("metrics.txt").lines() {
+        let words: Vec<_> = line.split(' ').collect();
+        let (name, kind, labels) = (words[0], words[1], &words[2..]);
+        assert!(
+            metrics.contains(&format!("# TYPE {name} {kind}\n")),
+            "{line}"
+        );
+        let is_sample = |sample: &str| {
+            let series = sample.split(['{', ' ']).next().unwrap_or_default();
+            series.trim_end_matches("_count") == name
+                && labels.iter().all(|it| sample.contains(&format!("{it}=\"")))
+        };
+        assert!(metrics.lines().any(is_sample), "{line}");
+    }
+}
+
+#[tokio::test]
+async fn every_released_route_replies() {
+    let site = Site::pair().await;
+    let opened = site.json("POST /v1/sessions", "", "lease=1h&name=me").await;
+    assert_eq!(opened["lease_seconds"], 3600);
+    let session = opened["session"].as_str().expect("a secret");
+    for (line, form, status, text) in [
+        (
+            "POST /v1/locks/acquire",
+            "name=a&wait=1s&mode=shared",
+            200,
+            "\"token\": ",
+        ),
+        (
+            "POST /v1/locks/acquire",
+            "name=b&permits=2",
+            200,
+            "\"token\": ",
+        ),
+        ("POST /v1/locks/acquire", "name=b", 409, "other_mode"),
+        ("POST /v1/sessions/renew", "", 200, "\"tokens\": "),
+        ("GET /v1/locks?prefix=a", "", 200, "\"locks\": "),
+        ("GET /v1/lock?name=a", "", 200, "\"holders\": "),
+        ("POST /v1/locks/release", "name=a", 204, ""),
+        ("POST /v1/locks/release", "name=a", 404, "not_held"),
+        ("DELETE /v1/sessions", "", 204, ""),
+        ("POST /v1/sessions/renew", "", 410, "session_ended"),
+        ("GET /openapi.json", "", 200, "\"paths\": "),
+    ] {
+        let answer = site.send("http", line, session, form).await;
+        assert!(
+            answer.status == status && answer.body.contains(text),
+            "{line}: {answer:?}"
+        );
+    }
+    for path in [
+        "/",
+        "/livez",
+        "/readyz",
+        "/whole",
+        "/metrics",
+        "/api/v1/status",
+        "/api/v1/locks?prefix=a",
+        "/api/v1/lock?name=a",
+        "/api/v1/deadlocks",
+        "/api/v1/events",
+        "/api/v1/latency",
+    ] {
+        let line = format!("GET {path}");
+        let succeeds = async || site.send("admin", &line, "", "").await.status == 200;
+        wait_until(&line, TIMEOUT, succeeds).await;
+    }
+}

@@ -1,0 +1,147 @@
+#!/usr/bin/env python3
+"""Records the fixtures of a release by running its programs: record.py PROGRAMS FIXTURES
+
+PROGRAMS has the release's `lockd` and `lockc`; those of 0.1.0 were built from commit f754903.
+FIXTURES has pair.toml, member.toml and access.toml, which the release must accept. It gets:
+
+    data.tar.gz    the data directory of a member that was killed, byte for byte
+    locks.jsonl    what the release shows of each lock in it
+    sessions.txt   the secrets of its HTTP sessions
+    commands.txt   each command, with its options and their variables
+    metrics.txt    each metric, with its type and labels
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+PROGRAMS, FIXTURES = (Path(argument).resolve() for argument in sys.argv[1:])
+ENVIRONMENT = {"PATH": f"{PROGRAMS}:/usr/bin:/bin", "LOCK_SERVERS": "unix:a,unix:b,unix:c"}
+cleanup = contextlib.ExitStack()
+
+
+def run(line: str, check: bool = True) -> str:
+    return subprocess.run(
+        line, shell=True, env=ENVIRONMENT, check=check, text=True, stdout=subprocess.PIPE
+    ).stdout
+
+
+def start(line: str) -> subprocess.Popen[bytes]:
+    process = subprocess.Popen(line.split(), env=ENVIRONMENT, stderr=subprocess.DEVNULL)
+    cleanup.enter_context(process)
+    cleanup.callback(process.kill)
+    return process
+
+
+def wait_until(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.2)
+
+
+def write(name: str, lines: list[str]) -> None:
+    (FIXTURES / name).write_text("".join(f"{line}\n" for line in lines))
+
+
+def commands(command: str) -> Iterator[str]:
+    text, words = run(f"{command} --help"), []
+    for option in re.split(r"\n {2,6}(?=-)", text)[1:]:
+        variable = "".join(f"={name}" for name in re.findall(r"\[env:\s+(\w+)=", option))
+        words += [flag + variable for flag in re.findall(r"-[\w-]+", option.split("  ")[0])]
+    yield f"{command}: {' '.join(words)}"
+    listed = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
+    for name in re.findall(r"(?m)^  (?!help)(\S+)", listed):
+        yield from commands(f"{command} {name}")
+
+
+def metrics() -> Iterator[str]:
+    text = run("curl -sf --unix-socket admin localhost/metrics")
+    for name, kind in re.findall(r"(?m)^# TYPE (\S+) (\S+)", text):
+        for labels in re.findall(rf"(?m)^{name}(?:_count)?(\{{.*\}})? ", text):
+            yield " ".join([name, kind, *re.findall(r'(\w+)="', labels)])
+
+
+def take_locks(prefix: str, socket: str) -> Iterator[str]:
+    """Takes a lock of every kind, and yields the sessions."""
+    curl = f"curl -sf --unix-socket {socket} localhost/v1"
+    for who in ["first", "second"]:
+        session = json.loads(run(f"{curl}/sessions -d lease=1h -d name={who}"))["session"]
+        yield f"{prefix} {who} {session}"
+        acquire = f"{curl}/locks/acquire -H 'Lock-Session: {session}' -d name={prefix}"
+        run(f"{acquire}/shared -d mode=shared && {acquire}/permits -d permits=3")
+        # The second session gives up its request, and stays in the queue.
+        run(f"{acquire}/exclusive -d wait=1h -m 2", check=False)
+        token = json.loads(run(f"{acquire}/broken"))["token"]
+        run(f"lockc break {prefix}/broken --token {token} --reason fixture")
+    run(f"lockc lock '{prefix}/unowned ü'")
+    run(f"lockc lock {prefix}/unlocked && lockc unlock {prefix}/unlocked")
+    # In a namespace, so that the session is not named after this machine.
+    retain = f"lockc run --at-least 24h {prefix}/retained -- true"
+    run(f"unshare -ru sh -c 'hostname example && {retain}'")
+
+
+def record_cluster() -> set[str]:
+    """A snapshot takes 64 MiB of log. A member that joins later has it without that log."""
+    for name in "bcd":
+        options = f"--listen unix:{name} --http unix:http-{name} --access access.toml"
+        start(f"lockd member --data-dir data-{name} {options}")
+    wait_until(lambda: all(map(os.path.exists, "bcd")))
+    run("lockc --servers unix:b,unix:c,unix:d members init && lockc ls")
+    sessions = list(take_locks("snapshot", "http-b"))
+    while any(Path().glob("data-?/log-00000001")):
+        shell = f"yes unlock {'x' * 1024} | head -n 100 | lockc shell"
+        run(f"for _ in $(seq 8); do {shell} & done; wait")
+    member = start("lockd --config member.toml")
+    wait_until(Path("a").exists)
+    kept = run("lockc --servers unix:b,unix:c,unix:d members add unix:a").strip()
+    run(f"lockc --servers unix:b,unix:c,unix:d members transfer {kept}")
+    sessions += take_locks("log", "http")
+    found = set(metrics())
+    for other in json.loads(run("lockc members list --json"))["members"]:
+        if other["member"] != kept:
+            run(f"lockc members remove {other['member']}")
+    names = [lock["name"] for lock in json.loads(run("lockc ls --json"))["locks"]]
+    locks = [json.loads(run(f"lockc show --json '{name}'")) for name in names]
+    member.kill()
+    member.wait()
+    run(f"tar --numeric-owner -czf '{FIXTURES}/data.tar.gz' data")
+    write("locks.jsonl", [json.dumps(lock) for lock in locks])
+    write("sessions.txt", sessions)
+    return found
+
+
+def record_pair() -> set[str]:
+    ENVIRONMENT["LOCK_SERVERS"] = "unix:a,unix:b"
+    start("lockd --config pair.toml")
+    start("lockd backup --peer-timeout 5s")
+    wait_until(lambda: '"whole": true' in run("lockc status --json", check=False))
+    run("lockc lock a")
+    return set(metrics())
+
+
+def main() -> None:
+    write("commands.txt", [*commands("lockd"), *commands("lockc")])
+    for file in FIXTURES.glob("*.toml"):
+        Path(file.name).write_text(file.read_text().replace("[1001]", f"[{os.getuid()}]"))
+    run("lockc --servers localhost:1,localhost:2 cert init tls && lockc cert revoke tls client")
+    found = set()
+    for record in [record_cluster, record_pair]:
+        with cleanup:
+            found |= record()
+    write("metrics.txt", sorted(found))
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as directory:
+        os.chdir(directory)
+        main()

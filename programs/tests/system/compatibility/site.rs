@@ -1,0 +1,113 @@
+//! This build's servers, on the release's configuration, policy and data.
+
+use std::fs;
+use std::path::Path;
+
+use lockservice::testkit::{Process, wait_until};
+use rustix::process::getuid;
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::net::UnixStream;
+
+use crate::support::group::{Answer, TIMEOUT, exchange};
+
+const FIXTURES: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/tests/system/compatibility/0.1.0"
+);
+
+pub(super) fn fixture(name: &str) -> String {
+    let text = fs::read_to_string(Path::new(FIXTURES).join(name)).expect("a fixture");
+    assert!(!text.is_empty(), "{name}");
+    text
+}
+
+/// A working directory with the release's files, whose paths and addresses are all relative.
+pub(super) struct Site {
+    servers: Vec<Process>,
+    dir: TempDir,
+}
+
+impl Site {
+    pub(super) fn new() -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        for name in ["pair.toml", "member.toml", "access.toml"] {
+            let text = fixture(name).replace("[1001]", &format!("[{}]", getuid().as_raw()));
+            fs::write(dir.path().join(name), text).expect("a file");
+        }
+        let servers = Vec::new();
+        let site = Self { servers, dir };
+        // Recorded certificates would expire.
+        site.lockc("--servers localhost:1,localhost:2 cert init tls")
+            .assert()
+            .success();
+        site.lockc("cert revoke tls client").assert().success();
+        site
+    }
+
+    pub(super) async fn pair() -> Self {
+        let mut site = Self::new();
+        let backup = "backup --servers unix:a,unix:b --peer-timeout 5s";
+        site.restart(&["--config pair.toml", backup]).await;
+        site
+    }
+
+    pub(super) async fn member() -> Self {
+        let mut site = Self::new();
+        let mut tar = assert_cmd::Command::new("tar");
+        tar.args(["-xzf", &format!("{FIXTURES}/data.tar.gz")]);
+        tar.current_dir(&site.dir).assert().success();
+        site.restart(&["--config member.toml"]).await;
+        site
+    }
+
+    /// Kills the servers, starts one for each command line, and waits until they serve.
+    pub(super) async fn restart(&mut self, lines: &[&str]) {
+        self.servers.clear();
+        let dir = self.dir.path().to_str().expect("UTF-8");
+        for (index, line) in lines.iter().enumerate() {
+            let script = format!(r#"cd "$0" && exec env -i "$1" {line}"#);
+            let args = ["-c", &script, dir, env!("CARGO_BIN_EXE_lockd")];
+            let log = self.dir.path().join(format!("{index}.log"));
+            let server = Process::start(*line, Path::new("sh"), args, log);
+            self.servers.push(server.expect("lockd starts"));
+        }
+        let serves = async || {
+            assert_eq!(self.servers[0].status(), None, "lockd has exited");
+            self.lockc("ls").ok().is_ok()
+        };
+        wait_until("the servers serve", TIMEOUT, serves).await;
+    }
+
+    pub(super) fn lockc(&self, line: &str) -> assert_cmd::Command {
+        let mut lockc = assert_cmd::Command::new(env!("CARGO_BIN_EXE_lockc"));
+        lockc.current_dir(&self.dir).timeout(TIMEOUT).env_clear();
+        lockc
+            .env("LOCK_SERVERS", "unix:a,unix:b")
+            .args(line.split(' '));
+        lockc
+    }
+
+    /// Sends a request to the socket `admin` or `http` of the first server.
+    pub(super) async fn send(&self, socket: &str, line: &str, session: &str, form: &str) -> Answer {
+        let request = format!(
+            "{line} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
+             Lock-Session: {session}\r\nContent-Length: {}\r\n\r\n{form}",
+            form.len()
+        );
+        let stream = UnixStream::connect(self.dir.path().join(socket)).await;
+        let answer = exchange(stream.expect("it listens"), &request).await;
+        answer.expect("it replies")
+    }
+
+    /// Returns the JSON of a successful request to the socket `http`.
+    pub(super) async fn json(&self, line: &str, session: &str, form: &str) -> Value {
+        let answer = self.send("http", line, session, form).await;
+        assert!(answer.status < 300, "{line}: {answer:?}");
+        serde_json::from_str(&answer.body).unwrap_or_default()
+    }
+
+    pub(super) async fn metrics(&self) -> String {
+        self.send("admin", "GET /metrics", "", "").await.body
+    }
+}
