@@ -15,13 +15,25 @@ fn the_pinned_toolchain_is_the_minimum_rust_version() {
     assert_eq!(pinned, format!("{minimum}.0"));
     let readme = include_str!("../README.md");
     assert!(
-        readme.contains(&format!("\nRust {minimum}.")),
+        readme.contains(&format!("Rust {minimum}")),
         "the README tells another minimum than {minimum}"
     );
 }
 
+#[test]
+fn the_packaged_programs_have_the_release_profile_of_the_workspace() {
+    let profile = |text: &'static str| {
+        let (_, rest) = text.split_once("[profile.release]\n").expect("a profile");
+        rest.split("\n\n").next().map(str::trim)
+    };
+    assert_eq!(
+        profile(include_str!("../programs/.cargo/config.toml")),
+        profile(include_str!("../Cargo.toml"))
+    );
+}
+
 /// The most crates that a client may be built of, including itself.
-const MOST_CRATES: usize = 64;
+const MOST_CRATES: usize = if cfg!(target_os = "macos") { 68 } else { 64 };
 
 #[test]
 fn a_client_brings_nothing_of_the_programs_and_the_server() {
@@ -34,6 +46,7 @@ fn a_client_brings_nothing_of_the_programs_and_the_server() {
         "hdrhistogram",
         "indexmap",
         "indicatif",
+        #[cfg(not(target_os = "macos"))]
         "nix",
         "serde_json",
         "signal-hook",

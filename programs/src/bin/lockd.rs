@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 /// Returns the memory of clients that have gone to the system, also while the server is idle.
-#[cfg(target_os = "linux")]
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

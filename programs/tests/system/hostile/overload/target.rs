@@ -143,11 +143,16 @@ impl Target {
         .await;
     }
 
-    /// Checks the primary's peak memory, and waits until it uses little more than `before`, in KiB.
+    /// Checks the primary's peak memory. With jemalloc, also waits until it uses little more than
+    /// `before`, in KiB.
     pub(crate) async fn has_its_memory_back(&self, before: u64) {
         let most = memory(&self.processes[0], "VmHWM");
         println!("memory: {before} KiB before, {most} at most");
         assert!(most < MOST_MEMORY, "at most {most} KiB");
+        // The system's allocator may keep freed memory for the next peak.
+        if !cfg!(feature = "jemalloc") {
+            return;
+        }
         wait_until("memory to be given back", TIMEOUT, async || {
             self.memory() < before + KEPT_MEMORY
         })
