@@ -165,6 +165,7 @@ mod metrics;
 #[cfg(all(feature = "server", feature = "internals"))]
 #[doc(hidden)]
 pub mod metrics;
+mod platform;
 #[cfg(not(feature = "internals"))]
 mod rpc;
 #[cfg(feature = "internals")]

@@ -1,14 +1,20 @@
 //! How long the machine was suspended.
 //!
-//! Tokio's clock measures spans: tests pause it, and simulations turn it. Linux stops it while a
-//! machine is suspended. Other machines go on meanwhile, and leases end there. So what measures a
-//! lease, or the silence of a peer, adds this to that clock.
+//! Tokio's clock measures spans: tests pause it, and simulations turn it. Linux and macOS stop it
+//! while a machine is suspended. Other machines go on meanwhile, and leases end there. So what
+//! measures a lease, or the silence of a peer, adds this to that clock.
 
+use std::sync::LazyLock;
 use std::time::Duration;
+
+use crate::platform::Clock;
+
+/// More than two clocks can differ because each rounds its ticks to nanoseconds.
+const ROUNDING: Duration = Duration::from_micros(1);
 
 /// How long the machine was suspended since this was first called.
 ///
-/// Exactly zero if it was not, so that a simulation repeats. Zero on systems that do not tell.
+/// Exactly zero if it was not, so that a simulation repeats.
 pub(crate) fn suspended() -> Duration {
     let suspended = measured();
     #[cfg(test)]
@@ -16,30 +22,17 @@ pub(crate) fn suspended() -> Duration {
     suspended
 }
 
-#[cfg(target_os = "linux")]
 fn measured() -> Duration {
-    use std::sync::LazyLock;
-
-    use rustix::time::{ClockId, clock_gettime};
-
-    fn read(clock: ClockId) -> Duration {
-        Duration::try_from(clock_gettime(clock)).unwrap_or_default()
-    }
     // The clock that stops is read first here, and last below. So a pause between two readings is
     // never taken for a suspension.
     static BEFORE: LazyLock<Duration> = LazyLock::new(|| {
-        let awake = read(ClockId::Monotonic);
-        read(ClockId::Boottime).saturating_sub(awake)
+        let awake = Clock::Awake.read();
+        Clock::Boot.read().saturating_sub(awake) + ROUNDING
     });
     let before = *BEFORE;
-    let all = read(ClockId::Boottime);
-    let suspended = all.saturating_sub(read(ClockId::Monotonic));
+    let all = Clock::Boot.read();
+    let suspended = all.saturating_sub(Clock::Awake.read());
     suspended.saturating_sub(before)
-}
-
-#[cfg(not(target_os = "linux"))]
-const fn measured() -> Duration {
-    Duration::ZERO
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use std::str;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Fence, Stale};
+use crate::platform;
 use crate::types::Token;
 
 /// More bytes than a valid gate file has.
@@ -60,6 +61,8 @@ const MAX_BYTES: u64 = 256;
 ///   all others until it continues or ends. So keep the write short.
 /// - It does not work on a network file system (NFS, SMB). A holder can lose a file lock there
 ///   without notice, and another machine can see an old file.
+/// - Windows cannot sync a directory, so the gate flushes the renamed file instead. Whether the
+///   newest token survives a power failure depends on the file system there.
 /// - It does not stop a process that avoids the gate or removes its files. Without the gate file,
 ///   any token is admitted again. If the `.lock` file is removed while writers run, two can write
 ///   at once.
@@ -149,7 +152,7 @@ impl FileGate {
         }
         // Needed even if the token is known: the process that renamed the file may have been killed
         // before it synced the directory.
-        File::open(directory_of(&self.path))?.sync_all()
+        platform::sync_rename(directory_of(&self.path), &self.path)
     }
 
     fn beside(&self, ending: &str) -> PathBuf {

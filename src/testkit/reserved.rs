@@ -12,6 +12,7 @@ use std::path::PathBuf;
 
 use tokio::net::TcpSocket;
 
+use crate::platform;
 use crate::transport::Addr;
 
 /// An address on this machine that no other process gets while this value exists.
@@ -33,7 +34,8 @@ pub struct Reserved {
 }
 
 impl Reserved {
-    /// Reserves a free TCP port on the loopback address.
+    /// Reserves a free TCP port on the loopback address. macOS cannot hold a port for a later
+    /// listener, so there the port is only known to be free now.
     ///
     /// # Errors
     ///
@@ -44,7 +46,7 @@ impl Reserved {
         socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
         Ok(Self {
             addr: socket.local_addr()?.into(),
-            _socket: Some(socket),
+            _socket: platform::CAN_RESERVE_PORTS.then_some(socket),
         })
     }
 
@@ -89,6 +91,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "only Linux reserves ports")]
     fn the_kernel_gives_a_reserved_port_to_no_process_that_asks_for_any() {
         let reserved: Vec<_> = (0..200)
             .map(|_| Reserved::tcp().expect("a free port"))

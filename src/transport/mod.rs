@@ -20,6 +20,7 @@ mod system;
 mod tcp;
 #[cfg(feature = "tls")]
 mod tls;
+#[cfg(unix)]
 mod unix;
 
 pub use addr::{Addr, AddrError};

@@ -92,7 +92,7 @@ enum Failure {
 impl Failure {
     fn of(error: &io::Error) -> Self {
         match Errno::from_io_error(error) {
-            Some(Errno::MFILE | Errno::NFILE | Errno::NOBUFS | Errno::NOMEM) => Self::Own,
+            _ if crate::platform::is_exhausted(error) => Self::Own,
             Some(Errno::ADDRNOTAVAIL | Errno::AFNOSUPPORT) => Self::NotFromHere,
             _ if error.kind() == io::ErrorKind::ConnectionRefused => Self::Refused,
             _ => Self::Silent,

@@ -8,9 +8,9 @@ use futures::future::{BoxFuture, ready};
 
 use super::names::Names;
 use super::tcp::Segments;
-use super::{Addr, Listener, Network, Resolve, Stream, SystemResolver, tcp, unix};
+use super::{Addr, Listener, Network, Resolve, Stream, SystemResolver, tcp};
 
-/// TCP and Unix sockets.
+/// TCP and, except on Windows, Unix sockets.
 ///
 /// Remembers the last known addresses of host names. Clones share them.
 #[derive(Debug, Clone)]
@@ -37,7 +37,10 @@ impl Network for SystemNetwork {
     fn connect<'a>(&'a self, addr: &'a Addr) -> BoxFuture<'a, io::Result<Stream>> {
         match addr {
             Addr::Tcp(host_port) => tcp::connect(&self.names, host_port, Segments::Usual).boxed(),
-            Addr::Unix(path) => unix::connect(path).boxed(),
+            #[cfg(unix)]
+            Addr::Unix(path) => super::unix::connect(path).boxed(),
+            #[cfg(not(unix))]
+            Addr::Unix(_) => async { Err(not_here(addr)) }.boxed(),
             Addr::Memory(_) => async { Err(not_here(addr)) }.boxed(),
         }
     }
@@ -62,7 +65,10 @@ impl Network for SystemNetwork {
     fn listen<'a>(&'a self, addr: &'a Addr) -> BoxFuture<'a, io::Result<Listener>> {
         match addr {
             Addr::Tcp(host_port) => tcp::listen(&self.names, host_port).boxed(),
-            Addr::Unix(path) => unix::listen(path).boxed(),
+            #[cfg(unix)]
+            Addr::Unix(path) => super::unix::listen(path).boxed(),
+            #[cfg(not(unix))]
+            Addr::Unix(_) => async { Err(not_here(addr)) }.boxed(),
             Addr::Memory(_) => async { Err(not_here(addr)) }.boxed(),
         }
     }
@@ -73,8 +79,9 @@ impl Network for SystemNetwork {
 }
 
 fn not_here(addr: &Addr) -> io::Error {
-    io::Error::new(
-        io::ErrorKind::Unsupported,
-        format!("`{addr}` exists only on a MemoryNetwork, inside one process"),
-    )
+    let why = match addr {
+        Addr::Unix(_) => "is a Unix socket, which is not supported on Windows: use HOST:PORT",
+        _ => "exists only on a MemoryNetwork, inside one process",
+    };
+    io::Error::new(io::ErrorKind::Unsupported, format!("`{addr}` {why}"))
 }

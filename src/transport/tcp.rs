@@ -12,9 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use rustix::io::Errno;
-use rustix::net::netdevice::name_to_index;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with, sockopt};
-use socket2::SockRef;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::addr::{Host, host_and_port};
@@ -24,6 +22,7 @@ use super::{Accept, Addr, Listener, Stream};
 use crate::config::{
     KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_PROBES, SMALL_SEGMENT_BYTES, TCP_USER_TIMEOUT,
 };
+use crate::platform;
 
 /// How many connections the kernel queues before they are accepted.
 const BACKLOG: u32 = 1024;
@@ -63,13 +62,10 @@ fn socket_addr(host: Host<'_>, port: u16) -> io::Result<SocketAddr> {
 
 /// Returns the number of a network interface, from its name or number.
 fn scope(zone: &str) -> io::Result<u32> {
-    let any = socket_with(
-        AddressFamily::UNIX,
-        SocketType::DGRAM,
-        SocketFlags::CLOEXEC,
-        None,
-    )?;
-    name_to_index(any, zone).or_else(|_| {
+    platform::interface_index(zone).or_else(|error| {
+        if platform::is_exhausted(&error) {
+            return Err(error);
+        }
         zone.parse().map_err(|_| {
             io::Error::new(
                 io::ErrorKind::AddrNotAvailable,
@@ -121,7 +117,7 @@ async fn connect_to(addr: SocketAddr, segments: Segments) -> io::Result<TcpStrea
     };
     if segments == Segments::Small {
         // The socket is not connected yet, so the other side learns the size too.
-        SockRef::from(&socket).set_tcp_mss(SMALL_SEGMENT_BYTES)?;
+        platform::limit_segments(&socket, SMALL_SEGMENT_BYTES)?;
     }
     let stream = socket.connect(addr).await?;
     set_options(&stream)?;
@@ -132,23 +128,19 @@ async fn connect_to(addr: SocketAddr, segments: Segments) -> io::Result<TcpStrea
 /// its connections would stay open for ever.
 fn set_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;
-    sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
-    sockopt::set_tcp_keepcnt(stream, KEEPALIVE_PROBES)?;
-    #[cfg(target_os = "linux")]
-    {
-        let millis = u32::try_from(TCP_USER_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
-        sockopt::set_tcp_user_timeout(stream, millis)?;
-    }
-    Ok(())
+    let keepalive = TcpKeepalive::new()
+        .with_time(KEEPALIVE_IDLE)
+        .with_interval(KEEPALIVE_INTERVAL)
+        .with_retries(KEEPALIVE_PROBES);
+    SockRef::from(stream).set_tcp_keepalive(&keepalive)?;
+    platform::set_user_timeout(stream, TCP_USER_TIMEOUT)
 }
 
 fn refuse_self_connection(stream: TcpStream) -> io::Result<TcpStream> {
     if stream.local_addr()? == stream.peer_addr()? {
         return Err(io::Error::new(
             io::ErrorKind::ConnectionRefused,
-            "nobody listens: the connection reached itself",
+            "connection refused: the socket connected to itself",
         ));
     }
     Ok(stream)
@@ -222,7 +214,7 @@ fn bind(addr: SocketAddr) -> io::Result<TcpListener> {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
-    socket.set_reuseaddr(true)?;
+    socket.set_reuseaddr(platform::NEEDS_REUSEADDR)?;
     socket.bind(addr)?;
     socket.listen(BACKLOG)
 }

@@ -300,6 +300,8 @@ fn arrows_between_modules_point_one_way() {
         };
         for (number, line) in &source.lines {
             let used = line.split(library).skip(1).map(first_word);
+            // Like `std`, it is below every module.
+            let used = used.filter(|used| *used != "platform");
             for used in used.filter(|used| used != module && !allowed.contains(used)) {
                 writeln!(found, "    {path}:{number}: `{module}` uses `{used}`")
                     .expect("a string takes it");

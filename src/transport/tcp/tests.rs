@@ -1,5 +1,7 @@
 use std::future::poll_fn;
 
+use rustix::net::sockopt;
+
 use super::*;
 
 #[tokio::test]
@@ -15,6 +17,7 @@ async fn both_sides_use_small_segments() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs a self-connection")]
 async fn a_connection_to_itself_counts_as_refused() {
     let socket = TcpSocket::new_v4().expect("a socket");
     socket
@@ -61,6 +64,7 @@ fn addrs(port: u16) -> [SocketAddr; 3] {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs 127.0.0.2")]
 async fn a_listener_uses_every_address_of_its_host_that_this_machine_has() {
     let mut incoming = bind_all("it.test:0", &addrs(0)).expect("a free port");
     let Addr::Tcp(named) = incoming.local_addr() else {
@@ -83,6 +87,7 @@ async fn a_listener_uses_every_address_of_its_host_that_this_machine_has() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs 127.0.0.2")]
 async fn an_address_in_use_is_an_error() {
     let taken = bind(addrs(0)[2]).expect("a free port");
     let port = taken.local_addr().expect("an address").port();
@@ -100,7 +105,8 @@ fn an_interface_has_a_name_and_a_number() {
             Err(error) => Err(error.to_string()),
         }
     };
-    let lo = scope_of("[::1%lo]:5100").expect("every machine has it");
+    let lo = scope_of("[::1%lo]:5100").or_else(|_| scope_of("[::1%lo0]:5100"));
+    let lo = lo.expect("every machine has it");
     assert_ne!(lo, 0);
     assert_eq!(scope_of(&format!("[fe80::1%{lo}]:5100")), Ok(lo));
     assert_eq!(scope_of("[::1]:5100"), Ok(0));
