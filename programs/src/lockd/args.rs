@@ -110,6 +110,11 @@ pub(super) enum Command {
     /// Then, in another terminal: lockc run hello -- date. Ctrl-C stops them; the locks of a pair
     /// are gone then.
     Dev(DevOptions),
+    /// Show that a lock survives the loss of a server, and exit
+    ///
+    /// Starts a pair on free loopback ports, lets two clients contend for a lock, and kills the
+    /// primary. It uses none of the options, and leaves nothing behind.
+    Demo,
     /// Check whether a server would start, and what the others say
     ///
     /// It takes the same options, environment and configuration file as the start, and neither
@@ -267,7 +272,7 @@ impl Cli {
                 dev.servers(&self.cluster.servers, data_dir)?,
                 &dev.tuning.limits,
             ),
-            Command::Completions { .. } => return Ok(vec![]),
+            Command::Demo | Command::Completions { .. } => return Ok(vec![]),
         };
         let each = limits.max_memory.bytes(group);
         let each = each.map(|memory| memory / servers.len().max(1) as u64);
@@ -291,7 +296,7 @@ impl Cli {
                 let access = dev.access.load()?;
                 return Ok(TrustFiles { tls, access });
             }
-            Command::Completions { .. } => return Ok(TrustFiles::default()),
+            Command::Demo | Command::Completions { .. } => return Ok(TrustFiles::default()),
         };
         Ok(TrustFiles {
             access: options.access.load()?,
@@ -311,7 +316,7 @@ impl Cli {
     ) -> Result<(), TrustError> {
         let options = match &self.command {
             Command::Run(role) | Command::Check(role) => Some(&role.trust().tls),
-            Command::Dev(_) | Command::Completions { .. } => None,
+            Command::Dev(_) | Command::Demo | Command::Completions { .. } => None,
         };
         let is_required = options.is_none_or(ServerTlsOptions::is_required);
         if trust.access.is_some() && (trust.tls.is_none() || !is_required) {

@@ -6,6 +6,7 @@ pub(super) mod args;
 mod cgroup;
 mod check;
 mod config;
+mod demo;
 mod descriptors;
 mod gateway;
 mod http;
@@ -55,6 +56,9 @@ fn run(cli: &Cli) -> Exit {
             Ok(()) => Exit::Yes,
             Err(unwritten) => unwritten.end("lockd", Exit::Yes),
         };
+    }
+    if let Command::Demo = cli.command {
+        return demo::run();
     }
     if let Command::Check(_) = cli.command {
         return check::run(cli);

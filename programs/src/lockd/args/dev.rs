@@ -16,7 +16,7 @@ const FIRST_PORT: u16 = 5100;
 
 #[derive(Debug, Args)]
 pub(in crate::lockd) struct DevOptions {
-    /// Run this many members that keep the locks on disk, instead of a pair
+    /// Run a cluster with this many members, instead of a pair
     #[arg(
         long,
         value_name = "3|5",
@@ -24,7 +24,7 @@ pub(in crate::lockd) struct DevOptions {
         conflicts_with_all = ["peer_timeout", "busy_poll"]
     )]
     quorum: Option<u16>,
-    /// Where the members keep their data
+    /// Data directory of the members
     #[arg(
         long,
         value_name = "DIR",
@@ -32,10 +32,10 @@ pub(in crate::lockd) struct DevOptions {
         requires = "quorum"
     )]
     pub(super) data_dir: PathBuf,
-    /// Remove the data at the end
+    /// Remove the data on exit
     #[arg(long, requires = "quorum", conflicts_with = "data_dir")]
     pub(super) ephemeral: bool,
-    /// Use TLS, with certificates in `lockd-tls`, which are made if they are not there
+    /// Use TLS, with certificates in `lockd-tls`, which are created if missing
     #[arg(long)]
     pub(super) tls: bool,
     #[command(flatten)]
@@ -100,7 +100,7 @@ pub(in crate::lockd) struct CountError {
 
 /// A text is no number of members.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a cluster has 3 or 5 members")]
+#[error("expected 3 or 5 members")]
 struct QuorumError;
 
 fn quorum(text: &str) -> Result<u16, QuorumError> {

@@ -35,7 +35,7 @@ pub(super) fn parse() -> Result<Cli, Error> {
         other => other.map(|(role, _)| role),
     };
     let path = given.get_one::<OsString>("config").map(Path::new);
-    let Some(path) = path.filter(|_| role != Some("completions")) else {
+    let Some(path) = path.filter(|_| !matches!(role, Some("completions" | "demo"))) else {
         return parse_line(command, &line);
     };
     let file = match role {
