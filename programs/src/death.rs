@@ -3,10 +3,10 @@
 //! A shell stops a script if a program in it dies of SIGINT, but continues if the program exits
 //! with 130.
 
-use rustix::process::{
-    DumpableBehavior, Signal, getpid, kill_current_process_group, set_dumpable_behavior,
-};
+use rustix::process::{Signal, getpid, kill_current_process_group};
 use signal_hook::low_level::emulate_default_handler;
+
+use crate::platform;
 
 /// The signal by which the program ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl SignalDeath {
             return;
         }
         // A core dump of this program would overwrite that of the command.
-        let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
+        platform::disable_core_dumps();
         if self.of_group
             && let Some(signal) = Signal::from_named_raw(self.signal)
         {

@@ -7,7 +7,6 @@ use std::process::ExitCode;
 
 use rustix::process::{Resource, getrlimit};
 
-#[cfg(target_os = "linux")]
 use super::death::SignalDeath;
 use super::escape::escaped;
 use super::output::{self, stderr};
@@ -34,7 +33,6 @@ pub(super) enum Exit {
     /// The code of a command that was run, or one that the user chose.
     Code(u8),
     /// Death by a signal: that of a command that was run, or one that this program caught.
-    #[cfg(target_os = "linux")]
     Signal(SignalDeath),
     /// A failure of the program or of the machine under it (`EX_SOFTWARE`).
     Internal,
@@ -54,7 +52,6 @@ impl Exit {
             Self::Lost => 75,
             Self::Denied => 77,
             Self::Code(code) => code,
-            #[cfg(target_os = "linux")]
             Self::Signal(death) => death.code(),
         }
     }
@@ -79,7 +76,6 @@ pub(super) fn main<C>(
         Err(answer) => refuse(answer),
     };
     output::finish();
-    #[cfg(target_os = "linux")]
     if let Exit::Signal(death) = exit {
         death.die();
     }

@@ -3,10 +3,12 @@
 //! Not meant for library users. The binaries only call [`lockd::main`] and [`lockc::main`], so
 //! everything else can be tested here.
 
+#[cfg(not(unix))]
+compile_error!("lockd and lockc need Linux or macOS; on Windows, use WSL");
+
 mod access;
 mod certificates;
 mod cluster;
-#[cfg(target_os = "linux")]
 mod death;
 mod environment;
 mod escape;
@@ -16,6 +18,7 @@ pub mod lockd;
 mod manual;
 mod options;
 mod output;
+mod platform;
 mod signals;
 mod text;
 mod usage;

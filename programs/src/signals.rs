@@ -1,7 +1,6 @@
 //! The signals that ask a program to stop.
 
 use std::fmt;
-use std::fs;
 use std::future::poll_fn;
 use std::io;
 use std::task::Poll;
@@ -9,6 +8,7 @@ use std::task::Poll;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::exit::Exit;
+use super::platform;
 
 /// A signal that asks a program to stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,20 +90,7 @@ impl StopSignals {
     }
 }
 
-/// Whether this process ignores SIGHUP. Without `/proc`, it does not.
+/// Whether this process is known to ignore SIGHUP.
 fn ignores_hang_ups() -> bool {
-    const HANG_UP: u64 = 1;
-    read_ignored().is_ok_and(|ignored| ignored & HANG_UP != 0)
-}
-
-/// Reads which signals this process ignores: bit n - 1 is that of signal n.
-///
-/// # Errors
-///
-/// If there is no `/proc`.
-pub(super) fn read_ignored() -> io::Result<u64> {
-    let status = fs::read_to_string("/proc/self/status")?;
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.ok_or_else(|| io::ErrorKind::InvalidData.into())
+    platform::not_ignored(&[rustix::process::Signal::HUP]).is_ok_and(|heeded| heeded.is_empty())
 }

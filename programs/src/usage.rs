@@ -130,7 +130,6 @@ mod tests {
         }
     }
 
-    #[cfg(target_os = "linux")]
     #[test]
     fn a_number_of_permits_is_at_least_one() {
         for (permits, expected) in [

@@ -2,7 +2,6 @@
 
 use std::process::ExitCode;
 
-#[cfg(target_os = "linux")]
 #[ctor::ctor]
 fn before_main() {
     lockservice_programs::lockc::before_main();

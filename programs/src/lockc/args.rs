@@ -15,7 +15,6 @@ use super::complete::CompleteOptions;
 use super::health::HealthOptions;
 use super::locks::{BreakOptions, ElectOptions, LsOptions, ShowOptions, WatchOptions, WhyOptions};
 use super::members::MembersOptions;
-#[cfg(target_os = "linux")]
 use super::run::RunOptions;
 use super::top::TopOptions;
 use crate::cluster::ClientTlsOptions;
@@ -55,7 +54,6 @@ Exit codes:
 lockc run ends as its command does; `lockc run --help` lists its own codes.
 A duration is written 500ms, 2s or 1m, or in seconds without a unit: 30 or 0.5.";
 
-#[cfg(target_os = "linux")]
 const RUN_EXAMPLES: &str = "\
 Examples:
   lockc run jobs/nightly -- ./nightly --all  wait for the lock, then run the job
@@ -123,7 +121,6 @@ pub(super) enum Command {
     /// -E 0); 2: the command line is wrong, or the command runs inside a holder of the same lock,
     /// and would wait for itself; 69: no server could answer in time; 75: the lock was lost while
     /// the command ran; 126 and 127: the command cannot be executed, or was not found.
-    #[cfg(target_os = "linux")]
     #[command(
         after_help = RUN_EXAMPLES,
         override_usage = "lockc run [OPTIONS] <NAME> -- <COMMAND> [ARGUMENT]..."

@@ -14,7 +14,6 @@ pub(crate) mod locks;
 mod members;
 mod nesting;
 mod progress;
-#[cfg(target_os = "linux")]
 mod run;
 mod session_name;
 mod shell;
@@ -47,7 +46,6 @@ use lockservice::service::Verb;
 use lockservice::types::LockName;
 
 /// Notes how this program was started. Call it before `main`, when Rust has changed nothing yet.
-#[cfg(target_os = "linux")]
 pub fn before_main() {
     run::note_ignored_signals();
 }
@@ -55,7 +53,6 @@ pub fn before_main() {
 /// Runs `lockc` with the command line of this process.
 #[must_use]
 pub fn main() -> ExitCode {
-    #[cfg(target_os = "linux")]
     if let Some(code) = run::help() {
         return code;
     }
@@ -98,7 +95,6 @@ async fn run(cli: Cli) -> Exit {
         Command::Cert(options) => cert::run(&client.cluster.servers, options).await,
         Command::Bench(options) => bench::run(&client.cluster, cli.timeout, &options).await,
         Command::Torture(options) => torture::run(&client.cluster, client.timeout, options).await,
-        #[cfg(target_os = "linux")]
         Command::Run(options) => run::run(&client.cluster, cli.timeout, options).await,
         Command::Completions { shell } => {
             exit_after(complete::print_script(Cli::command(), shell), Exit::Yes)

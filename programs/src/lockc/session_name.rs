@@ -40,15 +40,9 @@ fn user_of(uid: u32) -> String {
     listed_name(uid).unwrap_or_else(|| uid.to_string())
 }
 
-#[cfg(target_os = "linux")]
 fn listed_name(uid: u32) -> Option<String> {
     let user = nix::unistd::User::from_uid(uid.into()).ok()??;
     Some(user.name)
-}
-
-#[cfg(not(target_os = "linux"))]
-const fn listed_name(_: u32) -> Option<String> {
-    None
 }
 
 fn name_of(user: &str, host: &str, pid: u32, command: &str) -> String {
@@ -72,7 +66,6 @@ mod tests {
         assert_eq!(name, "deploy@web-3, pid 4711, `./nightly --all`");
     }
 
-    #[cfg(target_os = "linux")]
     #[test]
     fn a_user_without_a_name_is_told_by_a_number() {
         assert_eq!(user_of(0), "root");

@@ -3,9 +3,8 @@
 //! If clients used up all descriptors, the server could neither probe its peer nor be probed, and
 //! would not take over. So it keeps some for itself.
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
 use super::args::ServerOptions;
+use crate::platform;
 use lockservice::config::Limits;
 
 /// The descriptors that a server keeps for itself: some ten for standard streams, signals, the
@@ -39,9 +38,10 @@ pub(super) struct TooFew {
 ///
 /// [`TooFew`].
 pub(super) fn share(servers: &mut [ServerOptions]) -> Result<(), TooFew> {
-    let Some(limit) = raise() else {
+    let Some(limit) = platform::raise_descriptor_limit() else {
         return Ok(());
     };
+    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let count = servers.len();
     let mut fewer = None;
     for server in servers {
@@ -49,7 +49,9 @@ pub(super) fn share(servers: &mut [ServerOptions]) -> Result<(), TooFew> {
         let asked = limits.connections;
         *limits = fit(*limits, limit, count)?;
         let left = limits.connections;
-        fewer = (left < asked).then_some((left, asked));
+        // Only `lockd dev` runs several servers, and a trial does not need the default.
+        let is_wanted = count == 1 || asked != Limits::default().connections;
+        fewer = (left < asked && is_wanted).then_some((left, asked));
     }
     // Servers of one process have the same options, and the same share.
     if let Some((left, asked)) = fewer {
@@ -69,19 +71,6 @@ pub(super) fn leave_to_http(server: &mut ServerOptions) -> usize {
     let part = limits.connections / HTTP;
     limits.connections -= part;
     part
-}
-
-/// Raises the limit as far as this process may, and returns it. None if there is no limit.
-fn raise() -> Option<usize> {
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    let raised = Rlimit {
-        current: maximum,
-        maximum,
-    };
-    // If it fails, the old limit stays.
-    let _ = setrlimit(Resource::Nofile, raised);
-    let limit = getrlimit(Resource::Nofile).current?;
-    Some(usize::try_from(limit).unwrap_or(usize::MAX))
 }
 
 /// Returns the limits of one of `servers`, in a process that may have `limit` descriptors.

@@ -50,8 +50,10 @@ fn wait_for_room(to: impl AsFd) -> io::Result<()> {
 pub(super) fn wait_for_end(to: impl AsFd) -> bool {
     loop {
         // The system reports the end even if no event is requested.
-        match poll(&mut [PollFd::new(&to, PollFlags::empty())], None) {
-            Ok(_) => return true,
+        let mut watched = [PollFd::new(&to, PollFlags::empty())];
+        match poll(&mut watched, None) {
+            // macOS cannot poll a device.
+            Ok(_) => return !watched[0].revents().contains(PollFlags::NVAL),
             Err(Errno::INTR) => {}
             Err(_) => return false,
         }

@@ -65,7 +65,6 @@ fn the_long_help_tells_the_exit_codes_too() {
     assert!(help.contains("Examples:\n  lockc run "), "{help}");
 }
 
-#[cfg(target_os = "linux")]
 #[test]
 fn the_help_of_run_shows_the_hyphens_before_the_command_and_examples() {
     for line in ["lockc run -h", "lockc run --help"] {

@@ -271,7 +271,6 @@ mod tests {
         }
     }
 
-    #[cfg(target_os = "linux")]
     #[test]
     fn a_command_begins_behind_the_name_of_its_lock() {
         for (line, first) in [

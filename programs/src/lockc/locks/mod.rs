@@ -14,7 +14,6 @@ pub(super) use self::options::{
     BreakOptions, ElectOptions, LsOptions, Reason, ReasonError, ShowOptions, WatchOptions,
     WhyOptions,
 };
-#[cfg(target_os = "linux")]
 pub(super) use self::view::HolderName;
 pub(super) use self::view::listing_table;
 pub(crate) use self::view::{Listing, LockView};

@@ -2,7 +2,8 @@
 //! is released.
 //!
 //! A process that has ended stays in its group until its parent waits for it, and a parent outside
-//! the group may never do so. Such a zombie does nothing, so it counts as ended.
+//! the group may never do so. Such a zombie does nothing, so it counts as ended. Without
+//! `/proc` it cannot be told from a running process, and the lock stays held until it is reaped.
 
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
@@ -118,6 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     fn the_members_have_ended_when_only_a_zombie_is_left() {
         let mut child = Command::new("sleep")
             .arg("1000")

@@ -1,27 +1,27 @@
 //! Starts a command, so that it is watched before its first instruction.
 //!
 //! `lockc run` can be killed after it has started a process, and before the watchdog knows its
-//! group. So it starts this program first, which asks the kernel to be killed with `lockc run`, and
-//! stops itself. When the watchdog knows the group, `lockc run` continues the process, and it
-//! becomes the command.
+//! group. So it starts this program first, which waits at a gate: a pipe. When the watchdog knows
+//! the group, `lockc run` writes a byte, and the process becomes the command. If the pipe is closed
+//! instead, the command never runs.
 
 use std::ffi::{CString, OsStr, OsString};
-use std::io;
+use std::fs::File;
+use std::io::{self, PipeWriter, Read as _, Write as _};
+use std::os::fd::{AsRawFd as _, RawFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use clap::Parser;
 use nix::sys::signal::{SigSet, Signal as PipeSignal};
-use nix::unistd::execvp;
-use rustix::process::{
-    Pid, Signal, getpid, getppid, kill_process, set_parent_process_death_signal,
-};
+use nix::unistd::{close, execvp};
+use rustix::process::Pid;
 
-use super::THIS_PROGRAM;
 use super::group::Group;
 use super::signals::ignores_broken_pipes;
 use crate::exit::{Exit, complain};
+use crate::platform;
 
 /// The name of this program as a process that becomes a command.
 pub(super) const PROGRAM: &str = "lock-launch";
@@ -30,27 +30,44 @@ pub(super) const PROGRAM: &str = "lock-launch";
 const NOT_EXECUTABLE: u8 = 126;
 const NOT_FOUND: u8 = 127;
 
+/// Holds a launched process back.
+pub(super) struct Gate(PipeWriter);
+
+impl Gate {
+    /// Lets the process become the command.
+    pub(super) fn open(mut self) {
+        // An error means that the process was killed, which its exit status shows.
+        let _ = self.0.write_all(&[0]);
+    }
+}
+
 /// Starts `command` in a process group of its own, with these variables added to its environment.
-/// The process stops before it becomes the command, and waits to be continued.
-pub(super) fn launch(command: &[OsString], environment: &[(&str, String)]) -> io::Result<Group> {
-    let child = Command::new(THIS_PROGRAM)
+/// The process becomes the command when its gate is opened.
+pub(super) fn launch(
+    command: &[OsString],
+    environment: &[(&str, String)],
+) -> io::Result<(Group, Gate)> {
+    let (reader, writer) = io::pipe()?;
+    // A duplicate stays open across `exec`.
+    let inherited = rustix::io::dup(reader)?;
+    let child = Command::new(platform::this_program()?)
         .arg0(PROGRAM)
-        .arg(getpid().to_string())
+        .arg(inherited.as_raw_fd().to_string())
         .args(ignores_broken_pipes().then_some("--ignore-broken-pipes"))
         .arg("--")
         .args(command)
         .envs(environment.iter().map(|(name, value)| (name, value)))
         .process_group(0)
         .spawn()?;
-    Ok(Group::led_by(Pid::from_child(&child)))
+    Ok((Group::led_by(Pid::from_child(&child)), Gate(writer)))
 }
 
 /// The arguments of the process that becomes a command.
 #[derive(Debug, Parser)]
 #[command(name = PROGRAM)]
 pub(super) struct Launch {
-    /// The process that watches over it
-    parent: i32,
+    /// The descriptor of the pipe to wait at
+    gate: RawFd,
     /// The command ignores SIGPIPE from the start
     #[arg(long)]
     ignore_broken_pipes: bool,
@@ -62,12 +79,12 @@ pub(super) struct Launch {
 /// Becomes a command once the watchdog knows its group.
 pub(super) fn become_command(
     Launch {
-        parent,
+        gate,
         ignore_broken_pipes,
         command,
     }: Launch,
 ) -> Exit {
-    if let Err(error) = wait_for_watchdog(parent) {
+    if let Err(error) = wait_at(gate) {
         complain("lockc", &format!("cannot start a command: {error}"));
         return Exit::Internal;
     }
@@ -107,12 +124,9 @@ fn exec_as_it_is(program: &OsStr, args: &[OsString]) -> io::Error {
     }
 }
 
-fn wait_for_watchdog(parent: i32) -> io::Result<()> {
-    set_parent_process_death_signal(Some(Signal::KILL))?;
-    if getppid().map(Pid::as_raw_pid) != Some(parent) {
-        return Err(io::Error::other("lockc was killed"));
-    }
-    kill_process(getpid(), Signal::STOP)?;
-    set_parent_process_death_signal(None)?;
-    Ok(())
+fn wait_at(gate: RawFd) -> io::Result<()> {
+    let mut pipe = File::open(platform::descriptor_path(gate))?;
+    close(gate)?;
+    pipe.read_exact(&mut [0])
+        .map_err(|_| io::Error::other("lockc was killed"))
 }

@@ -46,11 +46,9 @@ use crate::lockc::lazy_client::Failure;
 use crate::lockc::nesting;
 use crate::lockc::session_name::session_name;
 use crate::output::stderr;
+use crate::platform;
 use lockservice::clerk::{Clerk, ReleaseError};
 use lockservice::types::{LockName, SessionId};
-
-/// The file of this program, even if it was replaced since.
-const THIS_PROGRAM: &str = "/proc/self/exe";
 
 /// Runs the watchdog or a command, if a `lockc run` has started this program for that.
 pub(super) fn help() -> Option<ExitCode> {
@@ -74,7 +72,7 @@ enum Unfinished {
     WaitsForItself { name: LockName, holder: SessionId },
     #[error("lockc run needs /proc, which is not mounted here")]
     NoProc,
-    #[error("cannot watch over the command: {0}")]
+    #[error("cannot supervise the command: {0}")]
     System(#[from] io::Error),
     #[error("the command was ended: {0}")]
     CutShort(#[from] Cut),
@@ -111,7 +109,7 @@ async fn connect_and_run(
 ) -> Result<Exit, Unfinished> {
     options.check_name(env::args_os())?;
     let terms = options.terms()?;
-    if fs::symlink_metadata(THIS_PROGRAM).is_err() {
+    if fs::symlink_metadata(platform::this_program()?).is_err() {
         return Err(Unfinished::NoProc);
     }
     let mut signals = Signals::catch()?;

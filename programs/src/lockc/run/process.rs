@@ -1,8 +1,10 @@
-//! Reads about processes in `/proc`.
+//! Reads about processes in `/proc`. On a system without it, all processes are hidden.
 
 use std::fs;
 
 use rustix::process::Pid;
+
+use crate::platform::procfs;
 
 /// A process, as `/proc/PID/stat` describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,7 +21,7 @@ pub(super) struct Process {
 impl Process {
     /// Returns none if there is no such process, or if it is hidden from this one.
     pub(super) fn read(pid: Pid) -> Option<Self> {
-        let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+        let stat = fs::read(procfs()?.join(format!("{pid}/stat"))).ok()?;
         Self::parse(&String::from_utf8_lossy(&stat))
     }
 
@@ -44,8 +46,8 @@ impl Process {
 
 /// Lists the processes. One that starts or ends meanwhile may be missing.
 pub(super) fn list() -> impl Iterator<Item = (Pid, Process)> {
-    let entries = fs::read_dir("/proc").into_iter().flatten();
-    entries.filter_map(|entry| {
+    let entries = procfs().and_then(|procfs| fs::read_dir(procfs).ok());
+    entries.into_iter().flatten().filter_map(|entry| {
         let name = entry.ok()?.file_name();
         let pid = Pid::from_raw(name.to_str()?.parse().ok()?)?;
         Some((pid, Process::read(pid)?))
@@ -59,6 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     fn a_process_reads_its_own_description() {
         let this = Process::read(getpid()).expect("it is there");
         assert_eq!(this.parent, getppid());

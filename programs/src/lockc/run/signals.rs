@@ -5,11 +5,11 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
 use super::process::Process;
-use crate::signals::read_ignored;
+use crate::platform;
 use rustix::process::{Signal, getpgid, getpgrp, getppid, getsid, kill_current_process_group};
 use tokio::signal::unix::{self, SignalKind, signal};
 
@@ -32,10 +32,7 @@ pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
 impl Signals {
     /// Starts to catch signals.
     pub(super) fn catch() -> io::Result<Self> {
-        let ignored = ignored()?;
-        let caught = CAUGHT
-            .into_iter()
-            .filter(|signal| ignored & bit(*signal) == 0);
+        let caught = platform::not_ignored(&CAUGHT)?.into_iter();
         let catch = |number: Signal| Ok((number, signal(SignalKind::from_raw(number.as_raw()))?));
         caught.map(catch).collect::<io::Result<_>>().map(Self)
     }
@@ -56,29 +53,21 @@ impl Signals {
     }
 }
 
-const fn bit(signal: Signal) -> u64 {
-    1 << (signal.as_raw() - 1)
-}
+static IGNORES_BROKEN_PIPES: AtomicBool = AtomicBool::new(false);
 
-/// The signals that this program was started to ignore, one bit each.
-static IGNORED: OnceLock<u64> = OnceLock::new();
-
-/// Notes which signals this program was started to ignore. Call it before `main`, where Rust
-/// ignores SIGPIPE already.
+/// Notes whether this program was started to ignore SIGPIPE, if the system tells. Call it before
+/// `main`, where Rust ignores SIGPIPE already.
 pub(in crate::lockc) fn note_ignored() {
-    if let Ok(ignored) = read_ignored() {
-        // An error would mean that it was called before.
-        let _ = IGNORED.set(ignored);
+    if platform::procfs().is_some()
+        && let Ok(heeded) = platform::not_ignored(&[Signal::PIPE])
+    {
+        IGNORES_BROKEN_PIPES.store(heeded.is_empty(), Ordering::Relaxed);
     }
 }
 
 /// Whether this program was started to ignore SIGPIPE.
 pub(super) fn ignores_broken_pipes() -> bool {
-    IGNORED.get().is_some_and(|it| it & bit(Signal::PIPE) != 0)
-}
-
-fn ignored() -> io::Result<u64> {
-    IGNORED.get().copied().map_or_else(read_ignored, Ok)
+    IGNORES_BROKEN_PIPES.load(Ordering::Relaxed)
 }
 
 /// Stops the job of this process by a signal that is not caught, as the terminal does at Ctrl-Z.
@@ -97,7 +86,11 @@ fn is_orphaned() -> bool {
         if getpgid(Some(process)) != Ok(getpgrp()) {
             return getsid(Some(process)) != getsid(None);
         }
-        ancestor = Process::read(process).and_then(|process| process.parent);
+        let Some(process) = Process::read(process) else {
+            // A shell gives each job a group other than that of the session's leader.
+            return getsid(None) == Ok(getpgrp());
+        };
+        ancestor = process.parent;
     }
     true
 }

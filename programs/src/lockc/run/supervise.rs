@@ -10,7 +10,7 @@ use std::mem;
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpid, set_child_subreaper, wait};
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, wait};
 use rustix::thread::{Timespec, nanosleep};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep_until};
@@ -24,6 +24,7 @@ use super::terminal::Terminal;
 use super::watchdog::{Moment, Report, Watchdog, WatchdogCommand};
 use crate::death::SignalDeath;
 use crate::exit::Exit;
+use crate::platform;
 use lockservice::clerk::{LockGuard, LossReason};
 
 /// How often to check whether the last process of a command has ended.
@@ -54,7 +55,7 @@ pub(super) enum Cut {
     Lost(LossReason),
     #[error("the lock was not renewed in time")]
     NotRenewed,
-    #[error("nothing would do so in time any more: {0}")]
+    #[error("cannot restart the watchdog: {0}")]
     NoWatchdog(io::Error),
 }
 
@@ -74,10 +75,10 @@ pub(super) async fn supervise(
 ) -> io::Result<Ended> {
     // Orphans of the command become children of this process, which waits for them. Otherwise they
     // may stay zombies, and their group would seem to live on.
-    set_child_subreaper(Some(getpid()))?;
+    platform::adopt_orphans()?;
     let mut children = signal(SignalKind::child())?;
     let watchdog = Watchdog::start(terms.grace, Instant::from_std(lock.safe_until())).await?;
-    let group = launch(command, environment)?;
+    let (group, gate) = launch(command, environment)?;
     let mut watch = Supervisor {
         lock,
         signals,
@@ -87,11 +88,13 @@ pub(super) async fn supervise(
         reported_deadline: None,
         group,
         members: Members::of(group),
-        phase: Phase::Launching,
+        exit: None,
         has_forwarded_stop: false,
         cut_short: None,
         kill_at: None,
     };
+    watch.brief_watchdog();
+    gate.open();
     loop {
         if let Some(ended) = watch.ended() {
             return Ok(ended);
@@ -126,7 +129,8 @@ struct Supervisor<'a> {
     reported_deadline: Option<(Instant, Instant)>,
     group: Group,
     members: Members,
-    phase: Phase,
+    /// How the command has ended, if it has. Other processes of its group may not have.
+    exit: Option<Exit>,
     /// Whether SIGTSTP, which a terminal sends at Ctrl-Z, was forwarded to the command.
     has_forwarded_stop: bool,
     cut_short: Option<Cut>,
@@ -134,21 +138,10 @@ struct Supervisor<'a> {
     kill_at: Option<Instant>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Phase {
-    /// The process waits to be continued, and to become the command.
-    Launching,
-    Running,
-    /// The command has ended. Other processes of its group may not have.
-    Ended(Exit),
-}
-
 impl Supervisor<'_> {
     /// Returns how the command ended, once its group is empty.
     fn ended(&mut self) -> Option<Ended> {
-        let Phase::Ended(exit) = self.phase else {
-            return None;
-        };
+        let exit = self.exit?;
         if !self.members.have_ended() {
             return None;
         }
@@ -204,20 +197,10 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Continues the process, which then becomes the command.
-    fn start_command(&mut self) {
+    /// Tells a new watchdog which group to watch, and until when.
+    fn brief_watchdog(&mut self) {
         self.reported_deadline = None;
         self.tell_time();
-        self.tell_group();
-        if self.kill_at.is_some() {
-            self.tell(WatchdogCommand::End);
-        }
-        self.phase = Phase::Running;
-        self.group.send(Signal::CONT);
-    }
-
-    /// Tells the watchdog which group to watch.
-    fn tell_group(&self) {
         if let Some(terminal) = &self.terminal {
             self.tell(WatchdogCommand::Home(terminal.home()));
         }
@@ -260,11 +243,7 @@ impl Supervisor<'_> {
         match Watchdog::start(self.terms.grace, self.deadline()).await {
             Ok(watchdog) => {
                 self.watchdog = Some(watchdog);
-                self.reported_deadline = None;
-                self.tell_time();
-                if self.phase == Phase::Running {
-                    self.tell_group();
-                }
+                self.brief_watchdog();
             }
             Err(error) => {
                 self.group.send(Signal::KILL);
@@ -289,13 +268,12 @@ impl Supervisor<'_> {
             if child != self.group.leader() {
                 continue;
             }
-            match (status.stopping_signal(), self.phase) {
-                (Some(_), Phase::Launching) => self.start_command(),
-                (Some(by), _) => self.stopped(by),
-                (None, _) => self.has_ended(status),
+            match status.stopping_signal() {
+                Some(by) => self.stopped(by),
+                None => self.has_ended(status),
             }
         }
-        if matches!(self.phase, Phase::Ended(_)) && !self.members.have_ended() {
+        if self.exit.is_some() && !self.members.have_ended() {
             self.end();
         }
         Ok(())
@@ -303,7 +281,7 @@ impl Supervisor<'_> {
 
     fn has_ended(&mut self, status: WaitStatus) {
         let had_terminal = self.terminal.as_mut().is_some_and(Terminal::take_back);
-        self.phase = Phase::Ended(exit(status, had_terminal));
+        self.exit = Some(exit(status, had_terminal));
     }
 
     /// Handles that the command was stopped: lends it the terminal, or stops the job.
@@ -335,9 +313,7 @@ impl Supervisor<'_> {
 
     fn forward_signal(&mut self, signal: Signal) {
         self.has_forwarded_stop |= signal == Signal::TSTP;
-        if signal != Signal::CONT || self.phase != Phase::Launching {
-            self.group.send(signal);
-        }
+        self.group.send(signal);
     }
 }
 

@@ -2,7 +2,9 @@
 
 mod config;
 mod descriptors;
+mod first_steps;
 mod lock_commands;
 mod output;
 mod programs;
 mod run;
+mod run_portable;

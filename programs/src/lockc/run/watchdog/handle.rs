@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::watch::{ENDS, READY};
 use super::{PROGRAM, WatchdogCommand};
-use crate::lockc::run::THIS_PROGRAM;
+use crate::platform;
 
 /// A watchdog. Dropping the handle kills and reaps it: the group must be gone by then.
 #[derive(Debug)]
@@ -38,10 +38,11 @@ impl Watchdog {
         grace: Duration,
         deadline: Instant,
     ) -> io::Result<Self> {
-        let child = Command::new(THIS_PROGRAM)
+        let child = Command::new(platform::this_program()?)
             .arg0(PROGRAM)
             .arg(humantime::format_duration(grace).to_string())
             .env_clear()
+            .envs(platform::environment())
             // So that it does not prevent a directory from being unmounted.
             .current_dir("/")
             .stdin(Stdio::piped())
@@ -69,8 +70,8 @@ impl Watchdog {
     /// Sends a command. It arrives even if this process is killed right after.
     pub(in crate::lockc::run) fn tell(&self, command: WatchdogCommand) {
         // If the pipe is full, the watchdog does not run. If it is broken, the watchdog is gone,
-        // and `report` returns that.
-        let _ = self.commands.try_write(format!("{command}\n").as_bytes());
+        // and `report` returns that. Write directly: the runtime may not have polled the pipe yet.
+        let _ = rustix::io::write(&self.commands, format!("{command}\n").as_bytes());
     }
 
     /// Waits for its next report.

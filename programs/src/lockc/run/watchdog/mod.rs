@@ -17,12 +17,12 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use rustix::process::Pid;
-use rustix::time::{ClockId, Timespec, clock_gettime};
 
 pub(super) use self::handle::{Report, Watchdog};
 pub(super) use self::watch::watch;
 use super::group::{Group, Members};
 use super::terminal;
+use crate::platform;
 
 /// The name of this program as a watchdog.
 pub(super) const PROGRAM: &str = "lock-watchdog";
@@ -36,9 +36,7 @@ impl Moment {
     pub(super) const START: Self = Self(Duration::ZERO);
 
     pub(super) fn now() -> Self {
-        let Timespec { tv_sec, tv_nsec } = clock_gettime(ClockId::Boottime);
-        let part = |number: i64| u64::try_from(number).unwrap_or(0);
-        Self(Duration::from_secs(part(tv_sec)) + Duration::from_nanos(part(tv_nsec)))
+        Self(platform::since_boot())
     }
 
     pub(super) const fn after(self, duration: Duration) -> Self {
@@ -47,13 +45,6 @@ impl Moment {
 
     pub(super) const fn before(self, duration: Duration) -> Self {
         Self(self.0.saturating_sub(duration))
-    }
-
-    fn timespec(self) -> Timespec {
-        Timespec {
-            tv_sec: i64::try_from(self.0.as_secs()).unwrap_or(i64::MAX),
-            tv_nsec: self.0.subsec_nanos().into(),
-        }
     }
 }
 

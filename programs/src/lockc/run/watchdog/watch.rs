@@ -5,24 +5,20 @@
 
 use std::ffi::CString;
 use std::io::{self, Write as _};
-use std::os::fd::OwnedFd;
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 use clap::Parser;
 use nix::sys::signal::SigSet;
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal};
-use rustix::thread::set_name;
-use rustix::time::{
-    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime,
-};
 
 use super::countdown::{Countdown, Due};
 use super::terminal;
 use super::{Members, Moment, PROGRAM, WatchdogCommand};
 use crate::exit::Exit;
-use crate::options;
+use crate::{options, platform};
 
 /// Reports that the watchdog has blocked its signals.
 pub(super) const READY: u8 = b'r';
@@ -34,6 +30,9 @@ const PIPE_BYTES: usize = 64 * 1024;
 
 /// How often to check whether a group that was asked to end is gone.
 const CHECK_EVERY: Duration = Duration::from_millis(10);
+
+/// How often to read the clock without an alarm, as the timeout of `poll` stops during a suspend.
+const READ_CLOCK_EVERY: Duration = Duration::from_millis(100);
 
 /// The arguments of a watchdog.
 #[derive(Debug, Parser)]
@@ -86,17 +85,16 @@ struct WatchdogLoop {
 impl WatchdogLoop {
     fn run(&mut self) -> io::Result<()> {
         SigSet::all().thread_block()?;
-        let clock = Clock::new()?;
         report(READY)?;
         // So that killing all processes named `lockc` does not kill it.
-        set_name(&CString::new(PROGRAM)?)?;
+        platform::set_process_name(&CString::new(PROGRAM)?);
         loop {
             let until = match self.act()? {
                 Next::Wait => None,
                 Next::WaitUntil(moment) => Some(moment),
                 Next::End => return Ok(()),
             };
-            if clock.wait(until, self.is_connected)? {
+            if wait(until, self.is_connected)? {
                 self.read_commands()?;
             }
         }
@@ -187,39 +185,24 @@ fn report(what: u8) -> io::Result<()> {
     }
 }
 
-/// Wakes the watchdog. If the machine was suspended, at once when it resumes.
-struct Clock(OwnedFd);
-
-impl Clock {
-    fn new() -> io::Result<Self> {
-        let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
-        Ok(Self(timerfd_create(TimerfdClockId::Boottime, flags)?))
-    }
-
-    /// Waits for commands if any may come, and `until` a moment. Returns whether there are
-    /// commands.
-    fn wait(&self, until: Option<Moment>, may_read: bool) -> io::Result<bool> {
-        let timer = Itimerspec {
-            it_interval: Moment::START.timespec(),
-            // Zero switches the timer off.
-            it_value: until.unwrap_or(Moment::START).timespec(),
-        };
-        timerfd_settime(&self.0, TimerfdTimerFlags::ABSTIME, &timer)?;
-        let stdin = io::stdin();
-        let mut ready = [
-            PollFd::new(&self.0, PollFlags::IN),
-            PollFd::new(&stdin, PollFlags::IN),
-        ];
-        let watched = if may_read {
-            &mut ready[..]
-        } else {
-            &mut ready[..1]
-        };
-        match poll(watched, None) {
-            Ok(_) => Ok(may_read && !ready[1].revents().is_empty()),
-            // The process was stopped and continued.
-            Err(Errno::INTR) => Ok(false),
-            Err(error) => Err(error.into()),
-        }
+/// Waits for commands if any may come, at most `until` a moment. Returns whether there are some.
+fn wait(until: Option<Moment>, may_read: bool) -> io::Result<bool> {
+    let alarm = until.and_then(|Moment(at)| platform::alarm(at));
+    let timeout = until.filter(|_| alarm.is_none()).map(|Moment(at)| {
+        let left = at.saturating_sub(platform::since_boot());
+        Timespec::try_from(left.min(READ_CLOCK_EVERY)).unwrap_or_default()
+    });
+    let stdin = io::stdin();
+    let sources = [
+        may_read.then(|| stdin.as_fd()),
+        alarm.as_ref().map(AsFd::as_fd),
+    ];
+    let readable = |source| PollFd::new(source, PollFlags::IN);
+    let mut watched: Vec<_> = sources.iter().flatten().map(readable).collect();
+    match poll(&mut watched, timeout.as_ref()) {
+        Ok(_) => Ok(may_read && !watched[0].revents().is_empty()),
+        // The process was stopped and continued.
+        Err(Errno::INTR) => Ok(false),
+        Err(error) => Err(error.into()),
     }
 }

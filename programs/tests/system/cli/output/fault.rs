@@ -5,7 +5,7 @@ use std::io::{PipeReader, Write as _, pipe};
 use std::process::Stdio;
 use std::time::Duration;
 
-use rustix::pipe::fcntl_getpipe_size;
+use rustix::io::ioctl_fionbio;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
@@ -60,8 +60,9 @@ impl Output {
                 reader: None,
             },
             Fault::Blocked => {
-                let size = fcntl_getpipe_size(&writer).expect("it has a size");
-                writer.write_all(&vec![b'.'; size]).expect("it fits");
+                ioctl_fionbio(&writer, true).expect("it is a pipe");
+                while writer.write(&[b'.'; 512]).is_ok() {}
+                ioctl_fionbio(&writer, false).expect("it is a pipe");
                 Self {
                     stdio: writer.into(),
                     reader: Some(reader),

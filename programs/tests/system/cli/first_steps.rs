@@ -1,0 +1,78 @@
+//! The commands that a new user tries first: `lockd demo` and `lockd dev`.
+
+use lockservice::testkit::{Process, wait_until};
+use lockservice::{Clerk, Servers};
+use rustix::io::Errno;
+use rustix::process::{Signal, test_kill_process_group};
+use tokio::process::Command;
+
+use crate::support::program::{Program, TIMEOUT};
+
+const LOCKD: &str = env!("CARGO_BIN_EXE_lockd");
+
+/// `lockd demo`, in a process group that shows whether it leaves a server behind.
+fn demo() -> Command {
+    let mut command = Command::new(LOCKD);
+    command.arg("demo").env_clear().process_group(0);
+    command
+}
+
+#[tokio::test]
+async fn the_demo_hands_a_lock_over_after_a_failover_and_leaves_nothing_behind() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path();
+    let mut command = demo();
+    command.current_dir(path).env("TMPDIR", path);
+    // Settings for the user's own servers do not apply.
+    command.env("LOCK_CONFIG", "absent.toml");
+    command.env("LOCK_SERVERS", "unix:a,unix:b");
+    let mut demo = Program::start(command);
+    let group = demo.pid();
+    let (out, err) = demo.rest().await;
+    assert_eq!((demo.exited().await.code(), err.as_str()), (Some(0), ""));
+
+    let number = |text: &str| text.split([',', '\n']).next()?.parse::<u64>().ok();
+    let tokens: Vec<_> = out.split("token ").filter_map(number).collect();
+    assert!(
+        matches!(tokens[..], [first, kept, next] if first == kept && kept < next),
+        "{out}"
+    );
+    assert!(
+        out.contains("SIGKILL") && out.contains("1 waiting"),
+        "{out}"
+    );
+    assert_eq!(test_kill_process_group(group), Err(Errno::SRCH));
+    assert_eq!(path.read_dir().expect("it is there").count(), 0);
+}
+
+#[tokio::test]
+async fn an_interrupted_demo_leaves_no_server_behind() {
+    let mut demo = Program::start(demo());
+    let group = demo.pid();
+    demo.line().await;
+    demo.send(Signal::TERM);
+    // It may have finished before the signal came.
+    assert!(matches!(demo.exited().await.code(), Some(0 | 143)));
+    assert_eq!(test_kill_process_group(group), Err(Errno::SRCH));
+}
+
+#[tokio::test]
+async fn dev_starts_without_a_warning_under_a_usual_descriptor_limit() {
+    for (names, options, ready) in [
+        ("ab", "--peer-timeout 1m", "listens"),
+        ("abc", "--quorum 3", "form cluster"),
+    ] {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().display();
+        let addresses = names.chars().map(|name| format!("unix:{path}/{name}"));
+        let list = addresses.collect::<Vec<_>>().join(",");
+        let script = format!("cd {path}; ulimit -n 1024; exec \"$0\" dev --servers $1 {options}");
+        let (args, log) = (["-c", &script, LOCKD, &list], directory.path().join("log"));
+        let dev = Process::start("lockd dev", "sh".as_ref(), args, log).expect("it starts");
+        wait_until("it is ready", TIMEOUT, async || dev.log().contains(ready)).await;
+        let servers: Servers = list.parse().expect("a list");
+        let clerk = Clerk::builder(servers).timeout(TIMEOUT).connect().await;
+        assert_eq!(clerk.expect("it serves").lock("x").await.ok(), Some(true));
+        assert!(!dev.log().contains("WARN"), "{}", dev.log());
+    }
+}
