@@ -27,7 +27,7 @@ fn directory() -> TempDir {
 fn child(directory: &Path, part: &str) -> Child {
     let program = std::env::current_exe().expect("the path of this program");
     Command::new(program)
-        .args(["--exact", "the_part_of_a_child", "--nocapture"])
+        .args(["--exact", "the_part_of_a_child", "--ignored", "--nocapture"])
         .env(PART, part)
         .current_dir(directory)
         .stdin(Stdio::piped())
@@ -38,6 +38,7 @@ fn child(directory: &Path, part: &str) -> Child {
 
 /// No test by itself: the child processes of the tests below run it.
 #[test]
+#[ignore = "run by other tests, in a child process"]
 fn the_part_of_a_child() {
     #[expect(clippy::disallowed_methods, reason = "a child is told its part so")]
     let Ok(part) = std::env::var(PART) else {

@@ -5,7 +5,6 @@
 //! namespaces and removes them, with their links, addresses and filters.
 
 use std::fs::{self, File};
-use std::os::fd::AsFd as _;
 use std::panic::resume_unwind;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -17,7 +16,6 @@ use lockservice::service::{RoleName, ServerStatus};
 use lockservice::testkit::{Process, wait_until};
 use lockservice::transport::{Network, Servers, SystemNetwork};
 use lockservice::types::ServerId;
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tempfile::TempDir;
 use tokio::runtime::Builder;
 
@@ -38,7 +36,8 @@ done
 "#;
 
 /// The required tools, each with an option that shows that it works.
-const TOOLS: [(&str, &str); 5] = [
+const TOOLS: [(&str, &str); 6] = [
+    ("unshare", "-V"),
     ("ip", "-V"),
     ("nft", "--version"),
     ("ss", "-V"),
@@ -66,6 +65,19 @@ pub(crate) fn missing() -> Option<String> {
     let _ = Command::new("ip").args(["netns", "del", &name]).output();
     let filters = filters.expect("it was there a moment ago");
     (!filters.status.success()).then(|| "no packet filter can be made".to_owned())
+}
+
+/// Moves this thread into a network namespace.
+fn enter(namespace: &File) {
+    cfg_select! {
+        target_os = "linux" => {
+            use std::os::fd::AsFd as _;
+            use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))
+                .expect("one may go there");
+        }
+        _ => { unreachable!("only Linux has namespaces such as {namespace:?}") }
+    }
 }
 
 /// A host on the network.
@@ -351,8 +363,7 @@ impl Lan {
         let namespace = format!("/run/netns/{}", self.namespace(host.name()));
         let visited = || {
             let file = File::open(namespace).expect("the namespace is there");
-            move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))
-                .expect("one may go there");
+            enter(&file);
             let runtime = Builder::new_current_thread().enable_all().build();
             runtime.expect("a runtime").block_on(visit())
         };

@@ -3,6 +3,7 @@
 //!
 //! Needs root, `ip`, `nft` and `ss`. Where one is missing, each test says so and counts as ignored.
 
+mod containers;
 mod cuts;
 mod lan;
 mod large;
@@ -16,7 +17,15 @@ use libtest_mimic::{Arguments, Completion, Trial};
 /// The name of a test, and its function.
 type Scenario = (&'static str, fn());
 
-const SCENARIOS: [Scenario; 13] = [
+const SCENARIOS: [Scenario; 15] = [
+    (
+        "a_server_that_is_the_first_process_of_a_container_exits_on_sigterm",
+        containers::first_process,
+    ),
+    (
+        "without_proc_lockc_run_runs_nothing_and_says_why",
+        containers::without_proc,
+    ),
     (
         "a_dead_primary_whose_name_is_withdrawn_is_taken_over_from",
         names::withdrawn,

@@ -22,7 +22,7 @@ impl Group {
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let name = format!("lockservice-test-{}-{number}", process::id());
         let mounts =
-            fs::read_to_string("/proc/self/mountinfo").map_err(|error| error.to_string())?;
+            fs::read_to_string("/proc/self/mountinfo").map_err(|_| "needs the cgroups of Linux")?;
         let (tree, file) = tree(&mounts).ok_or("no control groups for memory are mounted")?;
         let group = Self(tree.join(name));
         group.make(file, bytes).map_err(|error| {

@@ -4,13 +4,9 @@
 //! Where control groups cannot be made, as without root, each test is reported as ignored, with the
 //! reason.
 
-#[cfg(target_os = "linux")]
 mod fixture;
-#[cfg(target_os = "linux")]
 mod group;
-#[cfg(target_os = "linux")]
 mod refused;
-#[cfg(target_os = "linux")]
 mod synced;
 
 use std::process::ExitCode;
@@ -21,7 +17,6 @@ fn main() -> ExitCode {
     libtest_mimic::run(&Arguments::from_args(), trials()).exit_code()
 }
 
-#[cfg(target_os = "linux")]
 fn trials() -> Vec<Trial> {
     vec![
         trial!(refused::a_client_that_locks_for_ever_is_refused_and_costs_no_server),
@@ -29,14 +24,8 @@ fn trials() -> Vec<Trial> {
     ]
 }
 
-#[cfg(not(target_os = "linux"))]
-fn trials() -> Vec<Trial> {
-    Vec::new()
-}
-
 /// Makes a test of an async function. An error means that it cannot run here: the test is ignored,
 /// with that reason.
-#[cfg(target_os = "linux")]
 #[macro_export]
 macro_rules! trial {
     ($module:ident::$name:ident) => {

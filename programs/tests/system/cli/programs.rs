@@ -15,8 +15,6 @@ use tokio::net::UnixDatagram;
 use tokio::process::{Child, ChildStderr};
 use tokio::time::timeout;
 
-use crate::support::{missing_namespaces, say_skipped};
-
 /// Longer than any step takes, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -584,26 +582,6 @@ async fn two_servers_started_as_the_same_one_both_say_so_once() {
         let rest = first.rest().await;
         assert!(!rest.contains("cannot pair"), "{rest}");
     }
-}
-
-/// A container's first process gets only the signals that it handles.
-#[tokio::test]
-async fn a_server_that_is_the_first_process_of_a_container_ends_when_it_is_asked_to() {
-    let unshare = ["--pid", "--fork", "--kill-child"];
-    if let Some(why) = missing_namespaces(&unshare) {
-        return say_skipped(why);
-    }
-    let place = TestDir::new();
-    let mut container = tokio::process::Command::new("unshare");
-    let container = container.args(unshare).arg(env!("CARGO_BIN_EXE_lockd"));
-    let container = place.spawn(container.arg("dev"));
-    place.wait_until_whole();
-    let outside = container.child.id().expect("it runs");
-    let first = std::fs::read_to_string(format!("/proc/{outside}/task/{outside}/children"));
-    let first = first.expect("Linux").trim().parse().ok();
-    let first = first.and_then(Pid::from_raw).expect("one child");
-    kill_process(first, Signal::TERM).expect("it can be signalled");
-    assert_eq!(container.exit_code().await, Some(0));
 }
 
 #[tokio::test]

@@ -15,10 +15,13 @@ use std::process::Command;
 
 use lockservice::testkit::Process;
 
-/// Says that a test does nothing here, and why.
+/// Reports that the current test cannot run here, and why. The standard harness still counts it as
+/// passed, so prefer `#[ignore]` where the reason is known at compile time.
 pub(crate) fn say_skipped(why: impl Display) {
     // Not `eprintln`, which shows nothing of a test that passes.
-    let _ = writeln!(io::stderr(), "skipped: {why}");
+    let thread = std::thread::current();
+    let test = thread.name().unwrap_or_default();
+    let _ = io::stderr().write_all(format!("\ntest {test} ... SKIPPED: {why}\n").as_bytes());
 }
 
 /// Why `unshare` gives no new namespaces with these options, if so.

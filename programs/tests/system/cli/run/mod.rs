@@ -16,7 +16,6 @@ use tokio::process::Command;
 
 use self::fixture::{Fixture, lockc};
 use crate::support::program::Program;
-use crate::support::{missing_namespaces, say_skipped};
 
 #[tokio::test]
 async fn it_ends_as_its_command_does() {
@@ -50,24 +49,6 @@ async fn it_dies_of_the_signal_that_its_command_died_of() {
         assert!(!status.core_dumped(), "{status:?}");
         assert_eq!(fixture.code("-n x", "true").await, Some(0), "{signal:?}");
     }
-}
-
-#[tokio::test]
-async fn without_proc_it_runs_nothing_and_says_why() {
-    if let Some(why) = missing_namespaces(&["--mount"]) {
-        return say_skipped(why);
-    }
-    let fixture = Fixture::new().await;
-    let hide_proc = r#"mount -t tmpfs none /proc && exec "$0" "$@""#;
-    let starter = ["unshare", "--mount", "sh", "-c", hide_proc];
-    let mut run = fixture.run_by(&starter, "x", "echo it runs");
-    let (stdout, stderr) = run.rest().await;
-    assert_eq!(run.exited().await.code(), Some(70), "{stderr}");
-    assert_eq!(stdout, "");
-    assert_eq!(
-        stderr,
-        "lockc: lockc run needs /proc, which is not mounted here\n"
-    );
 }
 
 #[tokio::test]

@@ -17,7 +17,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{interval, timeout};
 
 use super::target::{Honest, TIMEOUT, Target, UNHURRIED};
-use crate::support::edition::{is_long, rounds};
+use crate::support::edition::rounds;
+use crate::support::say_skipped;
 
 const A: ServerId = ServerId::A;
 
@@ -310,14 +311,11 @@ impl Drop for Slow {
 }
 
 #[tokio::test]
+#[ignore = "slow, and needs root and cgroup v1: `just hostile` runs it"]
 async fn servers_with_a_twentieth_of_a_processor_go_on() {
-    if !is_long() {
-        return;
-    }
     let overload = Overload::start(&[], None).await;
     let Some(slow) = Slow::of(&overload.target.ids()) else {
-        println!("not tried: it takes the right to make a control group");
-        return;
+        return say_skipped("it needs root, and cgroup v1");
     };
     for _ in 0..20 {
         overload.honest.advance().await;

@@ -1,0 +1,57 @@
+//! The programs in process and mount namespaces, as in a container.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use lockservice::testkit::{Process, wait_until};
+use rustix::process::{Pid, Signal, kill_process};
+
+const TIMEOUT: Duration = Duration::from_mins(1);
+
+fn servers_in(directory: &Path) -> String {
+    format!("--servers=unix:{0}/a,unix:{0}/b", directory.display())
+}
+
+/// A container's first process gets only the signals that it handles.
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn first_process() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (lockd, servers) = (env!("CARGO_BIN_EXE_lockd"), servers_in(directory.path()));
+    let args = ["--pid", "--fork", "--kill-child", lockd, "dev", &servers];
+    let log = directory.path().join("log");
+    let mut container = Process::start("lockd", "unshare".as_ref(), args, log).expect("it starts");
+    wait_until("it listens", TIMEOUT, async || {
+        container.log().contains("listens")
+    })
+    .await;
+    let first = fs::read_to_string(format!("/proc/{0}/task/{0}/children", container.id()));
+    let first = first.expect("Linux").trim().parse().ok();
+    let first = first.and_then(Pid::from_raw).expect("one child");
+    kill_process(first, Signal::TERM).expect("it can be signalled");
+    assert_eq!(container.wait(TIMEOUT).await.code(), Some(0));
+}
+
+pub(crate) fn without_proc() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let hide_proc = r#"mount -t tmpfs none /proc && exec "$0" "$@""#;
+    let output = Command::new("unshare")
+        .args([
+            "--mount",
+            "sh",
+            "-c",
+            hide_proc,
+            env!("CARGO_BIN_EXE_lockc"),
+        ])
+        .args([&servers_in(directory.path()), "run", "x", "echo", "it runs"])
+        .env_clear()
+        .output()
+        .expect("it runs");
+    assert_eq!(output.status.code(), Some(70), "{output:?}");
+    assert_eq!(output.stdout, b"");
+    assert_eq!(
+        String::from_utf8_lossy(&output.stderr),
+        "lockc: lockc run needs /proc, which is not mounted here\n"
+    );
+}
