@@ -15,7 +15,7 @@ fmt:
 
 # Run clippy, with warnings as errors
 lint:
-    cargo clippy --locked --all-targets --all-features -- -D warnings
+    .ci/run clippy
 
 # Run all tests, or those whose names contain FILTER
 test *FILTER:
@@ -64,7 +64,7 @@ memory *FILTER:
 
 # Send a million malformed frames to live servers, and exhaust their resources
 hostile *FILTER:
-    LONG_TESTS=1 cargo test --locked --release --test system -- --nocapture --test-threads=1 {{ if FILTER == "" { "hostile::overload" } else { FILTER } }}
+    LONG_TESTS=1 cargo test --locked --release --features jemalloc --test system -- --include-ignored --nocapture --test-threads=1 {{ if FILTER == "" { "hostile::overload" } else { FILTER } }}
 
 # Run the servers on separate hosts, in network namespaces (needs root, ip, nft and ss)
 hosts *FILTER:
@@ -76,7 +76,7 @@ fuzz TARGET SECONDS="240":
 
 # Build the documentation and open it
 doc:
-    cargo doc --locked --no-deps --all-features --open
+    cargo doc --locked --no-deps --package lockservice --all-features --open
 
 # Render docs/ as a book, in target/book (needs mdbook)
 book *ARGS:
@@ -88,12 +88,26 @@ bench *FILTER:
 
 # Measure the figures of docs/performance.md, and update its tables and pictures
 performance:
-    cargo bench --locked --bench performance
-    cargo bench --locked --bench performance -- publish
+    cargo bench --locked --features jemalloc --bench performance
+    cargo bench --locked --features jemalloc --bench performance -- publish
 
 # Compare a cluster with three members of etcd, and with the disk (see docs/performance.md)
 clusters:
-    cargo bench --locked --bench performance -- clusters
+    cargo bench --locked --features jemalloc --bench performance -- clusters
+
+# Upgrade servers of the last RELEASE to this build under load, and back (needs the git history)
+upgrade RELEASE="f754903":
+    #!/usr/bin/env bash
+    set -euo pipefail
+    target=${CARGO_TARGET_DIR:-$PWD/target}
+    commit=$(git rev-parse --verify --quiet {{ quote(RELEASE + "^{commit}") }}) ||
+        { echo "no such commit; a shallow clone needs \`git fetch --unshallow\`" >&2 && exit 2; }
+    old=$target/releases/$commit
+    mkdir -p "$old"
+    git archive "$commit" | tar -x -C "$old"
+    (cd "$old" && cargo build --locked --bins --target-dir target)
+    cargo build --locked --bins
+    scripts/upgrade "$old/target/debug" "$target/debug"
 
 # Build the Debian package
 deb:
@@ -118,7 +132,7 @@ mutants-pure SHARD="0/1":
 
 # Explore every state of a pair in these SCOPES of `explore/scope.rs`
 explore +SCOPES:
-    EXPLORE="{{ SCOPES }}" cargo test --locked --release --package lockservice --lib explore -- --nocapture
+    EXPLORE="{{ SCOPES }}" cargo test --locked --release --package lockservice --lib explore -- --include-ignored --nocapture
 
 # Remove the rules of the pair protocol one by one, and check that exploration notices
 refute *NAMES:
@@ -127,6 +141,10 @@ refute *NAMES:
 # Check the library with each set of features that users can ask for
 library:
     .ci/run features
+
+# Show that a lock survives the loss of a server
+demo:
+    cargo run --locked --bin lockd -- demo
 
 # Run a pair of servers on this machine
 dev *ARGS:

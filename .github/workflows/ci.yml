@@ -17,6 +17,25 @@ jobs:
       # The toolchain is the one in rust-toolchain.toml.
       - run: .ci/run
 
+  # Many tests of the programs need `/proc` or GNU tools. These need neither.
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo test --locked --no-run
+      - run: cargo test --locked --test scenarios --test blocking --test fence
+      - run: cargo test --locked --test system -- cli::first_steps cli::run_portable
+
+  # Only the client: the tests need a server.
+  windows:
+    runs-on: windows-latest
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo build --locked --package lockservice
+      - run: cargo build --locked --package lockservice --features blocking,tls
+
   # The step `deny` of `.ci/run`, which finds no `cargo-deny` here. Advisories change without a
   # commit, so they are a warning, not a failure of the change.
   dependencies:
