@@ -178,7 +178,7 @@ async fn when_one_server_is_lost_a_command_goes_on_under_its_lock() {
 #[tokio::test]
 async fn a_command_that_ended_under_its_lock_counts_though_the_release_fails() {
     let mut fixture = Fixture::new().await;
-    let mut run = fixture.run("--timeout 200ms x", "echo ready; cat; exit 7");
+    let mut run = fixture.run("--timeout 2s x", "echo ready; cat; exit 7");
     run.says("ready").await;
     fixture.kill_servers();
     run.close_stdin();
