@@ -15,10 +15,11 @@ pub(super) const GLOBAL: &str = "Global options";
 /// The servers.
 #[derive(Debug, Args)]
 pub(super) struct ClusterOptions {
-    /// Where the servers are
+    /// Server addresses
     ///
-    /// Two to ten addresses, each HOST:PORT or unix:PATH, in the same order everywhere. The order
-    /// matters only when both servers of a pair start empty: then the first becomes primary.
+    /// One to ten, each HOST:PORT or unix:PATH. A client needs only one: a server, a DNS name or a
+    /// TCP load balancer. The servers of a pair need both of theirs, in the same order: if both
+    /// start empty, the first becomes primary.
     #[arg(
         long,
         value_name = "ADDR,ADDR...",
@@ -195,7 +196,7 @@ pub(super) mod tests {
             servers("a:1,memory:b"),
             Err(AddressError::InMemory(_))
         ));
-        assert!(matches!(servers("a:1"), Err(AddressError::Malformed(_))));
+        assert!(matches!(servers(","), Err(AddressError::Malformed(_))));
         servers("a:1,b:1,c:1").expect("accepted");
         let bytes = 513;
         let long = "x".repeat(bytes);

@@ -43,8 +43,8 @@ pub enum AddrError {
     /// The host has colons, or brackets around anything but an IPv6 address.
     #[error("`{0}` has no valid host: an IPv6 address is written in brackets, as in [::1]:5100")]
     BadHost(String),
-    /// The list has fewer than two servers.
-    #[error("`{0}` names fewer than two servers: separate their addresses by commas")]
+    /// The list is empty.
+    #[error("the list of servers is empty: expected addresses separated by commas")]
     TooFew(String),
     /// The list has more than ten servers.
     #[error("a list names at most {MAX_SERVERS} servers")]

@@ -14,11 +14,14 @@ use crate::types::ServerId;
 
 const _: () = assert!(MAX_SERVERS <= ServerId::COUNT as usize, "each has an id");
 
-/// The addresses of a cluster's servers: two, or up to ten. All servers and clients must
-/// use the same order.
+/// The addresses of one to ten servers.
 ///
-/// Two servers are a pair. If both start empty, the first becomes primary. Cloning is cheap.
-/// Serialised as text, with commas between the addresses.
+/// A client needs only one: a server, a DNS name with several records, or a TCP load balancer. The
+/// two servers of a pair need both of theirs, in the same order: if both start empty, the first
+/// becomes primary.
+///
+/// Serialised as text, with commas between the addresses. Parsing ignores white space around them,
+/// and empty items. Cloning is cheap.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Servers(Arc<[Addr]>);
@@ -56,7 +59,7 @@ impl Servers {
     ///
     /// # Errors
     ///
-    /// [`AddrError`] if there are fewer than two or more than ten, if one is invalid, has port 0 or
+    /// [`AddrError`] if there are none or more than ten, if one is invalid, has port 0 or
     /// a comma, or if two are equal.
     pub fn of<A>(addresses: impl IntoIterator<Item = A>) -> Result<Self, AddrError>
     where
@@ -66,8 +69,8 @@ impl Servers {
         let addresses = addresses.into_iter().map(|it| Ok(it.try_into()?));
         let addresses: Arc<[Addr]> = addresses.collect::<Result<_, AddrError>>()?;
         match addresses.len() {
-            0 | 1 => return Err(AddrError::TooFew(Self(addresses).to_string())),
-            2..=MAX_SERVERS => {}
+            0 => return Err(AddrError::TooFew(String::new())),
+            1..=MAX_SERVERS => {}
             _ => return Err(AddrError::TooMany),
         }
         for (index, addr) in addresses.iter().enumerate() {
@@ -181,11 +184,8 @@ impl FromStr for Servers {
     type Err = AddrError;
 
     fn from_str(text: &str) -> Result<Self, AddrError> {
-        if text.contains(',') {
-            Self::of(text.split(',').map(str::trim))
-        } else {
-            Err(AddrError::TooFew(text.to_owned()))
-        }
+        let items = text.split(',').map(str::trim);
+        Self::of(items.filter(|item| !item.is_empty()))
     }
 }
 
@@ -221,7 +221,7 @@ mod tests {
         assert_eq!(written, text);
         let read = Servers::deserialize(StrDeserializer::<value::Error>::new(text));
         assert_eq!(read, Ok(servers));
-        Servers::deserialize(StrDeserializer::<value::Error>::new("a:1")).expect_err("only one");
+        Servers::deserialize(StrDeserializer::<value::Error>::new("")).expect_err("empty");
     }
 
     #[test]
@@ -245,22 +245,19 @@ mod tests {
         assert_eq!(pair(None), Ok(Servers::default()));
         assert_eq!(pair(Some("")), Ok(Servers::default()));
         assert_eq!(pair(Some("a:1,b:1")), Servers::new("a:1", "b:1"));
-        assert_eq!(pair(Some("a:1")), Err(AddrError::TooFew("a:1".into())));
+        assert_eq!(pair(Some("a:1")), Servers::of(["a:1"]));
     }
 
     #[test]
-    fn a_list_has_two_to_ten_servers() {
-        for servers in [2, 3, 5, MAX_SERVERS] {
+    fn a_list_has_one_to_ten_servers() {
+        for servers in [1, 2, 3, 5, MAX_SERVERS] {
             let parsed: Servers = list(servers).parse().expect("a list");
             assert_eq!(parsed.ids().len(), servers);
             assert_eq!(parsed.to_string(), list(servers));
         }
-        for servers in [0, 1] {
-            let too_few = Err(AddrError::TooFew(list(servers)));
-            assert_eq!(list(servers).parse::<Servers>(), too_few);
-            let addresses = list(servers);
-            let addresses = addresses.split(',').filter(|it| !it.is_empty());
-            assert_eq!(Servers::of(addresses), too_few);
+        for text in ["", " ", ",", " , "] {
+            let too_few = Err(AddrError::TooFew(String::new()));
+            assert_eq!(text.parse::<Servers>(), too_few);
         }
         for servers in [MAX_SERVERS + 1, 26] {
             assert_eq!(list(servers).parse::<Servers>(), Err(AddrError::TooMany));
@@ -284,7 +281,15 @@ mod tests {
             Servers::new("a:1", comma.clone()),
             Err(AddrError::Comma(comma))
         );
-        assert!(matches!(refused("a:1,"), AddrError::NoPort(_)));
+        assert!(matches!(refused("a:1,b"), AddrError::NoPort(_)));
+    }
+
+    #[test]
+    fn white_space_and_empty_items_are_ignored() {
+        for text in ["a:1,b:1,", " a:1 , b:1 ,\n", ",a:1,,b:1"] {
+            assert_eq!(text.parse(), Servers::new("a:1", "b:1"), "{text:?}");
+        }
+        assert_eq!(" a:1, ".parse(), Servers::of(["a:1"]));
     }
 
     #[test]

@@ -100,6 +100,12 @@ fn prepare(cli: &Cli, data_dir: Option<&Path>) -> Result<(Vec<ServerOptions>, Tr
     };
     let servers = cli.servers(cgroup::memory_limit(), data_dir);
     let mut servers = servers.map_err(|error| fail(&error, Exit::Usage))?;
+    // What follows looks up both addresses of a pair.
+    if let Some(ServerOptions::Pair(config)) = servers.first()
+        && let Err(error) = config.check()
+    {
+        return Err(fail(&format!("{error}{}", hint(&error)), Exit::Usage));
+    }
     let trust = cli.trust().map_err(|error| fail(&error, Exit::Usage))?;
     for server in &mut servers {
         *server.trust() = trust.trust();

@@ -106,7 +106,7 @@ fn what_makes_no_sense_is_refused() {
         "lockd leader",
         "lockd primary --peer-timeout 0s",
         "lockd primary --peer-timeout 0",
-        "lockd primary --servers a:1",
+        "lockd primary --servers ,",
         "lockd primary --servers a:1,a:1",
         "lockd primary --listen nowhere",
         "lockd primary --max-locks 0",

@@ -406,12 +406,13 @@ async fn a_server_that_cannot_bind_says_why_and_exits_with_69() {
 #[tokio::test]
 async fn a_server_of_a_pair_that_is_listed_with_other_than_two_says_so_and_exits_with_2() {
     let place = TestDir::new();
-    let listed = "unix:/a,unix:/b,unix:/c";
-    for command in ["primary", "backup", "dev"] {
-        let mut lockd = place.start(&[command, "--servers", listed]);
-        let line = lockd.line_with("a pair has two servers").await;
-        assert!(line.contains(&format!("names 3: {listed}")), "{line}");
-        assert_eq!(lockd.exit_code().await, Some(2));
+    for (count, listed) in [(1, "unix:/a"), (3, "unix:/a,unix:/b,unix:/c")] {
+        for command in ["primary", "backup", "dev"] {
+            let mut lockd = place.start(&[command, "--servers", listed]);
+            let line = lockd.line_with("a pair has two servers").await;
+            assert!(line.contains(&format!("names {count}: {listed}")), "{line}");
+            assert_eq!(lockd.exit_code().await, Some(2));
+        }
     }
 }
 
