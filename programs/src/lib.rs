@@ -22,3 +22,4 @@ mod platform;
 mod signals;
 mod text;
 mod usage;
+mod view;

@@ -8,12 +8,12 @@ use super::nesting::outer_session;
 use super::session_name::own_session_name;
 use crate::cluster::Cluster;
 use crate::exit::Exit;
+use crate::view::status::is_refused;
 use lockservice::clerk::{
-    AcquireError, AttemptError, AttemptReport, CallError, Clerk, ConnectError, Error, InspectError,
+    AcquireError, AttemptReport, CallError, Clerk, ConnectError, Error, InspectError,
     ServerAttempts, Unavailable, Watch,
 };
 use lockservice::inspect::LockChange;
-use lockservice::rpc::DialError;
 use lockservice::service::Verb;
 use lockservice::types::LockName;
 
@@ -67,11 +67,6 @@ fn hint(error: &Error) -> String {
 fn nobody_listens(tried: &AttemptReport) -> bool {
     let last = |server: &ServerAttempts| server.last.as_ref().is_some_and(is_refused);
     tried.servers().iter().all(last)
-}
-
-/// Whether the attempt found that nobody listens.
-pub(super) fn is_refused(error: &AttemptError) -> bool {
-    matches!(error, AttemptError::Dial(error) if matches!(**error, DialError::Refused(_)))
 }
 
 impl Failure {

@@ -8,11 +8,11 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::table::{Column, table, terminal_width};
 use super::{exit_after, print, print_either};
 use crate::cluster::Cluster;
 use crate::exit::{Exit, complain};
 use crate::options;
+use crate::view::table::{Column, table, terminal_width};
 use lockservice::administration::{self, Client, FormError, MemberInfo, Refused};
 use lockservice::clerk::{self, MixedClusters};
 use lockservice::rpc::{DialError, Rejection, unhurried};

@@ -13,12 +13,12 @@ use tokio::time::sleep;
 use super::lazy_client::{Failure, LazyClient};
 use super::locks::listing_table;
 use super::reports;
-use super::status::ClusterStatus;
-use super::table::terminal_width;
 use crate::exit::{Exit, complain};
 use crate::options;
 use crate::output::answer::{self, Unwritten};
 use crate::signals::StopSignals;
+use crate::view::status::ClusterStatus;
+use crate::view::table::terminal_width;
 
 /// Among how many locks to look for the busiest.
 const MAX_LOCKS: usize = 10_000;

@@ -147,7 +147,7 @@ impl ServerCost {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lockc::status::tests::pair;
+    use crate::view::status::tests::pair;
 
     fn costs(processes: [(u128, u128); 2]) -> Vec<(String, f64)> {
         let reports = |at: fn((u128, u128)) -> u128, cpu| {

@@ -4,8 +4,9 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::view::{HolderName, QueueEntryView, mode};
+use super::view::{HolderName, mode};
 use crate::escape::escaped;
+use crate::view::locks::QueueEntryView;
 use lockservice::inspect::{LockChange, LockEvent};
 use lockservice::types::LockName;
 

@@ -9,17 +9,13 @@ mod why;
 
 pub(super) use self::changes::changes_json;
 pub(super) use self::elect::elect;
-pub(crate) use self::options::prefix;
 pub(super) use self::options::{
     BreakOptions, ElectOptions, LsOptions, Reason, ReasonError, ShowOptions, WatchOptions,
     WhyOptions,
 };
 pub(super) use self::view::HolderName;
 pub(super) use self::view::listing_table;
-pub(crate) use self::view::{Listing, LockView};
 pub(super) use self::watch::watch;
-pub(crate) use self::why::CycleEdgeView;
-pub(super) use self::why::WhyView;
 
 use std::time::SystemTime;
 
@@ -28,9 +24,10 @@ use serde_json::to_string_pretty;
 use self::view::{not_broken, show_text};
 use self::why::why_text;
 use super::lazy_client::LazyClient;
-use super::table::terminal_width;
 use super::{broken, conclude, exit_after, print_either, print_outcome};
 use crate::exit::{Exit, complain};
+use crate::view::locks::{Listing, LockView, WhyView};
+use crate::view::table::terminal_width;
 use lockservice::clerk::BreakOutcome;
 
 /// Prints the held locks.

@@ -6,8 +6,9 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::options;
+use crate::view::locks::prefix;
 use lockservice::config::LEASE;
-use lockservice::types::{LockName, NameError, Token};
+use lockservice::types::{LockName, Token};
 
 const JSON_OF_LS: &str = "\
 Print JSON
@@ -156,14 +157,6 @@ impl FromStr for Reason {
             text if text.len() > Self::MAX_BYTES => Err(ReasonError::TooLong { bytes: text.len() }),
             text => Ok(Self(text.to_owned())),
         }
-    }
-}
-
-/// Parses the beginning of a name, which may be empty.
-pub(crate) fn prefix(text: &str) -> Result<String, NameError> {
-    match text.len() {
-        bytes if bytes > LockName::MAX_BYTES => Err(NameError::TooLong { bytes }),
-        _ => Ok(text.to_owned()),
     }
 }
 

@@ -1,152 +1,15 @@
-//! Formats locks: as tables for people, as JSON for machines.
+//! Formats locks for people.
 
 #[cfg(test)]
 mod tests;
 
 use std::fmt::{self, Write as _};
-use std::num::NonZeroU32;
 use std::time::{Duration, SystemTime};
 
-use serde::Serialize;
-
 use crate::escape::escaped;
-use crate::lockc::table::{Column, table};
+use crate::view::table::{Column, table};
 use lockservice::service::{LockInfo, LockMode, QueueEntryInfo};
-use lockservice::types::{ClientAddress, LockName, SessionName, Token, UnixTime};
-
-/// A list of locks. Field names are a contract.
-#[derive(Debug, Serialize)]
-pub(crate) struct Listing {
-    locks: Vec<LockView>,
-}
-
-/// A lock. Field names are a contract.
-#[derive(Debug, Serialize)]
-pub(crate) struct LockView {
-    name: LockName,
-    state: State,
-    holders: Vec<QueueEntryView>,
-    waiters: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    queue: Option<Vec<QueueEntryView>>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-enum State {
-    Free,
-    /// Held, but by no session.
-    #[serde(rename = "plain")]
-    Unowned,
-    Owned,
-}
-
-/// A holder or waiter of a lock.
-#[derive(Debug, Serialize)]
-pub(super) struct QueueEntryView {
-    client: String,
-    session: u64,
-    #[serde(flatten)]
-    mode: ModeView,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    token: Option<u64>,
-    /// In seconds since 1970.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    since: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    session_name: Option<SessionName>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    address: Option<ClientAddress>,
-    /// The sessions that it runs inside, the nearest first.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    inside: Vec<u64>,
-    /// How many more seconds the lock is retained, even if the session ends.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    retained_seconds: Option<u64>,
-    /// Whether the session has released the lock, which is still retained.
-    #[serde(skip_serializing_if = "is_false")]
-    is_left: bool,
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
-const fn is_false(value: &bool) -> bool {
-    !*value
-}
-
-/// How many may hold a lock at once. Field names are a contract.
-#[derive(Debug, Serialize)]
-pub(super) struct ModeView {
-    mode: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    permits: Option<NonZeroU32>,
-}
-
-impl ModeView {
-    pub(super) const fn new(mode: LockMode) -> Self {
-        let (mode, permits) = match mode {
-            LockMode::Exclusive => ("exclusive", None),
-            LockMode::Shared => ("shared", None),
-            LockMode::Permits(most) => ("permits", Some(most)),
-        };
-        Self { mode, permits }
-    }
-}
-
-impl QueueEntryView {
-    pub(super) fn new(entry: &QueueEntryInfo) -> Self {
-        Self {
-            client: entry.client.to_string(),
-            session: entry.session.0,
-            mode: ModeView::new(entry.mode),
-            token: entry.token.map(Token::get),
-            since: entry.since.map(|since| since.0),
-            session_name: entry.name.clone(),
-            address: entry.address.clone(),
-            inside: entry.inside.iter().map(|session| session.0).collect(),
-            retained_seconds: entry.retained_for.map(in_seconds),
-            is_left: entry.is_left,
-        }
-    }
-}
-
-/// Rounds up to whole seconds.
-fn in_seconds(left: Duration) -> u64 {
-    left.as_secs()
-        .saturating_add(u64::from(left.subsec_nanos() > 0))
-}
-
-impl LockView {
-    /// Without its queue.
-    pub(super) fn new(lock: &LockInfo) -> Self {
-        Self {
-            name: lock.name.clone(),
-            state: match lock {
-                lock if lock.is_unowned => State::Unowned,
-                lock if lock.is_held() => State::Owned,
-                _ => State::Free,
-            },
-            holders: lock.holders().map(QueueEntryView::new).collect(),
-            waiters: lock.waiters,
-            queue: None,
-        }
-    }
-
-    /// With its queue.
-    pub(crate) fn whole(lock: &LockInfo) -> Self {
-        Self {
-            queue: Some(lock.queue().map(QueueEntryView::new).collect()),
-            ..Self::new(lock)
-        }
-    }
-}
-
-impl Listing {
-    pub(crate) fn new(locks: &[LockInfo]) -> Self {
-        Self {
-            locks: locks.iter().map(LockView::new).collect(),
-        }
-    }
-}
+use lockservice::types::{ClientAddress, Token, UnixTime};
 
 /// Returns a table with a row for each holder, for a terminal with `width` columns.
 pub(in crate::lockc) fn listing_table(locks: &[LockInfo], width: Option<usize>) -> String {

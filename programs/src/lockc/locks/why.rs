@@ -1,15 +1,12 @@
-//! Formats who waits for whom: as text for people, as JSON for machines.
+//! Formats who waits for whom, for people.
 
 use std::fmt::Write as _;
 use std::time::SystemTime;
 
-use serde::Serialize;
-
-use super::view::{HolderName, LockView, ModeView, headline};
+use super::view::{HolderName, headline};
 use crate::escape::escaped;
-use lockservice::inspect::{CycleEdge, WaitGraph};
+use lockservice::inspect::WaitGraph;
 use lockservice::service::QueueEntryInfo;
-use lockservice::types::{LockName, SessionName, Token};
 
 /// Lists the locks, with who waits for which, and says whether there is a deadlock.
 pub(super) fn why_text(graph: &WaitGraph, now: SystemTime) -> String {
@@ -57,87 +54,12 @@ fn waiter(who: &QueueEntryInfo, outer: Option<&QueueEntryInfo>) -> String {
     }
 }
 
-/// The JSON of `lockc why`. Field names are a contract.
-#[derive(Debug, Serialize)]
-pub(in crate::lockc) struct WhyView {
-    deadlock: bool,
-    locks: Vec<LockView>,
-    waits: Vec<WaitView>,
-    cycle: Vec<CycleEdgeView>,
-}
-
-#[derive(Debug, Serialize)]
-struct WaitView {
-    client: String,
-    session: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    session_name: Option<SessionName>,
-    #[serde(flatten)]
-    mode: ModeView,
-    holds: LockName,
-    /// The session of the holder, if the waiter runs inside it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    inside: Option<u64>,
-    waits_for: LockName,
-    place: usize,
-}
-
-/// A session that waits for the next one. Field names are a contract.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct CycleEdgeView {
-    client: String,
-    session: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    session_name: Option<SessionName>,
-    /// The sessions that it runs inside, the nearest first.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    inside: Vec<u64>,
-    waits_for: LockName,
-    /// The session of the next waiter, or the one that it runs inside.
-    held_by: u64,
-    token: Option<u64>,
-}
-
-impl CycleEdgeView {
-    pub(crate) fn new(edge: &CycleEdge) -> Self {
-        Self {
-            client: edge.who.client.to_string(),
-            session: edge.who.session.0,
-            session_name: edge.who.name.clone(),
-            inside: edge.who.inside.iter().map(|session| session.0).collect(),
-            waits_for: edge.waits_for.clone(),
-            held_by: edge.held_by.session.0,
-            token: edge.held_by.token.map(Token::get),
-        }
-    }
-}
-
-impl WhyView {
-    pub(in crate::lockc) fn new(graph: &WaitGraph) -> Self {
-        let waits = graph.waits().iter().map(|wait| WaitView {
-            client: wait.who.client.to_string(),
-            session: wait.who.session.0,
-            session_name: wait.who.name.clone(),
-            inside: wait.inside.map(|session| session.0),
-            mode: ModeView::new(wait.who.mode),
-            holds: wait.holds.clone(),
-            waits_for: wait.waits_for.clone(),
-            place: wait.position,
-        });
-        Self {
-            deadlock: graph.is_deadlock(),
-            locks: graph.locks().iter().map(LockView::new).collect(),
-            waits: waits.collect(),
-            cycle: graph.cycle().iter().map(CycleEdgeView::new).collect(),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::view::locks::WhyView;
     use lockservice::inspect::samples::{inside, lock, shared, unowned};
     use lockservice::service::LockInfo;
     use lockservice::types::UnixTime;

@@ -6,9 +6,10 @@ mod tests;
 use std::num::NonZeroU32;
 use std::str::FromStr;
 
-use crate::lockc::locks::{Reason, ReasonError, prefix};
+use crate::lockc::locks::{Reason, ReasonError};
 use crate::lockc::{broken, change};
 use crate::text::abridged;
+use crate::view::locks::prefix;
 use lockservice::service::Verb;
 use lockservice::types::{LockName, NameError, Token};
 

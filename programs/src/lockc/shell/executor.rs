@@ -6,7 +6,8 @@ use super::command::{HELP, ShellCommand};
 use super::watches::{MAX_WATCHES, Watches};
 use crate::exit::Exit;
 use crate::lockc::lazy_client::{Failure, LazyClient};
-use crate::lockc::locks::{Listing, LockView, WhyView, changes_json};
+use crate::lockc::locks::changes_json;
+use crate::view::locks::{Listing, LockView, WhyView};
 use lockservice::clerk::{AcquireError, GuardState, LockGuard, LockRequest, TryAcquired};
 use lockservice::types::LockName;
 

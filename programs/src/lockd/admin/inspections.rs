@@ -13,9 +13,9 @@ use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
-use crate::lockc::locks::{CycleEdgeView, prefix};
-use crate::lockc::status::ClusterStatus;
 use crate::lockd::http::answer::{self, Answer, MAX_LOCKS, json, text};
+use crate::view::locks::{CycleEdgeView, prefix};
+use crate::view::status::ClusterStatus;
 use lockservice::clerk::{ServerReport, status};
 use lockservice::inspect::deadlocks;
 use lockservice::server::{Observer, SomeLocks};

@@ -18,10 +18,10 @@ use tokio::time::timeout;
 
 use self::output::{Buckets, Output, Sample, Server};
 use super::process;
-use crate::lockc::status::role_name;
 use crate::lockd::http::answer::{Answer, text, typed};
 use crate::lockd::reload::RELOADS;
 use crate::output::{file, stderr};
+use crate::view::status::role_name;
 use lockservice::server::Observer;
 use lockservice::service::{RoleName, ServerStatus};
 

@@ -4,8 +4,8 @@ use hyper::StatusCode;
 use hyper::header::{ALLOW, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use serde::Serialize;
 
-use crate::lockc::locks::LockView;
 use crate::lockd::http::answer::{Answer, json};
+use crate::view::locks::LockView;
 use lockservice::rpc::Rejection;
 use lockservice::server::GatewayError;
 use lockservice::service::{Denial, Refusal, Resource};

@@ -9,10 +9,10 @@ use serde::Serialize;
 
 use super::failure::Failure;
 use super::parameters::Parameters;
-use crate::lockc::locks::prefix;
 use crate::lockd::http;
 use crate::lockd::http::answer::{self, Answer, JSON, MAX_LOCKS, empty, json, typed};
 use crate::lockd::tls::check_local;
+use crate::view::locks::prefix;
 use lockservice::config::LONGEST_WAIT;
 use lockservice::server::{Gateway, GatewayClient, GatewayConnection, GatewaySession, Secret};
 use lockservice::service::{self, LockInfo, SessionTerms};

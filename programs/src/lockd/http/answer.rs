@@ -6,7 +6,7 @@ use hyper::header::{self, HeaderValue};
 use hyper::{Response, StatusCode};
 use serde::Serialize;
 
-use crate::lockc::locks::{Listing, LockView};
+use crate::view::locks::{Listing, LockView};
 use lockservice::server::SomeLocks;
 use lockservice::service::LockInfo;
 

@@ -1,7 +1,9 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::view::locks::{Listing, LockView};
 use lockservice::inspect::samples::{free, lock, permits, shared, unowned};
+use lockservice::types::SessionName;
 
 const CLIENT_1: &str = "00000001";
 const CLIENT_2: &str = "00000002";

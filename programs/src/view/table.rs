@@ -22,7 +22,7 @@ const GAP: usize = 2;
 
 /// A column of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Column<'a> {
+pub(crate) enum Column<'a> {
     /// Its cells are always whole.
     Whole(&'a str),
     /// Its cells lose their middle if the table is too wide.
@@ -38,7 +38,7 @@ impl<'a> Column<'a> {
 }
 
 /// Returns the width of the terminal behind stdout; none if stdout is no terminal.
-pub(super) fn terminal_width() -> Option<usize> {
+pub(crate) fn terminal_width() -> Option<usize> {
     let stdout = io::stdout();
     if !stdout.is_terminal() {
         return None;
@@ -50,7 +50,7 @@ pub(super) fn terminal_width() -> Option<usize> {
 }
 
 /// Formats `rows` for a terminal with `width` columns; of any width if there is none.
-pub(super) fn table<R>(columns: &[Column<'_>], mut rows: Vec<R>, width: Option<usize>) -> String
+pub(crate) fn table<R>(columns: &[Column<'_>], mut rows: Vec<R>, width: Option<usize>) -> String
 where
     R: AsMut<[String]> + IntoIterator<Item = String>,
 {

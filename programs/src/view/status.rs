@@ -1,16 +1,15 @@
-//! What `lockc status` prints: a table for people, or JSON.
+//! The status of the servers: a table for people, or JSON.
 
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;
 
 use std::ops::Not;
 
 use serde::Serialize;
 
-use super::lazy_client::is_refused;
 use super::table::{Column, table};
 use crate::escape::escaped;
-use lockservice::clerk::{ServerReport, is_whole, mix};
+use lockservice::clerk::{AttemptError, DialError, ServerReport, is_whole, mix};
 use lockservice::service::{MemberStatus, RoleName, ServerStatus};
 
 /// The rows of the table. Each server has a column, so addresses and numbers fit into 80 columns.
@@ -138,6 +137,11 @@ fn serves(reports: &[ServerReport]) -> Option<bool> {
     (!members.is_empty()).then(|| members.iter().any(is_led))
 }
 
+/// Whether the attempt found that nobody listens.
+pub(crate) fn is_refused(error: &AttemptError) -> bool {
+    matches!(error, AttemptError::Dial(error) if matches!(**error, DialError::Refused(_)))
+}
+
 /// The name of a role, without whether a primary is alone.
 pub(crate) const fn role_name(role: RoleName) -> &'static str {
     match role {
@@ -167,7 +171,7 @@ impl ClusterStatus {
         }
     }
 
-    pub(super) fn is_answered(&self) -> bool {
+    pub(crate) fn is_answered(&self) -> bool {
         self.servers.iter().any(|server| server.reachable)
     }
 
@@ -177,7 +181,7 @@ impl ClusterStatus {
     }
 
     /// Whether no server runs at all.
-    pub(super) const fn is_nobody_there(&self) -> bool {
+    pub(crate) const fn is_nobody_there(&self) -> bool {
         self.nobody_listens
     }
 

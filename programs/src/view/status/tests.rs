@@ -3,7 +3,6 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::*;
-use lockservice::clerk::AttemptError;
 use lockservice::service::{AccessStatus, DifferentLimits, Obstacle, StateLimits};
 use lockservice::transport::Addr;
 use lockservice::types::{ClusterId, Digest, OpNumber, ServerId, View};
@@ -33,9 +32,7 @@ fn report(server: ServerId, status: Result<ServerStatus, AttemptError>) -> Serve
     ServerReport::new(server, Addr::Tcp(format!("host-{server}:5100")), status)
 }
 
-pub(in crate::lockc) fn pair(
-    change: impl FnOnce(&mut ServerStatus, &mut ServerStatus),
-) -> Vec<ServerReport> {
+pub(crate) fn pair(change: impl FnOnce(&mut ServerStatus, &mut ServerStatus)) -> Vec<ServerReport> {
     let mut primary = status(ServerId::A, RoleName::Primary);
     let mut backup = status(ServerId::B, RoleName::Backup);
     change(&mut primary, &mut backup);

@@ -1,0 +1,228 @@
+//! Locks and wait-for graphs as JSON.
+
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use lockservice::inspect::{CycleEdge, WaitGraph};
+use lockservice::service::{LockInfo, LockMode, QueueEntryInfo};
+use lockservice::types::{ClientAddress, LockName, NameError, SessionName, Token};
+
+/// A list of locks.
+#[derive(Debug, Serialize)]
+pub(crate) struct Listing {
+    locks: Vec<LockView>,
+}
+
+/// A lock.
+#[derive(Debug, Serialize)]
+pub(crate) struct LockView {
+    name: LockName,
+    state: State,
+    holders: Vec<QueueEntryView>,
+    waiters: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    queue: Option<Vec<QueueEntryView>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum State {
+    Free,
+    /// Held, but by no session.
+    #[serde(rename = "plain")]
+    Unowned,
+    Owned,
+}
+
+/// A holder or waiter of a lock.
+#[derive(Debug, Serialize)]
+pub(crate) struct QueueEntryView {
+    client: String,
+    session: u64,
+    #[serde(flatten)]
+    mode: ModeView,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token: Option<u64>,
+    /// In seconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    since: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    session_name: Option<SessionName>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    address: Option<ClientAddress>,
+    /// The sessions that it runs inside, the nearest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    inside: Vec<u64>,
+    /// How many more seconds the lock is retained, even if the session ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retained_seconds: Option<u64>,
+    /// Whether the session has released the lock, which is still retained.
+    #[serde(skip_serializing_if = "is_false")]
+    is_left: bool,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
+const fn is_false(value: &bool) -> bool {
+    !*value
+}
+
+/// How many may hold a lock at once.
+#[derive(Debug, Serialize)]
+struct ModeView {
+    mode: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    permits: Option<NonZeroU32>,
+}
+
+impl ModeView {
+    const fn new(mode: LockMode) -> Self {
+        let (mode, permits) = match mode {
+            LockMode::Exclusive => ("exclusive", None),
+            LockMode::Shared => ("shared", None),
+            LockMode::Permits(most) => ("permits", Some(most)),
+        };
+        Self { mode, permits }
+    }
+}
+
+impl QueueEntryView {
+    pub(crate) fn new(entry: &QueueEntryInfo) -> Self {
+        Self {
+            client: entry.client.to_string(),
+            session: entry.session.0,
+            mode: ModeView::new(entry.mode),
+            token: entry.token.map(Token::get),
+            since: entry.since.map(|since| since.0),
+            session_name: entry.name.clone(),
+            address: entry.address.clone(),
+            inside: entry.inside.iter().map(|session| session.0).collect(),
+            retained_seconds: entry.retained_for.map(in_seconds),
+            is_left: entry.is_left,
+        }
+    }
+}
+
+/// Rounds up to whole seconds.
+fn in_seconds(left: Duration) -> u64 {
+    left.as_secs()
+        .saturating_add(u64::from(left.subsec_nanos() > 0))
+}
+
+impl LockView {
+    /// Without its queue.
+    pub(crate) fn new(lock: &LockInfo) -> Self {
+        Self {
+            name: lock.name.clone(),
+            state: match lock {
+                lock if lock.is_unowned => State::Unowned,
+                lock if lock.is_held() => State::Owned,
+                _ => State::Free,
+            },
+            holders: lock.holders().map(QueueEntryView::new).collect(),
+            waiters: lock.waiters,
+            queue: None,
+        }
+    }
+
+    /// With its queue.
+    pub(crate) fn whole(lock: &LockInfo) -> Self {
+        Self {
+            queue: Some(lock.queue().map(QueueEntryView::new).collect()),
+            ..Self::new(lock)
+        }
+    }
+}
+
+impl Listing {
+    pub(crate) fn new(locks: &[LockInfo]) -> Self {
+        Self {
+            locks: locks.iter().map(LockView::new).collect(),
+        }
+    }
+}
+
+/// The JSON of `lockc why`.
+#[derive(Debug, Serialize)]
+pub(crate) struct WhyView {
+    deadlock: bool,
+    locks: Vec<LockView>,
+    waits: Vec<WaitView>,
+    cycle: Vec<CycleEdgeView>,
+}
+
+#[derive(Debug, Serialize)]
+struct WaitView {
+    client: String,
+    session: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    session_name: Option<SessionName>,
+    #[serde(flatten)]
+    mode: ModeView,
+    holds: LockName,
+    /// The session of the holder, if the waiter runs inside it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    inside: Option<u64>,
+    waits_for: LockName,
+    place: usize,
+}
+
+/// A session that waits for the next one.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct CycleEdgeView {
+    client: String,
+    session: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    session_name: Option<SessionName>,
+    /// The sessions that it runs inside, the nearest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    inside: Vec<u64>,
+    waits_for: LockName,
+    /// The session of the next waiter, or the one that it runs inside.
+    held_by: u64,
+    token: Option<u64>,
+}
+
+impl CycleEdgeView {
+    pub(crate) fn new(edge: &CycleEdge) -> Self {
+        Self {
+            client: edge.who.client.to_string(),
+            session: edge.who.session.0,
+            session_name: edge.who.name.clone(),
+            inside: edge.who.inside.iter().map(|session| session.0).collect(),
+            waits_for: edge.waits_for.clone(),
+            held_by: edge.held_by.session.0,
+            token: edge.held_by.token.map(Token::get),
+        }
+    }
+}
+
+impl WhyView {
+    pub(crate) fn new(graph: &WaitGraph) -> Self {
+        let waits = graph.waits().iter().map(|wait| WaitView {
+            client: wait.who.client.to_string(),
+            session: wait.who.session.0,
+            session_name: wait.who.name.clone(),
+            inside: wait.inside.map(|session| session.0),
+            mode: ModeView::new(wait.who.mode),
+            holds: wait.holds.clone(),
+            waits_for: wait.waits_for.clone(),
+            place: wait.position,
+        });
+        Self {
+            deadlock: graph.is_deadlock(),
+            locks: graph.locks().iter().map(LockView::new).collect(),
+            waits: waits.collect(),
+            cycle: graph.cycle().iter().map(CycleEdgeView::new).collect(),
+        }
+    }
+}
+
+/// Parses the name prefix that selects a listing, which may be empty.
+pub(crate) fn prefix(text: &str) -> Result<String, NameError> {
+    match text.len() {
+        bytes if bytes > LockName::MAX_BYTES => Err(NameError::TooLong { bytes }),
+        _ => Ok(text.to_owned()),
+    }
+}
