@@ -207,6 +207,15 @@ impl Engine {
         }
     }
 
+    /// The address of the primary or leader that `status` names.
+    pub(crate) fn leader(&self, status: &EngineStatus) -> Option<Addr> {
+        match self {
+            Self::Pair(_) => self.servers().get(status.view?.primary.index()).cloned(),
+            #[cfg(feature = "quorum")]
+            Self::Quorum(quorum) => quorum.leader(status),
+        }
+    }
+
     /// The address of this server in that list.
     pub(crate) fn address(&self) -> Addr {
         match self {

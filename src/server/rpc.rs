@@ -125,7 +125,11 @@ impl Shared {
         let limits = self.limits;
         let own_limit = limits.memory.map(|_| limits.lock_bytes());
         let uptime = self.started.elapsed();
+        let servers = self.engine.servers();
         ServerStatus {
+            address: self.engine.address().to_string(),
+            servers: servers.iter().map(ToString::to_string).collect(),
+            leader: self.engine.leader(&status).map(|it| it.to_string()),
             server: self.me,
             cluster: status.cluster,
             role: status.role,

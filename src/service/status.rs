@@ -99,6 +99,12 @@ pub struct ServerStatus {
     pub access: Option<AccessStatus>,
     /// What counts against its limits; `None` from a release that does not report it.
     pub usage: Option<LimitUsage>,
+    /// Its advertised address. Empty if the server is too old to report addresses.
+    pub address: String,
+    /// The advertised addresses of all servers of its pair or cluster, as far as it knows.
+    pub servers: Vec<String>,
+    /// The advertised address of the primary or leader, if it knows one.
+    pub leader: Option<String>,
 }
 
 impl ServerStatus {
@@ -146,6 +152,9 @@ impl ServerStatus {
             certificate: None,
             access: None,
             usage: None,
+            address: String::new(),
+            servers: Vec::new(),
+            leader: None,
         }
     }
 }

@@ -12,6 +12,7 @@ use super::raft_state::{RaftRole, RaftState, SILENCE};
 use super::{QuorumHandle, Shared};
 use crate::engine::EngineStatus;
 use crate::service::{MemberStatus, Obstacle, RoleName};
+use crate::transport::Addr;
 
 /// How long a member waits for a leader before it logs that: far longer than an election takes.
 const REPORT: Duration = Duration::from_secs(10);
@@ -24,6 +25,11 @@ const REMIND: Duration = Duration::from_mins(1);
 const UNUSED: Duration = Duration::from_secs(1);
 
 impl QuorumHandle {
+    /// The address of the leader that `status` names.
+    pub(crate) fn leader(&self, status: &EngineStatus) -> Option<Addr> {
+        self.0.addresses.of(status.member?.leader?)
+    }
+
     /// Returns the status. A stopping member reports that it is starting.
     pub(crate) async fn status(&self) -> EngineStatus {
         let state = self.0.requests.status().await;
