@@ -97,8 +97,8 @@ pub(super) enum LogError {
     #[error("cannot write the audit log to {}: {source}", .path.display())]
     Audit { path: PathBuf, source: io::Error },
     #[cfg(feature = "otel")]
-    #[error("cannot send traces: {0}")]
-    Traces(#[from] opentelemetry_otlp::ExporterBuildError),
+    #[error(transparent)]
+    Traces(#[from] super::traces::TraceError),
 }
 
 /// Starts to log. `keeps_events`: whether to keep the last events for the status page.

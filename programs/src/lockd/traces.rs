@@ -7,34 +7,73 @@ use std::env;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use hyper::Uri;
 use opentelemetry::trace::TracerProvider as _;
-use opentelemetry_otlp::{ExporterBuildError, SpanExporter};
+use opentelemetry_otlp::{ExporterBuildError, SpanExporter, WithExportConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{Sampler, SdkTracerProvider};
 use tracing::Level;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::{Layer, Registry};
 
-/// The standard variable that says where the collector is.
-const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
+/// The standard variables that name the collector, by precedence, and the path that each omits.
+const ENDPOINTS: [(&str, Option<&str>); 2] = [
+    ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", None),
+    ("OTEL_EXPORTER_OTLP_ENDPOINT", Some("/v1/traces")),
+];
 
 /// How long the last traces may delay the end of the process.
 const LONGEST_FLUSH: Duration = Duration::from_secs(1);
 
 static PROVIDER: OnceLock<SdkTracerProvider> = OnceLock::new();
 
-/// Makes the layer that sends traces, if the environment names a collector.
+/// Why no traces can be sent.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TraceError {
+    /// The URL is not shown, as it may have a password.
+    #[error(
+        "{0} must be an http:// URL, such as http://127.0.0.1:4318: for https, send traces through \
+         a local collector"
+    )]
+    Endpoint(&'static str),
+    #[error("cannot send traces: {0}")]
+    Exporter(#[from] ExporterBuildError),
+}
+
+/// Returns the URL for traces, if the environment names a collector.
+pub(super) fn endpoint() -> Result<Option<String>, TraceError> {
+    let set = |(name, path)| Some((name, variable(name)?, path));
+    let Some((name, mut url, path)) = ENDPOINTS.into_iter().find_map(set) else {
+        return Ok(None);
+    };
+    if let Some(path) = path {
+        url = [url.trim_end_matches('/'), path].concat();
+    }
+    match url.parse::<Uri>() {
+        Ok(parsed) if parsed.scheme_str() == Some("http") => Ok(Some(url)),
+        _ => Err(TraceError::Endpoint(name)),
+    }
+}
+
 #[expect(
     clippy::disallowed_methods,
     reason = "the library reads these variables too, and others"
 )]
-pub(super) fn layer() -> Result<Option<Box<dyn Layer<Registry> + Send + Sync>>, ExporterBuildError>
-{
-    if env::var_os(ENDPOINT).is_none_or(|endpoint| endpoint.is_empty()) {
+fn variable(name: &str) -> Option<String> {
+    let value = env::var_os(name)?.to_string_lossy().trim().to_owned();
+    (!value.is_empty()).then_some(value)
+}
+
+/// Makes the layer that sends traces, if the environment names a collector.
+pub(super) fn layer() -> Result<Option<Box<dyn Layer<Registry> + Send + Sync>>, TraceError> {
+    let Some(url) = endpoint()? else {
         return Ok(None);
-    }
-    let exporter = SpanExporter::builder().with_http().build()?;
-    let resource = match env::var_os("OTEL_SERVICE_NAME") {
+    };
+    let exporter = SpanExporter::builder()
+        .with_http()
+        .with_endpoint(url)
+        .build()?;
+    let resource = match variable("OTEL_SERVICE_NAME") {
         Some(_) => Resource::builder(), // which reads it
         None => Resource::builder().with_service_name("lockd"),
     };

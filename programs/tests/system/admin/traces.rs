@@ -62,6 +62,29 @@ fn ids(body: &[u8], tag: u8) -> Vec<&[u8]> {
     found.map(|field| &field[2..]).collect()
 }
 
+#[test]
+fn a_collector_that_cannot_be_used_is_refused_at_the_start() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let collector = collect(Received::default());
+    for scheme in ["https://", ""] {
+        for command in [&["primary"][..], &["check", "primary"]] {
+            let mut lockd = assert_cmd::Command::new(env!("CARGO_BIN_EXE_lockd"));
+            lockd.timeout(TIMEOUT).env_clear().current_dir(&dir);
+            lockd.env(
+                "OTEL_EXPORTER_OTLP_ENDPOINT",
+                collector.replace("http://", scheme),
+            );
+            let refused = lockd
+                .arg("--servers=unix:a,unix:b")
+                .args(command)
+                .assert()
+                .code(2);
+            let said = String::from_utf8_lossy(&refused.get_output().stderr);
+            assert!(said.contains("must be an http:// URL"), "{said}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_relayed_request_stays_in_the_trace_of_its_client() {
     let received = Received::default();
@@ -69,8 +92,12 @@ async fn a_relayed_request_stays_in_the_trace_of_its_client() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().display();
     let start = |name: &str| {
+        let endpoint = match name {
+            "primary" => format!("OTEL_EXPORTER_OTLP_ENDPOINT={collector}/{name}/"),
+            _ => format!("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT={collector}/{name}/v1/traces"),
+        };
         let args = [
-            format!("OTEL_EXPORTER_OTLP_ENDPOINT={collector}/{name}"),
+            endpoint,
             "OTEL_BSP_SCHEDULE_DELAY=50".to_owned(),
             env!("CARGO_BIN_EXE_lockd").to_owned(),
             format!("--servers=unix:{path}/primary,unix:{path}/backup"),
