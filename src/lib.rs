@@ -138,6 +138,9 @@ pub mod server;
 pub mod testkit;
 pub mod transport;
 pub mod types;
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub mod user_file;
 
 // Not public API: the implementation.
 #[cfg(all(feature = "testkit", not(feature = "internals")))]

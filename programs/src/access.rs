@@ -12,8 +12,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs;
-use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -23,6 +21,7 @@ use toml::Spanned;
 use lockservice::server::{Credential, Identity, Policy, PolicyError, Quotas};
 use lockservice::service::Right;
 use lockservice::types::{AccessTokenHashError, LockName, LockPattern, PatternError};
+use lockservice::user_file::{FileError, FileKind};
 
 /// The key of a role that is no pattern.
 const ADMIN: &str = "admin";
@@ -125,8 +124,8 @@ pub(super) struct PolicyFile {
 /// Why the file of an access policy cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum PolicyFileError {
-    #[error("cannot read {}: {source}", .path.display())]
-    Unreadable { path: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Unreadable(#[from] FileError),
     #[error("{}:{line}: {problem}", .path.display())]
     Invalid {
         path: PathBuf,
@@ -161,17 +160,13 @@ pub(super) enum Problem {
 
 impl PolicyFile {
     pub(super) fn read(path: &Path) -> Result<Self, PolicyFileError> {
-        let text = fs::read_to_string(path).map_err(|source| PolicyFileError::Unreadable {
-            path: path.to_owned(),
-            source,
-        })?;
-        Self::parse(path, &text)
+        Self::parse(path, &FileKind::POLICY.read_text(path)?)
     }
 
     pub(super) fn parse(path: &Path, text: &str) -> Result<Self, PolicyFileError> {
         let clients = parse(text).map_err(|(at, problem)| PolicyFileError::Invalid {
             path: path.to_owned(),
-            line: line(text, &at),
+            line: Lines::of(text).number(&at),
             problem,
         })?;
         let identities = clients.iter().map(|(name, client)| client.identity(name));
@@ -203,9 +198,10 @@ fn parse(text: &str) -> Result<BTreeMap<String, Client>, Fault> {
         let problem = Problem::Syntax(error.message().to_owned());
         (error.span().unwrap_or_default(), problem)
     })?;
+    let lines = Lines::of(text);
     let mut roles = BTreeMap::new();
     for (name, table) in document.role {
-        let role = role(text, &name, table)?;
+        let role = role(&lines, &name, table)?;
         roles.insert(name, role);
     }
     let mut clients = BTreeMap::new();
@@ -250,7 +246,7 @@ fn token(hash: &Spanned<String>) -> Result<Credential, Fault> {
 }
 
 fn role(
-    text: &str,
+    lines: &Lines,
     name: &str,
     table: BTreeMap<String, Spanned<RoleValue>>,
 ) -> Result<PolicyRole, Fault> {
@@ -266,7 +262,7 @@ fn role(
                     (at.clone(), Problem::Pattern { pattern, source })
                 })?;
                 role.rules.push(Rule {
-                    line: line(text, &at),
+                    line: lines.number(&at),
                     role: name.to_owned(),
                     pattern,
                     rights,
@@ -277,10 +273,18 @@ fn role(
     Ok(role)
 }
 
-/// The number of the line on which `at` begins.
-pub(super) fn line(text: &str, at: &Range<usize>) -> usize {
-    let before = text.as_bytes().iter().take(at.start);
-    1 + before.filter(|byte| **byte == b'\n').count()
+/// Where the lines of a text end.
+pub(super) struct Lines(Vec<usize>);
+
+impl Lines {
+    pub(super) fn of(text: &str) -> Self {
+        Self(text.match_indices('\n').map(|(at, _)| at).collect())
+    }
+
+    /// The number of the line on which `at` begins.
+    pub(super) fn number(&self, at: &Range<usize>) -> usize {
+        1 + self.0.partition_point(|end| *end < at.start)
+    }
 }
 
 #[cfg(test)]

@@ -10,10 +10,10 @@ use rcgen::{
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
     PKCS_ECDSA_P256_SHA256, RevokedCertParams, SerialNumber,
 };
-use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use time::{Duration, OffsetDateTime};
 
 use lockservice::transport::{TlsFiles, serial_number};
+use lockservice::user_file::{FileError, FileKind};
 
 /// How long a CA is valid.
 const CA_VALIDITY: Duration = Duration::days(10 * 365);
@@ -42,18 +42,12 @@ pub(super) enum CertificateError {
     Reserved { name: String },
     #[error("cannot write {}: {source}", .path.display())]
     Unwritable { path: PathBuf, source: io::Error },
-    #[error("cannot read {}: {source}", .path.display())]
-    Unreadable { path: PathBuf, source: io::Error },
-    #[error(
-        "{} has no CA of `lockc cert init`: cannot read {}: {source}",
-        .dir.display(),
-        .path.display()
-    )]
-    NoCa {
-        dir: PathBuf,
-        path: PathBuf,
-        source: io::Error,
-    },
+    #[error(transparent)]
+    Unreadable(#[from] FileError),
+    #[error("{} has no CA from `lockc cert init`: {source}", .dir.display())]
+    NoCa { dir: PathBuf, source: FileError },
+    #[error("{} has a malformed certificate or none: expected PEM", .path.display())]
+    Malformed { path: PathBuf },
     #[error("no certificate can be made for `{subject}`: {source}")]
     Failed {
         subject: String,
@@ -78,6 +72,7 @@ impl Authority {
                 source,
             })?;
         }
+        hide_keys_from_git(dir)?;
         let failed = failed(CA);
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(&failed)?;
         let mut params = ca(&key);
@@ -94,9 +89,9 @@ impl Authority {
     pub(super) fn open(dir: &Path) -> Result<Self, CertificateError> {
         leave_no_core_dump();
         let path = files(dir, CA).key;
-        let key = fs::read_to_string(&path).map_err(|source| CertificateError::NoCa {
+        let key = FileKind::KEY.read_text(&path);
+        let key = key.map_err(|source| CertificateError::NoCa {
             dir: dir.to_owned(),
-            path,
             source,
         })?;
         let key = KeyPair::from_pem(&key).map_err(failed(CA))?;
@@ -142,21 +137,20 @@ impl Authority {
     /// the list of all that were revoked.
     pub(super) fn revoke(&self, name: &str) -> Result<PathBuf, CertificateError> {
         check_name(name)?;
-        let unreadable = |path: &Path| {
-            let path = path.to_owned();
-            move |source| CertificateError::Unreadable { path, source }
-        };
         let files = files(&self.dir, name);
-        let cert = fs::read_to_string(&files.cert).map_err(unreadable(&files.cert))?;
+        let cert = FileKind::CERTIFICATE.read_text(&files.cert)?;
+        let mut serials = serial_numbers(&files.cert, &cert)?;
         let all = self.dir.join(format!("{REVOKED}.pem"));
-        let mut revoked = match fs::read_to_string(&all) {
-            Ok(revoked) => revoked,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
-            Err(error) => return Err(unreadable(&all)(error)),
+        let mut revoked = match FileKind::CRL.read_text(&all) {
+            Err(error) if error.source.kind() == io::ErrorKind::NotFound => String::new(),
+            read => read?,
         };
+        if !revoked.trim().is_empty() {
+            serials.extend(serial_numbers(&all, &revoked)?);
+        }
         revoked.push_str(&cert);
         let list = self.dir.join(LIST);
-        replace(&list, &self.list(&revoked).map_err(failed(name))?)?;
+        replace(&list, &self.list(serials).map_err(failed(name))?)?;
         replace(&all, &revoked)?;
         // The key may have been moved to the client.
         for path in [files.key, files.cert] {
@@ -171,12 +165,10 @@ impl Authority {
     }
 
     /// The list of these certificates, signed by the CA.
-    fn list(&self, revoked: &str) -> Result<String, rcgen::Error> {
+    fn list(&self, serials: Vec<SerialNumber>) -> Result<String, rcgen::Error> {
         let now = OffsetDateTime::now_utc();
-        let certs = revoked.split_inclusive("-----END CERTIFICATE-----");
-        let serials = certs.filter_map(|cert| serial_number(cert.as_bytes()));
-        let revoked = serials.map(|serial| RevokedCertParams {
-            serial_number: SerialNumber::from_slice(&serial),
+        let revoked = serials.into_iter().map(|serial_number| RevokedCertParams {
+            serial_number,
             revocation_time: now,
             reason_code: None,
             invalidity_date: None,
@@ -193,6 +185,28 @@ impl Authority {
     }
 }
 
+/// The serial numbers of all certificates in a file. One that was skipped would stay valid.
+fn serial_numbers(path: &Path, pem: &str) -> Result<Vec<SerialNumber>, CertificateError> {
+    let certs = pem.split_inclusive("-----END CERTIFICATE-----");
+    let certs = certs.filter(|text| text.contains("CERTIFICATE-----"));
+    let serials = certs.map(|cert| serial_number(cert.as_bytes()).map(SerialNumber::from));
+    let serials = serials
+        .collect::<Option<Vec<_>>>()
+        .filter(|it| !it.is_empty());
+    serials.ok_or_else(|| CertificateError::Malformed {
+        path: path.to_owned(),
+    })
+}
+
+/// Keeps the private keys in `dir` out of any repository around it. The user's own `.gitignore`
+/// stays as it is.
+pub(super) fn hide_keys_from_git(dir: &Path) -> Result<(), CertificateError> {
+    match write_new(&dir.join(".gitignore"), 0o644, "*-key.pem\n") {
+        Err(CertificateError::Exists { .. }) => Ok(()),
+        written => written,
+    }
+}
+
 /// Checks that a certificate with this name takes nobody else's files.
 fn check_name(name: &str) -> Result<(), CertificateError> {
     if [CA, REVOKED].contains(&name) {
@@ -204,7 +218,16 @@ fn check_name(name: &str) -> Result<(), CertificateError> {
 
 /// From now on, this process leaves no core dump, which would have its keys and tokens.
 pub(super) fn leave_no_core_dump() {
-    let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
+    use rustix::process;
+    // Linux ignores the limit if it pipes core dumps to a program.
+    #[cfg(target_os = "linux")]
+    let _ = process::set_dumpable_behavior(process::DumpableBehavior::NotDumpable);
+    #[cfg(not(target_os = "linux"))]
+    {
+        let mut limit = process::getrlimit(process::Resource::Core);
+        limit.current = Some(0);
+        let _ = process::setrlimit(process::Resource::Core, limit);
+    }
 }
 
 /// Replaces a file at once, so that servers never read a part of it.

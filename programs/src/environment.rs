@@ -1,10 +1,18 @@
 //! Parses the command line, with defaults from the environment.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use clap::builder::Resettable;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgMatches, Command, Error, FromArgMatches, Parser};
+
+/// Variables with their former names, which still work.
+const ALIASES: [(&str, &str); 1] = [("LOCK_SESSION_TTL", "LOCK_RECORD_TTL")];
+
+/// The value names of options whose values never begin or end with whitespace. Paths and names can.
+const TRIMMED: [&str; 7] = [
+    "ADDR", "COUNT", "DURATION", "FILTER", "FORMAT", "MODE", "SIZE",
+];
 
 /// Parses the command line of this process.
 pub(super) fn parse<C: Parser>() -> Result<C, Error> {
@@ -22,10 +30,34 @@ pub(super) fn parse_line<C: FromArgMatches>(
     C::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }
 
-/// Matches a command line. An empty variable counts as unset: unit files and shells leave one if a
-/// value is missing.
+/// Matches a command line.
 pub(super) fn matches(command: Command, line: &[OsString]) -> Result<ArgMatches, Error> {
-    without_empty(command).try_get_matches_from(line)
+    let matches = with_variables(command).try_get_matches_from(line);
+    matches.map_err(without_pem)
+}
+
+/// Removes the whitespace around a value of `arg`, unless it can be part of the value.
+pub(super) fn trimmed<'a>(arg: &Arg, value: &'a str) -> &'a str {
+    let is_switch = !arg.get_action().takes_values();
+    if is_switch || TRIMMED.iter().any(|name| takes(arg, name)) {
+        value.trim()
+    } else {
+        value
+    }
+}
+
+fn takes(arg: &Arg, value_name: &str) -> bool {
+    let names = arg.get_value_names().unwrap_or_default();
+    names.iter().any(|name| name.starts_with(value_name))
+}
+
+/// PEM text begins with dashes, so clap would quote a private key as an unknown option.
+fn without_pem(error: Error) -> Error {
+    if error.use_stderr() && error.to_string().contains("---BEGIN") {
+        let message = "found PEM text: expected the path of a file, not its contents\n";
+        return Error::raw(error.kind(), message);
+    }
+    error
 }
 
 /// The usage of a command would name every option that the environment has set.
@@ -44,23 +76,42 @@ fn without_environment(command: Command) -> Command {
         .mut_subcommands(without_environment)
 }
 
-fn without_empty(command: Command) -> Command {
+fn with_variables(command: Command) -> Command {
     command
-        .mut_args(|arg| {
-            if is_empty(&arg) {
-                arg.env(Resettable::Reset)
-            } else {
-                arg
-            }
-        })
-        .mut_subcommands(without_empty)
+        .mut_args(with_variable)
+        .mut_subcommands(with_variables)
+}
+
+fn with_variable(mut arg: Arg) -> Arg {
+    if takes(&arg, "FILE") {
+        // `--help` would print a key or a token that was set in place of its path.
+        arg = arg.hide_env_values(true);
+    }
+    let is_set = |name: &str| variable(name.as_ref()).is_some_and(|value| !value.is_empty());
+    for (name, alias) in ALIASES {
+        if arg.get_env() == Some(name.as_ref()) && !is_set(name) && is_set(alias) {
+            arg = arg.env(alias);
+        }
+    }
+    let Some(Ok(value)) = arg.get_env().and_then(variable).map(OsString::into_string) else {
+        return arg;
+    };
+    match trimmed(&arg, &value) {
+        // Unit files and shells leave an empty variable if a value is missing.
+        "" => arg.env(Resettable::Reset),
+        same if same == value => arg,
+        // clap cannot be given another value for a variable. A default has the same effect.
+        shorter => arg
+            .env(Resettable::Reset)
+            .default_value(shorter.to_owned())
+            .required(false),
+    }
 }
 
 #[expect(
     clippy::disallowed_methods,
     reason = "options have defaults in the environment"
 )]
-fn is_empty(arg: &Arg) -> bool {
-    let value = arg.get_env().and_then(std::env::var_os);
-    value.is_some_and(|value| value.is_empty())
+fn variable(name: &OsStr) -> Option<OsString> {
+    std::env::var_os(name)
 }

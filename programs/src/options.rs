@@ -56,6 +56,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, DurationError> {
 
 /// Parses a duration that may be zero.
 pub(super) fn span(text: &str) -> Result<Duration, DurationError> {
+    let text = text.trim();
     if text.starts_with('-') {
         return Err(DurationError::Negative);
     }
@@ -72,7 +73,7 @@ pub(super) struct TokenError;
 
 /// Parses a token.
 pub(super) fn token(text: &str) -> Result<Token, TokenError> {
-    text.parse().map_err(|_| TokenError)
+    text.trim().parse().map_err(|_| TokenError)
 }
 
 /// Why a text is no lease.
@@ -107,7 +108,7 @@ const LONGEST_ADDRESS: usize = 512;
 /// Parses an address that can be reached from another process.
 pub(super) fn address(text: &str) -> Result<Addr, AddressError> {
     check_length(text)?;
-    match text.parse()? {
+    match text.trim().parse()? {
         memory @ Addr::Memory(_) => Err(AddressError::InMemory(memory)),
         addr => Ok(addr),
     }

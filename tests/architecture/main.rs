@@ -181,7 +181,8 @@ fn the_pure_parts_draw_no_random_numbers_and_have_no_order_of_their_own() {
 }
 
 /// The modules that each module of the library may use, and those that the programs may.
-const ARROWS: [(&str, &[&str]); 19] = [
+const ARROWS: [(&str, &[&str]); 20] = [
+    ("user_file", &[]),
     ("types", &[]),
     ("config", &[]),
     ("throttle", &[]),
@@ -191,7 +192,7 @@ const ARROWS: [(&str, &[&str]); 19] = [
     ("metrics", &["service"]),
     ("machine", &["types", "config", "service"]),
     ("inspect", &["types", "service"]),
-    ("transport", &["types", "config"]),
+    ("transport", &["types", "config", "user_file"]),
     ("rpc", &["types", "config", "service", "transport"]),
     (
         "administration",
@@ -252,6 +253,7 @@ const ARROWS: [(&str, &[&str]); 19] = [
     (
         "programs",
         &[
+            "user_file",
             "administration",
             "types",
             "config",

@@ -1,5 +1,6 @@
 //! Tests of reading the file of an access policy.
 
+use std::fs;
 use std::num::NonZeroU32;
 
 use super::*;

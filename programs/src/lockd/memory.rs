@@ -37,7 +37,7 @@ impl MaxMemory {
 
 /// Parses `512MiB`, `auto` and `none`.
 pub(super) fn max_memory(text: &str) -> Result<MaxMemory, MaxMemoryError> {
-    match text {
+    match text.trim() {
         "auto" => Ok(MaxMemory::Group),
         "none" => Ok(MaxMemory::Unlimited),
         size => match size.parse::<ByteSize>() {
@@ -57,7 +57,7 @@ mod tests {
         let mebibyte = 1 << 20;
         for (text, bytes) in [
             ("64MiB", 64 * mebibyte),
-            ("64 MiB", 64 * mebibyte),
+            (" 64 MiB ", 64 * mebibyte),
             ("2GiB", 2_048 * mebibyte),
             ("1GB", 1_000_000_000),
             ("100000000", 100_000_000),

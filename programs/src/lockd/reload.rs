@@ -19,7 +19,7 @@ const LOOK: Duration = Duration::from_secs(10);
 
 /// What to say about a certificate that is no longer valid after some time.
 const WARNINGS: [(Duration, &str); 3] = [
-    (Duration::ZERO, "has expired"),
+    (Duration::ZERO, "has expired or was revoked"),
     (Duration::from_hours(3 * 24), "expires within 3 days"),
     (Duration::from_hours(21 * 24), "expires within 21 days"),
 ];
@@ -114,7 +114,7 @@ impl TrustFiles {
             }
             let soon = self.expiry();
             if let Some(text) = soon.filter(|_| soon != warned) {
-                tracing::warn!("the certificate of this server {text}: replace it");
+                tracing::warn!("a certificate in this server's chain {text}: replace it");
             }
             warned = soon;
         }

@@ -109,7 +109,12 @@ pub(super) fn for_trial(servers: &Servers) -> Result<Tls, TlsOptionError> {
     let host = servers.addresses().iter().find_map(Addr::host);
     let host = host.unwrap_or_else(|| "localhost".to_owned());
     let files = certificates::files(dir, &host);
-    if !files.cert.exists() {
+    if files.cert.exists() {
+        // Version 0.1.0 did not. The directory may be read-only.
+        let _ = certificates::hide_keys_from_git(dir);
+    } else if files.ca.exists() {
+        Authority::open(dir)?.issue(Subject::Server(&host))?;
+    } else {
         let authority = Authority::create(dir)?;
         authority.issue(Subject::Server(&host))?;
         authority.issue(Subject::Client("client"))?;

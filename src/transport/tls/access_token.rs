@@ -9,14 +9,12 @@ use std::path::Path;
 use ring::digest::{SHA256, digest};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use super::files::{TlsError, check_access, invalid, read};
+use super::files::{Reader, TlsError, invalid};
 use crate::types::AccessTokenHash;
+use crate::user_file::{FileKind, MIN_SECRET_BYTES, decode};
 
 /// The byte before a token. No preface begins with it.
 const TOKEN: u8 = 1;
-
-/// The shortest token, in bytes: 128 random bits as hexadecimal digits have twice as many.
-const MIN_BYTES: usize = 16;
 
 /// A secret text by which servers know a client. It shows itself to nobody.
 #[derive(Clone)]
@@ -29,19 +27,20 @@ impl AccessToken {
     ///
     /// [`TlsError`] if the file cannot be read, if others can read it, or if it is no token.
     pub fn read(path: &Path) -> Result<Self, TlsError> {
-        check_access(path)?;
-        Self::parse(path, read(path)?)
+        Self::read_with(&mut Reader::default(), path)
     }
 
-    /// The token in a file with these bytes.
-    pub(super) fn parse(path: &Path, bytes: Vec<u8>) -> Result<Self, TlsError> {
-        let text = String::from_utf8(bytes).unwrap_or_default();
+    pub(super) fn read_with(reader: &mut Reader, path: &Path) -> Result<Self, TlsError> {
+        let text = decode(&reader.bytes(FileKind::TOKEN, path)?).unwrap_or_default();
+        #[cfg(unix)]
+        super::files::check_access(path)?;
         let text = text.trim();
-        let is_token = (MIN_BYTES..=usize::from(u8::MAX)).contains(&text.len())
+        let is_token = (MIN_SECRET_BYTES..=usize::from(u8::MAX)).contains(&text.len())
             && text.bytes().all(|byte| byte.is_ascii_graphic());
         if !is_token {
             let problem = format!(
-                "has no access token: a line of {MIN_BYTES} to {} letters, digits and signs",
+                "has no access token: expected one line of {MIN_SECRET_BYTES} to {} printable \
+                 ASCII characters, without spaces",
                 u8::MAX
             );
             return Err(invalid(path, &problem));
@@ -70,12 +69,12 @@ impl AccessToken {
         stream: &mut (impl AsyncRead + Send + Unpin),
     ) -> io::Result<AccessTokenHash> {
         if stream.read_u8().await? != TOKEN {
-            let neither = "the other side has neither a certificate nor an access token";
+            let neither = "the client presented neither a certificate nor an access token";
             return Err(io::Error::new(io::ErrorKind::InvalidData, neither));
         }
         let mut token = vec![0; stream.read_u8().await?.into()];
-        if token.len() < MIN_BYTES {
-            let short = "the access token of the other side is too short";
+        if token.len() < MIN_SECRET_BYTES {
+            let short = "the client's access token is too short";
             return Err(io::Error::new(io::ErrorKind::InvalidData, short));
         }
         stream.read_exact(&mut token).await?;
@@ -104,16 +103,13 @@ fn hash(token: &[u8]) -> AccessTokenHash {
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
 
     fn token(text: &str) -> Result<AccessToken, TlsError> {
-        let dir = tempfile::tempdir().expect("a directory");
-        let path = dir.path().join("token");
-        fs::write(&path, text).expect("a file");
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("it is ours");
-        AccessToken::read(&path)
+        let file = tempfile::NamedTempFile::new().expect("a private file");
+        fs::write(&file, text).expect("it is ours");
+        AccessToken::read(file.path())
     }
 
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! Says in plain words why TLS failed.
+//! Explains why TLS failed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,6 +7,56 @@ use std::task::{Context, Poll};
 
 use rustls::{AlertDescription, CertificateError, Error};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// What ring can verify and sign.
+pub(super) const ALGORITHMS: &str = "expected ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to \
+                                     4096 bits (P-521, Ed448 and SHA-1 are not supported)";
+
+/// Says what is wrong with a certificate, as the rest of a sentence that begins with its name.
+pub(super) fn defect(error: &webpki::Error) -> String {
+    use webpki::Error;
+    match error {
+        Error::UnsupportedCertVersion => {
+            "uses X.509 version 1, expected version 3: reissue it with a subjectAltName, as by \
+             `openssl x509 -req -extfile FILE`"
+                .into()
+        }
+        Error::CaUsedAsEndEntity => {
+            "begins with a CA certificate, expected a leaf: put the leaf first, or reissue it with \
+             `openssl req -addext basicConstraints=CA:FALSE`"
+                .into()
+        }
+        Error::EndEntityUsedAsCa => "has an issuer that is not a CA (CA:TRUE is missing)".into(),
+        Error::CertRevoked => "was revoked, or one of its intermediates was: replace it".into(),
+        Error::UnsupportedSignatureAlgorithmContext(_)
+        | Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => unsupported_signature(),
+        error => format!("is not a valid certificate ({error}): see `openssl x509 -text -in FILE`"),
+    }
+}
+
+fn unsupported_signature() -> String {
+    format!("is signed with an unsupported algorithm: {ALGORITHMS}")
+}
+
+/// Why this side refuses the peer's certificate.
+fn rejection(error: &CertificateError) -> String {
+    if let CertificateError::Other(other) = error
+        && let Some(error) = other.0.downcast_ref()
+    {
+        return defect(error);
+    }
+    match error {
+        CertificateError::UnknownIssuer => {
+            "is from a CA that this side does not trust, or lacks an intermediate".into()
+        }
+        CertificateError::Revoked => defect(&webpki::Error::CertRevoked),
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            unsupported_signature()
+        }
+        error => format!("is refused: {error}"),
+    }
+}
 
 /// Adds what an error of TLS means, and the certificate that it is about. `cert`: the file of this
 /// side's certificate.
@@ -17,22 +67,17 @@ pub(super) fn explained(error: io::Error, cert: &Path) -> io::Error {
         return error;
     };
     let meaning = match failure {
-        Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-            "the certificate of the other side is from a CA that this side does not trust".into()
-        }
-        Error::InvalidCertificate(why) => {
-            format!("the certificate of the other side is refused: {why}")
-        }
-        Error::InvalidMessage(_) => "the other side does not use TLS".into(),
-        Error::NoCertificatesPresented => "the other side has no certificate".into(),
-        Error::NoApplicationProtocol => "the other side uses TLS for something else".into(),
-        Error::PeerIncompatible(_) => "the other side does not support TLS 1.3".into(),
+        Error::InvalidCertificate(why) => format!("the peer's certificate {}", rejection(why)),
+        Error::InvalidMessage(_) => "the peer does not use TLS".into(),
+        Error::NoCertificatesPresented => "the peer presented no certificate".into(),
+        Error::NoApplicationProtocol => "the peer requested another protocol (ALPN)".into(),
+        Error::PeerIncompatible(_) => "the peer does not support TLS 1.3".into(),
         Error::AlertReceived(AlertDescription::CertificateRequired) => {
-            "the other side accepts nobody without a certificate".into()
+            "the peer requires a client certificate".into()
         }
         Error::AlertReceived(alert) => match refused(*alert) {
-            Some(why) => format!("the other side refuses {}: {why}", cert.display()),
-            None => format!("the other side ended it: {alert:?}"),
+            Some(why) => format!("the peer refuses {}: {why}", cert.display()),
+            None => format!("the peer sent a TLS alert: {alert:?}"),
         },
         failure => failure.to_string(),
     };
@@ -53,7 +98,7 @@ const fn refused(alert: AlertDescription) -> Option<&'static str> {
         | BadCertificate
         | CertificateUnknown
         | DecryptError
-        | UnsupportedCertificate => "the log of the other side says why",
+        | UnsupportedCertificate => "see the peer's log for the reason",
         _ => return None,
     })
 }

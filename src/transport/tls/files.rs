@@ -1,35 +1,33 @@
 //! The files of TLS.
 
-use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use rustix::process::geteuid;
-use rustls::client::verify_server_name;
+use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::{self, PemObject};
-use rustls::server::ParsedCertificate;
-use rustls::{Error, RootCertStore};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::name_of;
+use super::pem::{Item, items};
+use super::x509::Certificate;
 use crate::transport::Addr;
+use crate::user_file::{FileError, FileKind};
 
-/// The files of a client or a server, in the PEM format.
+/// The files of a client or a server, in PEM or DER.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TlsFiles {
-    /// Its certificate, and those between that one and its CA.
+    /// Its certificate, followed by any intermediate certificates.
     pub cert: PathBuf,
-    /// The private key of its certificate. No other user may read it.
+    /// The private key of its certificate. No other user may read it, which is checked on Unix.
     pub key: PathBuf,
     /// The certificates of the CAs that it trusts.
     pub ca: PathBuf,
     /// For a server: the CAs of the other servers. Default: those of `ca`.
     pub peer_ca: Option<PathBuf>,
-    /// For a server: lists of certificates that were revoked.
+    /// For a server: certificate revocation lists.
     pub crl: Option<PathBuf>,
-    /// For a server: the address at which others know it. Its certificate must be for that host.
+    /// For a server: the address at which others know it. Its certificate must be for that host,
+    /// and its chain is verified as the other servers would verify it.
     pub address: Option<Addr>,
 }
 
@@ -54,7 +52,7 @@ pub enum TlsError {
     /// A file cannot be read.
     #[error("cannot read {}: {source}", .path.display())]
     Unreadable {
-        /// The file.
+        /// The file, or a description of it if the path may be a key or a token itself.
         path: PathBuf,
         /// The error of the system.
         source: io::Error,
@@ -75,80 +73,66 @@ pub enum TlsError {
     },
 }
 
-pub(super) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    fs::read(path).map_err(|source| TlsError::Unreadable {
-        path: path.to_owned(),
-        source,
-    })
+/// Reads files, and keeps a digest of them.
+#[derive(Default)]
+pub(super) struct Reader {
+    pub(super) digest: u64,
 }
 
-/// Checks that no other user can read the key. If it belongs to root, this process has it by its
+impl Reader {
+    pub(super) fn bytes(&mut self, kind: FileKind, path: &Path) -> Result<Vec<u8>, TlsError> {
+        let unreadable = |FileError { path, source }| TlsError::Unreadable { path, source };
+        let bytes = kind.read(path).map_err(unreadable)?;
+        self.digest = xxh3_64_with_seed(&bytes, self.digest);
+        Ok(bytes)
+    }
+
+    /// Returns the items of one type in a file, at least one.
+    pub(super) fn items<T: Item>(
+        &mut self,
+        kind: FileKind,
+        path: &Path,
+    ) -> Result<Vec<T>, TlsError> {
+        items(&self.bytes(kind, path)?).map_err(|error| invalid(path, &error))
+    }
+
+    /// Adds the certificates of a CA file to `roots`, and returns them.
+    pub(super) fn cas(
+        &mut self,
+        path: &Path,
+        roots: &mut RootCertStore,
+    ) -> Result<Vec<Certificate>, TlsError> {
+        let cas: Vec<CertificateDer<'_>> = self.items(FileKind::CA, path)?;
+        let added = cas.into_iter().zip(1..).map(|(der, number)| {
+            let ca = Certificate::parse(&der).filter(|_| roots.add(der).is_ok());
+            ca.ok_or_else(|| {
+                invalid(
+                    path,
+                    &format!("has a malformed certificate (number {number})"),
+                )
+            })
+        });
+        added.collect()
+    }
+}
+
+/// Checks that no other user can read a secret. If it belongs to root, this process has it by its
 /// group or an access list: so systemd and Kubernetes hand out secrets.
-pub(super) fn check_access(key: &Path) -> Result<(), TlsError> {
-    let path = key.to_owned();
-    let file = match fs::metadata(key) {
+#[cfg(unix)]
+pub(super) fn check_access(secret: &Path) -> Result<(), TlsError> {
+    use std::os::unix::fs::MetadataExt as _;
+
+    let path = secret.to_owned();
+    let file = match secret.metadata() {
         Ok(file) => file,
         Err(source) => return Err(TlsError::Unreadable { path, source }),
     };
-    let is_handed_out = file.uid() == 0 && !geteuid().is_root();
+    let is_handed_out = file.uid() == 0 && !rustix::process::geteuid().is_root();
     let forbidden = if is_handed_out { 0o037 } else { 0o077 };
     if file.mode() & forbidden != 0 {
         return Err(TlsError::Exposed { path });
     }
     Ok(())
-}
-
-pub(super) fn check_host(
-    path: &Path,
-    chain: &[CertificateDer<'_>],
-    address: Option<&Addr>,
-) -> Result<(), TlsError> {
-    let name = address.filter(|it| !it.is_any_host()).and_then(name_of);
-    let (Some(cert), Some(name)) = (chain.first(), name) else {
-        return Ok(());
-    };
-    let cert = ParsedCertificate::try_from(cert).map_err(|error| invalid(path, &error))?;
-    verify_server_name(&cert, &name).map_err(|_| {
-        let host = name.to_str();
-        let problem = format!("is not for {host}, where others find this server: make one that is");
-        invalid(path, &problem)
-    })
-}
-
-/// Returns the items of one kind in a file, at least one.
-pub(super) fn parse<T: PemObject>(
-    path: &Path,
-    bytes: &[u8],
-    kind: &'static str,
-) -> Result<Vec<T>, TlsError> {
-    let items: Result<Vec<_>, _> = T::pem_slice_iter(bytes).collect();
-    match items {
-        Ok(items) if items.is_empty() => {
-            Err(invalid(path, &Problem(kind, pem::Error::NoItemsFound)))
-        }
-        Ok(items) => Ok(items),
-        Err(error) => Err(invalid(path, &Problem(kind, error))),
-    }
-}
-
-pub(super) fn add(store: &mut RootCertStore, path: &Path, bytes: &[u8]) -> Result<(), TlsError> {
-    let cas: Vec<CertificateDer<'static>> = parse(path, bytes, "certificate")?;
-    for ca in cas {
-        let added = store.add(ca);
-        added.map_err(|error| invalid(path, &format!("has an unfit certificate: {error}")))?;
-    }
-    Ok(())
-}
-
-#[derive(Debug, thiserror::Error)]
-#[error("has no valid {0}: {1}")]
-pub(super) struct Problem(pub(super) &'static str, pub(super) pem::Error);
-
-#[derive(Debug, thiserror::Error)]
-#[error("does not fit the private key {}: {error}", .key.display())]
-pub(super) struct Unfit<'a> {
-    pub(super) key: &'a Path,
-    pub(super) error: Error,
 }
 
 pub(super) fn invalid(path: &Path, problem: &dyn std::fmt::Display) -> TlsError {

@@ -2,28 +2,23 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use rustls::client::{
-    ClientConfig, Resumption, WantsClientCert, WebPkiServerVerifier, verify_server_name,
-};
+use rustls::client::{ClientConfig, Resumption, WantsClientCert, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{
-    CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName, UnixTime,
-};
-use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{
-    NoServerSessionStorage, ParsedCertificate, VerifierBuilderError, WebPkiClientVerifier,
-};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate};
+use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
-use rustls::{CertificateError, ConfigBuilder, Error, RootCertStore, ServerConfig};
-use xxhash_rust::xxh3::xxh3_64;
+use rustls::{ConfigBuilder, Error, RootCertStore, ServerConfig};
+use webpki::KeyUsage;
 
 use super::access_token::AccessToken;
-use super::files::{
-    Problem, TlsError, TlsFiles, Unfit, add, check_access, check_host, invalid, parse, read,
-};
+use super::files::{Reader, TlsError, TlsFiles, invalid};
+use super::own;
+use super::revocation::Crl;
+use super::verifier::Authorities;
+use crate::user_file::FileKind;
 
 /// The protocol that both sides must name. A server of another kind does not know it.
 const ALPN: &[u8] = b"lockservice";
@@ -70,137 +65,120 @@ pub(super) struct ServerSide {
     /// For those that may have an access token instead.
     pub(super) lenient: Arc<ServerConfig>,
     /// Judges the certificates of clients.
-    clients: Arc<dyn ClientCertVerifier>,
+    clients: Authorities,
     /// The CAs of servers.
     peers: Arc<RootCertStore>,
     /// The own certificate, and those between it and its CA.
     chain: Vec<CertificateDer<'static>>,
+    /// When the first certificate of that chain expires, including its CA.
+    expires: Option<SystemTime>,
     provider: Arc<CryptoProvider>,
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "is no list of revoked certificates of version 2, which `openssl ca` makes with \
-     `crl_extensions`: {0}"
-)]
-struct UnusableList(VerifierBuilderError);
-
-/// Reads files, and keeps a digest of them.
-#[derive(Default)]
-struct Reader(Vec<u8>);
-
-impl Reader {
-    fn read(&mut self, path: &Path) -> Result<Vec<u8>, TlsError> {
-        let bytes = read(path)?;
-        self.0.extend(xxh3_64(&bytes).to_be_bytes());
-        Ok(bytes)
-    }
-
-    fn digest(&self) -> u64 {
-        xxh3_64(&self.0)
-    }
-}
-
 impl Loaded {
-    pub(super) fn read(source: &Source) -> Result<Self, TlsError> {
+    /// `current`: what it is to replace.
+    pub(super) fn read(source: &Source, current: Option<&Self>) -> Result<Self, TlsError> {
         match source {
-            Source::Certificate(files) => Self::with_certificate(files),
+            Source::Certificate(files) => Self::with_certificate(files, current),
             Source::AccessToken { token, ca } => Self::with_access_token(token, ca),
         }
     }
 
     fn with_access_token(token: &Path, ca: &Path) -> Result<Self, TlsError> {
         let mut reader = Reader::default();
-        check_access(token)?;
-        let secret = AccessToken::parse(token, reader.read(token)?)?;
-        let mut servers = RootCertStore::empty();
-        add(&mut servers, ca, &reader.read(ca)?)?;
-        let client = client(Arc::new(servers), vec![], &Arc::new(provider()));
-        let client = client.map_err(|error| invalid(ca, &error))?;
+        let secret = AccessToken::read_with(&mut reader, token)?;
+        let mut roots = RootCertStore::empty();
+        let servers = Authorities {
+            cas: reader.cas(ca, &mut roots)?.into(),
+            roots: Arc::new(roots),
+            crls: Arc::default(),
+            provider: Arc::new(provider()),
+        };
         Ok(Self {
-            client: with_alpn(client.with_no_client_auth()),
+            client: with_alpn(client(&servers).with_no_client_auth()),
             token: Some(secret),
             server: None,
-            digest: reader.digest(),
+            digest: reader.digest,
         })
     }
 
-    fn with_certificate(files: &TlsFiles) -> Result<Self, TlsError> {
+    fn with_certificate(files: &TlsFiles, current: Option<&Self>) -> Result<Self, TlsError> {
         let mut reader = Reader::default();
-        check_access(&files.key)?;
-        let cert = &files.cert;
-        let chain: Vec<CertificateDer<'static>> = parse(cert, &reader.read(cert)?, "certificate")?;
-        check_host(cert, &chain, files.address.as_ref())?;
-        let key = PrivateKeyDer::from_pem_slice(&reader.read(&files.key)?);
-        let key = key.map_err(|error| invalid(&files.key, &Problem("private key", error)))?;
+        let key = reader.items(FileKind::KEY, &files.key)?.remove(0);
+        #[cfg(unix)]
+        super::files::check_access(&files.key)?;
+        let chain = reader.items(FileKind::CERTIFICATE, &files.cert)?;
+        let (clients, peers) = authorities(&mut reader, files)?;
 
-        let (mut clients, mut peers) = (RootCertStore::empty(), RootCertStore::empty());
-        add(&mut clients, &files.ca, &reader.read(&files.ca)?)?;
-        let peer_ca = files.peer_ca.as_ref().unwrap_or(&files.ca);
-        let bytes = reader.read(peer_ca)?;
-        add(&mut peers, peer_ca, &bytes)?;
-        // A server that dials is a client too.
-        add(&mut clients, peer_ca, &bytes)?;
-        let (clients, peers) = (Arc::new(clients), Arc::new(peers));
-        let revoked: Vec<CertificateRevocationListDer<'static>> = match &files.crl {
-            Some(path) => parse(path, &reader.read(path)?, "list of revoked certificates")?,
-            None => Vec::new(),
-        };
-
-        let provider = Arc::new(provider());
-        let unfit = |error| {
-            let key = &files.key;
-            invalid(cert, &Unfit { key, error })
-        };
-        let unusable = |error| {
-            let crl = files.crl.as_ref().unwrap_or(&files.ca);
-            invalid(crl, &UnusableList(error))
-        };
-        let verifier = || {
-            WebPkiClientVerifier::builder_with_provider(clients.clone(), provider.clone())
-                .with_crls(revoked.clone())
-                .only_check_end_entity_revocation()
-                .allow_unknown_revocation_status()
-        };
-        let strict = verifier().build().map_err(unusable)?;
-        let lenient = verifier().allow_unauthenticated().build();
-        let lenient = lenient.map_err(unusable)?;
-        let server = |judge| server(judge, chain.clone(), key.clone_key(), &provider);
+        let key = own::certified_key(files, &chain, key, &peers.provider)?;
+        let current = current.and_then(|it| it.server.as_ref());
+        let is_in_use = current.is_some_and(|it| it.chain == chain);
         let server = ServerSide {
-            strict: server(strict.clone()).map_err(unfit)?,
-            lenient: server(lenient).map_err(unfit)?,
-            clients: strict,
-            peers: peers.clone(),
-            chain: chain.clone(),
-            provider: provider.clone(),
+            expires: own::verify(files, &chain, &peers, is_in_use)?,
+            strict: server(&clients, false, key.clone()),
+            lenient: server(&clients, true, key.clone()),
+            clients,
+            peers: peers.roots.clone(),
+            chain,
+            provider: peers.provider.clone(),
         };
-
-        let client = client(peers, revoked, &provider).map_err(unusable)?;
-        let client = client.with_client_auth_cert(chain, key).map_err(unfit)?;
         Ok(Self {
-            client: with_alpn(client),
+            client: with_alpn(client(&peers).with_client_cert_resolver(key)),
             token: None,
             server: Some(server),
-            digest: reader.digest(),
+            digest: reader.digest,
         })
     }
 }
 
+/// Reads the CAs of clients, and those of servers.
+fn authorities(
+    reader: &mut Reader,
+    files: &TlsFiles,
+) -> Result<(Authorities, Authorities), TlsError> {
+    let provider = Arc::new(provider());
+    let mut peers = RootCertStore::empty();
+    let mut cas = reader.cas(files.peer_ca.as_ref().unwrap_or(&files.ca), &mut peers)?;
+    // A server that dials is a client too.
+    let mut clients = peers.clone();
+    if files.peer_ca.is_some() {
+        cas.extend(reader.cas(&files.ca, &mut clients)?);
+    }
+    let mut crls = Vec::new();
+    if let Some(path) = &files.crl {
+        for der in reader.items::<CertificateRevocationListDer<'_>>(FileKind::CRL, path)? {
+            let crl = Crl::parse(&der, &cas, provider.signature_verification_algorithms);
+            crls.push(crl.map_err(|error| invalid(path, &error))?);
+        }
+    }
+    let clients = Authorities {
+        roots: Arc::new(clients),
+        cas: cas.into(),
+        crls: crls.into(),
+        provider,
+    };
+    let peers = Authorities {
+        roots: Arc::new(peers),
+        ..clients.clone()
+    };
+    Ok((clients, peers))
+}
+
 fn server(
-    judge: Arc<dyn ClientCertVerifier>,
-    chain: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
-    provider: &Arc<CryptoProvider>,
-) -> Result<Arc<ServerConfig>, Error> {
-    let mut server = ServerConfig::builder_with_provider(provider.clone())
-        .with_protocol_versions(&[&TLS13])?
-        .with_client_cert_verifier(judge)
-        .with_single_cert(chain, key)?;
+    clients: &Authorities,
+    accepts_tokens: bool,
+    key: Arc<SingleCertAndKey>,
+) -> Arc<ServerConfig> {
+    let mut server = ServerConfig::builder_with_provider(clients.provider.clone())
+        .with_protocol_versions(&[&TLS13])
+        .expect("ring has cipher suites for TLS 1.3")
+        .with_client_cert_verifier(clients.client_verifier(accepts_tokens))
+        .with_cert_resolver(key);
     server.alpn_protocols = vec![ALPN.to_vec()];
     // A session that is resumed would keep a certificate that is not valid any more.
     server.session_storage = Arc::new(NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
-    Ok(Arc::new(server))
+    Arc::new(server)
 }
 
 /// The same configuration for clients that speak HTTP.
@@ -211,20 +189,12 @@ pub(super) fn for_http(server: &ServerConfig) -> Arc<ServerConfig> {
 }
 
 /// Begins the configuration of a client that trusts these CAs.
-fn client(
-    servers: Arc<RootCertStore>,
-    revoked: Vec<CertificateRevocationListDer<'static>>,
-    provider: &Arc<CryptoProvider>,
-) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, VerifierBuilderError> {
-    let verifier = WebPkiServerVerifier::builder_with_provider(servers, provider.clone())
-        .with_crls(revoked)
-        .only_check_end_entity_revocation()
-        .allow_unknown_revocation_status()
-        .build()?;
-    let client = ClientConfig::builder_with_provider(provider.clone())
+fn client(servers: &Authorities) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+    ClientConfig::builder_with_provider(servers.provider.clone())
         .with_protocol_versions(&[&TLS13])
-        .expect("ring has cipher suites for TLS 1.3");
-    Ok(client.with_webpki_verifier(verifier))
+        .expect("ring has cipher suites for TLS 1.3")
+        .dangerous() // it runs the standard verifier first
+        .with_custom_certificate_verifier(servers.server_verifier())
 }
 
 fn with_alpn(mut client: ClientConfig) -> Arc<ClientConfig> {
@@ -250,15 +220,16 @@ impl ServerSide {
 
     /// How long the own certificate is still valid. None if nothing is known.
     pub(super) fn valid_for(&self) -> Option<Duration> {
-        time_left(|at| self.verify(&self.chain, at).map(drop))
+        self.expires.map(time_until)
     }
 
     /// How long a client with these certificates may stay; none if it may not.
     pub(super) fn accepts_for(&self, chain: &[CertificateDer<'_>]) -> Option<Duration> {
         let (cert, others) = chain.split_first()?;
-        let verify = |at| self.clients.verify_client_cert(cert, others, at).map(drop);
-        verify(UnixTime::now()).ok()?;
-        time_left(verify)
+        let (usage, now) = (KeyUsage::client_auth(), UnixTime::now());
+        let expiry = self.clients.verify(cert, others, usage, now).ok()?;
+        // A certificate is valid throughout its last second.
+        Some(time_until(expiry.presented + Duration::from_secs(1)))
     }
 
     /// Checks that these certificates are those of a server.
@@ -277,19 +248,8 @@ impl ServerSide {
     }
 }
 
-/// How long a certificate is still valid. None if nothing is known.
-fn time_left(verify: impl Fn(UnixTime) -> Result<(), Error>) -> Option<Duration> {
-    // Only such an error tells when it ends.
-    let never = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX >> 1));
-    match verify(never) {
-        Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
-            let left = not_after
-                .as_secs()
-                .saturating_sub(UnixTime::now().as_secs());
-            Some(Duration::from_secs(left))
-        }
-        _ => None,
-    }
+fn time_until(end: SystemTime) -> Duration {
+    end.duration_since(SystemTime::now()).unwrap_or_default()
 }
 
 #[expect(

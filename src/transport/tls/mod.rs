@@ -12,6 +12,11 @@ mod failure;
 mod files;
 mod incoming;
 mod loaded;
+mod own;
+mod pem;
+mod revocation;
+mod verifier;
+mod x509;
 
 use std::io;
 use std::path::PathBuf;
@@ -19,8 +24,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt as _;
-#[cfg(feature = "server")]
-use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -101,7 +104,7 @@ impl Tls {
     }
 
     fn read(source: Source) -> Result<Self, TlsError> {
-        let loaded = Loaded::read(&source)?;
+        let loaded = Loaded::read(&source, None)?;
         Ok(Self {
             source: Arc::new(source),
             mode: TlsMode::default(),
@@ -127,7 +130,7 @@ impl Tls {
     ///
     /// [`TlsError`], and everything stays as it was.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        let new = Loaded::read(&self.source)?;
+        let new = Loaded::read(&self.source, Some(&self.loaded()))?;
         let has_changed = self.loaded.send_if_modified(|loaded| {
             let has_changed = new.digest != loaded.digest;
             *loaded = Arc::new(new);
@@ -136,7 +139,8 @@ impl Tls {
         Ok(has_changed)
     }
 
-    /// How long the own certificate is still valid. None if nothing is known.
+    /// The time until the first certificate of its own chain expires, including the CA. None
+    /// without a certificate.
     #[must_use]
     pub fn valid_for(&self) -> Option<Duration> {
         self.loaded().server.as_ref()?.valid_for()
@@ -182,7 +186,7 @@ impl Tls {
         }
         let tls = self.clone();
         if let Ok(Err(error)) = spawn_blocking(move || tls.reload()).await {
-            tracing::warn!("the files for TLS were not read again: {error}");
+            tracing::warn!("cannot reload the TLS files: {error}");
         }
     }
 
@@ -280,7 +284,7 @@ pub(crate) fn names_of(cert: &CertificateDer<'_>) -> Vec<String> {
 #[doc(hidden)]
 #[must_use]
 pub fn serial_number(pem: &[u8]) -> Option<Vec<u8>> {
-    let cert = CertificateDer::from_pem_slice(pem).ok()?;
+    let cert: CertificateDer<'_> = pem::items(pem).ok()?.remove(0);
     let cert = EndEntityCert::try_from(&cert).ok()?;
     Some(cert.serial().to_vec())
 }

@@ -21,7 +21,7 @@ use crate::escape::escaped;
 use crate::exit::{Exit, block_on, complain};
 use crate::output::answer;
 use lockservice::server::BindError;
-use lockservice::transport::{Addr, Network as _, SystemNetwork, Tls};
+use lockservice::transport::{Addr, Network as _, SystemNetwork};
 
 /// Why a server would not start, or would be of no use.
 #[derive(Debug, thiserror::Error)]
@@ -41,8 +41,9 @@ enum CheckError {
     Http(#[source] TrustError),
     #[error("cannot write the audit log to {}: {source}", .path.display())]
     Audit { path: PathBuf, source: io::Error },
-    #[error("the certificate of this server has expired: replace it")]
-    Expired,
+    #[cfg(feature = "otel")]
+    #[error(transparent)]
+    Traces(#[from] super::traces::TraceError),
 }
 
 /// Checks the server of the command line, and prints what it finds.
@@ -58,7 +59,7 @@ pub(super) fn run(cli: &Cli) -> Exit {
                 return Exit::Usage;
             }
             let expiry = trust.expiry();
-            lines.extend(expiry.map(|text| format!("the certificate of this server {text}")));
+            lines.extend(expiry.map(|text| format!("a certificate in this server's chain {text}")));
             lines.extend(Others::of(&server, cli, &trust).ask().await);
         }
         lines.push("the server would start".to_owned());
@@ -98,11 +99,9 @@ async fn check(cli: &Cli, server: &ServerOptions, trust: &TrustFiles) -> Result<
             source: errno.into(),
         })?;
     }
-    let left = trust.tls.as_ref().and_then(Tls::valid_for);
-    match left {
-        Some(left) if left.is_zero() => Err(CheckError::Expired),
-        _ => Ok(()),
-    }
+    #[cfg(feature = "otel")]
+    super::traces::endpoint()?;
+    Ok(())
 }
 
 /// Returns the address that a server would have if it listened there.

@@ -1,8 +1,6 @@
 //! Reads a configuration file. Its values are kept as the command line would have them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -11,8 +9,10 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::settable::{Settable, SettingError};
-use crate::access::line;
+use crate::access::Lines;
+use crate::environment::trimmed;
 use crate::options::GLOBAL;
+use lockservice::user_file::{FileError, FileKind};
 
 /// The key that names the command.
 const ROLE: &str = "role";
@@ -48,8 +48,8 @@ pub(super) struct ConfigFile {
 /// Why a configuration file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConfigError {
-    #[error("cannot read the configuration file {}: {source}", .path.display())]
-    Unreadable { path: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Unreadable(#[from] FileError),
     #[error("{}:{line}: {problem}", .path.display())]
     Invalid {
         path: PathBuf,
@@ -116,16 +116,13 @@ impl ConfigFile {
         settable: &Settable,
     ) -> Result<Self, ConfigError> {
         let path = path.to_owned();
-        let text = match fs::read_to_string(&path) {
-            Ok(text) => text,
-            Err(source) => return Err(ConfigError::Unreadable { path, source }),
-        };
+        let text = FileKind::CONFIG.read_text(&path)?;
         match Self::parse(&text, role, settable) {
             Ok(Some(file)) => Ok(file),
             Ok(None) => Err(ConfigError::NoRole(path)),
             Err((at, problem)) => Err(ConfigError::Invalid {
                 path,
-                line: line(&text, &at),
+                line: Lines::of(&text).number(&at),
                 problem,
             }),
         }
@@ -145,7 +142,7 @@ impl ConfigFile {
         let mut role = role.map(str::to_owned);
         if let Some(value) = table.remove(ROLE) {
             let at = value.span();
-            let own = value.into_inner().into_text();
+            let own = value.into_inner().into_text().trim().to_owned();
             if settable.roles().all(|role| role != own) {
                 return Err((at, Problem::Role));
             }
@@ -168,7 +165,10 @@ impl ConfigFile {
     /// Makes the values the defaults of the options.
     pub(super) fn set_defaults(&self, command: Command) -> Command {
         let set = |arg: Arg| match arg.get_long().and_then(|long| self.values.get(long)) {
-            Some(value) => arg.default_value(value).required(false),
+            Some(value) => {
+                let value = trimmed(&arg, value).to_owned();
+                arg.default_value(value).required(false)
+            }
             None => arg,
         };
         command

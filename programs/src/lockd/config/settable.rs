@@ -4,6 +4,7 @@ use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, Command};
 
+use crate::environment::trimmed;
 use crate::usage::{legible, summary};
 
 /// The least similarity of a key that was probably meant.
@@ -72,7 +73,7 @@ impl Settable {
             .iter()
             .find(|(_, has)| has.is_none_or(|has| has == role));
         if let Some((option, _)) = own {
-            return parse(option, key, value).map_err(SettingError::Value);
+            return parse(option, key, trimmed(option, value)).map_err(SettingError::Value);
         }
         let has: Vec<_> = same.iter().filter_map(|(_, has)| *has).collect();
         if has.is_empty() {

@@ -41,6 +41,13 @@ impl Identity {
         Self { ca, ..self.clone() }
     }
 
+    /// The same certificate, for somebody who trusts a second CA too.
+    pub(crate) fn also_trusting(&self, other: &Ca) -> Self {
+        let ca = self.cert.with_extension("cas");
+        fs::write(&ca, text(&self.ca) + &text(&other.pem)).expect("a file");
+        Self { ca, ..self.clone() }
+    }
+
     /// Takes the place of `old`: its files are replaced, as with `mv`.
     pub(crate) fn replace(&self, old: &Self) {
         for (new, old) in [(&self.key, &old.key), (&self.cert, &old.cert)] {
@@ -55,23 +62,49 @@ pub(crate) struct Ca {
     dir: PathBuf,
     issuer: Issuer<'static, KeyPair>,
     pub(crate) pem: PathBuf,
+    /// What follows each certificate that it issues: its own, if it is an intermediate.
+    chain: String,
 }
 
 impl Ca {
     pub(crate) fn new(parent: &Path, name: &str) -> Self {
+        Self::create(parent, name, None, |_| {})
+    }
+
+    /// An intermediate CA below this one.
+    pub(crate) fn intermediate(
+        &self,
+        name: &str,
+        change: impl FnOnce(&mut CertificateParams),
+    ) -> Self {
+        Self::create(&self.dir, name, Some(self), change)
+    }
+
+    pub(crate) fn create(
+        parent: &Path,
+        name: &str,
+        above: Option<&Self>,
+        change: impl FnOnce(&mut CertificateParams),
+    ) -> Self {
         let dir = parent.join(name);
         fs::create_dir(&dir).expect("a directory");
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key");
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let cert = params.self_signed(&key).expect("a certificate");
+        change(&mut params);
+        let cert = match above {
+            Some(above) => params.signed_by(&key, &above.issuer),
+            None => params.self_signed(&key),
+        };
+        let cert = cert.expect("a certificate");
         let pem = dir.join("ca.pem");
         fs::write(&pem, cert.pem()).expect("a file");
         Self {
             dir,
             issuer: Issuer::new(params, key),
             pem,
+            chain: above.map_or_else(String::new, |above| cert.pem() + &above.chain),
         }
     }
 
@@ -104,7 +137,7 @@ impl Ca {
             key: file("-key"),
             ca: self.pem.clone(),
         };
-        fs::write(&identity.cert, cert.pem()).expect("a file");
+        fs::write(&identity.cert, cert.pem() + &self.chain).expect("a file");
         fs::write(&identity.key, key.serialize_pem()).expect("a file");
         fs::set_permissions(&identity.key, Permissions::from_mode(0o600)).expect("it is ours");
         identity
@@ -131,6 +164,15 @@ impl Ca {
         fs::write(&path, list.pem().expect("text")).expect("a file");
         path
     }
+}
+
+/// Gives a certificate a serial number.
+pub(crate) fn numbered(number: u64) -> impl FnOnce(&mut CertificateParams) {
+    move |params| params.serial_number = Some(SerialNumber::from(number))
+}
+
+pub(crate) fn text(path: &Path) -> String {
+    fs::read_to_string(path).expect("a text file")
 }
 
 /// The name or the IP address of a server, as its certificate has it.

@@ -9,7 +9,7 @@ use super::certificates::{Ca, Identity};
 use super::pair::{HOSTS, Pair, TIMEOUT};
 
 /// Checks the first server. Returns the exit code and what it says.
-fn check(pair: &Pair, identity: &Identity, options: &[&str]) -> (Option<i32>, String) {
+pub(super) fn check(pair: &Pair, identity: &Identity, options: &[&str]) -> (Option<i32>, String) {
     let mut lockd = Command::new(env!("CARGO_BIN_EXE_lockd"));
     lockd.timeout(TIMEOUT).env_clear();
     lockd.args(["check", "primary", "--servers", &pair.addresses.join(",")]);
@@ -41,8 +41,8 @@ async fn a_check_tells_whether_the_servers_accept_each_other() {
     let unreachable = format!("{} is unreachable: ", pair.addresses[1]);
     assert!(said.starts_with(&unreachable), "{said}");
     for stranger in [
-        first.trusting(&other),
-        other.server(HOSTS[0]).trusting(&pair.ca),
+        other.server(HOSTS[0]),
+        other.server(HOSTS[0]).also_trusting(&pair.ca),
     ] {
         let (code, said) = check(&pair, &stranger, &detour_option);
         assert!(said.contains("does not trust"), "{said}");

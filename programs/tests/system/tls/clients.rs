@@ -97,7 +97,7 @@ async fn case_05_a_revoked_certificate_is_refused() {
 async fn case_06_a_certificate_that_is_only_for_servers_is_no_clients() {
     let pair = Pair::alone().await;
     let server = |it: &mut CertificateParams| it.extended_key_usages = vec![ServerAuth];
-    let why = "web.pem: the log of the other side says why";
+    let why = "web.pem: see the peer's log";
     assert_refused(&pair, &pair.ca.issue("web", server), why);
     pair.logs(
         0,
@@ -181,7 +181,7 @@ async fn cases_11_and_12_old_versions_and_other_protocols_are_refused() {
     let identity = pair.ca.client("app");
     for (oddity, why) in [
         (Oddity::OldVersion, "does not support TLS 1.3"),
-        (Oddity::OtherProtocol, "uses TLS for something else"),
+        (Oddity::OtherProtocol, "requested another protocol"),
     ] {
         let refused = greet(&client(&identity, oddity), &pair.addresses[0]).await;
         refused.expect_err("it is odd");
@@ -199,11 +199,7 @@ async fn case_13_who_mixes_tls_and_plaintext_is_told_so_by_name() {
     assert!(said.contains("it accepts only TLS"), "{said}");
 
     pair.start_with(0, &["--alone"]).await;
-    assert_refused(
-        &pair,
-        &pair.ca.client("app"),
-        "the other side does not use TLS",
-    );
+    assert_refused(&pair, &pair.ca.client("app"), "the peer does not use TLS");
 }
 
 #[tokio::test]

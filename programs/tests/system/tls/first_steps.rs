@@ -44,6 +44,8 @@ async fn try_with(options: &[&str], servers: usize) {
     let process = Process::start("lockd", Path::new("sh"), args, log).expect("a shell");
     let listens = async || process.log().matches("listens on").count() == servers;
     wait_until("the servers listen", TIMEOUT, listens).await;
+    let ignored = fs::read_to_string(place.path().join("lockd-tls/.gitignore"));
+    assert_eq!(ignored.expect("git ignores the keys"), "*-key.pem\n");
 
     let lockc = |args: &[&str]| {
         let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));
@@ -106,6 +108,10 @@ async fn a_certificate_of_lockc_is_revoked() {
         let refused = pair.lockc(&["cert", "revoke", &dir, reserved]).output();
         assert!(!refused.expect("lockc runs").status.success());
     }
+    fs::write(identity("damaged").cert, "").expect("a file");
+    pair.lockc(&["cert", "revoke", &dir, "damaged"])
+        .assert()
+        .code(1);
     // It was moved to its client.
     cert(&pair, &["client", &dir, "moved"]);
     fs::remove_file(identity("moved").key).expect("it is there");

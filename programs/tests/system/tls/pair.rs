@@ -164,6 +164,16 @@ impl Pair {
         (output.status.code(), said)
     }
 
+    /// Connects to the first server once. Returns what the client prints if that fails.
+    pub(crate) fn connect(&self, client: &Identity) -> Result<(), String> {
+        let mut lockc = self.lockc(&["health", &self.addresses[0]]);
+        let output = lockc.args(client.options()).output().expect("lockc runs");
+        match output.status.code() {
+            Some(0 | 1) => Ok(()),
+            _ => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+        }
+    }
+
     /// Waits until both serve. `client`: none for one without TLS.
     pub(crate) async fn wait_until_whole(&self, client: Option<&Identity>) {
         let is_whole = |status: &Value| status["whole"] == true;

@@ -12,7 +12,7 @@ use super::pair::{HOSTS, Pair};
 
 /// What a server says when it uses other files.
 pub(crate) const RELOADED: &str = "the certificates or the access policy have changed";
-const KEPT: &str = "the certificates and the access policy stay as they were";
+pub(crate) const KEPT: &str = "the certificates and the access policy stay as they were";
 
 fn is_served(pair: &Pair, client: &Identity, lock: &str) -> bool {
     let (code, _) = pair.lock(client, lock);
@@ -101,7 +101,9 @@ async fn cases_30_and_31_half_of_a_change_changes_nothing() {
 async fn cases_22_23_and_34_a_bad_certificate_costs_new_connections_and_makes_no_primary() {
     let mut pair = Pair::new();
     let client = pair.ca.client("app");
-    let servers = HOSTS.map(|host| pair.ca.server(host));
+    let other = Ca::new(pair.path(), "other");
+    let [first, second] = HOSTS.map(|host| pair.ca.server(host));
+    let servers = [first, second.also_trusting(&other)];
     let mut links = vec![];
     for (server, identity) in servers.iter().enumerate() {
         let other = pair.addresses[1 - server].parse().expect("an address");
@@ -113,7 +115,6 @@ async fn cases_22_23_and_34_a_bad_certificate_costs_new_connections_and_makes_no
     pair.wait_until_whole(Some(&client)).await;
     assert!(is_served(&pair, &client, "a"));
 
-    let other = Ca::new(pair.path(), "other");
     let good = pair
         .ca
         .issue("good", |it| it.subject_alt_names = vec![san(HOSTS[1])]);

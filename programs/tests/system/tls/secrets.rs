@@ -4,10 +4,11 @@ use std::fs;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 
+use assert_cmd::Command;
 use lockservice::testkit::{Process, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::certificates::Identity;
+use super::certificates::{Identity, text};
 use super::pair::{HOSTS, Pair, TIMEOUT};
 
 /// Starts a server where a core dump would be made, which logs everything.
@@ -71,4 +72,46 @@ async fn case_50_no_secret_is_in_arguments_logs_or_core_dumps() {
     for line in lines.filter(|line| !line.starts_with("-----")) {
         assert!(!told.contains(line), "{line}");
     }
+}
+
+#[test]
+fn a_secret_in_place_of_its_path_is_not_printed() {
+    let pair = Pair::new();
+    let server = pair.ca.server(HOSTS[0]);
+    let (key, token) = (text(&server.key), "q83vEjRWeJ/rze8SNFZ4kA==");
+    let assert_hidden = |command: &mut Command, expected: &str| {
+        let output = command.output().expect("it runs");
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
+        assert!(said.contains(expected), "{said}");
+        let mut secrets = key.lines().chain([token]);
+        assert!(secrets.all(|line| !said.contains(&line[..12])), "{said}");
+    };
+    let hint = "expected the path of a file";
+    for name in [
+        "TLS_KEY",
+        "TLS_CERT",
+        "TLS_CA",
+        "TLS_PEER_CA",
+        "TLS_CRL",
+        "ACCESS",
+        "CONFIG",
+    ] {
+        let mut lockd = Command::new(env!("CARGO_BIN_EXE_lockd"));
+        lockd
+            .env_clear()
+            .env("LOCK_SERVERS", pair.addresses.join(","));
+        lockd
+            .env("LOCK_TLS_CERT", &server.cert)
+            .env("LOCK_TLS_KEY", &server.key);
+        lockd
+            .env("LOCK_TLS_CA", &server.ca)
+            .env(format!("LOCK_{name}"), &key);
+        assert_hidden(lockd.args(["check", "primary"]), hint);
+        assert_hidden(lockd.arg("--help"), name);
+    }
+    let mut lockc = pair.lockc(&["ls"]);
+    lockc.env("LOCK_ACCESS_TOKEN", token);
+    assert_hidden(lockc.env("LOCK_TLS_CA", &server.ca), hint);
+    assert_hidden(lockc.arg("--help"), "LOCK_ACCESS_TOKEN");
+    assert_hidden(&mut pair.lockc(&["ls", "--tls-key", &key]), hint);
 }

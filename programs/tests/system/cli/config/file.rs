@@ -72,10 +72,7 @@ async fn a_wrong_file_is_refused_with_its_line() {
     }
     let place = TestDir::new("");
     for (line, expected) in [
-        (
-            "--config none.toml",
-            "cannot read the configuration file none.toml: No such file",
-        ),
+        ("--config none.toml", "cannot read none.toml: No such file"),
         (
             "dev --config lockd.toml",
             "`lockd dev` has no configuration file",

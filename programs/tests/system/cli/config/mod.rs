@@ -2,5 +2,6 @@
 
 mod check;
 mod file;
+mod input;
 mod place;
 mod reload;

@@ -1,0 +1,66 @@
+//! Files and variables as people write them.
+
+use std::fs::{self, File};
+
+use super::place::{TestDir, log_until};
+use crate::support::program::Program;
+
+#[tokio::test]
+async fn a_huge_file_is_refused_with_its_limit() {
+    let place = TestDir::new("");
+    let huge = File::create(place.path("huge")).expect("a file");
+    huge.set_len(100_000_000).expect("a sparse file");
+    for (option, limit) in [("--config", "1 MiB"), ("--access", "4 MiB")] {
+        let (code, _, said) = place.ends(&["check", "primary", option, "huge"]).await;
+        assert!(code == Some(2) && said.contains(limit), "{said}");
+    }
+}
+
+#[tokio::test]
+async fn the_configuration_and_the_policy_may_be_utf16() {
+    let place = TestDir::new("");
+    for (name, text) in [
+        (
+            "lockd.toml",
+            "\u{feff}role = 'primary'\r\naccess = 'caf\u{e9}'\r\n",
+        ),
+        ("caf\u{e9}", "\u{feff}[[identity]]\r\nname = 'a'\r\n"),
+    ] {
+        let bytes: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        fs::write(place.path(name), bytes).expect("a file");
+    }
+    let (code, _, said) = place.ends(&["check", "--config", "lockd.toml"]).await;
+    assert_eq!(code, Some(0), "{said}");
+}
+
+#[tokio::test]
+async fn whitespace_around_a_value_is_ignored_except_in_a_path() {
+    let place = TestDir::new("role = 'primary '\nmax-calls = '5 '\nmax-memory = '32MiB '");
+    let mut lockd = place.lockd(&["--config", "lockd.toml", "--peer-timeout", "2 "]);
+    lockd.envs([
+        ("LOCK_SERVERS", "unix:a, unix:b "),
+        ("LOCK_MAX_MEMORY", "64MiB "),
+        ("LOCK_MAX_LOCKS", "100\r"),
+        ("LOCK_LOG", " json"),
+        ("LOCK_SLOW", " "),
+        ("LOCK_AUDIT", "audit "),
+    ]);
+    let log = log_until(&mut Program::start(lockd), "listens on unix:a").await;
+    assert!(log.starts_with('{') && log.contains("64.0 MiB"), "{log}");
+    assert!(place.path("audit ").exists());
+}
+
+#[tokio::test]
+async fn the_former_name_of_a_variable_counts_unless_the_new_one_is_set() {
+    let place = TestDir::new("");
+    for (new, is_used) in [("", true), ("1m", false)] {
+        let mut lockd = place.lockd(&["check", "primary"]);
+        lockd.envs([("LOCK_RECORD_TTL", "soon"), ("LOCK_SESSION_TTL", new)]);
+        let (_, said) = Program::start(lockd).rest().await;
+        assert_eq!(
+            said.contains("'soon' for '--session-ttl"),
+            is_used,
+            "{said}"
+        );
+    }
+}
