@@ -340,3 +340,20 @@ async fn the_command_does_not_get_a_mask_that_is_lockcs_own() {
     shell.runs("exec grep SigBlk /proc/self/status").await;
     shell.shows("SigBlk:\t0000000000000000").await;
 }
+
+/// Without `/proc`, as on macOS, `lockc` cannot see past the script to the interactive shell.
+#[tokio::test]
+async fn ctrl_z_suspends_the_script_around_a_command_with_posix_alone() {
+    let fixture = Fixture::new().await;
+    let path = fixture.path("script");
+    let command = format!("echo ready; {} read b; echo and $b $b", FIRST[1]);
+    let script = format!("LOCKSERVICE_TEST_PORTABLE=1 {LOCKC} run x sh -c '{command}'; exit 3");
+    fs::write(&path, script).expect("a file");
+    let mut shell = Shell::start(&fixture).await;
+    shell.types(&format!("sh {}\n", path.display())).await;
+    shell.does(FIRST[1]).await;
+    shell.suspends().await;
+    shell.types("fg\non\n").await;
+    shell.shows("and on on").await;
+    shell.has_code(3).await;
+}
