@@ -4,6 +4,7 @@
 //! and answers when no single failure can take the answer back. There are two: the [`pair`], and
 //! the quorum engine for three or five servers. The server knows `Engine` alone.
 
+mod dialer;
 pub mod leader;
 mod load_counter;
 mod now;
@@ -23,6 +24,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::dialer::{Dialer, Hosts};
 pub use self::leader::{QuotaTable, Usage};
 pub(crate) use self::load_counter::LoadCounter;
 pub use self::now::Now;
@@ -98,6 +100,12 @@ pub(crate) enum Engine {
     /// Three or five servers that agree on one log, and keep it on disk.
     #[cfg(feature = "quorum")]
     Quorum(QuorumHandle),
+}
+
+/// Proof that [`Engine::admit`] has authorized a connection. None is served without it.
+pub(crate) struct Admitted {
+    purpose: Purpose,
+    dialer: Dialer,
 }
 
 /// Why an engine cannot continue.
@@ -189,13 +197,31 @@ impl Engine {
         }
     }
 
-    /// Why a connection for `purpose` is refused, if it is.
-    pub(crate) fn refuse(&self, purpose: &Purpose) -> Option<Rejection> {
-        match self {
-            Self::Pair(pair) => pair.refuse(purpose),
+    /// Authorizes a connection from another server, or from an administrator.
+    #[cfg_attr(
+        not(feature = "quorum"),
+        expect(
+            clippy::unused_async,
+            reason = "only a member reads its peers from disk"
+        )
+    )]
+    pub(crate) async fn admit(
+        &self,
+        purpose: Purpose,
+        dialer: Dialer,
+    ) -> Result<Admitted, Rejection> {
+        let rejection = match self {
+            Self::Pair(pair) => match purpose {
+                Purpose::Administration if !dialer.is_admin => Some(Rejection::NotAdmin),
+                Purpose::Peer { .. } if !dialer.speaks_for([pair.peer_address()]) => {
+                    Some(Rejection::NotThatServer)
+                }
+                _ => pair.refuse(&purpose),
+            },
             #[cfg(feature = "quorum")]
-            Self::Quorum(quorum) => quorum.refuse(purpose),
-        }
+            Self::Quorum(quorum) => quorum.refuse(purpose, &dialer).boxed().await,
+        };
+        rejection.map_or(Ok(Admitted { purpose, dialer }), Err)
     }
 
     /// The addresses of all servers of the cluster, as far as this one knows them.
@@ -225,22 +251,11 @@ impl Engine {
         }
     }
 
-    /// The listed address of the server that dials for `purpose`, if it is known.
-    #[cfg(feature = "tls")]
-    pub(crate) fn dialer(&self, purpose: &Purpose) -> Option<Addr> {
-        match (self, purpose) {
-            (Self::Pair(pair), Purpose::Peer { .. }) => Some(pair.peer_address()),
-            #[cfg(feature = "quorum")]
-            (Self::Quorum(quorum), Purpose::Member { from, .. }) => quorum.address_of(*from),
-            _ => None,
-        }
-    }
-
     /// Serves a connection from another server until it ends, or until `stopping` is cancelled and
     /// all its requests are answered.
     pub(crate) async fn serve_peer(
         &self,
-        purpose: &Purpose,
+        Admitted { purpose, dialer }: Admitted,
         number: ConnectionNumber,
         stream: Stream,
         stopping: &CancellationToken,
@@ -248,11 +263,16 @@ impl Engine {
         match self {
             // A pair has only one kind of peer.
             Self::Pair(pair) => {
-                let _ = purpose;
+                drop((purpose, dialer));
                 pair.serve_peer(number, stream, stopping).await;
             }
             #[cfg(feature = "quorum")]
-            Self::Quorum(quorum) => quorum.serve(purpose, stream, stopping).boxed().await,
+            Self::Quorum(quorum) => {
+                quorum
+                    .serve(purpose, dialer, stream, stopping)
+                    .boxed()
+                    .await;
+            }
         }
     }
 

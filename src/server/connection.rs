@@ -56,7 +56,7 @@ pub(super) async fn serve(
     if version < Versions::OURS.newest {
         log_old_version(&shared, &who, version);
     }
-    if let Some(why) = shared.trust.refuse(&stream, &purpose, &shared.engine) {
+    if let Some(why) = shared.trust.refuse(&stream, &purpose) {
         return turn_away(&shared, &mut stream, &who, why).await;
     }
     match purpose {
@@ -70,14 +70,34 @@ pub(super) async fn serve(
                 Err(why) => turn_away(&shared, &mut stream, &who, why).await,
             }
         }
-        purpose => match shared.engine.refuse(&purpose) {
-            None => {
-                let _counted = shared.servers.take(usize::MAX);
-                let engine = &shared.engine;
-                engine.serve_peer(&purpose, number, stream, &stopping).await;
-            }
-            Some(why) => turn_away(&shared, &mut stream, &who, why).await,
-        },
+        purpose => serve_peer(&shared, purpose, number, stream, &who, &stopping).await,
+    }
+}
+
+/// Serves another server or an administrator, if the engine admits it.
+async fn serve_peer(
+    shared: &Shared,
+    purpose: Purpose,
+    number: ConnectionNumber,
+    mut stream: Stream,
+    who: &str,
+    stopping: &CancellationToken,
+) {
+    let Shared { trust, engine, .. } = shared;
+    let ends = trust.ends(stream.security(), trust.caller(&stream).map(Arc::new));
+    let dialer = trust.dialer(&stream);
+    let admitted = match engine.admit(purpose, dialer).await {
+        Ok(admitted) => admitted,
+        Err(why) => return turn_away(shared, &mut stream, who, why).await,
+    };
+    let _counted = shared.servers.take(usize::MAX);
+    tokio::select! {
+        biased;
+        // Replication outlives a certificate, so that its expiry is no outage.
+        why = ends, if purpose == Purpose::Administration => {
+            tracing::info!("closed the connection of an administrator: {why}");
+        }
+        () = engine.serve_peer(admitted, number, stream, stopping) => {}
     }
 }
 

@@ -1,10 +1,13 @@
-//! A member of a cluster of three or five servers.
+//! A member of a cluster, and its builder.
+
+mod builder;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::task::spawn_blocking;
 
+pub use self::builder::MemberBuilder;
 use super::{BindError, Observer, Server, Trust, listen};
 use crate::config::{Limits, Timing};
 use crate::engine::{EngineConfig, MemberConfig, Storage};
@@ -21,6 +24,10 @@ pub struct MemberOptions {
     pub listen: Addr,
     /// The address for clients and other members, if it differs.
     pub advertise: Option<Addr>,
+    /// The members that it trusts until it has a log.
+    pub servers: Vec<Addr>,
+    /// Whether to initialize a cluster of `servers` once all of them respond and are empty.
+    pub bootstrap: bool,
     /// Timeouts.
     pub timing: Timing,
     /// Limits.
@@ -39,6 +46,8 @@ impl MemberOptions {
             data_dir,
             listen,
             advertise: None,
+            servers: Vec::new(),
+            bootstrap: false,
             timing: Timing::default(),
             limits: Limits::default(),
             network: Arc::new(SystemNetwork::default()),
@@ -54,10 +63,19 @@ impl MemberOptions {
     /// [`BindError`] if the data directory cannot be used, or if others could not reach the
     /// address.
     pub fn check(&self) -> Result<(), BindError> {
+        self.check_bootstrap()?;
         reachable(self.advertise.as_ref().unwrap_or(&self.listen))?;
         Storage::check(&self.data_dir).map_err(|error| BindError::Data {
             reason: error.to_string(),
         })
+    }
+
+    const fn check_bootstrap(&self) -> Result<(), BindError> {
+        let count = self.servers.len();
+        if self.bootstrap && !matches!(count, 1 | 3 | 5) {
+            return Err(BindError::Bootstrap { count });
+        }
+        Ok(())
     }
 }
 
@@ -110,6 +128,7 @@ impl Server {
         observer: Observer,
         opening: impl Future<Output = Result<Storage, String>>,
     ) -> Result<Self, BindError> {
+        options.check_bootstrap()?;
         let limits = options.limits.within_memory();
         let network = options.trust.over(options.network, None);
         let listener = listen(&*network, &options.listen).await?;
@@ -122,6 +141,8 @@ impl Server {
             me: None,
             engine: EngineConfig::Quorum(Box::new(MemberConfig {
                 address,
+                servers: options.servers,
+                bootstrap: options.bootstrap,
                 storage,
                 timing: options.timing,
                 limits,

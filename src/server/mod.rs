@@ -1,4 +1,4 @@
-//! A server of the pair: accepts connections, and passes their requests to its engine.
+//! A server of a pair or a cluster: accepts connections, and passes requests to its engine.
 //!
 //! [`ServerBuilder::bind`] binds the address, [`Server::run`] serves until it is stopped. The
 //! server owns its tasks: dropping the future of `run` ends them, and every connection.
@@ -35,7 +35,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::builder::ServerBuilder;
 #[cfg(feature = "quorum")]
-pub use self::member::MemberOptions;
+pub use self::member::{MemberBuilder, MemberOptions};
 #[doc(inline)]
 pub use crate::config::{Limits, Quotas, Timing};
 #[cfg(all(feature = "quorum", feature = "testkit"))]
@@ -182,10 +182,16 @@ pub enum BindError {
         reason: String,
     },
     /// The address of a member stands for every address of its host, so others cannot reach it.
-    #[error("{addr} is no address that others can reach")]
+    #[error("{addr} is a wildcard address, which others cannot connect to")]
     Unreachable {
         /// The address.
         addr: Addr,
+    },
+    /// The list of servers to bootstrap has an unsupported length.
+    #[error("bootstrapping needs a list of one, three or five servers, found {count}")]
+    Bootstrap {
+        /// Its length.
+        count: usize,
     },
 }
 

@@ -17,7 +17,7 @@ use rustix::process::geteuid;
 
 use super::access::{Access, Caller};
 use super::policy::Credential;
-use crate::engine::Engine;
+use crate::engine::{Dialer, Hosts};
 use crate::rpc::{Purpose, Rejection};
 use crate::transport::{Addr, BoxFuture, Network, Security, Stream};
 #[cfg(feature = "tls")]
@@ -125,28 +125,15 @@ impl Trust {
         changes
     }
 
-    /// Why a connection is not good enough for its purpose, if it is not.
-    ///
-    /// Only a server gets what servers tell each other. Servers and administrators change members.
-    pub(super) fn refuse(
-        &self,
-        stream: &Stream,
-        purpose: &Purpose,
-        engine: &Engine,
-    ) -> Option<Rejection> {
+    /// Why a connection is not good enough for its purpose, if it is not. The engine decides which
+    /// servers and administrators it admits.
+    pub(super) fn refuse(&self, stream: &Stream, purpose: &Purpose) -> Option<Rejection> {
         #[cfg(feature = "tls")]
         if self.is_too_open(stream.security()) {
             return Some(Rejection::Plaintext);
         }
-        let is_server = || self.is_server(stream, purpose, engine);
-        let is_admin = || self.caller(stream).is_none_or(|caller| caller.is_admin());
-        match purpose {
-            Purpose::Client => self.refuse_token(stream),
-            Purpose::Administration => (!is_admin() && !is_server()).then_some(Rejection::NotAdmin),
-            Purpose::Peer { .. } | Purpose::Member { .. } => {
-                (!is_server()).then_some(Rejection::NotThatServer)
-            }
-        }
+        self.refuse_token(stream)
+            .filter(|_| *purpose == Purpose::Client)
     }
 
     /// Why an access token is not enough, if it is not.
@@ -161,23 +148,28 @@ impl Trust {
         None
     }
 
-    /// Whether the dialer has proven that it is the server that it claims to be, as far as it must.
-    #[cfg_attr(
-        not(feature = "tls"),
-        expect(unused_variables, reason = "there is no certificate to compare with")
-    )]
-    fn is_server(&self, stream: &Stream, purpose: &Purpose, engine: &Engine) -> bool {
+    /// What a server or an administrator has proven about itself.
+    pub(super) fn dialer(&self, stream: &Stream) -> Dialer {
+        Dialer {
+            is_admin: self.caller(stream).is_none_or(|caller| caller.is_admin()),
+            hosts: self.hosts(stream),
+        }
+    }
+
+    fn hosts(&self, stream: &Stream) -> Hosts {
         match stream.security() {
             #[cfg(feature = "tls")]
-            Some(Security::Tls { chain, .. }) => {
-                let is_server = |tls: &Tls| tls.is_server(chain, engine.dialer(purpose).as_ref());
-                self.tls.as_ref().is_some_and(is_server)
+            Some(Security::Tls { chain, .. })
+                if self.tls.as_ref().is_some_and(|tls| tls.is_server(chain)) =>
+            {
+                let chain = chain.clone();
+                Hosts::Certified(Box::new(move |address| Tls::is_for_host(&chain, address)))
             }
-            #[cfg(feature = "tls")]
-            Some(Security::AccessToken(_)) => false,
+            Some(security) if security.is_tls() => Hosts::None,
             // The servers of one machine run as the same user.
-            Some(Security::Local { uid }) if *uid == geteuid().as_raw() => true,
-            _ => self.access.is_none(),
+            Some(Security::Local { uid }) if *uid == geteuid().as_raw() => Hosts::All,
+            _ if self.access.is_none() => Hosts::All,
+            _ => Hosts::None,
         }
     }
 }

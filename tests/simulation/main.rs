@@ -268,7 +268,9 @@ fn http_clients_of_a_cluster_keep_their_grants() {
 /// entries of that term that others have acknowledged.
 #[test]
 fn a_leader_that_has_lost_entries_does_not_lead_on_in_its_term() {
-    simulate(seeds(0..1), |seed| cluster_with(&[Event::LeaderForgets], seed));
+    simulate(seeds(0..1), |seed| {
+        cluster_with(&[Event::LeaderForgets], seed)
+    });
 }
 
 #[test]

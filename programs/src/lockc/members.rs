@@ -1,31 +1,29 @@
-//! `lockc members`: begins a cluster of three or five servers, and changes its members.
+//! `lockc members`: initializes a cluster, and changes its members.
 
-use std::collections::BTreeSet;
-use std::fmt;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{exit_after, print, print_either};
 use crate::cluster::Cluster;
 use crate::exit::{Exit, complain};
 use crate::options;
 use crate::view::table::{Column, table, terminal_width};
-use lockservice::administration::{self, Client, FormError, MemberInfo, Refused};
-use lockservice::clerk::{self, MixedClusters};
-use lockservice::rpc::{DialError, Rejection, unhurried};
+use lockservice::administration::{self, CommandError, FormError, MemberInfo, Refused, Survey};
 use lockservice::transport::{Addr, Servers};
-use lockservice::types::MemberId;
+use lockservice::types::{ClusterId, MemberId};
 
-/// How long the servers may take to say which cluster they belong to.
-const LOOK: Duration = Duration::from_secs(1);
-
-/// How long to wait before a leader is looked for again.
-const PAUSE: Duration = Duration::from_millis(100);
+const AFTER_HELP: &str = "\
+Exit codes:
+  0    done
+  1    refused
+  69   no leader responded, or the outcome is unknown: the message says which,
+       and it is safe to repeat the command
+  77   access denied";
 
 #[derive(Debug, Args)]
+#[command(after_help = AFTER_HELP)]
 pub(in crate::lockc) struct MembersOptions {
     #[command(subcommand)]
     command: Command,
@@ -33,11 +31,10 @@ pub(in crate::lockc) struct MembersOptions {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Begin a cluster of three or five servers
+    /// Initialize a cluster of one, three or five servers
     ///
-    /// Each was started by `lockd member`, with an empty data directory. Once is enough; when it
-    /// was interrupted, it can be repeated. Repeat it also if the servers have moved and find each
-    /// other no more, with their new addresses.
+    /// Each server of --servers must run `lockd member` with an empty data directory. It is safe to
+    /// repeat. On an existing cluster, it tells the listed members each other's current addresses.
     Init,
     /// Show the members, as the leader sees them
     List {
@@ -45,22 +42,23 @@ enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Add a server that was started by `lockd member` with an empty data directory: prints its id
+    /// Add a server that runs `lockd member` with an empty data directory, and print its id
     ///
-    /// Returns when it has caught up and has a vote. To replace a server, remove the old one first.
+    /// Returns when it has caught up and has a vote; --timeout does not run while it is catching
+    /// up. To replace a server, remove the old one first.
     Add {
-        /// Where it listens
+        /// Its address
         #[arg(value_parser = options::address)]
         address: Addr,
     },
     /// Remove a member, for instance one that has lost its disk
     ///
-    /// Refused when too few members that answer would be left.
+    /// Refused unless a majority of the remaining members respond.
     Remove {
         /// Its id, as `lockc members list` shows it
         member: MemberId,
     },
-    /// Let another member lead, for instance before this one is stopped
+    /// Transfer leadership to a member
     Transfer {
         /// Its id, as `lockc members list` shows it
         member: MemberId,
@@ -70,50 +68,32 @@ enum Command {
 /// Why a command was not carried out.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
-    #[error("a cluster has three or five members, and --servers names {0}: {1}")]
+    #[error("a new cluster must have one, three or five members, but --servers lists {0}: {1}")]
     Count(usize, Servers),
     #[error(transparent)]
     Form(#[from] FormError),
     #[error(transparent)]
-    Refused(#[from] Refused),
-    #[error(transparent)]
-    Mixed(#[from] MixedClusters),
-    #[error("{address}: {why}")]
-    NoMembers { address: Addr, why: Rejection },
-    #[error("access denied by {address}: {why}; nothing was changed")]
-    Denied { address: Addr, why: Rejection },
-    #[error("no member of {servers} that leads answered within {timeout}{why}")]
-    NoLeader {
-        servers: Servers,
-        timeout: humantime::Duration,
-        why: Why,
-    },
-}
-
-/// What the last server that was asked said.
-#[derive(Debug, Default)]
-struct Why(Option<String>);
-
-impl fmt::Display for Why {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|why| write!(f, ": {why}"))
-    }
+    Command(#[from] CommandError),
 }
 
 impl Failure {
     const fn exit(&self) -> Exit {
         match self {
-            Self::Count(..) | Self::Mixed(_) => Exit::Usage,
-            Self::Form(FormError::Unreachable { .. }) | Self::NoLeader { .. } => Exit::Unavailable,
-            Self::Form(FormError::Denied { .. }) | Self::Denied { .. } => Exit::Denied,
-            Self::Form(_) | Self::Refused(_) | Self::NoMembers { .. } => Exit::No,
+            Self::Count(..) | Self::Command(CommandError::Mixed { .. }) => Exit::Usage,
+            Self::Form(FormError::Unreachable { .. } | FormError::Interrupted { .. })
+            | Self::Command(CommandError::NoLeader(_) | CommandError::Unknown(_)) => {
+                Exit::Unavailable
+            }
+            Self::Form(FormError::Denied { .. }) | Self::Command(CommandError::Denied { .. }) => {
+                Exit::Denied
+            }
+            Self::Form(_) | Self::Command(_) => Exit::No,
         }
     }
 }
 
 pub(super) async fn run(cluster: Cluster, timeout: Duration, options: MembersOptions) -> Exit {
-    let leader = Leader { cluster, timeout };
-    match carry_out(&leader, options.command).await {
+    match carry_out(&cluster, timeout, options.command).await {
         Ok(exit) => exit,
         Err(failure) => {
             complain("lockc", &failure);
@@ -122,22 +102,23 @@ pub(super) async fn run(cluster: Cluster, timeout: Duration, options: MembersOpt
     }
 }
 
-async fn carry_out(leader: &Leader, command: Command) -> Result<Exit, Failure> {
+async fn carry_out(
+    cluster: &Cluster,
+    timeout: Duration,
+    command: Command,
+) -> Result<Exit, Failure> {
+    let leader =
+        administration::Command::new(&cluster.network, cluster.servers.addresses(), timeout);
     let written = match command {
         Command::Init => {
-            let addresses = leader.cluster.servers.addresses();
-            if !matches!(addresses.len(), 3 | 5) {
-                return Err(Failure::Count(
-                    addresses.len(),
-                    leader.cluster.servers.clone(),
-                ));
-            }
-            let cluster = administration::form(&leader.cluster.network, addresses).await?;
-            print(&format!("cluster {cluster} has begun")).await
+            print(&format!(
+                "cluster {} has begun",
+                init(cluster, timeout).await?
+            ))
+            .await
         }
         Command::List { json } => {
-            let ask = async |client: Client| client.members(unhurried()).await;
-            let members = Members::new(leader.ask(ask).await?);
+            let members = Members::new(leader.list().await?);
             let written = print_either(json, || members.json(), || members.table()).await;
             if !members.members.iter().any(|member| member.leads) {
                 complain("lockc", &Refused::Unfollowed);
@@ -145,93 +126,29 @@ async fn carry_out(leader: &Leader, command: Command) -> Result<Exit, Failure> {
             }
             written
         }
-        Command::Add { address } => {
-            let ask = async |client: Client| client.add(unhurried(), address.clone()).await;
-            print(&leader.ask(ask).await?.to_string()).await
-        }
-        Command::Remove { member } => {
-            let ask = async |client: Client| client.remove(unhurried(), member).await;
-            leader.ask(ask).await?;
-            Ok(())
-        }
-        Command::Transfer { member } => {
-            let ask = async |client: Client| client.transfer(unhurried(), member).await;
-            leader.ask(ask).await?;
-            Ok(())
-        }
+        Command::Add { address } => print(&leader.add(&address).await?.to_string()).await,
+        Command::Remove { member } => leader.remove(member).await.map(Ok)?,
+        Command::Transfer { member } => leader.transfer(member).await.map(Ok)?,
     };
     Ok(exit_after(written, Exit::Yes))
 }
 
-/// Finds the leader of a cluster.
-struct Leader {
-    cluster: Cluster,
-    timeout: Duration,
-}
-
-impl Leader {
-    /// Asks the leader. Looks for it until the timeout is over; then waits for its answer.
-    async fn ask<T, E: fmt::Display>(
-        &self,
-        question: impl AsyncFn(Client) -> Result<Result<T, Refused>, E>,
-    ) -> Result<T, Failure> {
-        let deadline = Instant::now() + self.timeout;
-        let Cluster { servers, network } = &self.cluster;
-        let reports = clerk::status(network, servers, self.timeout.min(LOOK)).await;
-        if let Some(mix) = clerk::mix(&reports) {
-            return Err(mix.into());
-        }
-        let (mut why, mut unfollowed) = (Why::default(), None);
-        let (mut new, mut has_begun) = (BTreeSet::new(), false);
-        let mut addresses = self.cluster.servers.addresses().iter().cycle();
-        let mut next = None;
-        while Instant::now() < deadline {
-            let address = next.take().or_else(|| addresses.next().cloned());
-            let Some(address) = address else { break };
-            let connecting = administration::connect(&self.cluster.network, &address);
-            match timeout_at(deadline, connecting).await {
-                Ok(Ok(client)) => match question(client).await {
-                    Ok(Err(Refused::NotLeader { leader })) => {
-                        has_begun = true;
-                        next = leader;
-                    }
-                    // A new server may be listed where the one was that it replaces.
-                    Ok(Err(Refused::NoCluster)) => {
-                        new.insert(address);
-                        if new.len() == self.cluster.servers.addresses().len() {
-                            return Err(Refused::NoCluster.into());
-                        }
-                    }
-                    // Another one may lead the others.
-                    Ok(Err(Refused::Unfollowed)) => {
-                        unfollowed = Some(format!("{address}: {}", Refused::Unfollowed));
-                    }
-                    Ok(answer) => return Ok(answer?),
-                    Err(error) => why = Why(Some(format!("{address}: {error}"))),
-                },
-                // It will stay one.
-                Ok(Err(DialError::Rejected(why @ Rejection::OtherKind))) => {
-                    return Err(Failure::NoMembers { address, why });
-                }
-                Ok(Err(DialError::Rejected(why @ Rejection::NotAdmin))) => {
-                    return Err(Failure::Denied { address, why });
-                }
-                Ok(Err(error)) => why = Why(Some(format!("{address}: {error}"))),
-                Err(_) => break,
-            }
-            if next.is_none() {
-                sleep(PAUSE).await;
-            }
-        }
-        if !has_begun && !new.is_empty() {
-            return Err(Refused::NoCluster.into());
-        }
-        Err(Failure::NoLeader {
-            servers: self.cluster.servers.clone(),
-            timeout: self.timeout.into(),
-            why: Why(unfollowed.or(why.0)),
-        })
+async fn init(cluster: &Cluster, timeout: Duration) -> Result<ClusterId, Failure> {
+    let addresses = cluster.servers.addresses();
+    let survey = Survey::of(&cluster.network, addresses, timeout).await;
+    // An existing cluster can have any size.
+    let exists = survey.as_ref().is_ok_and(|it| !it.is_new());
+    if !exists && !matches!(addresses.len(), 1 | 3 | 5) {
+        return Err(Failure::Count(addresses.len(), cluster.servers.clone()));
     }
+    let id = survey?.form().await?;
+    if !exists && addresses.len() == 1 {
+        complain(
+            "lockc",
+            &"a cluster of one tolerates no failure: grow it with `lockc members add`",
+        );
+    }
+    Ok(id)
 }
 
 /// The members, as they are printed. Field names are a contract.

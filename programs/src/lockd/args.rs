@@ -7,6 +7,7 @@ mod tuning;
 
 use std::path::{Path, PathBuf};
 
+use clap::builder::BoolishValueParser;
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
@@ -181,6 +182,12 @@ pub(super) struct MemberArgs {
     /// Where clients and other members reach this server, if not there
     #[arg(long, value_name = "ADDR", env = "LOCK_ADVERTISE", value_parser = options::address)]
     advertise: Option<Addr>,
+    /// Initialize the cluster of --servers without `lockc members init`
+    ///
+    /// Give each member the same list of one, three or five addresses. The cluster forms only when
+    /// all of them respond and are empty, so the option can stay set while the list is current.
+    #[arg(long, env = "LOCK_BOOTSTRAP", value_parser = BoolishValueParser::new())]
+    bootstrap: bool,
     #[command(flatten)]
     trust: TrustOptions,
     #[command(flatten)]
@@ -264,9 +271,10 @@ impl Cli {
                     vec![pair(self.server(ServerId::B, options))],
                     &options.tuning.limits,
                 ),
-                ServerCommand::Member(args) => {
-                    (vec![ServerOptions::Member(args.member())], &args.limits)
-                }
+                ServerCommand::Member(args) => (
+                    vec![ServerOptions::Member(args.member(&self.cluster.servers))],
+                    &args.limits,
+                ),
             },
             Command::Dev(dev) => (
                 dev.servers(&self.cluster.servers, data_dir)?,
@@ -353,9 +361,14 @@ impl Cli {
 }
 
 impl MemberArgs {
-    fn member(&self) -> MemberOptions {
+    fn member(&self, servers: &Servers) -> MemberOptions {
         let mut member = MemberOptions::new(self.data_dir.clone(), self.listen.clone());
         member.advertise.clone_from(&self.advertise);
+        // The default list is that of a pair: nobody has chosen to trust it.
+        if *servers != Servers::default() {
+            member.servers = servers.addresses().to_vec();
+        }
+        member.bootstrap = self.bootstrap;
         self.limits.apply(&mut member.timing, &mut member.limits);
         member
     }

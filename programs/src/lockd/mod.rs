@@ -217,7 +217,9 @@ fn serve_http(
 
 const fn exit_code(error: &BindError) -> Exit {
     match error {
-        BindError::NotAPair { .. } | BindError::Unreachable { .. } => Exit::Usage,
+        BindError::NotAPair { .. }
+        | BindError::Unreachable { .. }
+        | BindError::Bootstrap { .. } => Exit::Usage,
         _ => Exit::Unavailable,
     }
 }
@@ -228,6 +230,7 @@ fn hint(error: &BindError) -> &'static str {
         BindError::Address { source, .. } => source,
         BindError::NotAPair { .. } => return "; name the same two with --servers at both",
         BindError::Unreachable { .. } => return "; name one with --advertise",
+        BindError::Bootstrap { .. } => return "; set the same --servers on each member",
         _ => return "",
     };
     match source.kind() {

@@ -137,7 +137,6 @@ impl PairHandle {
     }
 
     /// The other server's address in the list.
-    #[cfg(feature = "tls")]
     pub(crate) fn peer_address(&self) -> Addr {
         self.servers.address(self.own.me.peer()).clone()
     }

@@ -1,15 +1,15 @@
-//! Begins a cluster, and changes its members.
+//! Serves administrators: initializes a cluster, and changes its members.
 //!
-//! A cluster begins in three steps, so that one initialisation never makes two clusters. First,
-//! each of the first members stores, for good, how the cluster begins. When all have done so, one
-//! of them begins it. And a member of a cluster never joins another one.
+//! Replies are truthful. A change is decided on a committed membership, and once it is proposed,
+//! every failure is [`Refused::Failed`], because the next leader may still commit it.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use tarpc::client::RpcError;
 use tarpc::context::Context;
+use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -18,10 +18,14 @@ use super::belonging::Belonging;
 use super::entry::Membership;
 use super::raft::{ChangeError, Consensus};
 use super::raft_state::{RaftRole, RaftState, SILENCE};
-use crate::administration::{self, Administration, Description, Founding, MemberInfo, Refused};
-use crate::config::{CALLS_PER_CONNECTION, DIAL_TIMEOUT, LONGEST_WAIT, MAX_FRAME_BYTES};
+use crate::administration::{
+    self, Administration, Description, Founding, MemberInfo, REACH_TIMEOUT, ReachError, Refused,
+    Roster,
+};
+use crate::config::{CALLS_PER_CONNECTION, LONGEST_WAIT, MAX_FRAME_BYTES};
+use crate::engine::Dialer;
 use crate::rpc::serve::{AdmissionControl, Idle, answer_requests};
-use crate::rpc::{server_transport, unhurried, welcome};
+use crate::rpc::{DialError, Rejection, server_transport, unhurried, welcome};
 use crate::transport::{Addr, Stream};
 use crate::types::{ClusterId, MemberId, OpNumber};
 
@@ -39,7 +43,12 @@ pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves a connection of an administrator until it ends.
-pub(super) async fn serve(quorum: &QuorumHandle, mut stream: Stream, stopping: &CancellationToken) {
+pub(super) async fn serve(
+    quorum: &QuorumHandle,
+    dialer: &Dialer,
+    mut stream: Stream,
+    stopping: &CancellationToken,
+) {
     let cluster = *quorum.0.cluster.borrow();
     if welcome(&mut stream, cluster).await.is_err() {
         return;
@@ -49,7 +58,23 @@ pub(super) async fn serve(quorum: &QuorumHandle, mut stream: Stream, stopping: &
     let pending = AdmissionControl::new(CALLS_PER_CONNECTION).connection();
     let idle = Idle::new(LONGEST_WAIT);
     let (serve, most) = (rpc.serve(), CALLS_PER_CONNECTION);
-    answer_requests(transport, serve, |_| false, most, pending, idle, stopping).await;
+    let closing = stopping.child_token();
+    let mut serving = pin!(answer_requests(
+        transport,
+        serve,
+        |_| false,
+        most,
+        pending,
+        idle,
+        &closing
+    ));
+    tokio::select! {
+        biased;
+        () = quorum.0.while_trusted(|| quorum.0.may_administer(dialer)) => closing.cancel(),
+        () = &mut serving => return,
+    }
+    // Whoever removes a member with that member's certificate still gets the reply.
+    let _ = timeout(REACH_TIMEOUT, serving).await;
 }
 
 /// Implements the service.
@@ -64,8 +89,10 @@ impl Administrator {
     /// Returns consensus if this member leads.
     fn leading(&self) -> Result<&Consensus, Refused> {
         let raft_state = self.raft_state();
-        let consensus = self.0.0.consensus.get().ok_or(Refused::NoCluster)?;
-        if raft_state.role == RaftRole::Leader {
+        if self.0.0.belonging.borrow().is_none() {
+            return Err(Refused::NoCluster);
+        }
+        if let (RaftRole::Leader, Some(consensus)) = (raft_state.role, self.0.0.consensus.get()) {
             return Ok(consensus);
         }
         let leader = raft_state.leader;
@@ -77,11 +104,38 @@ impl Administrator {
     /// and be made when nobody expects it any more.
     async fn followed(&self) -> Result<&Consensus, Refused> {
         let consensus = self.leading()?;
-        let confirmed = timeout(DIAL_TIMEOUT, consensus.confirm(self.raft_state().term)).await;
+        let confirmed = timeout(REACH_TIMEOUT, consensus.confirm(self.raft_state().term)).await;
         if confirmed == Ok(true) {
+            self.0.0.admission.forget_introductions();
             return Ok(consensus);
         }
         self.leading().and(Err(Refused::Unfollowed))
+    }
+
+    /// Waits until earlier changes are complete and committed, and keeps later ones out.
+    async fn turn(&self, consensus: &Consensus) -> Result<SemaphorePermit<'_>, Refused> {
+        let settled = async {
+            loop {
+                let turn = self.0.0.changing.acquire().await;
+                self.leading()?;
+                let RaftState {
+                    membership,
+                    membership_at,
+                    ..
+                } = self.raft_state();
+                let is_committed =
+                    consensus.progress().committed >= membership_at.map(|at| at.index);
+                if is_committed && !membership.is_changing() {
+                    return turn.map_err(|_| Refused::InProgress);
+                }
+                // Completing a change needs the turn too.
+                drop(turn);
+                sleep(TURN_TIMEOUT / 50).await;
+            }
+        };
+        timeout(TURN_TIMEOUT, settled)
+            .await
+            .map_err(|_| Refused::InProgress)?
     }
 
     /// Waits until a change is made.
@@ -89,23 +143,21 @@ impl Administrator {
         &self,
         change: impl Future<Output = Result<(), ChangeError>>,
     ) -> Result<(), Refused> {
-        let late = |_| {
-            let why =
-                "no majority has agreed in time, and one still may: `lockc members list` shows it";
-            Refused::Failed(why.to_owned())
-        };
+        let late = |_| Refused::Failed("no majority has acknowledged the change yet".to_owned());
         let changed = timeout(CHANGE_TIMEOUT, change).await.map_err(late)?;
-        changed.map_err(|error| self.refused(error))
+        changed.map_err(unconfirmed)
     }
 
     /// Lets another member lead.
     async fn hand_over(&self, consensus: &Consensus, member: MemberId) -> Result<(), Refused> {
+        let term = self.raft_state().term;
         let handed_over = consensus.hand_over(member).await;
         handed_over.map_err(|error| Refused::Failed(error.to_string()))?;
         let mut raft_state = self.0.0.raft_state.clone();
-        let leads = |raft_state: &RaftState| raft_state.leader == Some(member);
-        let led = timeout(DIAL_TIMEOUT, raft_state.wait_for(leads)).await;
-        let led = led.is_ok_and(|led| led.is_ok());
+        let is_decided =
+            |it: &RaftState| it.leader == Some(member) || (it.term > term && it.leader.is_some());
+        let led = timeout(CHANGE_TIMEOUT, raft_state.wait_for(is_decided)).await;
+        let led = matches!(led, Ok(Ok(it)) if it.leader == Some(member));
         let late = || Refused::Failed(format!("member {member} did not take over in time"));
         led.then_some(()).ok_or_else(late)
     }
@@ -150,10 +202,11 @@ impl Administrator {
         address: Addr,
     ) -> Result<(), Refused> {
         let added = consensus.add_learner(member, address).await;
-        added.map_err(|error| self.refused(error))?;
+        added.map_err(unconfirmed)?;
         let has_log = |it: &MemberInfo| it.member == member && it.lag.is_some();
         while !consensus.members().iter().any(has_log) {
-            self.leading()?;
+            self.leading()
+                .map_err(|_| unconfirmed(ChangeError::NotLeading))?;
             sleep(SILENCE / 50).await;
         }
         Ok(())
@@ -190,29 +243,34 @@ impl Administrator {
 
     /// Makes the server at an address a member of this cluster, without a vote yet.
     async fn invite(&self, address: &Addr, cluster: ClusterId) -> Result<Description, Refused> {
-        let unreachable = |why: String| Refused::Unreachable {
+        let unreachable = |why: ReachError| Refused::Unreachable {
             address: address.clone(),
-            why,
+            why: match why {
+                ReachError::Dial(DialError::Rejected(Rejection::NotAdmin)) => {
+                    "it does not trust the leader: list the members in its --servers".to_owned()
+                }
+                why => why.to_string(),
+            },
         };
-        let connecting = administration::connect(&self.0.0.network, address);
-        let client = timeout(DIAL_TIMEOUT, connecting).await;
-        let client = client.map_err(|_| unreachable("it does not answer".to_owned()))?;
-        let client = client.map_err(|error| unreachable(error.to_string()))?;
-        let invited = async {
-            let rpc = |error: RpcError| unreachable(error.to_string());
-            let it = client.describe(unhurried()).await.map_err(rpc)?;
-            let members = self.raft_state().membership.members;
-            let is_taken = |(id, at): &(&MemberId, &Addr)| **id != it.member && **at == it.address;
-            if let Some((member, address)) = members.iter().find(is_taken) {
-                let (address, member) = (address.clone(), *member);
-                return Err(Refused::Taken { address, member });
+        let (network, deadline) = (&self.0.0.network, || Instant::now() + REACH_TIMEOUT);
+        let described = administration::describe(network, address, deadline()).await;
+        let (client, it) = described.map_err(unreachable)?;
+        let members = self.0.0.known_members();
+        let is_taken = |(id, at): &(&MemberId, &Addr)| **id != it.member && **at == it.address;
+        if let Some((member, address)) = members.iter().find(is_taken) {
+            let (address, member) = (address.clone(), *member);
+            return Err(Refused::Taken { address, member });
+        }
+        let joined = async {
+            administration::check_advertised(network, address, &it, deadline()).await?;
+            let joined = timeout(CHANGE_TIMEOUT, client.join(unhurried(), cluster)).await??;
+            if joined.is_ok() {
+                timeout(REACH_TIMEOUT, client.meet(unhurried(), members)).await??;
             }
-            let found = administration::find_where_it_says(&self.0.0.network, address, &it).await;
-            found.map_err(unreachable)?;
-            client.join(unhurried(), cluster).await.map_err(rpc)??;
-            Ok(it)
+            Ok(joined)
         };
-        invited.await
+        joined.await.map_err(unreachable)??;
+        Ok(it)
     }
 }
 
@@ -220,18 +278,13 @@ impl Administration for Administrator {
     async fn describe(self, _: Context) -> Description {
         let time = SystemTime::now().duration_since(UNIX_EPOCH);
         let micros = time.map_or(0, |time| time.as_micros());
+        let belonging = self.0.0.belonging.borrow().clone();
         Description {
             member: self.0.0.me,
             address: self.0.0.address.clone(),
-            cluster: *self.0.0.cluster.borrow(),
+            cluster: belonging.as_ref().map(|it| it.cluster),
             base: OpNumber(u64::try_from(micros).unwrap_or(u64::MAX / 2)),
-            founding: self
-                .0
-                .0
-                .belonging
-                .borrow()
-                .clone()
-                .and_then(|it| it.founding),
+            founding: belonging.and_then(|it| it.founding),
         }
     }
 
@@ -267,15 +320,16 @@ impl Administration for Administrator {
             members: founding.members,
         };
         let begun = consensus.initialise(membership).await;
-        begun.map_err(|error| self.refused(error))
+        begun.map_err(unconfirmed)
     }
 
     async fn meet(self, _: Context, members: BTreeMap<MemberId, Addr>) {
-        let mut raft_state = self.0.0.raft_state.clone();
-        // A member that has just started has not read the membership yet.
-        let is_known = |raft_state: &RaftState| !raft_state.membership.members.is_empty();
-        let _ = timeout(DIAL_TIMEOUT, raft_state.wait_for(is_known)).await;
-        self.0.0.addresses.note(members);
+        self.0.0.addresses.note(members.clone());
+        self.0.0.admission.introduce(members);
+    }
+
+    async fn roster(self, _: Context) -> Roster {
+        self.0.0.roster()
     }
 
     async fn members(self, _: Context) -> Result<Vec<MemberInfo>, Refused> {
@@ -288,31 +342,35 @@ impl Administration for Administrator {
         let Description {
             member, address, ..
         } = self.invite(&address, cluster).await?;
-        if !self.raft_state().membership.votes(member) {
-            let learning = self.add_learner(consensus, member, address.clone());
-            let learning = timeout(CATCH_UP_TIMEOUT, learning);
-            let learnt = tokio::select! {
-                biased;
-                learnt = learning => learnt,
-                () = self.is_silent(consensus, member) => {
-                    let why = "it answers no more; start it again, and repeat this".to_owned();
-                    return Err(Refused::Unreachable { address, why });
-                }
-            };
-            let late = |_| Refused::Failed("the new member does not catch up".to_owned());
-            learnt.map_err(late)??;
-            // It is never closed.
-            let _turn = self.0.0.changing.acquire().await;
-            self.changed(consensus.promote(member)).await?;
+        let turn = self.turn(consensus).await?;
+        if self.raft_state().membership.votes(member) {
+            return Ok(member);
         }
+        // Catching up can take minutes, in which a member may have to be removed.
+        drop(turn);
+        let stalled = |what| Refused::Unreachable {
+            address: address.clone(),
+            why: format!(
+                "it {what}, and stays listed without a vote: repeat the command, or run `lockc \
+                 members remove {member}`"
+            ),
+        };
+        let learning = self.add_learner(consensus, member, address.clone());
+        tokio::select! {
+            biased;
+            learnt = learning => learnt?,
+            () = sleep(CATCH_UP_TIMEOUT) => return Err(stalled("does not catch up")),
+            () = self.is_silent(consensus, member) => return Err(stalled("stopped responding")),
+        }
+        // It is never closed.
+        let _turn = self.0.0.changing.acquire().await;
+        self.changed(consensus.promote(member)).await?;
         Ok(member)
     }
 
     async fn remove(self, _: Context, member: MemberId) -> Result<(), Refused> {
         let consensus = self.followed().await?;
-        // Not for long: a caller that waits for its turn may not want it any more.
-        let turn = timeout(TURN_TIMEOUT, self.0.0.changing.acquire()).await;
-        let _turn = turn.map_err(|_| Refused::InProgress)?;
+        let _turn = self.turn(consensus).await?;
         let membership = self.raft_state().membership;
         if !membership.members.contains_key(&member) {
             return Err(Refused::Unknown(member));
@@ -329,8 +387,8 @@ impl Administration for Administrator {
         if member == self.0.0.me {
             // The next leader removes this one: so somebody leads all the while.
             let next = consensus.successor().ok_or(Refused::Last(member))?;
-            self.hand_over(consensus, next.member).await?;
-            let leader = Some(next.address);
+            let handed_over = self.hand_over(consensus, next.member).await;
+            let leader = handed_over.ok().map(|()| next.address);
             return Err(Refused::NotLeader { leader });
         }
         self.changed(consensus.remove(member, is_voter)).await
@@ -340,6 +398,20 @@ impl Administration for Administrator {
         let consensus = self.followed().await?;
         if !self.raft_state().membership.votes(member) {
             return Err(Refused::Unknown(member));
+        }
+        // A failed transfer costs an election.
+        let deadline = Instant::now() + SILENCE;
+        let is_silent = |it: &MemberInfo| it.member == member && !it.answers;
+        while let Some(MemberInfo { address, .. }) = consensus.members().into_iter().find(is_silent)
+        {
+            // A new leader has not heard from every member yet.
+            if Instant::now() >= deadline {
+                let why = "it does not respond, and did not take over".to_owned();
+                return self
+                    .leading()
+                    .and(Err(Refused::Unreachable { address, why }));
+            }
+            sleep(SILENCE / 20).await;
         }
         self.hand_over(consensus, member).await
     }
@@ -356,18 +428,19 @@ impl Administration for Administrator {
             None => return Err(Refused::Unknown(member)),
             Some(known) if *known == address => return Ok(()),
             Some(known) => {
-                let network = &self.0.0.network;
-                let (found, is_copied) = tokio::join!(
-                    administration::find(network, member, &address),
-                    administration::is_copied(network, member, &address, known),
+                let (network, deadline) = (&self.0.0.network, Instant::now() + REACH_TIMEOUT);
+                let (found, old) = tokio::join!(
+                    administration::find(network, member, &address, deadline),
+                    administration::find(network, member, known, deadline),
                 );
-                if is_copied {
+                // A server that has several addresses advertises the same one at each.
+                if old.is_ok_and(|it| it.address != address) {
                     let address = known.clone();
                     return Err(Refused::Copied { member, address });
                 }
                 found.map_err(|why| Refused::Unreachable {
                     address: address.clone(),
-                    why,
+                    why: why.to_string(),
                 })?;
             }
         }
@@ -375,12 +448,11 @@ impl Administration for Administrator {
     }
 }
 
-impl Administrator {
-    fn refused(&self, error: ChangeError) -> Refused {
-        match error {
-            ChangeError::NotLeading => self.leading().err().unwrap_or(Refused::InProgress),
-            ChangeError::InProgress => Refused::InProgress,
-            ChangeError::Other(why) => Refused::Failed(why),
-        }
-    }
+/// A change takes two entries, and consensus does not say which of them failed.
+fn unconfirmed(error: ChangeError) -> Refused {
+    Refused::Failed(match error {
+        ChangeError::NotLeading => "the leader changed meanwhile".to_owned(),
+        ChangeError::InProgress => "another membership change intervened".to_owned(),
+        ChangeError::Other(why) => why,
+    })
 }

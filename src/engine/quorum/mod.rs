@@ -10,13 +10,16 @@
 //! - [`members`] begins a cluster and changes its members; [`place`] tells the leader when a member
 //!   has moved, and the member when it was removed; [`succession`] replaces a leader that has
 //!   ended or is silent.
+//! - [`admission`] decides which servers to trust; [`bootstrap`] initializes a cluster unattended.
 //! - [`compaction`] decides when a snapshot replaces the log.
 //!
 //! A member that does not lead relays requests to the one that does: a client needs to reach only
 //! one member.
 
 mod addresses;
+mod admission;
 mod belonging;
+mod bootstrap;
 mod compaction;
 mod completion;
 mod core;
@@ -44,6 +47,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::addresses::Addresses;
+use self::admission::Admission;
 use self::belonging::Belonging;
 use self::compaction::compact;
 use self::core::Settings;
@@ -57,7 +61,7 @@ use self::relay::Relay;
 use self::storage::Compaction;
 pub(crate) use self::storage::Storage;
 use super::requests::Requests;
-use super::{EngineFailure, LoadCounter, QuotaTable, RequestTrace, Via};
+use super::{Dialer, EngineFailure, LoadCounter, QuotaTable, RequestTrace, Via};
 use crate::config::{Limits, Timing};
 use crate::metrics::Metrics;
 use crate::rpc::{Purpose, Rejection};
@@ -74,6 +78,10 @@ const FROM_LOG: usize = 16;
 pub(crate) struct MemberConfig {
     /// The address at which others reach it.
     pub(crate) address: Addr,
+    /// The servers to trust while it has no log.
+    pub(crate) servers: Vec<Addr>,
+    /// Whether to initialize a cluster of those servers.
+    pub(crate) bootstrap: bool,
     pub(crate) storage: Storage,
     pub(crate) timing: Timing,
     pub(crate) limits: Limits,
@@ -99,6 +107,7 @@ struct Shared {
     cluster: watch::Receiver<Option<ClusterId>>,
     raft_state: watch::Receiver<RaftState>,
     addresses: Addresses,
+    admission: Admission,
     /// Set once the member takes part in consensus.
     consensus: Arc<SetOnce<Consensus>>,
     /// When another member last sent something as leader.
@@ -135,6 +144,7 @@ impl QuorumHandle {
                 },
         } = config.storage;
         let snapshots = dir.snapshots().clone();
+        let is_empty = log.0.entries.is_empty() && snapshots.current().is_none();
         let settings = Settings {
             session_time_to_live: config.timing.session_time_to_live,
             limits: config.limits,
@@ -171,6 +181,7 @@ impl QuorumHandle {
             cluster,
             raft_state,
             addresses: addresses.clone(),
+            admission: Admission::new(is_empty, &config.servers),
             consensus: consensus.clone(),
             last_seen: watch::Sender::new(None),
             is_removed: AtomicBool::new(false),
@@ -196,7 +207,8 @@ impl QuorumHandle {
             std::future::pending().await
         });
         let shared = handle.0.clone();
-        tasks.spawn(async move { shared.keep_place().await });
+        let initial = config.bootstrap.then_some(config.servers);
+        tasks.spawn(async move { shared.take_place(initial).await });
         let network = config.network;
         tasks.spawn(async move {
             let cluster = cluster_of(belongs).await;
@@ -279,40 +291,44 @@ impl QuorumHandle {
         }
     }
 
-    /// Where a member is, if it is one.
-    #[cfg(feature = "tls")]
-    pub(crate) fn address_of(&self, member: MemberId) -> Option<Addr> {
-        self.0.addresses.of(member)
-    }
-
     /// Returns why a connection is refused; none if it is served.
-    pub(crate) fn refuse(&self, purpose: &Purpose) -> Option<Rejection> {
-        let belonging = self.0.belonging.borrow();
-        let own = belonging.as_ref().map(|belonging| belonging.cluster);
+    pub(super) async fn refuse(&self, purpose: Purpose, dialer: &Dialer) -> Option<Rejection> {
+        let shared = &self.0;
+        let own = shared.belonging.borrow().as_ref().map(|it| it.cluster);
+        shared.membership_loaded().await;
         match purpose {
-            Purpose::Member { to, .. } if *to != self.0.me => Some(Rejection::OtherMember),
-            Purpose::Member { cluster, .. } if Some(*cluster) != own => {
+            Purpose::Member { to, .. } if to != shared.me => Some(Rejection::OtherMember),
+            Purpose::Member { cluster, .. } if Some(cluster) != own => {
                 Some(Rejection::OtherCluster)
             }
-            Purpose::Member { .. } | Purpose::Administration | Purpose::Client => None,
-            Purpose::Peer { .. } => Some(Rejection::OtherKind),
+            Purpose::Member { from, .. } if shared.may_replicate(dialer, from) => None,
+            Purpose::Member { .. } => Some(Rejection::NotThatServer),
+            Purpose::Administration if shared.may_administer(dialer) => None,
+            Purpose::Administration => Some(Rejection::NotAdmin),
+            Purpose::Peer { .. } | Purpose::Client => Some(Rejection::OtherKind),
         }
     }
 
-    /// Serves a connection of another member, or of an administrator, until it ends.
-    pub(crate) async fn serve(
+    /// Serves a connection of another member, or of an administrator, until it ends or the dialer
+    /// is no longer trusted.
+    pub(super) async fn serve(
         &self,
-        purpose: &Purpose,
+        purpose: Purpose,
+        dialer: Dialer,
         stream: Stream,
         stopping: &CancellationToken,
     ) {
-        if let Purpose::Member { from, .. } = purpose {
-            serve::serve(self, stream, stopping).await;
-            if !stopping.is_cancelled() {
-                self.0.succeed(*from).await;
-            }
-        } else {
-            members::serve(self, stream, stopping).await;
+        let Purpose::Member { from, .. } = purpose else {
+            return members::serve(self, &dialer, stream, stopping).await;
+        };
+        let dialer = Arc::new(dialer);
+        tokio::select! {
+            biased;
+            () = self.0.member_dismissed(&dialer, from) => return,
+            () = serve::serve(self, from, dialer.clone(), stream, stopping) => {}
+        }
+        if !stopping.is_cancelled() {
+            self.0.succeed(from).await;
         }
     }
 }

@@ -10,28 +10,37 @@ use super::QuorumHandle;
 use super::disk::{SnapshotFile, SnapshotStore, SnapshotWriter};
 use super::protocol::{
     Append, Appended, Ballot, Candidacy, Consensus as _, Installed, SnapshotMeta, SnapshotPart,
-    Transfer, Transferred, Unanswered,
+    Transfer, Transferred, Unanswered, Vote,
 };
 use super::raft::Consensus;
 use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES};
-use crate::engine::{RequestTrace, Via};
+use crate::engine::{Dialer, RequestTrace, Via};
 use crate::rpc::serve::{AdmissionControl, Idle, answer_requests};
 use crate::rpc::{server_transport, welcome};
 use crate::service::{Answer, Refusal, Request};
 use crate::transport::Stream;
+use crate::types::MemberId;
 
 /// How many requests of a member may be in flight on one connection: every client's call may be
 /// relayed, and is counted against the limit of calls.
 const MEMBER_REQUESTS: usize = usize::MAX;
 
 /// Serves a connection of another member until it ends, or the server stops.
-pub(super) async fn serve(quorum: &QuorumHandle, mut stream: Stream, stopping: &CancellationToken) {
+pub(super) async fn serve(
+    quorum: &QuorumHandle,
+    from: MemberId,
+    dialer: Arc<Dialer>,
+    mut stream: Stream,
+    stopping: &CancellationToken,
+) {
     let cluster = *quorum.0.cluster.borrow();
     if welcome(&mut stream, cluster).await.is_err() {
         return;
     }
     let rpc = MemberRpc {
         quorum: quorum.clone(),
+        from,
+        dialer,
         incoming: Arc::default(),
     };
     let transport = server_transport(stream, MAX_FRAME_BYTES);
@@ -45,6 +54,9 @@ pub(super) async fn serve(quorum: &QuorumHandle, mut stream: Stream, stopping: &
 #[derive(Clone)]
 struct MemberRpc {
     quorum: QuorumHandle,
+    /// The member that the dialer was admitted as.
+    from: MemberId,
+    dialer: Arc<Dialer>,
     /// The snapshot that arrives on this connection.
     incoming: Arc<Mutex<Option<Incoming>>>,
 }
@@ -57,7 +69,16 @@ struct Incoming {
 }
 
 impl MemberRpc {
-    fn consensus(&self) -> Result<&Consensus, Unanswered> {
+    /// Returns consensus if the leader or candidate that a call names is the caller.
+    fn consensus(&self, claim: Vote) -> Result<&Consensus, Unanswered> {
+        let (from, claimed) = (self.from, claim.candidate);
+        if claimed != from {
+            let warning = format!("refused a call from member {from} in another member's name");
+            if let Some(skipped) = self.quorum.0.warnings.pass(&warning) {
+                tracing::warn!(%claimed, "{warning}{skipped}");
+            }
+            return Err(Unanswered);
+        }
         self.quorum.0.consensus.get().ok_or(Unanswered)
     }
 
@@ -110,28 +131,31 @@ fn begin(snapshots: &SnapshotStore, meta: &SnapshotMeta) -> io::Result<SnapshotW
 
 impl super::protocol::Consensus for MemberRpc {
     async fn append(self, _: Context, request: Append) -> Result<Appended, Unanswered> {
-        let appended = self.consensus()?.append(request).await?;
+        let appended = self.consensus(request.leader)?.append(request).await?;
         if !matches!(appended, Appended::HigherVote(_)) {
             self.quorum.0.note_leader();
+            self.quorum.0.note_replication(&self.dialer, self.from);
         }
         Ok(appended)
     }
 
     async fn vote(self, _: Context, mut request: Candidacy) -> Result<Ballot, Unanswered> {
+        let consensus = self.consensus(request.vote)?;
         // The lease of a leader that has ended protects nobody.
         request.ignores_lease |= self.quorum.0.leader_has_ended().await;
-        self.consensus()?.vote(request).await
+        consensus.vote(request).await
     }
 
     async fn pre_vote(self, _: Context, request: Candidacy) -> Result<Ballot, Unanswered> {
-        self.consensus()?.pre_vote(request).await
+        self.consensus(request.vote)?.pre_vote(request).await
     }
 
     async fn transfer(self, _: Context, request: Transfer) -> Result<Transferred, Unanswered> {
-        self.consensus()?.transfer(request).await
+        self.consensus(request.leader)?.transfer(request).await
     }
 
     async fn install(self, _: Context, part: SnapshotPart) -> Result<Installed, Unanswered> {
+        let consensus = self.consensus(part.leader)?;
         let (leader, meta) = (part.leader, part.snapshot.clone());
         match self.take(part).await {
             Ok(Some(Taken::Part(incoming))) => {
@@ -139,7 +163,7 @@ impl super::protocol::Consensus for MemberRpc {
                 *current = Some(*incoming);
                 Ok(Installed::Taken)
             }
-            Ok(Some(Taken::Whole(file))) => self.consensus()?.install(leader, meta, file).await,
+            Ok(Some(Taken::Whole(file))) => consensus.install(leader, meta, file).await,
             Ok(None) => Ok(Installed::Unexpected),
             Err(error) => {
                 let warning = format!("a snapshot could not be stored: {error}");
@@ -152,6 +176,10 @@ impl super::protocol::Consensus for MemberRpc {
     }
 
     async fn relay(self, _: Context, request: Request) -> Result<Answer, Refusal> {
+        // The caller has applied the access policy, which only a current member is trusted to do.
+        if !self.quorum.0.lists(self.from) {
+            return Err(Refusal::NotReady);
+        }
         self.quorum
             .requests()
             .submit(Via::Peer, request, RequestTrace::default())

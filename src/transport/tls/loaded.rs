@@ -204,18 +204,15 @@ fn with_alpn(mut client: ClientConfig) -> Arc<ClientConfig> {
 }
 
 impl ServerSide {
-    /// Whether a server has these certificates: they are of a peer's CA, for a server, and for the
-    /// one with this name.
-    pub(super) fn is_server(
-        &self,
-        chain: &[CertificateDer<'_>],
-        name: Option<ServerName<'_>>,
-    ) -> bool {
-        let is_named = |cert: &ParsedCertificate<'_>| {
-            name.is_none_or(|name| verify_server_name(cert, &name).is_ok())
-        };
-        let verified = self.verify(chain, UnixTime::now());
-        verified.is_ok_and(|cert| is_named(&cert))
+    /// Whether these certificates are from a CA of the servers, and may authenticate a server.
+    pub(super) fn is_server(&self, chain: &[CertificateDer<'_>]) -> bool {
+        self.verify(chain, UnixTime::now()).is_ok()
+    }
+
+    /// Whether the first of these certificates is valid for `name`.
+    pub(super) fn is_named(chain: &[CertificateDer<'_>], name: &ServerName<'_>) -> bool {
+        let cert = chain.first().map(ParsedCertificate::try_from);
+        matches!(cert, Some(Ok(cert)) if verify_server_name(&cert, name).is_ok())
     }
 
     /// How long the own certificate is still valid. None if nothing is known.

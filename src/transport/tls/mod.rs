@@ -217,11 +217,16 @@ impl Tls {
         self.mode == TlsMode::Require
     }
 
-    /// Whether these certificates are those of a server, of the one at `address` if that is known.
-    pub(crate) fn is_server(&self, chain: &[CertificateDer<'_>], address: Option<&Addr>) -> bool {
+    /// Whether these certificates may authenticate a server. [`Self::is_for_host`] says which.
+    pub(crate) fn is_server(&self, chain: &[CertificateDer<'_>]) -> bool {
         let loaded = self.loaded();
         let server = loaded.server.as_ref();
-        server.is_some_and(|server| server.is_server(chain, address.and_then(name_of)))
+        server.is_some_and(|server| server.is_server(chain))
+    }
+
+    /// Whether these certificates name the host of `address`. False if it has no host.
+    pub(crate) fn is_for_host(chain: &[CertificateDer<'_>], address: &Addr) -> bool {
+        name_of(address).is_some_and(|name| loaded::ServerSide::is_named(chain, &name))
     }
 
     /// Waits until a client with these certificates is no longer accepted: they have expired or

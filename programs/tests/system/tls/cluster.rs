@@ -13,17 +13,23 @@ use super::pair::TIMEOUT;
 use super::torture::Torture;
 
 /// The first three begin the cluster.
-const HOSTS: [&str; 4] = ["127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4"];
+pub(super) const HOSTS: [&str; 5] = [
+    "127.0.0.1",
+    "127.0.0.2",
+    "127.0.0.3",
+    "127.0.0.4",
+    "127.0.0.5",
+];
 
-struct Cluster {
+pub(super) struct Cluster {
     place: TempDir,
-    ca: Ca,
-    addresses: [String; 4],
+    pub(super) ca: Ca,
+    pub(super) addresses: [String; 5],
     _port: Reserved,
 }
 
 impl Cluster {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let place = tempfile::tempdir().expect("a directory");
         let port = Reserved::tcp().expect("a free port");
         let first = port.addr().to_string();
@@ -35,7 +41,7 @@ impl Cluster {
         }
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
         self.place.path().join(name)
     }
 
@@ -44,7 +50,7 @@ impl Cluster {
     }
 
     /// Starts those that begin the cluster, each with a certificate of its own.
-    async fn start_three(&self, options: &[String]) -> Vec<Process> {
+    pub(super) async fn start_three(&self, options: &[String]) -> Vec<Process> {
         let mut members = vec![];
         for (member, host) in HOSTS.into_iter().take(3).enumerate() {
             let identity = self.ca.server(host);
@@ -54,7 +60,7 @@ impl Cluster {
     }
 
     /// Writes an access policy, and returns the option that names it.
-    fn write_policy(&self, text: &str) -> [String; 1] {
+    pub(super) fn write_policy(&self, text: &str) -> [String; 1] {
         let policy = self.path("access.toml");
         fs::write(&policy, text).expect("a file");
         [format!("--access={}", policy.display())]
@@ -67,7 +73,12 @@ impl Cluster {
         *process = self.run(member, options).await;
     }
 
-    async fn start_with(&self, member: usize, identity: &Identity, options: &[String]) -> Process {
+    pub(super) async fn start_with(
+        &self,
+        member: usize,
+        identity: &Identity,
+        options: &[String],
+    ) -> Process {
         let options = [&identity.options(), options].concat();
         self.run(member, &options).await
     }
@@ -93,7 +104,7 @@ impl Cluster {
         process
     }
 
-    fn lockc(&self, client: &Identity, args: &[&str]) -> Command {
+    pub(super) fn lockc(&self, client: &Identity, args: &[&str]) -> Command {
         let mut lockc = self.lockc_without_tls(args);
         lockc.args(client.options());
         lockc
@@ -102,13 +113,13 @@ impl Cluster {
     fn lockc_without_tls(&self, args: &[&str]) -> Command {
         let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));
         lockc.timeout(TIMEOUT).env_clear();
-        lockc.args(["--servers", &self.addresses[..3].join(",")]);
+        lockc.env("LOCK_SERVERS", self.addresses[..3].join(","));
         lockc.args(args);
         lockc
     }
 
     /// Waits until all three serve. `client`: none for one without TLS.
-    async fn wait_until_whole(&self, client: Option<&Identity>) {
+    pub(super) async fn wait_until_whole(&self, client: Option<&Identity>) {
         let args = ["--timeout", "300ms", "status", "--json"];
         let is_whole = async || {
             let mut lockc = match client {

@@ -1,5 +1,7 @@
 //! What servers prove to each other.
 
+mod authorization;
+
 use std::future::pending;
 
 use lockservice::{Server, ServerId};

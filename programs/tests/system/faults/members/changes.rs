@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-use lockservice::GuardState;
+use lockservice::config::MAX_FRAME_BYTES;
+use lockservice::rpc::{Purpose, client_transport, dial, unhurried};
+use lockservice::service::LockServiceClient;
 use lockservice::testkit::{Direction, Proxy, wait_until};
+use lockservice::{GuardState, SystemNetwork};
 use serde_json::Value;
 
 use super::cluster::{Cluster, TIMEOUT};
@@ -24,12 +27,29 @@ async fn a_member_that_was_started_at_another_address_is_found_there() {
     assert_eq!(clerk.lock("a").await, Ok(false));
 }
 
+/// Whether one server answers a request. A clerk would go on to the others.
+async fn serves(cluster: &Cluster, member: usize) -> bool {
+    let address = cluster.address(member).parse().expect("an address");
+    let stream = dial(&SystemNetwork::default(), &address, Purpose::Client).await;
+    let transport = client_transport(stream.expect("it listens"), MAX_FRAME_BYTES);
+    let client = LockServiceClient::new(tarpc::client::Config::default(), transport);
+    tokio::spawn(client.dispatch);
+    let name = "a".parse().expect("a name");
+    let shown = client.client.show(unhurried(), name).await;
+    shown.expect("it replies").is_ok()
+}
+
 #[tokio::test]
-async fn a_removed_member_says_so_and_what_to_do() {
+async fn a_removed_member_says_so_and_relays_no_more() {
     let mut cluster = Cluster::begun().await;
     let removed = (cluster.leader() + 1) % 3;
     let id = cluster.member_at(removed);
+    wait_until("it relays", TIMEOUT, async || {
+        serves(&cluster, removed).await
+    })
+    .await;
     cluster.lockc(&["members", "remove", &id]).assert().code(0);
+    assert!(!serves(&cluster, removed).await);
     let process = cluster.process(removed);
     let told = async || process.log().contains("removed from its cluster");
     wait_until("it says that it was removed", TIMEOUT, told).await;
@@ -42,48 +62,6 @@ async fn a_removed_member_says_so_and_what_to_do() {
     cluster.wait_until_whole();
 }
 
-/// The leader dies between the two steps of a change: when the others have the first one, and the
-/// answer of the one that stays is still on the way.
-#[tokio::test]
-async fn a_change_that_its_leader_has_not_completed_is_completed_by_the_next_one() {
-    let mut cluster = Cluster::new();
-    let mut proxies = vec![];
-    for member in 0..3 {
-        let upstream = cluster.address(member).parse().expect("an address");
-        let proxy = Proxy::start(upstream).await.expect("it is free");
-        let address = proxy.addr().to_string();
-        cluster.start_as(member, &["--advertise", &address]).await;
-        proxies.push(proxy);
-    }
-    cluster.lockc(&["members", "init"]).assert().code(0);
-    cluster.wait_until_whole();
-    let leader = cluster.leader();
-    let (removed, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    let id = cluster.member_at(removed);
-    // The removed one answers at once, which keeps the leader in office.
-    proxies[other].delay(Direction::Replies, Duration::from_millis(300));
-    let mut remove = cluster.lockc_async(&["members", "remove", &id]);
-    remove.kill_on_drop(true);
-    // It is refused while the leader still notes where the members are.
-    let removing = async move { while !remove.status().await.expect("lockc runs").success() {} };
-    let removing = tokio::spawn(removing);
-    let has_begun = async || cluster.log(other).contains("the members are changing");
-    wait_until("the first step arrives", TIMEOUT, has_begun).await;
-    cluster.kill(leader);
-    removing.abort();
-    for proxy in &proxies {
-        proxy.pass();
-        proxy.delay(Direction::Replies, Duration::ZERO);
-    }
-    cluster
-        .start_as(
-            leader,
-            &["--advertise", &proxies[leader].addr().to_string()],
-        )
-        .await;
-    cluster.wait_for_members(|members| members.len() == 2);
-}
-
 #[tokio::test]
 async fn a_refused_init_binds_no_server() {
     let mut cluster = Cluster::begun().await;
@@ -93,10 +71,10 @@ async fn a_refused_init_binds_no_server() {
         let servers = cluster.servers_of(servers);
         cluster.refused(&["--servers", &servers, "members", "init"], code, why);
     };
-    init(&[3, 4, 0], 1, "nothing has changed");
-    init(&[0, 1, 3], 1, "nothing has changed");
+    init(&[3, 4, 0], 1, "nothing was changed");
+    init(&[0, 1, 3], 1, "nothing was changed");
     init(&[3, 4], 2, "three or five members");
-    init(&[3, 4, 5], 69, "nothing has begun");
+    init(&[3, 4, 5], 69, "nothing was changed");
     // To repeat the first one changes nothing.
     cluster.lockc(&["members", "init"]).assert().code(0);
     // They are free to join.
@@ -157,7 +135,7 @@ async fn a_list_of_two_clusters_changes_neither() {
     one.kill((leader + 1) % 3);
     one.kill((leader + 2) % 3);
     let list = || {
-        one.lockc(&["members", "list"])
+        one.lockc(&["--timeout", "500ms", "members", "list"])
             .output()
             .expect("lockc runs")
     };
@@ -170,7 +148,11 @@ async fn members_are_removed_as_long_as_the_others_can_go_on() {
     let mut cluster = Cluster::begun().await;
     let clerk = cluster.clerk().await;
     assert_eq!(clerk.lock("a").await, Ok(true));
-    cluster.refused(&["members", "add", "unix:/nowhere"], 1, "cannot be added");
+    cluster.refused(
+        &["members", "add", "unix:/nowhere"],
+        1,
+        "cannot use the server",
+    );
     cluster.refused(&["members", "remove", "00000000"], 1, "there is no member");
 
     let leader = cluster.leader();

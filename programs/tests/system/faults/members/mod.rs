@@ -1,11 +1,13 @@
 //! Clusters of three servers that keep the locks on disk: real processes, killed, stopped, emptied
 //! and replaced.
 
+mod bootstrap;
 mod changes;
 mod cluster;
 mod commands;
 mod data;
 mod dev;
+mod outcomes;
 mod small_disk;
 
 use std::time::Duration;
@@ -60,8 +62,8 @@ async fn a_server_without_a_majority_answers_nobody_and_goes_on_with_one() {
     let (address, id) = (cluster.address(3), cluster.member_at(leader));
     cluster.start(3).await;
     for change in [["remove", &id], ["transfer", &id], ["add", &address]] {
-        let change = [&["--timeout", "3s", "members"], &change[..]].concat();
-        cluster.refused(&change, 69, "fewer than a majority of the members answer");
+        let change = [&["--timeout", "500ms", "members"], &change[..]].concat();
+        cluster.refused(&change, 69, "nothing was changed");
     }
     cluster.wait_for_status("it says that it does not serve", |status| {
         status["serves"] == false && status["whole"] == false

@@ -1,0 +1,76 @@
+//! How a cluster forms.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use lockservice::administration::Survey;
+use lockservice::testkit::wait_until;
+use lockservice::{Network, Servers, SystemNetwork};
+
+use super::cluster::{Cluster, TIMEOUT};
+
+async fn bootstrap(cluster: &mut Cluster, member: usize, servers: &[usize]) {
+    let servers = cluster.servers_of(servers);
+    cluster
+        .start_as(member, &["--bootstrap", "--servers", &servers])
+        .await;
+}
+
+async fn logs(cluster: &Cluster, member: usize, text: &str) {
+    wait_until(text, TIMEOUT, async || cluster.log(member).contains(text)).await;
+}
+
+#[tokio::test]
+async fn bootstrap_needs_all_servers_and_wiped_ones_form_no_second_cluster() {
+    let mut cluster = Cluster::new();
+    let assert_two_are_new = |cluster: &Cluster| {
+        let servers = cluster.servers_of(&[0, 1]);
+        cluster.refused(
+            &["--servers", &servers, "members", "list"],
+            1,
+            "members init",
+        );
+    };
+    for member in [0, 1] {
+        bootstrap(&mut cluster, member, &[0, 1, 2]).await;
+        logs(&cluster, member, "waiting to bootstrap").await;
+    }
+    assert_two_are_new(&cluster);
+    bootstrap(&mut cluster, 2, &[2, 1, 0]).await;
+    cluster.wait_until_whole();
+    cluster.lockc(&["lock", "a"]).assert().code(0);
+
+    cluster.kill_all();
+    for member in [0, 1] {
+        cluster.remove_data(member);
+        bootstrap(&mut cluster, member, &[0, 1, 2]).await;
+        logs(&cluster, member, "waiting to bootstrap").await;
+    }
+    bootstrap(&mut cluster, 2, &[0, 1, 2]).await;
+    for member in [0, 1] {
+        logs(&cluster, member, "already belongs to cluster").await;
+    }
+    assert_two_are_new(&cluster);
+}
+
+#[tokio::test]
+async fn concurrent_inits_with_differently_ordered_lists_form_one_cluster() {
+    let mut cluster = Cluster::new();
+    cluster.start_all().await;
+    let network: Arc<dyn Network> = Arc::new(SystemNetwork::default());
+    // Each has seen three empty servers before any goes on.
+    let mut surveys = vec![];
+    for order in [[0, 1, 2], [1, 2, 0], [2, 0, 1]] {
+        let servers: Servers = cluster.servers_of(&order).parse().expect("a list");
+        let survey = Survey::of(&network, servers.addresses(), TIMEOUT).await;
+        surveys.push(survey.expect("all respond"));
+    }
+    let formed = join_all(surveys.into_iter().map(Survey::form)).await;
+    let ids: BTreeSet<_> = formed
+        .into_iter()
+        .map(|it| it.expect("it succeeds").0)
+        .collect();
+    assert_eq!(ids.len(), 1);
+    cluster.wait_until_whole();
+}

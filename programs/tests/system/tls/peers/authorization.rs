@@ -1,0 +1,300 @@
+//! Which certificate is admitted for which purpose, under an access policy.
+
+use std::sync::Arc;
+
+use lockservice::administration::{self, Description};
+use lockservice::rpc::{DialError, Purpose, Rejection, RunId, dial, unhurried};
+use lockservice::testkit::{Process, wait_until};
+use lockservice::transport::Stream;
+use lockservice::types::MemberId;
+use lockservice::{Network, ServerId, Servers, SystemNetwork};
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use tokio::io::AsyncReadExt as _;
+use tokio::time::timeout;
+
+use crate::tls::certificates::{Ca, Identity, san};
+use crate::tls::cluster::{Cluster, HOSTS};
+use crate::tls::pair::{Pair, TIMEOUT};
+
+const POLICY: &str = "[[identity]]\nname = 'ops'\nsan = ['ops']\nroles = ['ops']\n\
+                      [role.ops]\nadmin = true\n'*' = ['lock']";
+
+/// Certificates that are not in the policy, and whether each is that of the server on `host`.
+fn certificates(ca: &Ca, host: &str) -> [(Identity, bool); 6] {
+    let both = || vec![ServerAuth, ClientAuth];
+    [
+        ("client-only", host, vec![ClientAuth], false),
+        ("both-usages", "app.example", both(), false),
+        ("no-usage", "app.example", vec![], false),
+        ("wildcard", "*.apps.example", both(), false),
+        ("host-both-usages", host, both(), true),
+        ("host-no-usage", host, vec![], true),
+    ]
+    .map(|(file, name, usages, is_server)| {
+        let identity = ca.issue(file, |it| {
+            it.subject_alt_names = vec![san(name)];
+            it.extended_key_usages = usages;
+        });
+        (identity, is_server)
+    })
+}
+
+fn network(identity: &Identity) -> Arc<dyn Network> {
+    identity.tls().over(Arc::new(SystemNetwork::default()))
+}
+
+async fn open(identity: &Identity, address: &str, purpose: Purpose) -> Result<Stream, Rejection> {
+    let address = address.parse().expect("an address");
+    let dialed = dial(&*network(identity), &address, purpose).await;
+    dialed.map_err(|error| match error {
+        DialError::Rejected(why) => why,
+        error => panic!("{error}"),
+    })
+}
+
+/// A cluster that has bootstrapped itself, and holds the lock `x`.
+struct Guarded {
+    members: [Option<Process>; HOSTS.len()],
+    cluster: Cluster,
+    ops: Identity,
+    access: [String; 1],
+}
+
+impl Guarded {
+    async fn start() -> Self {
+        let cluster = Cluster::new();
+        let access = cluster.write_policy(POLICY);
+        let servers = format!("--servers={}", cluster.addresses[..3].join(","));
+        let options = [access[0].clone(), servers, "--bootstrap".to_owned()];
+        let mut members = cluster.start_three(&options).await.into_iter();
+        let ops = cluster.ca.client("ops");
+        cluster.wait_until_whole(Some(&ops)).await;
+        let this = Self {
+            members: HOSTS.map(|_| members.next()),
+            cluster,
+            ops,
+            access,
+        };
+        this.expect(&[0, 1, 2], &["lock", "x"], 0);
+        this
+    }
+
+    async fn run(&mut self, member: usize) {
+        let identity = self.cluster.ca.server(HOSTS[member]);
+        self.members[member] = Some(
+            self.cluster
+                .start_with(member, &identity, &self.access)
+                .await,
+        );
+    }
+
+    async fn add(&mut self, member: usize) {
+        self.run(member).await;
+        self.expect(
+            &[0, 1],
+            &["members", "add", &self.cluster.addresses[member]],
+            0,
+        );
+    }
+
+    /// Runs `lockc` as the administrator.
+    #[track_caller]
+    fn expect(&self, servers: &[usize], args: &[&str], code: i32) {
+        let servers: Vec<_> = servers
+            .iter()
+            .map(|it| &*self.cluster.addresses[*it])
+            .collect();
+        let mut lockc = self.cluster.lockc(&self.ops, args);
+        lockc
+            .env("LOCK_SERVERS", servers.join(","))
+            .env("LOCK_TIMEOUT", "40s");
+        lockc.assert().code(code);
+    }
+
+    async fn describe(&self, member: usize) -> Description {
+        let address = self.cluster.addresses[member].parse().expect("an address");
+        let client = administration::connect(&network(&self.ops), &address).await;
+        client
+            .expect("it is admitted")
+            .describe(unhurried())
+            .await
+            .expect("it replies")
+    }
+
+    async fn id(&self, member: usize) -> String {
+        self.describe(member).await.member.to_string()
+    }
+
+    /// The purpose of a connection to the first member.
+    async fn as_member(&self, from: MemberId) -> Purpose {
+        let first = self.describe(0).await;
+        Purpose::Member {
+            from,
+            to: first.member,
+            cluster: first.cluster.expect("it has one"),
+        }
+    }
+
+    async fn logs(&self, member: usize, text: &str) {
+        let process = self.members[member].as_ref().expect("it runs");
+        wait_until(text, TIMEOUT, async || process.log().contains(text)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_pair_admits_only_the_certificate_of_the_other_host() {
+    let mut pair = Pair::new();
+    let policy = pair.path().join("access.toml");
+    std::fs::write(&policy, POLICY).expect("a file");
+    let access = format!("--access={}", policy.display());
+    pair.start(0, &pair.ca.server(HOSTS[0]), &[&access]).await;
+    let servers = Servers::of(pair.addresses.clone())
+        .expect("a pair")
+        .fingerprint();
+    let peer = Purpose::Peer {
+        from: ServerId::B,
+        servers,
+        run: RunId(1),
+    };
+    for (identity, is_server) in certificates(&pair.ca, HOSTS[1]) {
+        for (purpose, expected) in [
+            (peer, (!is_server).then_some(Rejection::NotThatServer)),
+            (Purpose::Administration, Some(Rejection::NotAdmin)),
+        ] {
+            let opened = open(&identity, &pair.addresses[0], purpose).await;
+            assert_eq!(opened.err(), expected, "{identity:?} for {purpose:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_admits_only_the_certificates_of_its_members_hosts() {
+    let it = Guarded::start().await;
+    let (ca, first) = (&it.cluster.ca, &it.cluster.addresses[0]);
+    let known = it.as_member(it.describe(1).await.member).await;
+    for (identity, is_member) in certificates(ca, HOSTS[1]) {
+        for (purpose, why) in [
+            (known, Rejection::NotThatServer),
+            (it.as_member(MemberId(0)).await, Rejection::NotThatServer),
+            (Purpose::Administration, Rejection::NotAdmin),
+        ] {
+            let opened = open(&identity, first, purpose).await;
+            assert_eq!(
+                opened.err(),
+                (!is_member).then_some(why),
+                "{identity:?} for {purpose:?}"
+            );
+        }
+    }
+    for other in [
+        &it.ops,
+        &ca.issue("third", |it| it.subject_alt_names = vec![san(HOSTS[2])]),
+    ] {
+        assert_eq!(
+            open(other, first, known).await.err(),
+            Some(Rejection::NotThatServer)
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_new_server_admits_only_the_hosts_of_its_list() {
+    let cluster = Cluster::new();
+    let [access] = cluster.write_policy(POLICY);
+    let options = [
+        access,
+        "--servers=a.lock.example:1,b.lock.example:1".to_owned(),
+    ];
+    let _new = cluster
+        .start_with(0, &cluster.ca.server(HOSTS[0]), &options)
+        .await;
+    let covering = cluster.ca.issue("covering", |it| {
+        it.subject_alt_names = vec![san("*.lock.example")]
+    });
+    let certificates = certificates(&cluster.ca, "a.lock.example").into_iter();
+    for (identity, is_listed) in certificates.chain([(covering, true)]) {
+        let opened = open(&identity, &cluster.addresses[0], Purpose::Administration).await;
+        assert_eq!(opened.is_ok(), is_listed, "{identity:?}");
+    }
+}
+
+#[tokio::test]
+async fn removal_ends_the_connections_and_the_rights_of_a_member() {
+    let it = Guarded::start().await;
+    let (first, id) = (&it.cluster.addresses[0], it.describe(2).await.member);
+    let removed = it
+        .cluster
+        .ca
+        .issue("removed", |it| it.subject_alt_names = vec![san(HOSTS[2])]);
+    let mut streams = vec![];
+    for purpose in [it.as_member(id).await, Purpose::Administration] {
+        streams.push((
+            purpose,
+            open(&removed, first, purpose)
+                .await
+                .expect("it is a member"),
+        ));
+    }
+    it.expect(&[0, 1], &["members", "remove", &id.to_string()], 0);
+    for (purpose, mut stream) in streams {
+        assert!(
+            timeout(TIMEOUT, stream.read_u8())
+                .await
+                .expect("it is closed")
+                .is_err()
+        );
+        assert!(open(&removed, first, purpose).await.is_err(), "{purpose:?}");
+    }
+    it.logs(2, "removed from its cluster").await;
+    it.expect(&[0, 1], &["members", "add", &it.cluster.addresses[2]], 0);
+}
+
+#[tokio::test]
+async fn a_member_that_slept_votes_for_one_that_joined_meanwhile() {
+    let mut it = Guarded::start().await;
+    it.members[2] = None;
+    it.add(3).await;
+    it.add(4).await;
+    it.members[1] = None;
+    it.expect(&[0, 3], &["lock", "y"], 0);
+    it.members.fill_with(|| None);
+    // Of these, only the new member has the log to be elected, and it needs both other votes.
+    for member in [1, 2, 3] {
+        it.run(member).await;
+    }
+    it.expect(&[2, 3], &["lock", "y"], 1);
+}
+
+#[tokio::test]
+async fn a_member_that_slept_while_all_others_were_replaced_is_introduced_to_them() {
+    let mut it = Guarded::start().await;
+    it.members[2] = None;
+    it.add(3).await;
+    it.add(4).await;
+    for old in [0, 1] {
+        it.expect(&[3, 4], &["members", "remove", &it.id(old).await], 0);
+        it.members[old] = None;
+    }
+    it.members[4] = None;
+    it.run(2).await;
+    it.logs(2, "refused a connection").await;
+    it.expect(&[2, 3], &["members", "init"], 0);
+    it.expect(&[2, 3], &["lock", "x"], 1);
+}
+
+#[tokio::test]
+async fn a_member_moves_to_another_host_once_an_administrator_names_it() {
+    let mut it = Guarded::start().await;
+    it.members[2] = None;
+    std::fs::rename(it.cluster.path("data2"), it.cluster.path("data3")).expect("it moves");
+    it.run(3).await;
+    it.logs(3, "its new host is not trusted").await;
+    it.expect(&[0, 1, 3], &["members", "init"], 0);
+    it.logs(
+        1,
+        &format!("{} at {}", it.id(3).await, it.cluster.addresses[3]),
+    )
+    .await;
+    it.members[0] = None;
+    it.expect(&[1, 3], &["lock", "x"], 1);
+}

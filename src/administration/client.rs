@@ -1,0 +1,91 @@
+//! Connects to one server, and checks which one it is.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tarpc::client::RpcError;
+use tokio::time::error::Elapsed;
+use tokio::time::{Instant, timeout_at};
+
+use super::{AdministrationClient, AdministrationRequest, AdministrationResponse, Description};
+use crate::config::CALLS_PER_CONNECTION;
+use crate::rpc::{Checked, DialError, Purpose, dial, unhurried};
+use crate::transport::{Addr, Network};
+use crate::types::MemberId;
+
+/// How long a member waits for another server to connect and reply. 5 s: with TLS that takes four
+/// round trips, so each may take over a second.
+pub(crate) const REACH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A client of the service.
+pub type Client = AdministrationClient<Checked<AdministrationRequest, AdministrationResponse>>;
+
+/// Why the expected server did not reply.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReachError {
+    #[error(transparent)]
+    Dial(#[from] DialError),
+    #[error(transparent)]
+    Call(#[from] RpcError),
+    #[error("timed out")]
+    Timeout(#[from] Elapsed),
+    #[error("found member {0} instead")]
+    OtherMember(MemberId),
+    #[error("at its advertised address {0}: {1}; correct its --advertise")]
+    Advertised(Addr, Box<Self>),
+}
+
+/// Connects to the server at `address`.
+///
+/// # Errors
+///
+/// [`DialError`]; nothing has been asked of the server then.
+///
+/// # Cancel safety
+///
+/// Safe: the connection is closed.
+pub async fn connect(network: &Arc<dyn Network>, address: &Addr) -> Result<Client, DialError> {
+    let stream = dial(&**network, address, Purpose::Administration).await?;
+    let (client, dispatch) = Checked::over(stream, CALLS_PER_CONNECTION);
+    tokio::spawn(dispatch); // until the client is dropped
+    Ok(client.into())
+}
+
+/// Connects to the server at `address`, and asks what it is.
+pub(crate) async fn describe(
+    network: &Arc<dyn Network>,
+    address: &Addr,
+    deadline: Instant,
+) -> Result<(Client, Description), ReachError> {
+    let client = timeout_at(deadline, connect(network, address)).await??;
+    let description = timeout_at(deadline, client.describe(unhurried())).await??;
+    Ok((client, description))
+}
+
+/// Checks that `member` is at `address`.
+pub(crate) async fn find(
+    network: &Arc<dyn Network>,
+    member: MemberId,
+    address: &Addr,
+    deadline: Instant,
+) -> Result<Description, ReachError> {
+    let (_, it) = describe(network, address, deadline).await?;
+    if it.member != member {
+        return Err(ReachError::OtherMember(it.member));
+    }
+    Ok(it)
+}
+
+/// Checks that a server, which was asked at `address`, is also at the address that it advertises.
+pub(crate) async fn check_advertised(
+    network: &Arc<dyn Network>,
+    address: &Addr,
+    it: &Description,
+    deadline: Instant,
+) -> Result<(), ReachError> {
+    if it.address != *address {
+        let found = find(network, it.member, &it.address, deadline).await;
+        found.map_err(|why| ReachError::Advertised(it.address.clone(), why.into()))?;
+    }
+    Ok(())
+}

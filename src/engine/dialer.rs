@@ -1,0 +1,40 @@
+//! What the other end of a connection has proven about itself.
+//!
+//! There is no way to ask whether it is "a server": an engine must name the addresses that it
+//! trusts. So a certificate that may serve gets nothing where an engine knows no address.
+
+use crate::transport::Addr;
+
+/// A server or an administrator that has connected.
+pub(crate) struct Dialer {
+    /// Whether the access policy makes it an administrator, or there is no policy.
+    pub(crate) is_admin: bool,
+    pub(crate) hosts: Hosts,
+}
+
+/// The hosts whose servers a dialer may speak for.
+pub(crate) enum Hosts {
+    /// It is a client.
+    None,
+    /// Those that its server certificate is valid for.
+    #[cfg(feature = "tls")]
+    Certified(Box<dyn Fn(&Addr) -> bool + Send + Sync>),
+    /// It runs as the same user on this machine, or this server authenticates nobody.
+    All,
+}
+
+impl Dialer {
+    /// Whether it may speak for a server at one of `addresses`.
+    #[cfg_attr(
+        not(feature = "tls"),
+        expect(unused_variables, reason = "there is no certificate to compare with")
+    )]
+    pub(crate) fn speaks_for(&self, addresses: impl IntoIterator<Item = Addr>) -> bool {
+        match &self.hosts {
+            Hosts::None => false,
+            #[cfg(feature = "tls")]
+            Hosts::Certified(is_for) => addresses.into_iter().any(|address| is_for(&address)),
+            Hosts::All => true,
+        }
+    }
+}

@@ -1,0 +1,81 @@
+use std::future::pending;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::administration::{connect, form};
+use crate::engine::quorum::protocol::{
+    Append, Candidacy, ConsensusClient, SnapshotMeta, SnapshotPart, Transfer, Unanswered, Vote,
+};
+use crate::rpc::{Checked, Purpose, dial, unhurried};
+use crate::server::simulated::SimulatedDisk;
+use crate::server::{MemberOptions, Server};
+use crate::transport::{Addr, MemoryNetwork, Network};
+use crate::types::{MemberId, Term};
+
+#[tokio::test(start_paused = true)]
+async fn a_member_cannot_lead_or_stand_in_the_name_of_another() {
+    let network: Arc<dyn Network> = Arc::new(MemoryNetwork::default());
+    let addresses: [Addr; 1] = ["memory:a".parse().unwrap()];
+    let mut options = MemberOptions::new("unused".into(), addresses[0].clone());
+    options.network = network.clone();
+    let server = Server::bind_simulated(options, &SimulatedDisk::new(1 << 32)).await;
+    tokio::spawn(server.unwrap().run(pending()));
+    let cluster = form(&network, &addresses).await.unwrap();
+    let administrator = connect(&network, &addresses[0]).await.unwrap();
+    let to = administrator.describe(unhurried()).await.unwrap().member;
+
+    let from = MemberId(2);
+    let stream = dial(
+        &*network,
+        &addresses[0],
+        Purpose::Member { from, to, cluster },
+    )
+    .await;
+    let (client, dispatch) = Checked::over(stream.unwrap(), 1);
+    tokio::spawn(dispatch);
+    let client = ConsensusClient::from(client);
+    for (candidate, expected) in [(MemberId(3), Some(Unanswered)), (from, None)] {
+        let leader = Vote {
+            term: Term(0),
+            candidate,
+            is_elected: true,
+        };
+        let vote = Vote {
+            is_elected: false,
+            ..leader
+        };
+        let candidacy = Candidacy {
+            vote,
+            last: None,
+            ignores_lease: false,
+        };
+        let append = Append {
+            leader,
+            previous: None,
+            entries: vec![],
+            committed: None,
+        };
+        let transfer = Transfer {
+            leader,
+            to,
+            last: None,
+        };
+        let snapshot = SnapshotMeta::default();
+        let part = SnapshotPart {
+            leader,
+            snapshot,
+            number: 1,
+            chunk: Bytes::new(),
+            is_last: false,
+        };
+        let errors = [
+            client.append(unhurried(), append).await.unwrap().err(),
+            client.vote(unhurried(), candidacy).await.unwrap().err(),
+            client.pre_vote(unhurried(), candidacy).await.unwrap().err(),
+            client.transfer(unhurried(), transfer).await.unwrap().err(),
+            client.install(unhurried(), part).await.unwrap().err(),
+        ];
+        assert_eq!(errors, [expected; 5]);
+    }
+}
