@@ -159,7 +159,8 @@ impl Clerk {
     /// before this clerk has finished.
     ///
     /// Once the clerk has requested an owned lock, it knows all sessions that it runs inside;
-    /// before that, only the nearest.
+    /// before that, only the nearest. Among [very many holders](LockInfo::may_omit_holders), it
+    /// finds the outer one only after enough earlier ones have released the lock.
     ///
     /// # Errors
     ///
@@ -201,10 +202,10 @@ impl Clerk {
     /// Returns who waits for whom, from the holders of the lock `name` to the locks that their
     /// sessions wait for, and so on; and whether that forms a cycle.
     ///
-    /// It lists all locks. A deadlock is reported if two inspections find it, with the same tokens.
-    /// The servers know sessions, not the tasks in them: a session that holds a lock in one task
-    /// and waits in another may continue after all. A session that waits for a lock of its own is
-    /// not reported.
+    /// It lists all locks. A cycle is reported if two inspections find it, with the same tokens.
+    /// That is only a *possible* deadlock, so do not break locks automatically: the servers know
+    /// sessions, not the tasks in them, and a session that holds a lock in one task and waits in
+    /// another may continue. A session that waits for a lock of its own is not reported.
     ///
     /// # Errors
     ///
@@ -226,10 +227,6 @@ impl Clerk {
     /// let graph = clerk.wait_graph("account/7").await?;
     /// for link in graph.cycle() {
     ///     eprintln!("session {} waits for {:?}", link.who.session, link.waits_for);
-    /// }
-    /// if let Some(link) = graph.cycle().first() && let Some(token) = link.held_by.token {
-    ///     let broken = clerk.break_lock(&link.waits_for, token, "a deadlock").await?;
-    ///     eprintln!("{broken:?}");
     /// }
     /// # Ok(())
     /// # }
@@ -284,7 +281,7 @@ impl Clerk {
 /// Whether a page may have left out entries of this lock: a page counts all waiters, but not all
 /// holders.
 fn may_be_truncated(lock: &LockInfo) -> bool {
-    (lock.queue().count() as u64) < lock.waiters || lock.holders().count() >= MAX_ENTRIES_LISTED
+    lock.omitted_waiters() > 0 || lock.holders().count() >= MAX_ENTRIES_LISTED
 }
 
 #[cfg(test)]

@@ -52,7 +52,9 @@ impl Clerk {
 
 /// Reports changes of some locks. [`Clerk::watch`] creates it.
 ///
-/// It compares inspections, so it misses a grant that begins and ends between two of them.
+/// It compares inspections, so it misses a grant that begins and ends between two of them. It
+/// sees at most the first 256 holders and waiters of a lock, and reports later ones when they move
+/// up.
 #[must_use = "it inspects the locks only when asked for changes"]
 pub struct Watch {
     clerk: Clerk,

@@ -13,7 +13,7 @@
 //!
 //! A listing is not atomic, so a deadlock in it may never have existed. But a lock with the same
 //! token in two inspections was held all the time between them. So a second inspection of the same
-//! locks confirms a deadlock.
+//! locks confirms a cycle.
 
 #[cfg(test)]
 mod tests;
@@ -28,7 +28,7 @@ use crate::types::{LockName, SessionId};
 /// Explains why a lock is unavailable: the part of the wait-for graph that starts at the lock.
 ///
 /// [`Clerk::wait_graph`](crate::Clerk::wait_graph) creates it, and repeats its inspection until a
-/// deadlock is certain.
+/// cycle is confirmed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WaitGraph {
     locks: Vec<LockInfo>,
@@ -36,6 +36,7 @@ pub struct WaitGraph {
     cycle: Vec<CycleEdge>,
     /// The locks whose holders and waiters make the cycle a deadlock.
     deadlock_set: BTreeSet<LockName>,
+    is_truncated: bool,
 }
 
 /// A holder of a lock that waits for another lock, itself or through a session inside it.
@@ -64,8 +65,13 @@ impl WaitGraph {
             waits: Vec::new(),
             cycle: Vec::new(),
             deadlock_set: BTreeSet::new(),
+            is_truncated: false,
         };
         graph.follow(name, &map);
+        // An omitted waiter of any lock may be a holder in the graph.
+        let has_holder = graph.locks.iter().any(|it| it.holders().next().is_some());
+        graph.is_truncated = graph.locks.iter().any(LockInfo::may_omit_holders)
+            || has_holder && locks.iter().any(|lock| lock.omitted_waiters() > 0);
         let seen: Vec<_> = graph.locks.iter().collect();
         let deadlocked = Deadlocked::among(&seen);
         graph.cycle = map.cycle(name, &deadlocked);
@@ -123,11 +129,20 @@ impl WaitGraph {
         &self.cycle
     }
 
-    /// Whether the lock is unavailable because of a deadlock. It lasts until one of the sessions
-    /// gives up, or one of their locks is broken.
+    /// Whether the lock is unavailable because of a possible deadlock.
+    ///
+    /// It is certain only if each session of the cycle holds and waits in the same task. Tasks that
+    /// share a clerk can form a cycle although every holder is making progress.
     #[must_use]
     pub const fn is_deadlock(&self) -> bool {
         !self.cycle.is_empty()
+    }
+
+    /// Whether a lock has too many holders or waiters to list, so that a cycle may have been
+    /// missed.
+    #[must_use]
+    pub const fn is_truncated(&self) -> bool {
+        self.is_truncated
     }
 
     /// The locks to inspect again for [`stands`](Self::stands). Empty without a deadlock.
@@ -172,9 +187,9 @@ impl WaitGraph {
     }
 }
 
-/// Finds the deadlocks among `locks`, and returns the cycle of each.
+/// Finds the possible deadlocks among `locks`, and returns the cycle of each.
 ///
-/// As a listing is not atomic, a deadlock is certain only if a later listing has the same one.
+/// As a listing is not atomic, a cycle counts only if a later listing has the same one.
 #[must_use]
 pub fn deadlocks(locks: &[LockInfo]) -> Vec<Vec<CycleEdge>> {
     let map = WaitMap::new(locks);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::{MAX_ENTRIES_SHOWN, MAX_NESTING, MAX_SHOWN_BYTES};
 use crate::types::{
     ClientAddress, ClientPrefix, LockName, Seq, SessionId, SessionName, Token, UnixTime, View,
 };
@@ -12,25 +13,25 @@ use crate::types::{
 /// How to acquire an owned lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AcquireOptions {
-    /// How many sessions may hold it at once.
+    /// How many holders it may have at once.
     pub mode: LockMode,
     /// Whether to queue while it cannot be granted.
     pub waits: bool,
 }
 
-/// How many sessions may hold a lock at once, as promised to each holder.
+/// How many holders a lock may have at once. Each guard counts, also within one session.
 ///
 /// Requests may differ: the smallest limit among the holders and the next waiter applies.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub enum LockMode {
-    /// One session.
+    /// One holder.
     #[default]
     Exclusive,
-    /// Any number of sessions.
+    /// Any number of holders.
     Shared,
-    /// At most this many sessions.
+    /// At most this many holders.
     Permits(NonZeroU32),
 }
 
@@ -140,7 +141,7 @@ pub struct FoundEntry {
 pub struct SessionEntry {
     /// The call that made it.
     pub acquired: Seq,
-    /// How many sessions may hold the lock at once.
+    /// How many holders the lock may have at once.
     pub mode: LockMode,
     /// The token of a holder; `None` for a waiter.
     pub token: Option<Token>,
@@ -168,7 +169,7 @@ impl LockInfo {
         self.is_unowned || !self.entries.is_empty()
     }
 
-    /// The holders.
+    /// The holders; truncated if there are very many.
     pub fn holders(&self) -> impl Iterator<Item = &QueueEntryInfo> {
         self.entries.iter().filter(|entry| entry.token.is_some())
     }
@@ -176,6 +177,25 @@ impl LockInfo {
     /// The waiters in the order of the queue; truncated if there are very many.
     pub fn queue(&self) -> impl Iterator<Item = &QueueEntryInfo> {
         self.entries.iter().filter(|entry| entry.token.is_none())
+    }
+
+    /// How many waiters were left out of [`entries`](Self::entries).
+    #[must_use]
+    pub fn omitted_waiters(&self) -> u64 {
+        self.waiters.saturating_sub(self.queue().count() as u64)
+    }
+
+    /// Whether the listed holders fill the reply to [`Clerk::show`](crate::Clerk::show), so that
+    /// there may be more.
+    #[must_use]
+    pub fn may_omit_holders(&self) -> bool {
+        let largest = entry_bytes(
+            SessionName::MAX_BYTES + ClientAddress::MAX_BYTES,
+            MAX_NESTING,
+        );
+        let bytes: usize = self.holders().map(QueueEntryInfo::max_encoded_bytes).sum();
+        let is_full = self.entries.len() >= MAX_ENTRIES_SHOWN || bytes + largest > MAX_SHOWN_BYTES;
+        is_full && self.queue().next().is_none()
     }
 }
 
@@ -187,7 +207,7 @@ pub struct QueueEntryInfo {
     pub client: ClientPrefix,
     /// The client's session.
     pub session: SessionId,
-    /// How many sessions may hold the lock at once.
+    /// How many holders the lock may have at once.
     pub mode: LockMode,
     /// The token of a holder; `None` for a waiter.
     pub token: Option<Token>,
@@ -207,14 +227,11 @@ pub struct QueueEntryInfo {
 
 impl QueueEntryInfo {
     /// An upper bound of its size on the wire, in bytes.
-    #[cfg(feature = "server")]
     pub(crate) fn max_encoded_bytes(&self) -> usize {
-        const FIXED: usize = 72;
-        const NUMBER: usize = 10;
         let name = self.name.as_ref().map_or(0, |name| name.as_str().len());
         let address = self.address.as_ref();
         let address = address.map_or(0, |address| address.as_str().len());
-        FIXED + name + address + NUMBER * self.inside.len()
+        entry_bytes(name + address, self.inside.len())
     }
 
     /// Whether its session runs inside `other`, at any depth.
@@ -222,6 +239,11 @@ impl QueueEntryInfo {
     pub fn is_inside(&self, other: SessionId) -> bool {
         self.inside.contains(&other)
     }
+}
+
+/// An upper bound of the size on the wire of a queue entry with this much text, in bytes.
+const fn entry_bytes(text_bytes: usize, outer_sessions: usize) -> usize {
+    72 + text_bytes + 10 * outer_sessions
 }
 
 /// Where a listing continues.

@@ -90,19 +90,24 @@ async fn describe(client: &mut LazyClient, rows: Option<usize>) -> String {
     });
     let locks = match found.await {
         Ok(mut locks) => {
+            let note = if locks.len() >= MAX_LOCKS {
+                format!("Only the first {} locks were searched.", locks.len())
+            } else {
+                String::new()
+            };
             locks.sort_by_key(|lock| Reverse(lock.waiters));
             // The table has a title, and so has the screen.
             let room = rows.map(|rows| rows.saturating_sub(servers.lines().count() + 3));
             locks.truncate(room.unwrap_or(USUAL_LOCKS));
-            listing_table(&locks, width)
+            format!("{note}\n{}", listing_table(&locks, width))
         }
         Err(failure) => explain(&failure),
     };
-    format!("{servers}\n\n{locks}")
+    format!("{servers}\n{locks}")
 }
 
 fn explain(failure: &Failure) -> String {
-    format!("The locks are not shown: {failure}")
+    format!("\nThe locks are not shown: {failure}")
 }
 
 /// The terminal of this program, if it has one. Otherwise each text follows the last.

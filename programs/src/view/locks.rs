@@ -24,6 +24,9 @@ pub(crate) struct LockView {
     waiters: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     queue: Option<Vec<QueueEntryView>>,
+    /// Whether `holders` or `queue` may be incomplete.
+    #[serde(skip_serializing_if = "is_false")]
+    truncated: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -123,6 +126,7 @@ impl LockView {
             holders: lock.holders().map(QueueEntryView::new).collect(),
             waiters: lock.waiters,
             queue: None,
+            truncated: lock.may_omit_holders(),
         }
     }
 
@@ -130,6 +134,7 @@ impl LockView {
     pub(crate) fn whole(lock: &LockInfo) -> Self {
         Self {
             queue: Some(lock.queue().map(QueueEntryView::new).collect()),
+            truncated: lock.may_omit_holders() || lock.omitted_waiters() > 0,
             ..Self::new(lock)
         }
     }
@@ -147,6 +152,9 @@ impl Listing {
 #[derive(Debug, Serialize)]
 pub(crate) struct WhyView {
     deadlock: bool,
+    /// Whether a cycle may have been missed.
+    #[serde(skip_serializing_if = "is_false")]
+    truncated: bool,
     locks: Vec<LockView>,
     waits: Vec<WaitView>,
     cycle: Vec<CycleEdgeView>,
@@ -212,6 +220,7 @@ impl WhyView {
         });
         Self {
             deadlock: graph.is_deadlock(),
+            truncated: graph.is_truncated(),
             locks: graph.locks().iter().map(LockView::new).collect(),
             waits: waits.collect(),
             cycle: graph.cycle().iter().map(CycleEdgeView::new).collect(),

@@ -65,7 +65,7 @@ pub(super) fn show_text(lock: &LockInfo, now: SystemTime, width: Option<usize>) 
         Column::Shrinks("SINCE"),
     ];
     text.push_str(&table(&columns, rows, width));
-    let unseen = lock.waiters.saturating_sub(lock.queue().count() as u64);
+    let unseen = lock.omitted_waiters();
     if unseen > 0 {
         // A string takes what is written to it.
         let _ = write!(text, "\nand {unseen} more wait");
@@ -81,7 +81,10 @@ pub(super) fn headline(lock: &LockInfo, now: SystemTime) -> String {
         1 => "1 waits".to_owned(),
         count => format!("{count} wait"),
     };
-    let holders: Vec<_> = lock.holders().map(|it| holder(it, now)).collect();
+    let mut holders: Vec<_> = lock.holders().map(|it| holder(it, now)).collect();
+    if lock.may_omit_holders() {
+        holders.push("possibly more".to_owned());
+    }
     match &holders[..] {
         _ if lock.is_unowned => format!("{name} is held, but by nobody; {waiters}"),
         [] => format!("{name} is free"),

@@ -8,7 +8,7 @@ use crate::escape::escaped;
 use lockservice::inspect::WaitGraph;
 use lockservice::service::QueueEntryInfo;
 
-/// Lists the locks, with who waits for which, and says whether there is a deadlock.
+/// Lists the locks, with who waits for which, and says whether there is a possible deadlock.
 pub(super) fn why_text(graph: &WaitGraph, now: SystemTime) -> String {
     let mut text = String::new();
     for lock in graph.locks() {
@@ -29,6 +29,10 @@ pub(super) fn why_text(graph: &WaitGraph, now: SystemTime) -> String {
 }
 
 fn verdict(graph: &WaitGraph) -> String {
+    if !graph.is_deadlock() && graph.is_truncated() {
+        return "Inconclusive: no cycle found, but a lock has too many holders or waiters to list."
+            .to_owned();
+    }
     if !graph.is_deadlock() {
         return "No deadlock.".to_owned();
     }
@@ -43,7 +47,7 @@ fn verdict(graph: &WaitGraph) -> String {
         format!("{who} waits for {name}, which {holder} holds")
     });
     let links: Vec<_> = links.collect();
-    format!("DEADLOCK: {}.", links.join("; "))
+    format!("POSSIBLE DEADLOCK: {}.", links.join("; "))
 }
 
 /// Names a waiter, and the holder that it runs inside unless it is that holder itself.
@@ -97,7 +101,7 @@ mod tests {
         let text = text(&locks, "a");
         assert!(
             text.ends_with(
-                "\n\nDEADLOCK: 00000001/1 waits for b, which 00000002/2 holds; \
+                "\n\nPOSSIBLE DEADLOCK: 00000001/1 waits for b, which 00000002/2 holds; \
                  00000002/2 waits for a, which 00000001/1 holds."
             ),
             "{text}"
@@ -112,7 +116,8 @@ mod tests {
         let shown = text(&locks, "a");
         assert!(
             shown.ends_with(
-                "\n\nDEADLOCK: 00000003/3, inside 00000001/1, waits for b, which 00000002/2 holds; \
+                "\n\nPOSSIBLE DEADLOCK: 00000003/3, inside 00000001/1, waits for b, \
+                 which 00000002/2 holds; \
                  00000004/4, inside 00000002/2, waits for a, which 00000001/1 holds."
             ),
             "{shown}"

@@ -90,7 +90,9 @@ fn waiting(name: &LockName, seen: Option<&LockInfo>, me: ClientPrefix, now: Syst
         let _ = write!(text, ", {}", held.trim_start_matches("is "));
     }
     let ahead = lock.queue().take_while(|entry| entry.client != me).count();
-    if ahead > 0 {
+    if ahead == lock.queue().count() && lock.omitted_waiters() > 0 {
+        let _ = write!(text, ", one of {} waiters", lock.waiters);
+    } else if ahead > 0 {
         let _ = write!(text, ", {ahead} ahead");
     }
     text
@@ -111,7 +113,9 @@ fn held_by(lock: &LockInfo, now: SystemTime) -> Option<String> {
     }
     let mut text = format!("is held by {}", HolderName(first));
     let others = lock.holders().count() - 1;
-    if others > 0 {
+    if lock.may_omit_holders() {
+        let _ = write!(text, " and at least {others} more");
+    } else if others > 0 {
         let _ = write!(text, " and {others} more");
     }
     if let Some(since) = first.since {
@@ -157,6 +161,17 @@ mod tests {
         assert_eq!(
             said(&unowned("a", &[1]), 1),
             "waiting for a, held by nobody, until `lockc unlock` frees it"
+        );
+    }
+
+    #[test]
+    fn a_truncated_listing_is_not_counted_as_complete() {
+        let holders: Vec<_> = (1..=256).map(|session| (session, 10)).collect();
+        let mut held = shared("a", &holders, &[]);
+        held.waiters = 7;
+        assert_eq!(
+            said(&held, 999),
+            "waiting for a, held by 00000001/1 and at least 255 more for 12s, one of 7 waiters"
         );
     }
 

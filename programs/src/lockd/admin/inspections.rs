@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use hyper::StatusCode;
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
@@ -19,7 +20,7 @@ use crate::view::status::ClusterStatus;
 use lockservice::clerk::{ServerReport, status};
 use lockservice::inspect::deadlocks;
 use lockservice::server::{Observer, SomeLocks};
-use lockservice::service::Refusal;
+use lockservice::service::{LockInfo, Refusal};
 use lockservice::transport::{Network, Servers};
 use lockservice::types::{LockName, ServerId};
 
@@ -34,6 +35,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Among how many locks to look for deadlocks, and for those that most wait for.
 const MAX_LOCKS_SEARCHED: usize = 20_000;
+
+/// How many long queues to fetch for that search. Each takes a request, and up to 32 KiB.
+const MAX_QUEUES_SEARCHED: usize = 64;
 
 /// How many questions may wait.
 const MAX_WAITING: usize = 100;
@@ -121,6 +125,8 @@ struct StatusView {
 struct DeadlocksView {
     /// The cycle of each.
     deadlocks: Vec<Vec<CycleEdgeView>>,
+    /// Whether some locks or waiters were not searched.
+    truncated: bool,
 }
 
 impl Inspector {
@@ -161,11 +167,14 @@ impl Inspector {
                 Err(error) => text(StatusCode::BAD_REQUEST, format!("prefix: {error}\n")),
             },
             Question::Lock { name } => match name.parse::<LockName>() {
-                Ok(name) => self.lock(name).await,
+                Ok(name) => self
+                    .show(&name)
+                    .await
+                    .map_or_else(refused, |it| answer::lock(&it)),
                 Err(error) => text(StatusCode::BAD_REQUEST, format!("name: {error}\n")),
             },
             Question::Deadlocks => match self.deadlocks().await {
-                Ok(deadlocks) => json(StatusCode::OK, &DeadlocksView { deadlocks }),
+                Ok(deadlocks) => json(StatusCode::OK, &deadlocks),
                 Err(refusal) => refused(refusal),
             },
         }
@@ -174,10 +183,12 @@ impl Inspector {
     async fn status(&self) -> ClusterStatus {
         let servers = self.observers.iter().map(Observer::servers);
         let servers = servers.max_by_key(Vec::len).unwrap_or_default();
-        // A member that belongs to no cluster yet knows only itself.
+        // A member that knows only itself has nobody to ask.
         let mut reports = match Servers::of(servers.clone()) {
-            Ok(servers) => status(&self.network, &servers, STATUS_TIMEOUT).await,
-            Err(_) => vec![],
+            Ok(servers) if servers.ids().len() > 1 => {
+                status(&self.network, &servers, STATUS_TIMEOUT).await
+            }
+            _ => vec![],
         };
         for observer in &self.observers {
             let (Some(address), Some(status)) = (observer.address(), observer.status().await)
@@ -223,31 +234,43 @@ impl Inspector {
         }
     }
 
-    async fn lock(&self, name: LockName) -> Answer {
-        let mut answer = refused(Refusal::NotReady);
+    /// Asks the first server that can answer.
+    async fn show(&self, name: &LockName) -> Result<LockInfo, Refusal> {
+        let mut answer = Err(Refusal::NotReady);
         for observer in &self.observers {
-            match observer.show(name.clone()).await {
-                Ok(lock) => return answer::lock(&lock),
-                Err(refusal) => answer = refused(refusal),
+            answer = observer.show(name.clone()).await;
+            if answer.is_ok() {
+                break;
             }
         }
         answer
     }
 
-    /// The deadlocks that are in two listings: a listing is not atomic.
-    async fn deadlocks(&self) -> Result<Vec<Vec<CycleEdgeView>>, Refusal> {
-        let find = async || -> Result<Vec<Vec<CycleEdgeView>>, Refusal> {
-            let found = self.list("", MAX_LOCKS_SEARCHED).await?;
-            let cycles = deadlocks(&found.locks);
-            let view = |cycle: &Vec<_>| cycle.iter().map(CycleEdgeView::new).collect();
-            Ok(cycles.iter().map(view).collect())
-        };
-        let mut found = find().await?;
-        if !found.is_empty() {
-            let later = find().await?;
-            found.retain(|cycle| later.contains(cycle));
+    /// The cycles that are in two listings: a listing is not atomic.
+    async fn deadlocks(&self) -> Result<DeadlocksView, Refusal> {
+        let mut found = self.cycles().await?;
+        if !found.deadlocks.is_empty() {
+            let later = self.cycles().await?;
+            found.deadlocks.retain(|it| later.deadlocks.contains(it));
+            found.truncated |= later.truncated;
         }
         Ok(found)
+    }
+
+    async fn cycles(&self) -> Result<DeadlocksView, Refusal> {
+        let mut found = self.list("", MAX_LOCKS_SEARCHED).await?;
+        // A listing has only the first few entries of each lock.
+        let is_partial = |lock: &LockInfo| lock.omitted_waiters() > 0;
+        let partial = found.locks.iter_mut().filter(|lock| is_partial(lock));
+        let completed = partial
+            .take(MAX_QUEUES_SEARCHED)
+            .map(|lock| async move { self.show(&lock.name).await.map(|shown| *lock = shown) });
+        try_join_all(completed).await?;
+        let view = |cycle: &Vec<_>| cycle.iter().map(CycleEdgeView::new).collect();
+        Ok(DeadlocksView {
+            deadlocks: deadlocks(&found.locks).iter().map(view).collect(),
+            truncated: found.is_truncated || found.locks.iter().any(is_partial),
+        })
     }
 }
 

@@ -80,7 +80,7 @@ const showStatus = (status) => {
 const showLocks = ({ locks, truncated }) => {
   locks.sort((one, other) => other.waiters - one.waiters);
   byId("count").textContent = truncated
-    ? `The ${locks.length} that most wait for. Say how the names begin to see others.`
+    ? `The ${locks.length} most contended. Enter a name prefix to see others.`
     : `${locks.length}`;
   byId("locks").tBodies[0].replaceChildren(...locks.map((lock) => {
     const open = document.createElement("button");
@@ -88,7 +88,9 @@ const showLocks = ({ locks, truncated }) => {
     open.textContent = lock.name;
     open.dataset.name = lock.name;
     const [first, ...others] = lock.holders;
-    const more = others.length ? ` and ${others.length} more` : "";
+    // A listing has at most four holders of a lock.
+    const count = others.length < 3 ? others.length : `at least ${others.length}`;
+    const more = others.length ? ` and ${count} more` : "";
     const holder = first ? who(first) + more : "nobody, by `lock`";
     return row([open, lock.waiters, holder, since(first?.since), first?.token]);
   }));
@@ -106,10 +108,11 @@ const showLock = (lock) => {
   byId("lock").querySelector("tbody").replaceChildren(...rows);
 };
 
-const showDeadlocks = ({ deadlocks }) => {
-  byId("deadlocks").hidden = !deadlocks.length;
+const showDeadlocks = ({ deadlocks, truncated }) => {
+  byId("deadlocks").hidden = !deadlocks.length && !truncated;
   const edge = (it) => `${who(it)} waits for ${it.waits_for}`;
   const texts = deadlocks.map((cycle) => cycle.map(edge).join("; "));
+  if (truncated) texts.push("The search was incomplete: there are too many locks or waiters.");
   byId("deadlocks").querySelector("ul").replaceChildren(...items(texts));
 };
 

@@ -194,7 +194,11 @@ async fn why_names_a_deadlock_and_breaking_one_of_its_locks_ends_it() {
     let _bob_waits = queue(&bob, "a", 0).await;
     let ended = fixture.run("why a").await;
     assert_eq!(ended.code, Some(1));
-    assert!(ended.stdout.contains("\nDEADLOCK: "), "{}", ended.stdout);
+    assert!(
+        ended.stdout.contains("\nPOSSIBLE DEADLOCK: "),
+        "{}",
+        ended.stdout
+    );
 
     let told = fixture.run("why a --json").await;
     assert_eq!(told.code, Some(1));

@@ -5,6 +5,7 @@ mod elect;
 mod fixture;
 mod inspect;
 mod shell;
+mod truncated;
 mod watch;
 
 use fixture::{Fixture, lockc, queue};
