@@ -6,8 +6,10 @@ use std::sync::Arc;
 use clap::Args;
 
 use crate::certificates::{CertificateError, leave_no_core_dump};
+use crate::options::GLOBAL;
 use lockservice::clerk::{Clerk, ClerkBuilder};
 use lockservice::transport::{Network, Servers, SystemNetwork, Tls, TlsError, TlsFiles};
+use lockservice::types::SessionName;
 
 /// The heading of the options for TLS.
 pub(super) const TLS: &str = "TLS";
@@ -120,11 +122,29 @@ impl TlsOptions {
     }
 }
 
+/// The options that all clients of a program share.
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = GLOBAL)]
+pub(super) struct ClientOptions {
+    /// Name under which others see this client hold or wait for a lock (up to 256 bytes)
+    ///
+    /// Default: user, host, process id and program, without its arguments.
+    #[arg(
+        long,
+        value_name = "TEXT",
+        env = "LOCK_SESSION_NAME",
+        global = true,
+        hide_short_help = true
+    )]
+    pub(super) session_name: Option<SessionName>,
+}
+
 /// The servers, and the network on which they are.
 #[derive(Debug, Clone)]
 pub(super) struct Cluster {
     pub(super) servers: Servers,
     pub(super) network: Arc<dyn Network>,
+    pub(super) options: ClientOptions,
 }
 
 /// The network of this machine.
@@ -137,10 +157,18 @@ pub(super) fn network(tls: Option<&Tls>) -> Arc<dyn Network> {
 }
 
 impl Cluster {
-    pub(super) fn new(servers: Servers, tls: &ClientTlsOptions) -> Result<Self, TlsOptionError> {
+    pub(super) fn new(
+        servers: Servers,
+        tls: &ClientTlsOptions,
+        options: ClientOptions,
+    ) -> Result<Self, TlsOptionError> {
         let tls = tls.load()?;
         let network = network(tls.as_ref());
-        Ok(Self { servers, network })
+        Ok(Self {
+            servers,
+            network,
+            options,
+        })
     }
 
     /// A builder for a client of these servers.

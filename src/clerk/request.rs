@@ -16,7 +16,8 @@ use crate::types::{LockName, NameError, Token};
 impl Clerk {
     /// Acquires `name` as its only owner. Waits for its turn, first come, first served.
     ///
-    /// The lock is held until the [`LockGuard`] is released or dropped, or is lost.
+    /// The lock is held until the [`LockGuard`] is released or dropped, or is lost. It is not
+    /// reentrant: tasks of one clerk exclude each other as different clerks do.
     ///
     /// There is no time limit; [`request`](Self::request) can set one. Without one it waits for
     /// ever for an unowned lock that nobody unlocks, and for a lock that its own task holds. If
@@ -148,16 +149,16 @@ impl LockRequest {
         self
     }
 
-    /// Lets at most `permits` sessions hold the lock at once, this holder included. One permit is
-    /// as exclusive as the default.
+    /// Lets at most `permits` guards hold the lock at once, this one included. Guards of the same
+    /// clerk count separately. One permit is as exclusive as the default.
     ///
     /// All requests for a lock should name the same number. If they differ, the smallest number
-    /// among the holders and the next waiter applies, so no session shares the lock with more
-    /// sessions than it asked for. The queue keeps its order: a waiter with a smaller number delays
+    /// among the holders and the next waiter applies, so no guard shares the lock with more
+    /// holders than it asked for. The queue keeps its order: a waiter with a smaller number delays
     /// those behind it.
     ///
     /// Each holder has its own guard and token. A newer token does not mean that older holders are
-    /// gone, so use a gate of [`fencing`](crate::fencing) only with locks that one session holds
+    /// gone, so use a gate of [`fencing`](crate::fencing) only with locks that one guard holds
     /// alone.
     pub const fn permits(mut self, permits: u32) -> Self {
         self.terms.set_permits(permits);
@@ -171,6 +172,14 @@ impl LockRequest {
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.terms.timeout = Some(timeout);
         self
+    }
+
+    /// Limits only the wait in the queue: the servers have the clerk's whole timeout to reply.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub const fn queue_timeout(mut self, timeout: Duration) -> Self {
+        self.terms.limits_reply = false;
+        self.timeout(timeout)
     }
 
     /// Acquires the lock. Waits for its turn, first come, first served.
@@ -243,6 +252,8 @@ pub(super) struct AcquireTerms {
     pub(super) mode: Option<LockMode>,
     /// How long to wait in all; none for no limit.
     pub(super) timeout: Option<Duration>,
+    /// Whether that also limits the wait for the servers' reply.
+    limits_reply: bool,
 }
 
 impl AcquireTerms {
@@ -251,6 +262,7 @@ impl AcquireTerms {
         Self {
             mode: Some(LockMode::Exclusive),
             timeout: None,
+            limits_reply: true,
         }
     }
 
@@ -267,6 +279,7 @@ impl AcquireTerms {
             clerk,
             mode: self.mode.ok_or(AcquireError::NoPermits)?,
             limit: self.timeout.map(TimeLimit::new),
+            limits_reply: self.limits_reply,
         })
     }
 }
@@ -277,6 +290,7 @@ pub(super) struct TimedRequest<'a> {
     clerk: &'a Clerk,
     mode: LockMode,
     limit: Option<TimeLimit>,
+    limits_reply: bool,
 }
 
 impl TimedRequest<'_> {
@@ -359,7 +373,7 @@ impl TimedRequest<'_> {
     fn answer_limit(&self) -> TimeLimit {
         let call = TimeLimit::new(self.clerk.shared.timeout);
         self.limit
-            .filter(|limit| limit.deadline < call.deadline)
+            .filter(|limit| self.limits_reply && limit.deadline < call.deadline)
             .unwrap_or(call)
     }
 }

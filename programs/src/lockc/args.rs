@@ -17,7 +17,7 @@ use super::locks::{BreakOptions, ElectOptions, LsOptions, ShowOptions, WatchOpti
 use super::members::MembersOptions;
 use super::run::RunOptions;
 use super::top::TopOptions;
-use crate::cluster::ClientTlsOptions;
+use crate::cluster::{ClientOptions, ClientTlsOptions};
 use crate::options::{self, ClusterOptions};
 use lockservice::types::LockName;
 
@@ -81,6 +81,8 @@ Everything after `--` is the command and its arguments.";
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(super) cluster: ClusterOptions,
+    #[command(flatten)]
+    pub(super) client: ClientOptions,
     #[command(flatten)]
     pub(super) tls: ClientTlsOptions,
     /// How long to try before giving up

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use super::nesting::outer_session;
-use super::session_name::own_session_name;
+use super::session_name::session_name;
 use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::view::status::is_refused;
@@ -163,7 +163,7 @@ impl LazyClient {
             .cluster
             .clerk()
             .timeout(self.timeout)
-            .name(own_session_name());
+            .name(session_name(&self.cluster, "lockc"));
         if let Some(outer) = outer_session() {
             builder = builder.inside(outer);
         }

@@ -66,7 +66,7 @@ async fn run(cli: Cli) -> Exit {
     } else {
         ClientTlsOptions::default()
     };
-    let cluster = match Cluster::new(cli.cluster.servers, &tls) {
+    let cluster = match Cluster::new(cli.cluster.servers, &tls, cli.client) {
         Ok(cluster) => cluster,
         Err(error) => {
             complain("lockc", &error);

@@ -3,25 +3,23 @@
 use std::env;
 use std::ffi::OsStr;
 
+use crate::cluster::Cluster;
 use lockservice::types::SessionName;
 
 /// Replaces the end of a command that is too long.
 const CUT: char = '…';
 
-/// Returns the name of a session for `command`: ``deploy@web-3, pid 4711, `./nightly --all` ``.
-pub(super) fn session_name<S: AsRef<OsStr>>(command: impl IntoIterator<Item = S>) -> String {
-    let words = command.into_iter();
-    let words: Vec<_> = words
-        .map(|it| it.as_ref().to_string_lossy().into_owned())
-        .collect();
+/// Returns `--session-name`, or else a name such as ``deploy@web-3, pid 4711, `./nightly` ``.
+///
+/// Other clients can read it, so it has no arguments: they may contain secrets.
+pub(super) fn session_name(cluster: &Cluster, program: impl AsRef<OsStr>) -> String {
+    if let Some(name) = &cluster.options.session_name {
+        return name.as_str().to_owned();
+    }
     let host = rustix::system::uname();
     let host = host.nodename().to_string_lossy();
-    name_of(&user(), &host, std::process::id(), &words.join(" "))
-}
-
-/// Returns the name of a session for this `lockc` command.
-pub(super) fn own_session_name() -> String {
-    session_name(["lockc".into()].into_iter().chain(env::args_os().skip(1)))
+    let program = program.as_ref().to_string_lossy();
+    name_of(&user(), &host, std::process::id(), &program)
 }
 
 /// Returns the user of this process. Services and containers often run without either variable.
@@ -62,8 +60,8 @@ mod tests {
 
     #[test]
     fn a_name_tells_user_host_process_and_command() {
-        let name = name_of("deploy", "web-3", 4711, "./nightly --all");
-        assert_eq!(name, "deploy@web-3, pid 4711, `./nightly --all`");
+        let name = name_of("deploy", "web-3", 4711, "./nightly");
+        assert_eq!(name, "deploy@web-3, pid 4711, `./nightly`");
     }
 
     #[test]
@@ -81,6 +79,5 @@ mod tests {
             assert!(name.ends_with("ä…`"), "{name}");
             assert!(SessionName::new(name.as_str()).is_ok(), "{name}");
         }
-        assert!(SessionName::new(own_session_name()).is_ok());
     }
 }

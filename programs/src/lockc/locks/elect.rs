@@ -10,7 +10,7 @@ use super::options::ElectOptions;
 use crate::exit::{Exit, complain};
 use crate::lockc::lazy_client::{Failure, LazyClient};
 use crate::lockc::nesting::{held_around, outer_session};
-use crate::lockc::session_name::own_session_name;
+use crate::lockc::session_name::session_name;
 use crate::lockc::{exit_after, print};
 use crate::output::answer;
 use crate::signals::StopSignals;
@@ -92,7 +92,7 @@ async fn campaign(client: LazyClient, options: &ElectOptions) -> Result<Exit, De
         .clerk()
         .timeout(client.timeout)
         .lease(*options.lease)
-        .name(own_session_name());
+        .name(session_name(&client.cluster, "lockc elect"));
     if let Some(outer) = outer {
         builder = builder.inside(outer);
     }

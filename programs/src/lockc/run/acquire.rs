@@ -4,9 +4,9 @@ use std::future::pending;
 
 use tokio::time::Instant;
 
-use super::options::{RunOptions, SHORTEST_ANSWER};
+use super::options::RunOptions;
 use crate::lockc::nesting;
-use lockservice::clerk::{AcquireError, Clerk, LockGuard, TryAcquired, Unavailable};
+use lockservice::clerk::{AcquireError, Clerk, LockGuard, TryAcquired};
 use lockservice::types::SessionId;
 
 /// Acquires the lock. Returns none if it was not granted in time, counted from `begun`.
@@ -27,9 +27,6 @@ pub(super) async fn acquire(
     loop {
         match acquire_by(clerk, options, deadline).await {
             Err(AcquireError::TimedOut { .. }) => return Ok(None),
-            // The wait is over, but slow servers can still say whether the lock is free.
-            Err(AcquireError::Unavailable(Unavailable::Unanswered { .. }))
-                if options.wait.is_some() && begun.elapsed() < SHORTEST_ANSWER => {}
             // Its queue entry is lost, so it queues again. If no server is there, that fails.
             Err(AcquireError::SessionLost | AcquireError::Ended) => {}
             acquired => return acquired,
@@ -65,7 +62,7 @@ async fn acquire_by(
     if let Some(deadline) = deadline {
         let left = deadline.saturating_duration_since(Instant::now());
         if !left.is_zero() {
-            return request.timeout(left).acquire().await.map(Some);
+            return request.queue_timeout(left).acquire().await.map(Some);
         }
     } else if !options.nonblock {
         return request.acquire().await.map(Some);

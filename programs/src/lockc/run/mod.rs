@@ -68,6 +68,8 @@ enum Unfinished {
     NoName(#[from] NoNameError),
     #[error(transparent)]
     NoLock(#[from] Failure),
+    #[error("not run: the lock was granted, but --at-least was not confirmed: {0}")]
+    NotRetained(Failure),
     #[error("{name} is held around this command, by session {holder}: it would wait for itself")]
     WaitsForItself { name: LockName, holder: SessionId },
     #[error("lockc run needs /proc, which is not mounted here")]
@@ -84,7 +86,7 @@ impl Unfinished {
     const fn exit(&self) -> Exit {
         match self {
             Self::Grace(_) | Self::NoName(_) | Self::WaitsForItself { .. } => Exit::Usage,
-            Self::NoLock(failure) => failure.exit(),
+            Self::NoLock(failure) | Self::NotRetained(failure) => failure.exit(),
             Self::NoProc | Self::System(_) | Self::CutShort(Cut::NoWatchdog(_)) => Exit::Internal,
             Self::CutShort(_) | Self::Lost(_) => Exit::Lost,
         }
@@ -114,12 +116,11 @@ async fn connect_and_run(
     }
     let mut signals = Signals::catch()?;
     let begun = Instant::now();
-    let timeout = options.answer_within(timeout);
     let mut builder = cluster
         .clerk()
         .timeout(timeout)
         .lease(terms.lease)
-        .name(session_name(&options.command));
+        .name(session_name(cluster, &options.command[0]));
     if let Some(outer) = options.outer() {
         builder = builder.inside(outer);
     }
@@ -154,7 +155,7 @@ async fn acquire_and_run(
         tokio::select! {
             biased;
             exit = interruption(signals) => return Ok(exit),
-            kept = guard.retain(time) => kept.map_err(Failure::from)?,
+            kept = guard.retain(time) => kept.map_err(|it| Unfinished::NotRetained(it.into()))?,
         }
     }
     // Clear the line about the wait before the command writes to the terminal.

@@ -23,10 +23,6 @@ const LONGEST_GRACE_IN_LEASE: u32 = 2;
 /// The exit code if others hold the lock, as for flock(1).
 const CONFLICT: u8 = 1;
 
-/// The shortest wait for an answer of the servers, also if the command line allows less for the
-/// lock. Twice the default `--peer-timeout`: by then, the backup of a dead server answers.
-pub(super) const SHORTEST_ANSWER: Duration = Duration::from_secs(2);
-
 /// The options of `lockc run`.
 #[derive(Debug, Args)]
 pub(in crate::lockc) struct RunOptions {
@@ -165,17 +161,6 @@ impl RunOptions {
     /// The exit code if others hold the lock.
     pub(super) fn conflict_exit_code(&self) -> u8 {
         self.conflict_exit_code.unwrap_or(CONFLICT)
-    }
-
-    /// How long to wait for an answer of the servers: `timeout`, but not much longer than for the
-    /// lock itself.
-    pub(super) fn answer_within(&self, timeout: Duration) -> Duration {
-        let wait = if self.nonblock {
-            Some(Duration::ZERO)
-        } else {
-            self.wait
-        };
-        wait.map_or(timeout, |wait| timeout.min(wait.max(SHORTEST_ANSWER)))
     }
 
     /// The session that this program runs inside, if any.

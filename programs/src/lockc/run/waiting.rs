@@ -23,9 +23,6 @@ const QUIET: Duration = Duration::from_millis(500);
 /// How often the message is updated. An inspection costs the servers about as much as a call.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// How long to ask the servers who holds a lock that was not granted. It is only for the message.
-const ASK: Duration = Duration::from_millis(500);
-
 /// Shows on the terminal what the command waits for. Dropping the future clears the line.
 ///
 /// # Cancel safety
@@ -61,8 +58,7 @@ pub(super) async fn tell(clerk: &Clerk, name: &LockName) -> Infallible {
 ///
 /// Safe.
 pub(super) async fn refusal(clerk: &Clerk, name: &LockName, exit: u8, is_chosen: bool) -> String {
-    let shown = timeout(ASK, clerk.show(name.as_str())).await;
-    let seen = shown.ok().and_then(Result::ok);
+    let seen = clerk.show(name.as_str()).await.ok();
     let hint = if is_chosen {
         ""
     } else {

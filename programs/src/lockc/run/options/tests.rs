@@ -117,22 +117,6 @@ fn an_outer_session_is_a_number_and_anything_else_is_none() {
 }
 
 #[test]
-fn an_answer_is_waited_for_no_longer_than_the_lock_but_for_a_failover() {
-    for (line, seconds) in [
-        ("lockc run a ls", 10),
-        ("lockc run -n a ls", 2),
-        ("lockc run -w 0.1 a ls", 2),
-        ("lockc run -w 3 a ls", 3),
-        ("lockc run -w 30 a ls", 10),
-    ] {
-        let within = run(line).answer_within(Duration::from_secs(10));
-        assert_eq!(within, Duration::from_secs(seconds), "{line}");
-    }
-    let short = Duration::from_millis(50);
-    assert_eq!(run("lockc run -n a ls").answer_within(short), short);
-}
-
-#[test]
 fn a_command_must_have_time_to_end_and_time_to_run() {
     run("lockc run --lease 2s --grace 1s a ls")
         .terms()

@@ -230,3 +230,17 @@ async fn unlocking_an_owned_lock_fails_and_says_why() {
     assert_eq!(fixture.run("lock job").await.code, Some(1));
     guard.release().await.expect("it was held all the time");
 }
+
+#[tokio::test]
+async fn a_session_is_named_by_its_program_without_arguments_or_by_an_option() {
+    let fixture = Fixture::new().await;
+    let clerk = fixture.clerk().await;
+    for (lock, option, expected) in [("a", "-s", ", `job`"), ("b", "--session-name=mine", "mine")] {
+        let held = clerk.acquire(lock).await.expect("it is free");
+        let _run = fixture.start_with(&["run", option, lock, "--", "job", "--password=x"]);
+        held.contended().await;
+        let shown = fixture.run(&format!("show {lock} --json")).await.json();
+        let name = shown["queue"][0]["session_name"].as_str();
+        assert!(name.is_some_and(|name| name.ends_with(expected)), "{shown}");
+    }
+}

@@ -314,15 +314,15 @@ async fn without_a_server_it_ends_with_69() {
     assert_eq!(err.lines().count(), 1, "{err}");
 }
 
-/// With `--timeout` alone, it would wait for an hour.
+/// `--timeout` limits the wait for the servers, whatever the wait for the lock.
 #[tokio::test]
 async fn without_a_server_it_waits_no_longer_than_it_is_told() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().display();
-    let runs = ["-n", "-w 0", "-w 0.1", "-w 2"].map(|words| {
+    let runs = ["-n", "-w 0", "-w 0.1", "-w 1h"].map(|words| {
         let mut command = lockc();
         command.env("LOCK_SERVERS", format!("unix:{path}/a,unix:{path}/b"));
-        command.env("LOCK_TIMEOUT", "1h");
+        command.env("LOCK_TIMEOUT", "200ms");
         command
             .arg("run")
             .args(words.split(' '))
