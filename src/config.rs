@@ -152,10 +152,10 @@ pub const LOOK_UP_EVERY: Duration = Duration::from_secs(30);
 /// resolver may be overloaded.
 pub const LOOK_UP_AGAIN: Duration = Duration::from_secs(1);
 
-/// The timeout of a clerk's dial. 2 s: one lost packet costs one second.
+/// How long a dial may take before it is repeated. 2 s: one lost packet costs one second.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The timeout of a single attempt. A clerk then closes the connection and dials again.
+/// How long a clerk waits for a reply before it repeats the request on a new connection.
 ///
 /// Too low: a clerk repeats attempts that a failover delays. Too high: a call through a connection
 /// that a router has forgotten takes that much longer. 3 s: a failover takes a `peer_timeout` or
@@ -189,6 +189,10 @@ pub const LEASE: Duration = Duration::from_secs(10);
 /// the lease at the latest, and the next poll follows immediately. Four: a renewal that fails is
 /// repeated, also at another server, while half of the lease is left.
 pub const RENEWALS_IN_LEASE: u32 = 4;
+
+/// How often a session that waits for a lock checks that its server still reaches a leader. 2 s:
+/// with [`HEDGE_DELAY`] on top, it learns of a grant by the next leader within 3 s.
+pub const WAITER_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The minimum pause between two renewals, and between two keepalives, of a session that nothing
 /// happens to, whatever a server says.

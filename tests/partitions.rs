@@ -27,9 +27,9 @@ async fn a_leader_that_is_cut_off_answers_nobody_while_the_others_go_on() {
     .await;
     assert_eq!(clerk.unlock("a").await, Ok(true));
     // Whoever reaches the old leader alone gets no answer, neither an old one nor a new one.
-    let nowhere = "127.0.0.1:1".parse().expect("an address");
-    let alone = Servers::of([cluster.servers().address(old).clone(), nowhere]).expect("a list");
+    let alone = Servers::of([cluster.servers().address(old).clone()]).expect("a list");
     let cut_off = Clerk::builder(alone)
+        .discovery(false)
         .timeout(Duration::from_secs(1))
         .connect()
         .await;

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
+use clap::builder::BoolishValueParser;
 
 use crate::certificates::{CertificateError, leave_no_core_dump};
 use crate::options::GLOBAL;
@@ -137,6 +138,9 @@ pub(super) struct ClientOptions {
         hide_short_help = true
     )]
     pub(super) session_name: Option<SessionName>,
+    /// Use only the addresses of --servers, not those that the servers advertise
+    #[arg(long, env = "LOCK_NO_DISCOVERY", value_parser = BoolishValueParser::new(), global = true, hide_short_help = true)]
+    pub(super) no_discovery: bool,
 }
 
 /// The servers, and the network on which they are.
@@ -173,6 +177,8 @@ impl Cluster {
 
     /// A builder for a client of these servers.
     pub(super) fn clerk(&self) -> ClerkBuilder {
-        Clerk::builder(self.servers.clone()).network(self.network.clone())
+        Clerk::builder(self.servers.clone())
+            .network(self.network.clone())
+            .discovery(!self.options.no_discovery)
     }
 }

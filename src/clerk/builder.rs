@@ -8,8 +8,8 @@ use tokio::time::Instant;
 
 use super::Clerk;
 use super::call::{clamp, expect_runtime};
-use super::connection::ServerList;
 use super::error::ConnectError;
+use super::server_list::ServerList;
 use super::shared::{Shared, keep_session};
 use crate::config::{CALL_TIMEOUT, HEDGE_DELAY, LEASE};
 use crate::service::SessionTerms;
@@ -62,6 +62,7 @@ pub struct ClerkBuilder {
     servers: Servers,
     timeout: Duration,
     hedge_delay: Duration,
+    discovers: bool,
     lease: Duration,
     name: Option<Arc<str>>,
     inside: Option<SessionId>,
@@ -76,6 +77,7 @@ impl ClerkBuilder {
             servers,
             timeout: CALL_TIMEOUT,
             hedge_delay: HEDGE_DELAY,
+            discovers: true,
             lease: LEASE,
             name: None,
             inside: None,
@@ -101,6 +103,16 @@ impl ClerkBuilder {
     /// server hangs.
     pub const fn hedge_delay(mut self, hedge_delay: Duration) -> Self {
         self.hedge_delay = hedge_delay;
+        self
+    }
+
+    /// Sets whether the clerk also uses the addresses that the servers advertise, and follows
+    /// membership changes. Default: true.
+    ///
+    /// The given addresses always stay in use. Turn it off if all connections must pass through
+    /// them, such as through a proxy.
+    pub const fn discovery(mut self, discovers: bool) -> Self {
+        self.discovers = discovers;
         self
     }
 
@@ -217,7 +229,12 @@ impl ClerkBuilder {
         };
         #[cfg(not(feature = "tls"))]
         let network = self.network;
-        let servers = ServerList::new(&network, &self.servers, clamp(self.hedge_delay));
+        let servers = ServerList::new(
+            network,
+            &self.servers,
+            clamp(self.hedge_delay),
+            self.discovers,
+        );
         let terms = SessionTerms {
             lease: Lease::new(self.lease)?,
             name: self.name.map(SessionName::new).transpose()?,

@@ -9,11 +9,15 @@
 //! retry begins so late that the deadline may find it unanswered: its caller would learn that the
 //! call may have happened, although every answer says that it has not.
 //!
+//! Only the caller's deadline ends a request. An overdue attempt is repeated, but the first such
+//! attempt at each server is still awaited: the server may just be slow.
+//!
 //! Nearly every request is answered by its first attempt, and soon. That path is short: one timer,
 //! and one allocation, which tells whether the attempt was sent.
 
 use std::convert::Infallible;
 use std::future::pending;
+use std::mem;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,11 +26,23 @@ use futures::future::{BoxFuture, FutureExt, ready};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::connection::{AttemptTimeouts, Sent, ServerList};
-use super::error::{AttemptError, AttemptReport, ServerAttempts, Unavailable};
+use super::attempt_log::AttemptLog;
+use super::connection::{Connection, Sent};
+use super::error::{AttemptError, AttemptReport, Unavailable};
 use super::failover::{Failover, Step};
+use super::server_list::ServerList;
+use crate::config::DIAL_TIMEOUT;
 use crate::service::{Answer, Refusal, Request, Resource};
-use crate::types::{PerServer, ServerId};
+use crate::types::ServerId;
+
+/// How long servers may take to answer.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct AttemptTimeouts {
+    /// How long a server may be silent before the next one is asked as well.
+    pub(super) hedge_delay: Duration,
+    /// How long it may be silent before it is asked again, on a new connection.
+    pub(super) attempt_timeout: Duration,
+}
 
 /// How long an operation may take.
 #[derive(Debug, Clone, Copy)]
@@ -141,11 +157,14 @@ impl FailedAttempts {
     /// The attempts of a caller that waited for another one's request: none. `last` is the error to
     /// report of each server.
     pub(super) fn none(servers: &ServerList, last: Option<&AttemptError>) -> Self {
-        let mut log = AttemptLog::new(servers);
+        let mut log = AttemptLog::default();
+        for server in servers.all() {
+            log.add(&server);
+        }
         for server in log.servers.iter_mut() {
             server.last = last.cloned();
         }
-        log.report(servers)
+        log.report()
     }
 }
 
@@ -222,16 +241,24 @@ impl ServerList {
         }
         let server = self.preferred();
         let sent = Arc::<Sent>::default();
-        let ends = deadline.min(now + timeouts.attempt_timeout);
-        let mut first = pin!(self.connections[server].ask(request, ends, &sent));
-        let soon = ends.min(now + timeouts.hedge_delay);
-        let first = match timeout_at(soon, first.as_mut()).await {
+        let mut first = pin!(server.ask(request, deadline, &sent));
+        let mut soon = timeouts.hedge_delay.min(timeouts.attempt_timeout);
+        // A server may hold a poll for long, but not the dial before it.
+        if soon > self.timeouts.hedge_delay && !server.is_open() {
+            soon = self.timeouts.hedge_delay;
+        }
+        let reply = match timeout_at(deadline.min(now + soon), first.as_mut()).await {
             Ok(Ok(answer)) => return AskOutcome::Ended(Ok(answer)),
             Ok(Err(error)) => ready(Err(error)).boxed(),
             Err(_) => first.boxed(),
         };
-        let mut attempts = Attempts::new(self, timeouts, request, (server, now), deadline);
-        attempts.take_over(server, sent.clone(), first, ends);
+        let mut attempts = Attempts::new(self, timeouts, request, (&server, now), deadline);
+        attempts.take_over(Attempt {
+            server: attempts.failover.first(),
+            begun: now,
+            sent: sent.clone(),
+            reply,
+        });
         let late = async {
             tokio::select! {
                 biased;
@@ -254,7 +281,15 @@ struct Attempts<'a> {
     last_retry: Instant,
     failover: Failover,
     log: AttemptLog,
-    running: FuturesUnordered<BoxFuture<'a, (ServerId, Ended)>>,
+    running: FuturesUnordered<BoxFuture<'a, (Attempt<'a>, Option<Ended>)>>,
+}
+
+/// One attempt at one server.
+struct Attempt<'a> {
+    server: ServerId,
+    begun: Instant,
+    sent: Arc<Sent>,
+    reply: BoxFuture<'a, Ended>,
 }
 
 impl<'a> Attempts<'a> {
@@ -263,11 +298,20 @@ impl<'a> Attempts<'a> {
         servers: &'a ServerList,
         timeouts: AttemptTimeouts,
         request: &'a Request,
-        first: (ServerId, Instant),
+        first: (&Arc<Connection>, Instant),
         deadline: Instant,
     ) -> Self {
-        let (server, begun) = first;
-        let mut failover = Failover::new(servers.ids(), server, timeouts.hedge_delay, begun);
+        let (first, begun) = first;
+        let mut log = AttemptLog::default();
+        // The first one may no longer be a member.
+        for server in servers.all().iter().chain([first]) {
+            log.add(server);
+        }
+        let server = log.id_of(first).expect("there are more ids than servers");
+        let mut failover = Failover::new(server, timeouts.hedge_delay);
+        for server in log.servers.iter() {
+            failover.add(server.connection.is_unproven(), begun);
+        }
         let step = failover.next(begun);
         debug_assert_eq!(step, Step::Try(server));
         Self {
@@ -278,7 +322,7 @@ impl<'a> Attempts<'a> {
             deadline,
             last_retry: deadline - timeouts.hedge_delay.min((deadline - begun) / 4),
             failover,
-            log: AttemptLog::new(servers),
+            log,
             running: FuturesUnordered::new(),
         }
     }
@@ -290,6 +334,7 @@ impl<'a> Attempts<'a> {
             if now >= self.deadline || (is_refused && self.log.is_certain()) {
                 return Err(self.failed(now));
             }
+            self.add_discovered(now);
             let step = if is_refused {
                 Step::Wait
             } else {
@@ -306,27 +351,56 @@ impl<'a> Attempts<'a> {
             let Some((server, ended)) = self.next_ended(wake).await else {
                 continue;
             };
+            let log = &self.log.servers[server];
             match ended {
                 Ok(answer) => {
-                    self.servers.prefer(self.failover.first(), server);
+                    self.answered_by(server);
                     return Ok(answer);
                 }
-                Err(error) if let Some(reason) = error.permanent() => {
+                // Whoever rejects the client at an unproven address may be a stranger.
+                Err(error)
+                    if !log.connection.is_unproven()
+                        && let Some(reason) = error.permanent() =>
+                {
                     return Err(self.given_up(server, reason));
                 }
                 Err(AttemptError::Refused(refusal)) if is_final(refusal) => {
-                    self.servers.prefer(self.failover.first(), server);
+                    self.answered_by(server);
                     self.log.end(server, refusal.into());
                     self.log.end_outstanding();
-                    return Err(AskError::Refused(refusal, self.log.report(self.servers)));
+                    return Err(AskError::Refused(refusal, self.log.report()));
                 }
-                // It was cut off by the deadline: see `end_outstanding`.
-                Err(AttemptError::NoConnection) if Instant::now() >= self.deadline => {}
                 Err(error) => {
+                    // It may have been removed, and know who the members are now.
+                    if error == Refusal::NotReady.into() && log.refused.is_none() {
+                        self.servers.refresh_from(&log.connection);
+                    }
                     self.failover.failed(server, Instant::now());
                     self.log.end(server, error);
                 }
             }
+        }
+    }
+
+    /// Adds the servers that the clerk has discovered since the request began.
+    fn add_discovered(&mut self, now: Instant) {
+        for server in self.servers.all() {
+            if self.log.add(&server) {
+                self.failover.add(server.is_unproven(), now);
+            }
+        }
+    }
+
+    fn answered_by(&self, server: ServerId) {
+        let first = &self.log.servers[self.failover.first()];
+        let connection = &self.log.servers[server].connection;
+        self.servers.prefer(&first.connection, connection);
+        let has_failed = first
+            .last
+            .as_ref()
+            .is_some_and(|it| it.overload().is_none());
+        if has_failed || server != self.failover.first() {
+            self.servers.refresh_from(connection);
         }
     }
 
@@ -343,7 +417,7 @@ impl<'a> Attempts<'a> {
                 resource,
                 after: whole_millis(now - self.begun),
             }),
-            None => AskError::Unanswered(self.log.report(self.servers)),
+            None => AskError::Unanswered(self.log.report()),
         }
     }
 
@@ -358,37 +432,71 @@ impl<'a> Attempts<'a> {
     }
 
     fn begin(&mut self, server: ServerId, now: Instant) {
-        let ends = self.deadline.min(now + self.timeouts.attempt_timeout);
-        let sent = Arc::<Sent>::default();
-        let (connection, request) = (&self.servers.connections[server], self.request);
-        let shared = sent.clone();
-        let attempt = async move { connection.ask(request, ends, &shared).await };
-        self.take_over(server, sent, attempt.boxed(), ends);
+        let connection = self.log.servers[server].connection.clone();
+        let (request, deadline, sent) = (self.request, self.deadline, Arc::<Sent>::default());
+        self.take_over(Attempt {
+            server,
+            begun: now,
+            sent: sent.clone(),
+            reply: async move { connection.ask(request, deadline, &sent).await }.boxed(),
+        });
     }
 
-    /// Adds an attempt that runs until `ends`.
-    fn take_over(
-        &mut self,
-        server: ServerId,
-        sent: Arc<Sent>,
-        attempt: BoxFuture<'a, Ended>,
-        ends: Instant,
-    ) {
-        self.log.begin(server, sent.clone());
-        let bounded = async move {
-            let ended = timeout_at(ends, attempt).await;
-            (server, ended.unwrap_or_else(|_| Err(sent.give_up())))
+    fn take_over(&mut self, attempt: Attempt<'a>) {
+        self.log.begin(attempt.server, attempt.sent.clone());
+        let dial = self.servers.timeouts.hedge_delay;
+        let until = attempt.begun + dial.min(self.timeouts.attempt_timeout);
+        self.run_until(attempt, until);
+    }
+
+    fn run_until(&self, mut attempt: Attempt<'a>, until: Instant) {
+        let until = until.min(self.deadline);
+        let running = async move {
+            let ended = timeout_at(until, &mut attempt.reply).await;
+            (attempt, ended.ok())
         };
-        self.running.push(bounded.boxed());
+        self.running.push(running.boxed());
     }
 
-    /// Waits until an attempt ends, or until `wake`.
+    /// Waits until something happens to an attempt, or until `wake`. Returns it if it has ended.
     async fn next_ended(&mut self, wake: Instant) -> Option<(ServerId, Ended)> {
         if self.running.is_empty() {
             sleep_until(wake).await;
             return None;
         }
-        timeout_at(wake, self.running.next()).await.ok().flatten()
+        let (attempt, ended) = timeout_at(wake, self.running.next()).await.ok()??;
+        let server = attempt.server;
+        Some((server, ended.or_else(|| self.check_on(attempt).map(Err))?))
+    }
+
+    /// Lets an unanswered attempt run on, or returns its error if it is time to repeat it.
+    fn check_on(&mut self, mut attempt: Attempt<'a>) -> Option<AttemptError> {
+        let (now, limit) = (Instant::now(), self.timeouts.attempt_timeout);
+        let log = &mut self.log.servers[attempt.server];
+        let Some(sent_at) = attempt.sent.at(attempt.begun) else {
+            // The connection repeats its dial by itself.
+            if now >= attempt.begun + DIAL_TIMEOUT {
+                log.last = Some(AttemptError::NoConnection);
+            }
+            self.failover.stalled(attempt.server);
+            self.run_until(attempt, now + limit);
+            return None;
+        };
+        if now < self.deadline.min(sent_at + limit) {
+            self.run_until(attempt, sent_at + limit);
+            return None;
+        }
+        let error = attempt.sent.give_up();
+        if !mem::replace(&mut log.was_overdue, true) {
+            let late = async move {
+                match (&mut attempt.reply).await {
+                    Ok(answer) => (attempt, Some(Ok(answer))),
+                    Err(_) => pending().await,
+                }
+            };
+            self.running.push(late.boxed());
+        }
+        Some(error)
     }
 }
 
@@ -404,89 +512,4 @@ const fn is_final(refusal: Refusal) -> bool {
         refusal,
         UnknownSession | GivenUp | InvalidName(_) | Owned | NoLease
     )
-}
-
-/// Records the attempts of a request, for its error.
-#[derive(Debug)]
-struct AttemptLog {
-    servers: PerServer<ServerLog>,
-    /// Whether an attempt that has ended may have been executed.
-    may_have_happened: bool,
-}
-
-/// The attempts at one server.
-#[derive(Debug, Default)]
-struct ServerLog {
-    attempts: u32,
-    outstanding: Option<Arc<Sent>>,
-    last: Option<AttemptError>,
-    /// The last attempt that the server refused.
-    refused: Option<AttemptError>,
-}
-
-impl AttemptLog {
-    fn new(servers: &ServerList) -> Self {
-        Self {
-            servers: PerServer::of(servers.ids(), |_| ServerLog::default()),
-            may_have_happened: false,
-        }
-    }
-
-    fn begin(&mut self, server: ServerId, sent: Arc<Sent>) {
-        let log = &mut self.servers[server];
-        log.attempts += 1;
-        log.outstanding = Some(sent);
-    }
-
-    fn end(&mut self, server: ServerId, error: AttemptError) {
-        self.may_have_happened |= error.may_have_executed();
-        let log = &mut self.servers[server];
-        log.outstanding = None;
-        if matches!(error, AttemptError::Refused(_) | AttemptError::Busy) {
-            log.refused = Some(error.clone());
-        }
-        log.last = Some(error);
-    }
-
-    fn end_outstanding(&mut self) {
-        for server in self.servers.ids() {
-            let log = &mut self.servers[server];
-            if let Some(sent) = log.outstanding.take()
-                // If it was still connecting, the attempt before says more.
-                && (sent.is_sent() || log.last.is_none())
-            {
-                self.end(server, sent.without_answer());
-            }
-        }
-    }
-
-    /// Whether no attempt was executed, nor will be once the outstanding ones are dropped.
-    fn is_certain(&self) -> bool {
-        let mut outstanding = self.servers.iter().filter_map(|it| it.outstanding.as_ref());
-        !self.may_have_happened && !outstanding.any(|sent| sent.is_sent())
-    }
-
-    /// What the servers have too many of, if that is why the request was not executed.
-    fn overload(&self) -> Option<Resource> {
-        if self.may_have_happened {
-            return None;
-        }
-        let mut last = self.servers.iter().filter_map(|it| it.last.as_ref());
-        last.find_map(AttemptError::overload)
-    }
-
-    fn report(self, servers: &ServerList) -> FailedAttempts {
-        let logs = servers.ids().zip(self.servers);
-        let attempts = logs.map(|(server, log)| ServerAttempts {
-            server,
-            address: servers.connections[server].addr().clone(),
-            attempts: log.attempts,
-            last: log.last,
-            refused: log.refused,
-        });
-        FailedAttempts {
-            report: AttemptReport::new(attempts),
-            may_have_happened: self.may_have_happened,
-        }
-    }
 }

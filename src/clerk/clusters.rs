@@ -7,12 +7,14 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::timeout;
 
+use super::error::AttemptError;
+use crate::config::DIAL_TIMEOUT;
 use crate::rpc;
 use crate::transport::{Addr, Network, Servers};
 use crate::types::{ClusterId, PerServer, ServerId};
@@ -63,8 +65,11 @@ impl std::error::Error for MixedClusters {}
 pub(super) struct Clusters {
     network: Arc<dyn Network>,
     servers: Servers,
-    /// How long a server may take to name its cluster.
-    time_limit: Duration,
+    hedge_delay: Duration,
+    /// How long the last successful dial took.
+    dial_time: Mutex<Duration>,
+    /// The members that are not on the list, and their cluster.
+    learned: Mutex<(ClusterId, Vec<Addr>)>,
     named: Mutex<PerServer<Option<ClusterId>>>,
     is_mixed: AtomicBool,
 }
@@ -75,9 +80,50 @@ impl Clusters {
             network,
             named: Mutex::new(PerServer::of(servers.ids(), |_| None)),
             servers,
-            time_limit: hedge_delay,
+            hedge_delay,
+            dial_time: Mutex::default(),
+            learned: Mutex::default(),
             is_mixed: AtomicBool::new(false),
         }
+    }
+
+    /// How long a server may take to accept a connection and name its cluster. It grows with the
+    /// distance, or a distant client would check nothing.
+    pub(super) fn time_limit(&self) -> Duration {
+        self.hedge_delay + 2 * *locked(&self.dial_time)
+    }
+
+    /// Notes the members of `cluster` that are not on the list.
+    pub(super) fn note_learned(&self, cluster: ClusterId, members: Vec<Addr>) {
+        *locked(&self.learned) = (cluster, members);
+    }
+
+    /// Checks a new connection to a server of the list, whose dial `took` this long.
+    ///
+    /// Another cluster may have taken over the address of a replaced member. The address is
+    /// skipped for as long as a learned member of the clerk's own cluster responds.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    pub(super) async fn admit(
+        &self,
+        server: ServerId,
+        cluster: Option<ClusterId>,
+        took: Duration,
+    ) -> Result<(), AttemptError> {
+        *locked(&self.dial_time) = took.min(DIAL_TIMEOUT);
+        let (ours, members) = locked(&self.learned).clone();
+        if cluster.is_some_and(|theirs| theirs != ours) {
+            let limit = self.time_limit().max(DIAL_TIMEOUT);
+            let dial = |addr| timeout(limit, rpc::dial_as_client(&*self.network, addr));
+            for dialled in join_all(members.iter().map(dial)).await {
+                if matches!(dialled, Ok(Ok((_, Some(named)))) if named == ours) {
+                    return Err(AttemptError::NotAMember);
+                }
+            }
+        }
+        Ok(self.check(server, cluster).await?)
     }
 
     /// Checks the cluster that a server has just named.
@@ -85,7 +131,7 @@ impl Clusters {
     /// # Cancel safety
     ///
     /// Safe.
-    pub(super) async fn check(
+    async fn check(
         &self,
         server: ServerId,
         cluster: Option<ClusterId>,
@@ -142,7 +188,7 @@ impl Clusters {
     /// Returns the cluster that a server names now; none if it is in none, or cannot be reached.
     async fn identify(&self, server: ServerId) -> Option<ClusterId> {
         let dial = rpc::dial_as_client(&*self.network, self.servers.address(server));
-        let (_, cluster) = timeout(self.time_limit, dial).await.ok()?.ok()?;
+        let (_, cluster) = timeout(self.time_limit(), dial).await.ok()?.ok()?;
         self.named(|named| named[server] = cluster);
         cluster
     }
@@ -156,7 +202,7 @@ impl Clusters {
     }
 
     fn named<T>(&self, change: impl FnOnce(&mut PerServer<Option<ClusterId>>) -> T) -> T {
-        change(&mut self.named.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut locked(&self.named))
     }
 
     /// Errors if the servers `named` more than one cluster.
@@ -170,6 +216,11 @@ impl Clusters {
         self.is_mixed.store(mix.is_some(), Ordering::Relaxed);
         mix.map_or(Ok(()), Err)
     }
+}
+
+/// Each value is replaced as a whole, so a poisoned lock is sound.
+fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
+    value.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -1,34 +1,34 @@
-//! The connections to the servers, shared by all calls of a clerk.
+//! The connection to one server, shared by all calls of a clerk.
 //!
 //! A server is dialled when the first call needs it, and again when its connection is broken. A
 //! connection to a machine that vanished, or through a router that forgot it, looks like any other:
 //! so once an attempt has had no answer for long, later calls use a new one.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use futures::FutureExt;
+use tarpc::client::RpcError;
 use tarpc::client::stub::Stub as _;
-use tarpc::client::{Config, NewClient, RpcError};
 use tarpc::context;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::clusters::Clusters;
 use super::error::AttemptError;
 use super::single_flight::SingleFlight;
-use crate::config::{
-    ATTEMPT_TIMEOUT, CALLS_PER_CONNECTION, DEADLINE_SLACK, DIAL_TIMEOUT, LONGEST_WAIT,
-    MAX_FRAME_BYTES,
-};
-use crate::rpc;
-use crate::rpc::Checked;
+use crate::config::{CALLS_PER_CONNECTION, DEADLINE_SLACK, DIAL_TIMEOUT, LONGEST_WAIT};
+use crate::rpc::{self, Checked, DialError};
 use crate::service::{
     Answer, Extensible, LockServiceClient, LockServiceRequest, LockServiceResponse, Refusal,
     Request, ServerStatus,
 };
-use crate::transport::{Addr, Network, Servers};
-use crate::types::{PerServer, ServerId};
+use crate::transport::{Addr, Network, Stream};
+use crate::types::{ClusterId, ServerId};
+
+/// The maximum number of unanswered requests for the members. Two: the reply to the first may
+/// predate the change that prompts the second.
+const MAX_REFRESHES: usize = 2;
 
 /// What tarpc says for a server that takes no more calls on a connection. The server has not read
 /// the call.
@@ -36,119 +36,35 @@ const THROTTLED: &str = "server throttled the request.";
 
 type Client = Checked<LockServiceRequest, LockServiceResponse>;
 
-/// The servers of the list, and which of them is asked first.
-#[derive(Debug)]
-pub(super) struct ServerList {
-    pub(super) connections: PerServer<Connection>,
-    pub(super) clusters: Arc<Clusters>,
-    /// For requests that are answered at once.
-    pub(super) timeouts: AttemptTimeouts,
-    /// The index of the server that is asked first.
-    preferred: AtomicU8,
-}
-
-/// How long servers may take to answer.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct AttemptTimeouts {
-    /// How long a server may be silent before the next one is asked as well.
-    pub(super) hedge_delay: Duration,
-    /// How long an attempt lasts.
-    pub(super) attempt_timeout: Duration,
-}
-
-impl ServerList {
-    pub(super) fn new(
-        network: &Arc<dyn Network>,
-        servers: &Servers,
-        hedge_delay: Duration,
-    ) -> Self {
-        let clusters = Arc::new(Clusters::new(network.clone(), servers.clone(), hedge_delay));
-        let connections = PerServer::of(servers.ids(), |server| {
-            let address = servers.address(server).clone();
-            Connection::new(network.clone(), address).listed(clusters.clone(), server)
-        });
-        Self {
-            connections,
-            clusters,
-            timeouts: AttemptTimeouts {
-                hedge_delay,
-                attempt_timeout: ATTEMPT_TIMEOUT,
-            },
-            preferred: AtomicU8::new(ServerId::A.into()),
-        }
-    }
-
-    /// The same servers over new connections, for another runtime.
-    pub(super) fn reconnected(&self) -> Self {
-        let connect = |server| self.connections[server].reconnected();
-        Self {
-            connections: PerServer::of(self.ids(), connect),
-            clusters: self.clusters.clone(),
-            timeouts: self.timeouts,
-            preferred: AtomicU8::new(self.preferred().into()),
-        }
-    }
-
-    /// The servers, in their order.
-    pub(super) fn ids(&self) -> impl ExactSizeIterator<Item = ServerId> + use<> {
-        self.connections.ids()
-    }
-
-    /// Whether any runtime can reach them.
-    pub(super) fn is_reached_from_any_runtime(&self) -> bool {
-        let mut connections = self.connections.iter();
-        connections.all(|connection| connection.network.is_reached_from_any_runtime())
-    }
-
-    /// The server that is asked first: the one that leads, as far as the clerk knows. In the
-    /// beginning it is the first of the list.
-    pub(super) fn preferred(&self) -> ServerId {
-        let preferred = self.preferred.load(Ordering::Relaxed);
-        preferred.try_into().unwrap_or(ServerId::A)
-    }
-
-    /// Prefers `server` from now on, unless another one than `former` is preferred by now.
-    pub(super) fn prefer(&self, former: ServerId, server: ServerId) {
-        let (from, to) = (former.into(), server.into());
-        let order = Ordering::Relaxed;
-        let is_done = self.preferred.compare_exchange(from, to, order, order);
-        if is_done.is_ok() && server != former {
-            tracing::debug!(%server, addr = %self.connections[server].addr(), "going on with");
-        }
-    }
-
-    /// Prefers the server that leads, if it says so soon. The others relay each request to it.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe.
-    pub(super) async fn prefer_leader(&self) {
-        let preferred = self.preferred();
-        for server in self.connections.ids_from(preferred) {
-            let deadline = Instant::now() + self.timeouts.hedge_delay;
-            if let Ok(status) = self.connections[server].status(deadline).await
-                && status.role.leads()
-            {
-                return self.prefer(preferred, server);
-            }
-        }
-    }
-}
-
 /// The connection to one server.
 #[derive(Debug)]
 pub(super) struct Connection {
     network: Arc<dyn Network>,
     addr: Addr,
-    /// The clusters of the list that the server is on, and its index there.
-    listed: Option<(Arc<Clusters>, ServerId)>,
+    origin: Origin,
     live: SingleFlight<Live, AttemptError>,
+    /// Whether a dial has ever succeeded.
+    was_reached: Arc<AtomicBool>,
+    /// Limits the requests for the members.
+    pub(super) refreshes: Arc<Semaphore>,
+}
+
+/// Where an address comes from, which decides the cluster that its server must belong to.
+#[derive(Debug, Clone)]
+pub(super) enum Origin {
+    /// The server is only asked for its status.
+    Unlisted,
+    /// The user gave it, at this index of a list.
+    Given(Arc<Clusters>, ServerId),
+    /// A member of this cluster advertised it. From here it may lead elsewhere, or nowhere.
+    Advertised(ClusterId),
 }
 
 /// An established connection.
 #[derive(Debug)]
 struct Live {
     client: Client,
+    since: Instant,
     is_broken: AtomicBool,
 }
 
@@ -157,27 +73,30 @@ struct Live {
 pub(super) struct Sent(OnceLock<Arc<Live>>);
 
 impl Connection {
-    pub(super) fn new(network: Arc<dyn Network>, addr: Addr) -> Self {
+    pub(super) fn new(network: Arc<dyn Network>, addr: Addr, origin: Origin) -> Self {
         Self {
             network,
             addr,
-            listed: None,
+            origin,
             live: SingleFlight::default(),
+            was_reached: Arc::default(),
+            refreshes: Arc::new(Semaphore::new(MAX_REFRESHES)),
         }
-    }
-
-    /// Requires the server to be a member of the same cluster as the others on its list.
-    fn listed(mut self, clusters: Arc<Clusters>, server: ServerId) -> Self {
-        self.listed = Some((clusters, server));
-        self
     }
 
     /// A new connection to the same server.
-    fn reconnected(&self) -> Self {
-        Self {
-            listed: self.listed.clone(),
-            ..Self::new(self.network.clone(), self.addr.clone())
-        }
+    pub(super) fn reconnected(&self) -> Self {
+        Self::new(self.network.clone(), self.addr.clone(), self.origin.clone())
+    }
+
+    /// Whether the address was only advertised, and has never led to the cluster.
+    pub(super) fn is_unproven(&self) -> bool {
+        matches!(self.origin, Origin::Advertised(_)) && !self.was_reached.load(Ordering::Relaxed)
+    }
+
+    /// Whether a request needs no dial.
+    pub(super) fn is_open(&self) -> bool {
+        self.live.peek().is_some_and(|live| !live.is_broken())
     }
 
     pub(super) const fn addr(&self) -> &Addr {
@@ -229,7 +148,7 @@ impl Connection {
     async fn live(&self) -> Result<Arc<Live>, AttemptError> {
         let dial = || {
             let (network, addr) = (self.network.clone(), self.addr.clone());
-            dial(network, addr, self.listed.clone()).boxed()
+            dial(network, addr, self.origin.clone(), self.was_reached.clone()).boxed()
         };
         self.live.get(|live| !live.is_broken(), dial).await
     }
@@ -267,6 +186,11 @@ impl Sent {
         self.0.get().is_some()
     }
 
+    /// When an attempt that has `begun` was sent, if it was.
+    pub(super) fn at(&self, begun: Instant) -> Option<Instant> {
+        self.0.get().map(|live| live.since.max(begun))
+    }
+
     /// The error of an attempt that ends without an answer.
     pub(super) fn without_answer(&self) -> AttemptError {
         if self.is_sent() {
@@ -288,19 +212,23 @@ impl Sent {
 async fn dial(
     network: Arc<dyn Network>,
     addr: Addr,
-    listed: Option<(Arc<Clusters>, ServerId)>,
+    origin: Origin,
+    was_reached: Arc<AtomicBool>,
 ) -> Result<Arc<Live>, AttemptError> {
-    let (stream, cluster) = timeout(DIAL_TIMEOUT, rpc::dial_as_client(&*network, &addr))
-        .await
-        .map_err(|_| AttemptError::NoConnection)?
-        .map_err(|error| AttemptError::Dial(Arc::new(error)))?;
-    if let Some((clusters, server)) = listed {
-        clusters.check(server, cluster).await?;
+    let begun = Instant::now();
+    let opened = open(&*network, &addr).await;
+    let (stream, cluster) = opened.map_err(|error| AttemptError::Dial(Arc::new(error)))?;
+    match origin {
+        Origin::Given(clusters, server) => clusters.admit(server, cluster, begun.elapsed()).await?,
+        Origin::Advertised(ours) if cluster != Some(ours) => return Err(AttemptError::NotAMember),
+        Origin::Advertised(_) | Origin::Unlisted => {}
     }
-    let transport = rpc::client_transport(stream, MAX_FRAME_BYTES);
-    let NewClient { client, dispatch } = tarpc::client::new(config(), transport);
+    was_reached.store(true, Ordering::Relaxed);
+    // A server refuses calls beyond its limit for one connection, so they wait here.
+    let (client, dispatch) = Checked::over(stream, CALLS_PER_CONNECTION);
     let live = Arc::new(Live {
-        client: Checked::new(client),
+        client,
+        since: Instant::now(),
         is_broken: AtomicBool::new(false),
     });
     // The dispatch ends when the client is dropped, so it must not hold the client.
@@ -315,12 +243,27 @@ async fn dial(
     Ok(live)
 }
 
-/// A server refuses calls beyond its limit for one connection, so they wait here.
-fn config() -> Config {
-    let mut config = Config::default();
-    config.max_in_flight_requests = CALLS_PER_CONNECTION;
-    config.pending_request_buffer = CALLS_PER_CONNECTION;
-    config
+/// Dials for as long as a caller waits.
+///
+/// A slow dial may have lost its packets, or have reached a hung server behind a load balancer, so
+/// it is repeated. It may also just be slow, so the first one continues meanwhile.
+async fn open(
+    network: &dyn Network,
+    addr: &Addr,
+) -> Result<(Stream, Option<ClusterId>), DialError> {
+    let repeated = async {
+        sleep(DIAL_TIMEOUT).await;
+        loop {
+            if let Ok(opened) = timeout(DIAL_TIMEOUT, rpc::dial_as_client(network, addr)).await {
+                return opened;
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        opened = rpc::dial_as_client(network, addr) => opened,
+        opened = repeated => opened,
+    }
 }
 
 /// The context of a request that its caller drops at `end`.

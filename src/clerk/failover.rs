@@ -6,6 +6,7 @@
 //!   last.
 //! - A silent server is not given up: after the hedge delay the next one is asked as well, and
 //!   after as long again the one after that.
+//! - An unproven address, which was advertised and never reached, delays only others of its kind.
 //! - Each server has at most one attempt outstanding.
 
 #[cfg(test)]
@@ -31,6 +32,23 @@ pub(super) struct Failover {
 struct Track {
     state: State,
     delays: ExponentialBackoff,
+    is_unproven: bool,
+}
+
+impl Track {
+    fn new(is_unproven: bool, now: Instant) -> Self {
+        // Jitter can double a delay, so growth stops at half of the longest one.
+        let delays = ExponentialBuilder::new()
+            .with_min_delay(RETRY_DELAY_MIN)
+            .with_max_delay(RETRY_DELAY_MAX / 2)
+            .without_max_times()
+            .with_jitter();
+        Self {
+            state: State::Idle(now),
+            delays: delays.build(),
+            is_unproven,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -39,6 +57,8 @@ enum State {
     Idle(Instant),
     /// An attempt was made at this instant, and has not ended.
     Outstanding(Instant),
+    /// An attempt is slow to connect, and no longer delays those at other servers.
+    Stalled,
 }
 
 /// What to do next.
@@ -53,27 +73,18 @@ pub(super) enum Step {
 }
 
 impl Failover {
-    pub(super) fn new(
-        servers: impl Iterator<Item = ServerId>,
-        first: ServerId,
-        hedge_delay: Duration,
-        now: Instant,
-    ) -> Self {
-        // Jitter can double a delay, so growth stops at half of the longest one.
-        let delays = ExponentialBuilder::new()
-            .with_min_delay(RETRY_DELAY_MIN)
-            .with_max_delay(RETRY_DELAY_MAX / 2)
-            .without_max_times()
-            .with_jitter();
-        let track = |_| Track {
-            state: State::Idle(now),
-            delays: delays.build(),
-        };
+    /// Begins with an empty list.
+    pub(super) fn new(first: ServerId, hedge_delay: Duration) -> Self {
         Self {
             first,
             hedge_delay,
-            tracks: PerServer::of(servers, track),
+            tracks: PerServer::default(),
         }
+    }
+
+    /// Appends a server to the list.
+    pub(super) fn add(&mut self, is_unproven: bool, now: Instant) {
+        self.tracks.push(Track::new(is_unproven, now));
     }
 
     /// The server of the first attempt.
@@ -107,6 +118,11 @@ impl Failover {
         track.state = State::Idle(now + delay);
     }
 
+    /// Notes that the attempt at `server` is slow to connect.
+    pub(super) fn stalled(&mut self, server: ServerId) {
+        self.tracks[server].state = State::Stalled;
+    }
+
     /// Returns when `server` may be asked, and when it might if no other attempt were outstanding;
     /// none while an attempt there is outstanding. By the second, a server that has not failed
     /// comes before one that has.
@@ -114,9 +130,10 @@ impl Failover {
         let State::Idle(at) = self.tracks[server].state else {
             return None;
         };
+        let is_unproven = self.tracks[server].is_unproven;
         let outstanding = self.tracks.iter().filter_map(|track| match track.state {
-            State::Outstanding(since) => Some(since),
-            State::Idle(_) => None,
+            State::Outstanding(since) if is_unproven || !track.is_unproven => Some(since),
+            _ => None,
         });
         let asked_last = outstanding.max();
         let earliest = asked_last.map_or(at, |since| at.max(since + self.hedge_delay));

@@ -29,6 +29,7 @@ mod inspect;
 mod status;
 mod watch;
 
+mod attempt_log;
 mod call;
 mod clusters;
 mod connection;
@@ -37,6 +38,7 @@ mod failover;
 mod guard;
 mod open_session;
 mod own;
+mod server_list;
 mod session;
 mod shared;
 mod single_flight;
@@ -59,6 +61,9 @@ pub use self::error::{
 pub use self::guard::{GuardWatcher, LockGuard, LockGuards, TryAcquired};
 pub use self::inspect::BreakOutcome;
 pub use self::request::LockRequest;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub use self::server_list::advertised;
 pub use self::session::GuardState;
 pub use self::status::{ServerReport, is_whole, mix, status, status_at, status_of};
 pub use self::watch::Watch;

@@ -19,14 +19,14 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::call::{AskError, FailedAttempts, TimeLimit, expect_runtime};
-use super::connection::ServerList;
 use super::error::{CallError, Unavailable};
 use super::open_session::{NumberedCall, OpenSession};
 use super::own::OwnLocks;
+use super::server_list::ServerList;
 use super::single_flight::SingleFlight;
 use crate::config::{CLOSE_SESSION_TIMEOUT, MIN_RENEWAL_PAUSE};
 use crate::service::{Answer, CallId, Opened, Refusal, Request, SessionTerms, Verb};
-use crate::types::{ClientId, LockName, SessionId, Token};
+use crate::types::{ClientId, LockName, ServerId, SessionId, Token};
 
 #[derive(Debug)]
 pub(super) struct Shared {
@@ -105,8 +105,12 @@ impl Shared {
 
     /// Opens the first session, if the servers are members of one cluster.
     async fn open_first(self: Arc<Self>, deadline: Instant) -> Result<Arc<OpenSession>, AskError> {
+        if self.servers.given.len() == 1 {
+            // The only known server may fail right after it has opened the session.
+            self.servers.refresh();
+        }
         // The server that is asked for the session names its cluster when it is dialled.
-        let others = self.servers.clusters.check_others(self.servers.preferred());
+        let others = self.servers.clusters.check_others(ServerId::A);
         let opened = join(self.open(None, Instant::now(), deadline), others).await;
         let opened = match opened {
             (Ok(opened), Ok(())) => opened,
@@ -333,7 +337,7 @@ impl Shared {
     /// Waits until the session needs a keepalive or a successor, and sends or opens it.
     async fn tend_session(&self) {
         let session = &*self.opened().await;
-        for connection in self.servers.connections.iter() {
+        for connection in self.servers.given.iter() {
             connection.look_up();
         }
         let pause = (session.time_to_live / 4).max(MIN_RENEWAL_PAUSE);
@@ -347,7 +351,7 @@ impl Shared {
         let is_lost = lost.is_ok();
         if !is_lost {
             // No call may have dialled some of them yet. The next call reports a mix.
-            for server in self.servers.ids() {
+            for server in ServerId::first(self.servers.given.len()) {
                 let _ = self.servers.clusters.check_server(server).await;
             }
         }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::Clerk;
 use super::call::{clamp, expect_runtime};
 use super::clusters::MixedClusters;
-use super::connection::Connection;
+use super::connection::{Connection, Origin};
 use super::error::AttemptError;
 use crate::service::{RoleName, ServerStatus};
 use crate::transport::{Addr, Network, Servers};
@@ -65,8 +65,8 @@ pub async fn status(
 }
 
 impl Clerk {
-    /// Asks all servers at once how they see themselves and their peers, for at most the timeout of
-    /// a call. The reports are in the order of the list.
+    /// Asks the given servers at once how they see themselves and their peers, for at most the
+    /// timeout of a call. The reports are in the order of the list.
     ///
     /// It uses the clerk's connections; the function [`status`] needs no clerk.
     ///
@@ -80,15 +80,15 @@ impl Clerk {
     pub async fn status(&self) -> Vec<ServerReport> {
         expect_runtime();
         let deadline = Instant::now() + self.shared.timeout;
-        let ask = async |server| {
-            let connection = &self.shared.servers.connections[server];
+        let ask = async |server: ServerId| {
+            let connection = &self.shared.servers.given[server.index()];
             ServerReport {
                 server,
                 address: connection.addr().clone(),
                 status: connection.status(deadline).await,
             }
         };
-        join_all(self.shared.servers.ids().map(ask)).await
+        join_all(ServerId::first(self.shared.servers.given.len()).map(ask)).await
     }
 }
 
@@ -136,7 +136,7 @@ pub async fn status_at(
 ) -> Result<ServerStatus, AttemptError> {
     expect_runtime();
     let deadline = Instant::now() + clamp(timeout);
-    let connection = Connection::new(network.clone(), address.clone());
+    let connection = Connection::new(network.clone(), address.clone(), Origin::Unlisted);
     connection.status(deadline).await
 }
 

@@ -1,6 +1,7 @@
 //! The clerk against fake servers, with a clock that moves only when all tasks wait.
 
 mod acquire;
+mod discovery;
 mod failover;
 mod fake;
 mod guard;
@@ -12,13 +13,14 @@ mod outside;
 mod own;
 mod reconcile;
 mod session;
+mod slow;
 mod unavailable;
 mod watch;
 mod with_lock;
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -96,6 +98,42 @@ impl Pair {
 
     async fn clerk(&self) -> Clerk {
         self.builder().connect().await.expect("somebody answers")
+    }
+}
+
+/// A network that records its dials, and delays them.
+#[derive(Debug)]
+struct Distant {
+    network: MemoryNetwork,
+    /// By the address, and the number of earlier dials.
+    delay: fn(&str, usize) -> Duration,
+    dials: Mutex<Vec<String>>,
+}
+
+impl Distant {
+    fn new(network: &MemoryNetwork, delay: fn(&str, usize) -> Duration) -> Arc<Self> {
+        let (network, dials) = (network.clone(), Mutex::default());
+        Arc::new(Self {
+            network,
+            delay,
+            dials,
+        })
+    }
+
+    fn dials(&self) -> MutexGuard<'_, Vec<String>> {
+        self.dials.lock().expect("no test panicked in here")
+    }
+}
+
+impl Network for Distant {
+    fn connect<'a>(&'a self, addr: &'a Addr) -> BoxFuture<'a, io::Result<Stream>> {
+        let delay = (self.delay)(&addr.to_string(), self.dials().len());
+        self.dials().push(addr.to_string());
+        sleep(delay).then(|()| self.network.connect(addr)).boxed()
+    }
+
+    fn listen<'a>(&'a self, addr: &'a Addr) -> BoxFuture<'a, io::Result<Listener>> {
+        self.network.listen(addr)
     }
 }
 

@@ -7,8 +7,12 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
 
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use super::Resolve;
@@ -94,13 +98,24 @@ impl Name {
     }
 
     /// Moves an address that has answered to the front.
-    pub(super) fn prefer(&self, addr: SocketAddr) {
+    fn prefer(&self, addr: SocketAddr) {
         self.state.send_if_modified(|state| {
             if let Some(at) = state.known.iter().position(|known| *known == addr) {
                 state.known[..=at].rotate_right(1);
             }
             false
         });
+    }
+
+    /// Moves the address of a new connection to the back, and to the front once its server sends
+    /// something. The kernel accepts connections even for a process that hangs.
+    pub(super) fn on_trial(self: Arc<Self>, addr: SocketAddr, stream: TcpStream) -> Trial {
+        self.state.send_if_modified(|state| {
+            state.known.sort_by_key(|known| *known == addr);
+            false
+        });
+        let pending = Some((self, addr));
+        Trial { stream, pending }
     }
 
     /// Whether an address is known.
@@ -157,6 +172,45 @@ impl Name {
             });
         }
         ended
+    }
+}
+
+/// A connection that prefers its address at the first byte that it reads.
+pub(super) struct Trial {
+    stream: TcpStream,
+    pending: Option<(Arc<Name>, SocketAddr)>,
+}
+
+impl AsyncRead for Trial {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buf.filled().len();
+        let read = Pin::new(&mut self.stream).poll_read(cx, buf);
+        if let Some((name, addr)) = self.pending.take_if(|_| buf.filled().len() > before) {
+            name.prefer(addr);
+        }
+        read
+    }
+}
+
+impl AsyncWrite for Trial {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, buf)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
 

@@ -83,7 +83,7 @@ impl fmt::Display for ServerId {
 
 /// A value for each server of a list.
 #[derive(Debug, Clone)]
-pub(crate) struct PerServer<T>(Box<[T]>);
+pub(crate) struct PerServer<T>(Vec<T>);
 
 impl<T> PerServer<T> {
     pub(crate) fn of(
@@ -91,6 +91,11 @@ impl<T> PerServer<T> {
         each: impl FnMut(ServerId) -> T,
     ) -> Self {
         Self(servers.map(each).collect())
+    }
+
+    /// Appends the value of one more server.
+    pub(crate) fn push(&mut self, value: T) {
+        self.0.push(value);
     }
 
     /// The servers, in order.
@@ -117,12 +122,18 @@ impl<T> PerServer<T> {
     }
 }
 
+impl<T> Default for PerServer<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
 impl<T> IntoIterator for PerServer<T> {
     type Item = T;
     type IntoIter = std::vec::IntoIter<T>;
 
     fn into_iter(self) -> Self::IntoIter {
-        self.0.into_vec().into_iter()
+        self.0.into_iter()
     }
 }
 
@@ -142,7 +153,7 @@ impl<T> IndexMut<ServerId> for PerServer<T> {
 
 /// A number is not a valid [`ServerId`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
-#[error("no list of servers is that long")]
+#[error("a server index must be less than 26")]
 pub struct ServerIdError;
 
 #[cfg(test)]

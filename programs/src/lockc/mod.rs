@@ -17,6 +17,7 @@ mod progress;
 mod run;
 mod session_name;
 mod shell;
+mod survey;
 mod top;
 mod torture;
 
@@ -29,6 +30,7 @@ use tokio::io::BufReader;
 use self::args::{Cli, Command};
 use self::lazy_client::{Failure, LazyClient, NOBODY_LISTENS};
 use self::shell::{Executor, ShellError};
+use self::survey::{Wait, survey};
 use super::cluster::{ClientTlsOptions, Cluster};
 use super::environment;
 use super::escape::escaped;
@@ -39,7 +41,7 @@ use super::output::answer::{self, Unwritten};
 use super::signals::StopSignals;
 use super::view::status::ClusterStatus;
 use super::view::table::terminal_width;
-use lockservice::clerk::{self, ServerReport};
+use lockservice::clerk::ServerReport;
 use lockservice::service::Verb;
 use lockservice::types::LockName;
 
@@ -190,7 +192,8 @@ async fn shell(client: LazyClient) -> Exit {
 }
 
 async fn status(client: LazyClient, json: bool) -> Exit {
-    let status = ClusterStatus::new(&reports(&client.cluster, client.timeout).await);
+    let reports = survey(&client.cluster, client.timeout, Wait::WholeTimeout).await;
+    let status = ClusterStatus::new(&reports);
     let exit = if status.is_answered() {
         Exit::Yes
     } else {
@@ -207,8 +210,9 @@ async fn status(client: LazyClient, json: bool) -> Exit {
     exit_after(printed.await, exit)
 }
 
+/// The status of the servers, for a command that a hung one must not hold up.
 async fn reports(cluster: &Cluster, timeout: Duration) -> Vec<ServerReport> {
-    clerk::status(&cluster.network, &cluster.servers, timeout).await
+    survey(cluster, timeout, Wait::Briefly).await
 }
 
 /// Prints JSON for machines, or text for people.

@@ -193,17 +193,24 @@ impl ClusterStatus {
     pub(crate) fn sentences(&self) -> Vec<String> {
         // A client may know only two members of a cluster.
         let (group, any) = match (self.serves, self.servers.len()) {
-            (None, 2) => ("pair", "either"),
+            (None, 1 | 2) => ("pair", "either"),
             _ => ("cluster", "any"),
         };
         let verdict = match (self.whole, self.serves) {
             (true, _) => format!("The {group} is whole: it survives the loss of {any} server."),
+            (false, None) if self.servers.len() == 1 => {
+                "The state of the other servers is unknown.".to_owned()
+            }
             (false, None) => {
                 format!("The {group} is NOT whole: a failure now can cost the locks.")
             }
+            (false, Some(true)) if self.members() < 3 => {
+                "The cluster serves, but tolerates no failure: that takes three members. \
+                 `lockc members add` adds one."
+                    .to_owned()
+            }
             (false, Some(true)) if self.servers.len() < 3 => {
-                "The cluster serves. To survive the loss of a server, it needs three members, and \
-                 two are listed. `lockc members list` shows every member."
+                "The cluster serves. Not all members were asked: `lockc members list` shows them."
                     .to_owned()
             }
             (false, Some(true)) => {
@@ -255,6 +262,15 @@ impl ClusterStatus {
         format!("{table}\n\n{}", self.sentences().join("\n"))
     }
 
+    /// The size of the cluster, according to the member that has applied the most.
+    fn members(&self) -> u64 {
+        let states = self.servers.iter().filter_map(|it| it.state.as_ref());
+        let members = states.filter_map(|state| state.member.as_ref());
+        members
+            .max_by_key(|it| it.applied)
+            .map_or(0, |it| it.members)
+    }
+
     /// Whether any server belongs to a cluster.
     fn has_begun(&self) -> bool {
         let mut states = self.servers.iter().filter_map(|it| it.state.as_ref());
@@ -281,7 +297,11 @@ impl ClusterStatus {
         let others = self.servers.iter().filter(|other| other.server != *server);
         let is_alone = others.clone().all(|other| !other.reachable);
         let others: Vec<_> = others.map(|other| other.server.as_str()).collect();
-        let others = others.join(" and ");
+        let others = if others.is_empty() {
+            "its peer".to_owned()
+        } else {
+            others.join(" and ")
+        };
         match obstacle {
             Some(obstacle) => Some(format!("{server} cannot pair with {others}: {obstacle}")),
             None if state.unconfirmed => Some(format!(

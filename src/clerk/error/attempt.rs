@@ -38,6 +38,10 @@ pub enum AttemptError {
     /// The server did not answer in time.
     #[error("no answer")]
     NoAnswer,
+    /// The server at this address does not belong to the cluster whose members the client has
+    /// discovered.
+    #[error("not a member of this cluster")]
+    NotAMember,
 }
 
 impl AttemptError {
@@ -48,6 +52,7 @@ impl AttemptError {
             Self::Dial(_)
             | Self::NoConnection
             | Self::MixedClusters(_)
+            | Self::NotAMember
             | Self::NotSent(_)
             | Self::Busy => false,
             Self::Refused(refusal) => refusal.may_have_executed(),
@@ -102,7 +107,7 @@ impl AttemptReport {
         Self(servers.collect())
     }
 
-    /// The attempts at each server, in the order of the list.
+    /// The attempts at each server, in the order of the list, followed by discovered servers.
     #[must_use]
     pub const fn servers(&self) -> &[ServerAttempts] {
         &self.0

@@ -10,8 +10,9 @@ fn start(preferred: ServerId) -> (Failover, Instant) {
 
 /// With this many servers.
 fn start_with(servers: usize, preferred: ServerId) -> (Failover, Instant) {
-    let (servers, now) = (ServerId::first(servers), Instant::now());
-    (Failover::new(servers, preferred, HEDGE_DELAY, now), now)
+    let (mut failover, now) = (Failover::new(preferred, HEDGE_DELAY), Instant::now());
+    (0..servers).for_each(|_| failover.add(false, now));
+    (failover, now)
 }
 
 /// Waits for the next attempt.

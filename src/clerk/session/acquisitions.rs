@@ -222,6 +222,12 @@ impl Acquisitions {
         table.view
     }
 
+    /// Whether the session waits in a queue.
+    pub(super) fn is_waiting(&self) -> bool {
+        let is_queued = |entry: &Entry| entry.known == Some(Known::Queued);
+        self.table().acquisitions.values().any(is_queued)
+    }
+
     /// The last known view.
     pub(super) fn view(&self) -> View {
         self.table().view

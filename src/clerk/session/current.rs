@@ -101,6 +101,8 @@ impl SessionHandle {
     }
 
     fn new(shared: Arc<Shared>, opened: Opened, begun: Sent) -> Arc<Self> {
+        // Polls report only the membership changes after this view.
+        shared.servers.refresh();
         let lease = shared.terms.lease.duration().min(opened.time_to_live);
         let session = Arc::new(LeasedSession {
             shared,

@@ -6,6 +6,10 @@
 //! A server holds a poll until it has notifications, or for a quarter of the lease. If a poll takes
 //! longer, something hangs. Then the next server is polled as well, but it may hold the poll for as
 //! long again. So meanwhile keepalives, which are answered at once, renew the lease.
+//!
+//! That is soon enough for a holder, but a waiter would learn late of a grant by the next leader:
+//! a held poll does not show that its server hangs or is cut off. So a waiter sends a keepalive
+//! every [`WAITER_PROBE_INTERVAL`], and then polls anew at the server that answered it.
 
 use std::time::Duration;
 
@@ -13,39 +17,55 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::LeasedSession;
 use super::life::Sent;
-use crate::clerk::call::AskError;
-use crate::clerk::connection::{AttemptTimeouts, ServerList};
+use crate::clerk::call::{AskError, AttemptTimeouts};
 use crate::clerk::error::LossReason;
-use crate::config::{MIN_RENEWAL_PAUSE, RENEWALS_IN_LEASE};
+use crate::clerk::server_list::ServerList;
+use crate::config::{MIN_RENEWAL_PAUSE, RENEWALS_IN_LEASE, WAITER_PROBE_INTERVAL};
 use crate::service::{Answer, InView, Notifications, Refusal, Request};
 
 /// Renews until the session ends.
 pub(super) async fn renew(session: &LeasedSession) {
     let PollTiming { hold, hedge_delay } = PollTiming::of(session);
+    let mut probe_due = Instant::now() + WAITER_PROBE_INTERVAL;
     while session.life.loss().is_none() {
         session.polls.send_modify(|polls| *polls += 1);
         let begun = Sent::now();
         let overdue = begun.at + hold + hedge_delay;
-        renew_once(session, &session.shared.servers, begun, overdue).await;
+        renew_once(
+            session,
+            &session.shared.servers,
+            begun,
+            overdue,
+            &mut probe_due,
+        )
+        .await;
     }
 }
 
 /// Renews until the session ends, over new connections, with keepalives from the beginning.
 pub(super) async fn renew_from_standby(session: &LeasedSession) {
     let servers = session.shared.servers.reconnected();
+    let mut probe_due = Instant::now() + WAITER_PROBE_INTERVAL;
     while session.life.loss().is_none() {
         let begun = Sent::now();
-        renew_once(session, &servers, begun, begun.at).await;
+        renew_once(session, &servers, begun, begun.at, &mut probe_due).await;
     }
 }
 
 /// Polls once, or reconciles. From `overdue` on, keepalives renew the lease meanwhile.
-async fn renew_once(session: &LeasedSession, servers: &ServerList, begun: Sent, overdue: Instant) {
+async fn renew_once(
+    session: &LeasedSession,
+    servers: &ServerList,
+    begun: Sent,
+    overdue: Instant,
+    probe_due: &mut Instant,
+) {
     let exchange = async {
         tokio::select! {
             biased;
             () = session.acquisitions.reconciliation_due() => reconcile(session, servers).await,
             polled = poll(session, servers, begun) => polled,
+            probed = probe(session, servers, probe_due) => probed,
         }
     };
     let refusal = tokio::select! {
@@ -79,6 +99,7 @@ async fn poll(session: &LeasedSession, servers: &ServerList, begun: Sent) -> Res
 async fn reconcile(session: &LeasedSession, servers: &ServerList) -> Result<(), Refusal> {
     let timing = PollTiming::of(session);
     let timeouts = timing.at_once(servers);
+    servers.refresh();
     let mut reconciliation = session.acquisitions.reconcile();
     loop {
         let begun = Sent::now();
@@ -140,25 +161,46 @@ async fn notifications(
 
 /// Sends keepalives from `start` on, until a server refuses one.
 async fn keep_alive(session: &LeasedSession, servers: &ServerList, start: Instant) -> Refusal {
-    let timing = PollTiming::of(session);
+    sleep_until(start).await;
+    loop {
+        if let Err(refusal) = keep_alive_once(session, servers).await {
+            return refusal;
+        }
+        sleep(PollTiming::of(session).hold).await;
+    }
+}
+
+/// Returns after a keepalive, which it sends when it is `due` and the session waits for a lock.
+async fn probe(
+    session: &LeasedSession,
+    servers: &ServerList,
+    due: &mut Instant,
+) -> Result<(), Refusal> {
+    loop {
+        sleep_until(*due).await;
+        if session.acquisitions.is_waiting() {
+            let probed = Box::pin(keep_alive_once(session, servers)).await;
+            *due = Instant::now() + WAITER_PROBE_INTERVAL;
+            return probed;
+        }
+        *due = Instant::now() + WAITER_PROBE_INTERVAL;
+    }
+}
+
+async fn keep_alive_once(session: &LeasedSession, servers: &ServerList) -> Result<(), Refusal> {
     let request = Request::KeepAlive {
         client: session.shared.client,
         session: session.opened.id,
     };
-    let timeouts = timing.at_once(servers);
-    sleep_until(start).await;
-    loop {
-        let begun = Sent::now();
-        let deadline = session.life.safe_until();
-        let asked = servers.ask_within(timeouts, &request, begun.at, deadline);
-        match asked.await {
-            Ok(_) => session.life.renewed(begun),
-            Err(AskError::Refused(refusal, _)) => return refusal,
-            Err(AskError::Unanswered(_) | AskError::Overloaded(_) | AskError::Permanent { .. }) => {
-            }
-        }
-        sleep(timing.hold).await;
+    let timeouts = PollTiming::of(session).at_once(servers);
+    let (begun, deadline) = (Sent::now(), session.life.safe_until());
+    let asked = servers.ask_within(timeouts, &request, begun.at, deadline);
+    match asked.await {
+        Ok(_) => session.life.renewed(begun),
+        Err(AskError::Refused(refusal, _)) => return Err(refusal),
+        Err(AskError::Unanswered(_) | AskError::Overloaded(_) | AskError::Permanent { .. }) => {}
     }
+    Ok(())
 }
 
 /// How long polls take.

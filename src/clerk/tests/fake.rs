@@ -16,11 +16,11 @@ use crate::inspect::samples::free;
 use crate::rpc;
 use crate::service::{
     Acquired, Answer, CallId, Change, Dispatch, Holding, HoldingState, Holdings, InView, LockInfo,
-    LockService as _, Notifications, Opened, Page, Refusal, Request, RequestHandler, Revision,
-    RoleName, ServerStatus,
+    LockService as _, MemberStatus, Notifications, Opened, Page, Refusal, Request, RequestHandler,
+    Revision, RoleName, ServerStatus,
 };
 use crate::transport::{Addr, Listener, MemoryNetwork, Network, Stream};
-use crate::types::{LockName, Seq, ServerId, SessionId, Token, View};
+use crate::types::{ClusterId, LockName, Seq, ServerId, SessionId, Token, View};
 
 pub(super) const TIME_TO_LIVE: Duration = Duration::from_mins(10);
 
@@ -65,7 +65,6 @@ enum Notification {
 pub(super) struct Fake(Arc<State>);
 
 struct State {
-    server: ServerId,
     script: Mutex<Script>,
     changed: Notify,
 }
@@ -105,6 +104,9 @@ struct Script {
     notifications: Vec<(Revision, Notification)>,
     asked: Vec<Request>,
     connections: usize,
+    /// The status that it reports, apart from the role.
+    status: ServerStatus,
+    status_requests: usize,
 }
 
 impl Script {
@@ -163,9 +165,10 @@ impl Fake {
             notifications: Vec::new(),
             asked: Vec::new(),
             connections: 0,
+            status: ServerStatus::starting(server),
+            status_requests: 0,
         };
         Self(Arc::new(State {
-            server,
             script: Mutex::new(script),
             changed: Notify::new(),
         }))
@@ -179,6 +182,21 @@ impl Fake {
     /// Sets the role that it reports; none if it does not answer.
     pub(super) fn set_role(&self, role: impl Into<Option<RoleName>>) {
         self.script().role = role.into();
+    }
+
+    /// Makes it a member of `cluster` that has `applied` this much, and advertises `servers`, of
+    /// which the first leads.
+    pub(super) fn advertise(&self, cluster: u64, applied: u64, servers: &[&str]) {
+        let mut member: MemberStatus = postcard::from_bytes(&[0; 64]).expect("all zeros");
+        member.applied = Some(applied);
+        let status = &mut self.script().status;
+        (status.cluster, status.member) = (Some(ClusterId(cluster)), Some(member));
+        status.servers = servers.iter().map(ToString::to_string).collect();
+        status.leader = status.servers.first().cloned();
+    }
+
+    pub(super) fn status_requests(&self) -> usize {
+        self.script().status_requests
     }
 
     /// Sets the answer to all calls.
@@ -546,7 +564,8 @@ async fn serve(fake: Fake, mut listener: Listener) {
 }
 
 async fn serve_connection(fake: Fake, mut stream: Stream) {
-    if rpc::greet(&mut stream).await.is_err() || rpc::accept(&mut stream).await.is_err() {
+    let cluster = fake.script().status.cluster;
+    if rpc::greet(&mut stream).await.is_err() || rpc::welcome(&mut stream, cluster).await.is_err() {
         return;
     }
     fake.script().connections += 1;
@@ -595,7 +614,8 @@ impl RequestHandler for Handler {
 
     async fn status(&self) -> Box<ServerStatus> {
         let role = self.fake.script().role;
-        let mut status = ServerStatus::starting(self.fake.0.server);
+        self.fake.script().status_requests += 1;
+        let mut status = self.fake.script().status.clone();
         status.role = match role {
             Some(role) => role,
             None => std::future::pending().await,

@@ -98,7 +98,7 @@ async fn a_call_that_only_waited_for_connections_has_not_happened() {
         panic!("not answered")
     };
     for server in report.servers() {
-        assert!((3..8).contains(&server.attempts), "{report}");
+        assert!((2..8).contains(&server.attempts), "{report}");
         assert!(
             matches!(server.last, Some(AttemptError::NoConnection)),
             "{report}"

@@ -251,9 +251,17 @@ fn two_members_of_a_cluster_are_no_pair() {
     });
     let table = ClusterStatus::new(&reports).table(None);
     assert!(
-        table.ends_with("and two are listed. `lockc members list` shows every member."),
+        table.ends_with("Not all members were asked: `lockc members list` shows them."),
         "{table}"
     );
+}
+
+#[test]
+fn a_cluster_of_one_tolerates_no_failure() {
+    let mut only = status(ServerId::A, RoleName::Leader);
+    only.member.insert(member(1, 1)).members = 1;
+    let table = ClusterStatus::new(&[report(ServerId::A, Ok(only))]).table(None);
+    assert!(table.contains("tolerates no failure"), "{table}");
 }
 
 #[test]

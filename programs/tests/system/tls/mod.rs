@@ -11,6 +11,7 @@ mod chains;
 mod check;
 mod clients;
 mod cluster;
+mod distant;
 mod files;
 mod first_steps;
 mod handshakes;

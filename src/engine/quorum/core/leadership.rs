@@ -12,7 +12,7 @@ use crate::engine::quorum::entry::{Batch, Entry, Round};
 use crate::engine::{Now, Via};
 use crate::machine::{Command, Machine};
 use crate::service::{Answer, Refusal, Request, Resource};
-use crate::types::{Digest, OpNumber, Term, UnixTime};
+use crate::types::{Digest, Lease, OpNumber, Term, UnixTime, View};
 
 /// If a leader wakes later than this, it did not run, and renewals may lie unread. So it counts
 /// every lease as renewed. 250 ms: a busy machine is rarely as late, and the shortest leases still
@@ -23,6 +23,7 @@ const LATE: Duration = Duration::from_millis(250);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Leadership<T> {
     term: Term,
+    view: View,
     leader: Leader<Asker<T>>,
     rounds: Rounds<T>,
     /// The commands that the next flush proposes.
@@ -69,6 +70,7 @@ impl<T> Leadership<T> {
     pub(super) fn begin(term: Term, machine: &Machine, time_to_live: Duration, now: Now) -> Self {
         Self {
             term,
+            view: VIEW,
             leader: Leader::new(machine, time_to_live, now),
             rounds: Rounds::new(),
             planned: Vec::new(),
@@ -96,7 +98,7 @@ impl<T> Leadership<T> {
         let basis = Basis {
             now,
             machine,
-            view: VIEW,
+            view: self.view,
             limits: &settings.limits,
             quotas: &settings.quotas,
         };
@@ -133,13 +135,26 @@ impl<T> Leadership<T> {
         }
     }
 
+    /// Begins a new view, and ends all polls with it: their clerks then ask for the members.
+    pub(super) fn members_changed(
+        &mut self,
+        now: Now,
+        machine: &Machine,
+        effects: &mut Vec<Effect<T>>,
+    ) {
+        self.view = self.view.next(VIEW.primary);
+        while let Some(poll) = self.leader.pop_due_poll(now.after(Lease::MAX)) {
+            self.answer_poll(machine, poll, effects);
+        }
+    }
+
     fn answer_poll(
         &mut self,
         machine: &Machine,
         poll: Poll<Asker<T>>,
         effects: &mut Vec<Effect<T>>,
     ) {
-        let result = poll_answer(machine, VIEW, poll.request);
+        let result = poll_answer(machine, self.view, poll.request);
         let Asker { to, covered_by } = poll.to;
         self.rounds.answer(covered_by, to, result, effects);
     }
@@ -244,7 +259,9 @@ impl<T> Leadership<T> {
             let outcome = execute(machine, batch.time, command, |session| {
                 self.leader.notify(session);
             });
-            let result = self.leader.applied(now, machine, VIEW, command, outcome);
+            let result = self
+                .leader
+                .applied(now, machine, self.view, command, outcome);
             let Some(Caller { to, breaks }) = callers.next() else {
                 continue;
             };

@@ -32,7 +32,8 @@ use crate::machine::{Command, Machine, Outcome};
 use crate::service::{Answer, Refusal, Request};
 use crate::types::{ClusterId, Digest, OpNumber, ServerId, SessionId, Term, UnixTime, View};
 
-/// The history that sessions compare their holdings with. A log that a majority keeps has only one.
+/// The view in which each leader begins. A log that a majority keeps has only one history, so a
+/// failover needs no new one.
 const VIEW: View = View::first(ServerId::A);
 
 /// The issuer of all tokens for the lock machine, because every leader continues the same numbers.
@@ -320,7 +321,12 @@ impl<T> Core<T> {
         effects: &mut Vec<Effect<T>>,
     ) -> Result<(), Fault> {
         match entry {
-            Entry::Blank | Entry::Membership(_) => {}
+            Entry::Blank => {}
+            Entry::Membership(_) => {
+                if let Role::Leading(leadership) = &mut self.role {
+                    leadership.members_changed(now, &self.machine, effects);
+                }
+            }
             Entry::Genesis { cluster, base } => {
                 if self.machine.cluster() == ClusterId::default() {
                     self.machine = Machine::new(base).of_cluster(cluster);

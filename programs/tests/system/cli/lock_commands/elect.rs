@@ -37,10 +37,7 @@ async fn a_leader_is_shown_by_who_runs_which_command_where() {
     let told = fixture.run("show boss --json").await.json();
     let name = told["holders"][0]["session_name"].as_str();
     let name = name.unwrap_or_else(|| panic!("{told}"));
-    let command = format!(
-        ", pid {}, `lockc elect`",
-        leader.pid().as_raw_nonzero()
-    );
+    let command = format!(", pid {}, `lockc elect`", leader.pid().as_raw_nonzero());
     assert!(name.contains('@') && name.ends_with(&command), "{name}");
     let shown = fixture.run("show boss").await.stdout;
     let first = shown.lines().next().unwrap_or_default();

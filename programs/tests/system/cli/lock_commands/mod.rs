@@ -4,7 +4,9 @@
 mod elect;
 mod fixture;
 mod inspect;
+mod one_address;
 mod shell;
+mod slow;
 mod truncated;
 mod watch;
 

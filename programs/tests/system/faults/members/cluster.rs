@@ -200,6 +200,7 @@ impl Cluster {
     /// Asks one server alone: the other of the list does not exist.
     pub(super) fn lockc_at(&self, member: usize, args: &[&str]) -> Command {
         let mut lockc = self.lockc(args);
+        lockc.env("LOCK_NO_DISCOVERY", "1");
         let nowhere = format!("unix:{}/nowhere", self.place.path().display());
         lockc.env(
             "LOCK_SERVERS",

@@ -1,0 +1,73 @@
+//! Servers that are slow, distant or hung.
+
+use super::fake::Kind;
+use super::*;
+use crate::config::DIAL_TIMEOUT;
+use crate::service::Acquired;
+
+#[tokio::test(start_paused = true)]
+async fn a_dial_or_a_reply_may_take_nearly_the_whole_timeout() {
+    let pair = Pair::up().await;
+    let network = Distant::new(&pair.network, |_, _| TIMEOUT * 9 / 10);
+    let clerk = pair.builder().network(network).connect().await;
+    let clerk = clerk.expect("the dial is slow, but in time");
+    for fake in [&pair.a, &pair.b] {
+        fake.on_every_call(Reply::Late(TIMEOUT * 9 / 10));
+    }
+    assert_eq!(clerk.lock("x").await, Ok(true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dial_that_hangs_is_repeated() {
+    let mut pair = Pair::up().await;
+    pair.servers = "memory:a".parse().expect("a list");
+    let network = Distant::new(&pair.network, |_, dial| TIMEOUT * u32::from(dial < 2));
+    let (clerk, elapsed) = timed(pair.builder().network(network).connect()).await;
+    assert!(
+        clerk.is_ok() && is_about(elapsed, 2 * DIAL_TIMEOUT),
+        "{elapsed:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_clerk_does_not_fail_over_to_another_cluster() {
+    let pair = Pair::up().await;
+    pair.a.advertise(1, 0, &[]);
+    pair.b.advertise(2, 0, &[]);
+    let network = Distant::new(&pair.network, |_, _| 3 * HEDGE_DELAY);
+    let clerk = pair.builder().network(network).connect_lazily();
+    pair.a.on_every_call(Reply::Never);
+    let locked = clerk.expect("valid options").lock("x").await;
+    let reason = reason(locked.expect_err("a mix"));
+    assert!(matches!(reason, Unavailable::MixedClusters(_)), "{reason}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_learns_of_a_grant_by_the_next_leader_within_three_seconds_whatever_its_lease() {
+    let hangs: fn(&Fake) = |leader| leader.on_session(Reply::Never);
+    // It still holds polls, but confirms nothing.
+    let is_cut_off: fn(&Fake) = |leader| leader.on(Kind::KeepAlive, Reply::No(Refusal::NotReady));
+    for fault in [hangs, is_cut_off] {
+        for lease in [7, 10, 60, 3_600].map(Duration::from_secs) {
+            for after in [100, 1_900, 2_100, 2_600].map(Duration::from_millis) {
+                let pair = Pair::up().await;
+                let clerk = pair.builder().lease(lease).connect().await;
+                let clerk = clerk.expect("answered");
+                pair.a.on_acquires([Acquired::Queued]);
+                let waiter = tokio::spawn(async move { clerk.acquire("x").await });
+                sleep(after).await;
+                fault(&pair.a);
+                for _ in 0..2 {
+                    // Its revisions continue those of the former leader.
+                    pair.b.tell(0, 7, false);
+                }
+                let (granted, late) = timed(waiter).await;
+                let _guard = granted.expect("no panic").expect("granted");
+                assert!(
+                    late < Duration::from_secs(3),
+                    "{lease:?}, {after:?}: {late:?}"
+                );
+            }
+        }
+    }
+}
