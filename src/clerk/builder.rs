@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::Clerk;
 use super::call::{clamp, expect_runtime};
-use super::error::ConnectError;
+use super::error::{ConnectError, Unavailable};
 use super::server_list::ServerList;
 use super::shared::{Shared, keep_session};
 use crate::config::{CALL_TIMEOUT, HEDGE_DELAY, LEASE};
@@ -52,6 +52,14 @@ impl Clerk {
     /// Returns a builder for a clerk with other timeouts, or on another network.
     pub fn builder(servers: Servers) -> ClerkBuilder {
         ClerkBuilder::new(servers)
+    }
+
+    /// Connects a lazy clerk within `limit`, or within its timeout if that is shorter.
+    #[doc(hidden)]
+    pub async fn connect_within(&self, limit: Duration) -> Result<(), Unavailable> {
+        let after = limit.min(self.shared.timeout);
+        let session = self.shared.session(Instant::now() + after).await;
+        session.map(drop).map_err(|error| error.unavailable(after))
     }
 }
 
@@ -188,11 +196,8 @@ impl ClerkBuilder {
     /// Safe.
     pub async fn connect(self) -> Result<Clerk, ConnectError> {
         let clerk = self.connect_lazily()?;
-        let after = clerk.shared.timeout;
-        match clerk.shared.session(Instant::now() + after).await {
-            Ok(_) => Ok(clerk),
-            Err(error) => Err(error.unavailable(after).into()),
-        }
+        clerk.connect_within(clerk.shared.timeout).await?;
+        Ok(clerk)
     }
 
     /// Creates a clerk without connecting, and returns at once.

@@ -85,20 +85,19 @@ pub(crate) struct Cli {
     pub(super) client: ClientOptions,
     #[command(flatten)]
     pub(super) tls: ClientTlsOptions,
-    /// How long to try before giving up
+    /// Timeout for the servers; default: 10s
     ///
     /// In `lockc shell`, for each command.
     #[arg(
         long,
         value_name = "DURATION",
         env = "LOCK_TIMEOUT",
-        default_value = "10s",
         value_parser = options::duration,
         allow_hyphen_values = true,
         global = true,
         help_heading = options::GLOBAL
     )]
-    pub(super) timeout: Duration,
+    pub(super) timeout: Option<Duration>,
     #[command(subcommand)]
     pub(super) command: Command,
 }

@@ -42,6 +42,7 @@ use super::signals::StopSignals;
 use super::view::status::ClusterStatus;
 use super::view::table::terminal_width;
 use lockservice::clerk::ServerReport;
+use lockservice::config::CALL_TIMEOUT;
 use lockservice::service::Verb;
 use lockservice::types::LockName;
 
@@ -75,7 +76,8 @@ async fn run(cli: Cli) -> Exit {
             return Exit::Usage;
         }
     };
-    let client = LazyClient::new(cluster, cli.timeout);
+    let timeout = cli.timeout.unwrap_or(CALL_TIMEOUT);
+    let client = LazyClient::new(cluster, timeout);
     match cli.command {
         Command::Lock { name } => once(client, Verb::Lock, name).await,
         Command::Unlock { name } => once(client, Verb::Unlock, name).await,
@@ -87,15 +89,18 @@ async fn run(cli: Cli) -> Exit {
         Command::Watch(options) => locks::watch(client, &options).await,
         Command::Elect(options) => locks::elect(client, &options).await,
         Command::Status { json } => status(client, json).await,
-        Command::Health(options) => health::health(&client.cluster, cli.timeout, options).await,
+        Command::Health(options) => health::health(&client.cluster, timeout, options).await,
         Command::Top(options) => top::top(client, &options).await,
         Command::Members(options) => members::run(client.cluster, client.timeout, options).await,
         Command::Access(options) => access::run(options).await,
         Command::Whoami => access::whoami(client).await,
         Command::Cert(options) => cert::run(&client.cluster.servers, options).await,
-        Command::Bench(options) => bench::run(&client.cluster, cli.timeout, &options).await,
+        Command::Bench(options) => bench::run(&client.cluster, timeout, &options).await,
         Command::Torture(options) => torture::run(&client.cluster, client.timeout, options).await,
-        Command::Run(options) => run::run(&client.cluster, cli.timeout, options).await,
+        Command::Run(mut options) => {
+            options.has_timeout = cli.timeout.is_some();
+            run::run(&client.cluster, timeout, options).await
+        }
         Command::Completions { shell } => {
             exit_after(complete::print_script(Cli::command(), shell), Exit::Yes)
         }

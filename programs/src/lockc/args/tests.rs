@@ -13,8 +13,8 @@ fn the_command_line_is_sound() {
 
 #[test]
 fn the_default_timeout_is_that_of_the_library() {
-    let cli = parse("lockc shell").expect("it parses");
-    assert_eq!(cli.timeout, lockservice::config::CALL_TIMEOUT);
+    let default = format!("default: {:?}", lockservice::config::CALL_TIMEOUT);
+    assert!(help("lockc --help").contains(&default));
 }
 
 #[test]
@@ -25,7 +25,7 @@ fn options_stand_before_or_after_the_command() {
     ] {
         let cli = parse(line).expect("it parses");
         assert_eq!(cli.cluster.servers.to_string(), "a:1,b:2");
-        assert_eq!(cli.timeout, Duration::from_secs(2));
+        assert_eq!(cli.timeout, Some(Duration::from_secs(2)));
         assert!(matches!(cli.command, Command::Lock { name } if name.as_str() == "x"));
     }
 }

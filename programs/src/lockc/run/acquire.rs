@@ -23,6 +23,9 @@ pub(super) async fn acquire(
     options: &RunOptions,
     begun: Instant,
 ) -> Result<Option<LockGuard>, AcquireError> {
+    if let Some(limit) = options.connect_limit() {
+        clerk.connect_within(limit).await?;
+    }
     let deadline = options.wait.and_then(|wait| begun.checked_add(wait));
     loop {
         match acquire_by(clerk, options, deadline).await {

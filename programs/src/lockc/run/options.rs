@@ -23,6 +23,10 @@ const LONGEST_GRACE_IN_LEASE: u32 = 2;
 /// The exit code if others hold the lock, as for flock(1).
 const CONFLICT: u8 = 1;
 
+/// The shortest time to connect, however short the wait for the lock. Twice the default
+/// `--peer-timeout`: by then, the backup of a dead server answers.
+const SHORTEST_CONNECT: Duration = Duration::from_secs(2);
+
 /// The options of `lockc run`.
 #[derive(Debug, Args)]
 pub(in crate::lockc) struct RunOptions {
@@ -83,6 +87,9 @@ pub(in crate::lockc) struct RunOptions {
     /// The session that this program runs inside
     #[arg(long, env = "LOCK_SESSION", hide = true, default_value = "")]
     outer: Outer,
+    /// Whether the user has set `--timeout`.
+    #[arg(skip)]
+    pub(in crate::lockc) has_timeout: bool,
     /// The command, and its arguments
     #[arg(
         value_name = "COMMAND",
@@ -166,6 +173,13 @@ impl RunOptions {
     /// The session that this program runs inside, if any.
     pub(super) const fn outer(&self) -> Option<SessionId> {
         self.outer.0
+    }
+
+    /// How long to try to connect: not much longer than to wait for the lock, unless the user has
+    /// set a timeout. Later steps always get the whole timeout, as the lock may be granted by then.
+    pub(super) fn connect_limit(&self) -> Option<Duration> {
+        let wait = self.nonblock.then_some(Duration::ZERO).or(self.wait)?;
+        (!self.has_timeout).then(|| wait.max(SHORTEST_CONNECT))
     }
 
     /// Whether to wait for the lock.

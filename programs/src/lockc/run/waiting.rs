@@ -58,7 +58,9 @@ pub(super) async fn tell(clerk: &Clerk, name: &LockName) -> Infallible {
 ///
 /// Safe.
 pub(super) async fn refusal(clerk: &Clerk, name: &LockName, exit: u8, is_chosen: bool) -> String {
-    let seen = clerk.show(name.as_str()).await.ok();
+    // The outcome is known, so the name of the holder is not worth a long wait.
+    let shown = timeout(EVERY, clerk.show(name.as_str())).await;
+    let seen = shown.ok().and_then(Result::ok);
     let hint = if is_chosen {
         ""
     } else {

@@ -94,3 +94,19 @@ async fn no_command_waits_out_its_timeout_for_a_first_server_that_hangs() {
     let engines = [pair.servers(), cluster.servers()].into_iter();
     join_all(engines.flat_map(|servers| commands.map(|it| check(servers, it)))).await;
 }
+
+#[tokio::test]
+async fn without_a_timeout_run_tries_to_connect_for_about_as_long_as_it_would_wait() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let nowhere = format!("unix:{}/a", directory.path().display());
+    let limits = [("-n", "2s"), ("-w0.1", "2s"), ("-w2.2", "2s 200ms")];
+    let runs = limits.map(|(wait, limit)| (lockc(&nowhere, &["run", wait, "x", "true"]), limit));
+    for (run, limit) in runs {
+        let ended = run.ended().await;
+        assert_eq!(ended.code, Some(69));
+        assert!(
+            ended.stderr.contains(&format!("within {limit};")),
+            "{ended:?}"
+        );
+    }
+}
