@@ -22,7 +22,7 @@ pub(super) const ACCESS: &str = "Access policy";
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = TLS)]
 pub(super) struct TlsOptions {
-    /// This program's certificate (PEM), for TLS
+    /// TLS certificate (PEM)
     ///
     /// Every connection then uses TLS. It needs --tls-key and --tls-ca too. `lockc cert init` makes
     /// certificates.
@@ -33,7 +33,7 @@ pub(super) struct TlsOptions {
         global = true
     )]
     cert: Option<PathBuf>,
-    /// The private key of the certificate, which no other user may read
+    /// Private key (PEM); must not be readable by other users
     #[arg(
         long = "tls-key",
         value_name = "FILE",
@@ -41,7 +41,7 @@ pub(super) struct TlsOptions {
         global = true
     )]
     key: Option<PathBuf>,
-    /// The certificates of the CAs to trust
+    /// Trusted CA certificates (PEM)
     #[arg(
         long = "tls-ca",
         value_name = "FILE",

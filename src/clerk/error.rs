@@ -98,7 +98,7 @@ pub enum ConnectError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The name is no lock name. The operation has not happened.
+    /// The name is not a valid lock name. The operation has not happened.
     #[error(transparent)]
     InvalidName(#[from] NameError),
     /// The servers did not answer, or could not take the call.
@@ -123,7 +123,7 @@ pub enum CallError {
     SessionLost,
     /// The lock is owned by a session, and only its guard releases it.
     #[error(
-        "the lock is owned: only its owner releases it; the operation {}",
+        "the lock is owned: only its owner can release it; the operation {}",
         if *.may_have_happened { "may have happened" } else { "has not happened" }
     )]
     Owned {
@@ -160,7 +160,7 @@ impl CallError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InspectError {
-    /// The name is no lock name.
+    /// The name is not a valid lock name.
     #[error(transparent)]
     InvalidName(#[from] NameError),
     /// The servers did not answer, or could not take the request.

@@ -29,34 +29,34 @@ pub enum Addr {
 #[non_exhaustive]
 pub enum AddrError {
     /// Nothing follows `unix:` or `memory:`.
-    #[error("`{0}` names nothing: an address is HOST:PORT or unix:PATH")]
+    #[error("`{0}` is incomplete: expected HOST:PORT or unix:PATH")]
     Empty(String),
     /// The address is a URL.
-    #[error("`{0}` is a URL: an address is HOST:PORT or unix:PATH, without a scheme")]
+    #[error("`{0}` is a URL: expected HOST:PORT or unix:PATH, without a scheme")]
     Url(String),
     /// A TCP address has no host or no port.
-    #[error("`{0}` is not an address: an address is HOST:PORT or unix:PATH")]
+    #[error("`{0}` is not an address: expected HOST:PORT or unix:PATH")]
     NoPort(String),
     /// The text after the last colon is not a port.
-    #[error("`{0}` has no valid port: a port is a number from 0 to 65535")]
+    #[error("`{0}` has no valid port: expected a number from 0 to 65535")]
     BadPort(String),
     /// The host has colons, or brackets around anything but an IPv6 address.
-    #[error("`{0}` has no valid host: an IPv6 address is written in brackets, as in [::1]:5100")]
+    #[error("`{0}` has no valid host: an IPv6 address must be in brackets, as in [::1]:5100")]
     BadHost(String),
     /// The list is empty.
     #[error("the list of servers is empty: expected addresses separated by commas")]
     TooFew(String),
     /// The list has more than ten servers.
-    #[error("a list names at most {MAX_SERVERS} servers")]
+    #[error("too many servers: expected at most {MAX_SERVERS}")]
     TooMany,
     /// Two of the servers have the same address.
     #[error("two servers of the list have the address `{0}`")]
     SameTwice(Addr),
     /// Port 0 means any free port, so no client could reach the server.
-    #[error("`{0}` has port 0, which is any free port: a list of servers has the ports to reach")]
+    #[error("`{0}` has port 0: expected the port on which the server listens")]
     AnyPort(Addr),
     /// The address has a comma, which separates the addresses of a list.
-    #[error("the address `{0}` has a comma in it")]
+    #[error("the address `{0}` must not contain a comma")]
     Comma(Addr),
 }
 
@@ -225,8 +225,8 @@ mod tests {
         assert!(refused("").contains("HOST:PORT or unix:PATH"));
         assert!(refused("localhost").contains("HOST:PORT or unix:PATH"));
         assert!(refused(":5100").contains("HOST:PORT or unix:PATH"));
-        assert!(refused("unix:").contains("names nothing"));
-        assert!(refused("memory:").contains("names nothing"));
+        assert!(refused("unix:").contains("is incomplete"));
+        assert!(refused("memory:").contains("is incomplete"));
         assert!(refused("localhost:").contains("port"));
         assert!(refused("localhost:65536").contains("port"));
         assert!(refused("localhost:+80").contains("port"));

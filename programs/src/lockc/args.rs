@@ -26,7 +26,7 @@ Examples:
   lockc run jobs/nightly -- ./nightly       wait for it, run the job, release it
   lockc run -n jobs/nightly -- ./nightly    only if nobody else runs it
   lockc show jobs/nightly                   who holds it, and who waits
-  lockc status                              can a server be lost now?";
+  lockc status                              check the health of the servers";
 
 const MORE_HELP: &str = "
   lockc elect leaders/mail                  be the leader until interrupted
@@ -35,23 +35,22 @@ const MORE_HELP: &str = "
   lockc lock -- -odd-name                   a name that begins with a hyphen
   lockc status --json | jq .whole
   printf 'acquire a\\nrelease a\\n' | lockc shell
-  lockc torture --duration 5m               is every answer right?
+  lockc torture --duration 5m               check linearizability under load
 
 Exit codes:
-  0    yes: granted, released; show: held; why: no deadlock; elect: resigned;
-       status: a server answered; torture: every answer was right
-  1    no: held by someone, or not held; why: a deadlock; elect: stopped before
-       it was elected; torture: an answer was wrong
-  2    the command line is wrong
-  69   no server could answer in time; shell: none answered any of its commands
+  0    success; show: held; why: no cycle found; elect: resigned;
+       status: a server responded; torture: no violation
+  1    already held, or not held; why: possible deadlock; elect: interrupted
+       before it was elected; torture: a violation
+  2    usage error
+  69   no server responded in time; shell: to none of its commands
   70   internal error
-  74   the answer could not be written, for example to a full disk; or its
-       reader had gone, and a lock is now held or free: stderr says which
+  74   the output could not be written; if a lock changed, stderr says how
   75   elect: the leadership was lost; run: the lock was lost while the command
        ran
-  77   the access policy of the servers denies it
+  77   denied by the access policy
 
-lockc run ends as its command does; `lockc run --help` lists its own codes.
+lockc run exits as its command does; `lockc run --help` lists its own codes.
 A duration is written 500ms, 2s or 1m, or in seconds without a unit: 30 or 0.5.";
 
 const RUN_EXAMPLES: &str = "\
@@ -60,16 +59,16 @@ Examples:
   lockc run -n jobs/nightly -- ./nightly     fail if others hold the lock
   lockc run -w 30 jobs/nightly -- ./nightly  wait for at most 30 seconds
   lockc run -E 75 -n a -- ./b                exit with 75 if others hold it
-  lockc run -s db/schema -- ./read           hold it with others that share it
+  lockc run -s db/schema -- ./read           hold a shared lock
   lockc run --permits 3 api/calls -- ./call  run at most three at a time
   lockc run a -- sh -c 'one; two'            several commands
 
 Everything after `--` is the command and its arguments.";
 
-/// The client of the lock service
+/// Command-line client for lockservice
 ///
-/// It asks the server that answers. Each operation executes at most once, however often it is
-/// retried.
+/// It fails over between servers automatically. Each operation executes at most once, however often
+/// it is retried.
 #[derive(Debug, Parser)]
 #[command(
     name = "lockc",
@@ -107,62 +106,62 @@ pub(super) enum Command {
     /// Run a command while a lock is held
     ///
     /// Waits for its turn, runs the command while it holds the lock, and releases the lock when the
-    /// command has ended. Exits with the command's code, or dies of the signal that ended the
-    /// command, which shells report as 128 plus the signal's number. On a terminal it shows what it
-    /// waits for. The command's environment has `LOCK_NAME`, `LOCK_TOKEN` (the fencing token) and
+    /// command exits. Exits with the command's code, or dies of the signal that ended the command,
+    /// which shells report as 128 plus the signal's number. On a terminal it shows what it waits
+    /// for. The command's environment has `LOCK_NAME`, `LOCK_TOKEN` (the fencing token) and
     /// `LOCK_SESSION`.
     ///
-    /// The lock is lost if the servers cannot be reached for a lease. The command is ended before
-    /// others can get the lock, by SIGTERM, and by SIGKILL after the grace; also if this program is
-    /// killed or stopped. Signals are forwarded to the command's process group. Processes of that
-    /// group that outlive the command are ended as well. Processes that leave the group, as with
-    /// `setsid`, continue without the lock.
+    /// The lock is lost if the servers cannot be reached for a lease. The command is terminated
+    /// before others can get the lock (SIGTERM, then SIGKILL after the grace period), even if this
+    /// program is killed or stopped. Signals are forwarded to the command's process group.
+    /// Processes of that group that outlive the command are terminated as well. Processes that
+    /// leave the group, as with `setsid`, continue without the lock.
     ///
     /// Exit code 1, or that of -E: others hold the lock, and a line on stderr says who (none with
-    /// -E 0); 2: the command line is wrong, or the command runs inside a holder of the same lock,
-    /// and would wait for itself; 69: no server could answer in time; 75: the lock was lost while
+    /// -E 0); 2: usage error, or the command runs inside a holder of the same lock,
+    /// and would wait for itself; 69: no server responded in time; 75: the lock was lost while
     /// the command ran; 126 and 127: the command cannot be executed, or was not found.
     #[command(
         after_help = RUN_EXAMPLES,
         override_usage = "lockc run [OPTIONS] <NAME> -- <COMMAND> [ARGUMENT]..."
     )]
     Run(RunOptions),
-    /// Lock without an owner, and do not wait: prints true, or false if the lock was held
+    /// Take an unowned lock without waiting: prints true, or false if it is held
     ///
-    /// The lock stays held when this program ends, until anybody runs `lockc unlock`. To hold a
+    /// The lock stays held when this program exits, until anybody runs `lockc unlock`. To hold a
     /// lock while a command runs, use `lockc run`.
     Lock {
-        /// The lock: 1 to 1,024 bytes of UTF-8
+        /// Lock name: 1 to 1,024 bytes of UTF-8
         name: LockName,
     },
     /// Unlock an unowned lock: prints true, or false if it was free already
     Unlock {
-        /// The lock: 1 to 1,024 bytes of UTF-8
+        /// Lock name: 1 to 1,024 bytes of UTF-8
         name: LockName,
     },
-    /// Show which locks are held, by whom, and how many wait
+    /// List held locks with their holders and number of waiters
     ///
     /// Prints a row for each holder, at most 256 for one lock, sorted by name. HOLDER is the name
-    /// of the holder's session, or the beginning of its client's id and the session's number; for
+    /// of the holder's session, or a prefix of its client id and the session's number; for
     /// an unowned lock it is nobody. A lock that is taken or released meanwhile may be missing.
     Ls(LsOptions),
-    /// Show who holds a lock, and who waits for it
+    /// Show the holders and waiters of a lock
     ///
     /// Prints the holders, each with its token and the time of the grant (by the servers' clock;
-    /// how long ago is by the clock here), then the queue in its order; at most 256 in all. Exit
+    /// how long ago is by the local clock), then the queue in its order; at most 256 in all. Exit
     /// code 0 if the lock is held, 1 if it is free.
     Show(ShowOptions),
-    /// Show who waits for whom, and name a deadlock
+    /// Show the wait-for graph of a lock, and possible deadlocks
     ///
     /// Goes from the lock to its holders, to the locks that their sessions wait for, and so on.
-    /// Exit code 1 if they form a cycle, 0 if not. A cycle is a deadlock: it ends when one of the
-    /// sessions gives up, or when one of the locks is broken.
+    /// Exit code 1 if they form a cycle, 0 if none was found. If a lock has too many holders or
+    /// waiters to list, the output says that the search was inconclusive.
     ///
-    /// The servers know sessions, not the tasks in them: a session that holds a lock in one task
-    /// and waits in another may still continue. A session that waits for a lock of its own is
-    /// shown, but is no deadlock.
+    /// A cycle is only a possible deadlock. The servers know sessions, not the tasks in them: a
+    /// session that holds a lock in one task and waits in another may still continue. A session
+    /// that waits for a lock of its own is shown, but does not count as a cycle.
     Why(WhyOptions),
-    /// Take a lock from its holder: prints true if it was held by that token, false if not
+    /// Force-release a lock: prints true, or false if the token does not hold it
     ///
     /// The holder is notified, and the lock is granted to the next waiter. That does not stop the
     /// holder: only a resource that checks tokens refuses its late writes. For an unowned lock, use
@@ -174,13 +173,12 @@ pub(super) enum Command {
     /// between. The first lines are the locks that are held. Events: granted, ended (released,
     /// broken, or lease expired: an inspection cannot tell which), queued, left (the queue), and
     /// for unowned locks locked and unlocked. While no server answers, it reports that on stderr
-    /// and continues. It ends with exit code 0 when it is interrupted, or when the reader of its
-    /// output has gone.
+    /// and continues. It exits with 0 when it is interrupted, or when its output is closed.
     Watch(WatchOptions),
-    /// Be the leader: wait for a lock, and hold it until told to stop
+    /// Campaign for leadership, and lead until interrupted
     ///
     /// Prints `leader TOKEN` when it is elected; each leader has a higher token than the last. It
-    /// resigns on SIGINT, SIGTERM and SIGHUP, and when the reader of its output has gone. Exit code
+    /// resigns on SIGINT, SIGTERM and SIGHUP, and when its output is closed. Exit code
     /// 0 if it has resigned; 1 if it was stopped before it was elected; 75 if the leadership was
     /// lost: no server answered for a lease, or the lock was broken.
     Elect(ElectOptions),
@@ -192,7 +190,7 @@ pub(super) enum Command {
     /// NAME: the same for one of N permits; a shell can hold several. elect NAME: waits to be
     /// elected, for at most --timeout, and answers with the leader's token. release NAME: releases
     /// the lock that this shell acquired last under this name, or resigns. break NAME TOKEN REASON:
-    /// like `lockc break`; this NAME must have no blanks.
+    /// like `lockc break`; this NAME must not contain spaces.
     ///
     /// ls PREFIX, show NAME and why NAME: answer with the JSON of `lockc ls --json`, and so on.
     /// watch PREFIX: answers with an array of the objects of `lockc watch --json`: the changes
@@ -202,17 +200,18 @@ pub(super) enum Command {
     /// at most 64 prefixes. Without a PREFIX, it watches all locks.
     ///
     /// Each command is answered with one line, in order: `true`, `false`, a token, JSON, or `error:
-    /// WHY`. A name or a prefix is the rest of its line, without blanks at its ends. Empty lines
-    /// are ignored. The shell ends at the end of its input, or when the reader of its answers has
-    /// gone. Exit code 0; 69 if no server answered any of its commands; 70 if the input could not
-    /// be read; 128 plus the signal's number if SIGINT, SIGTERM or SIGHUP ended it. At its end it
-    /// releases all locks that it holds. If a lock was lost meanwhile (no server answered for 10s,
-    /// or the lock was broken), its `release` reports that.
+    /// WHY`. A name or a prefix is the rest of its line, trimmed of white space. Empty lines are
+    /// ignored. The shell exits at the end of its input, or when its output is closed. Exit code 0;
+    /// 69 if no server answered any of its commands; 70 if the input could not be read; 128 plus
+    /// the signal's number if SIGINT, SIGTERM or SIGHUP ended it. On exit it releases all locks
+    /// that it holds. If a lock was lost meanwhile (no server answered for 10s, or the lock was
+    /// broken), its `release` reports that.
     Shell,
-    /// Show how each server sees itself and its peer
+    /// Show the status of all servers
     ///
-    /// The servers are whole if any one of them can be lost: one leads, and all others follow it
-    /// and are in sync. Exit code 0 if a server answered, 69 if none did.
+    /// One address is enough to find all of them. They are "whole" if they tolerate the failure of
+    /// any one: one leads, and all others follow it and are in sync. Exit code 0 if a server
+    /// answered, 69 if none did.
     Status {
         /// Print JSON
         ///
@@ -220,44 +219,44 @@ pub(super) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Show the servers and the busiest locks, again and again
+    /// Live view of servers and contended locks
     ///
-    /// `q` and Ctrl-C end it.
+    /// Press `q` or Ctrl-C to quit.
     Top(TopOptions),
-    /// Ask one server whether it serves, for health checks
+    /// Check whether one server is ready
     ///
     /// Prints its role. Exit code 0 if it answers clients; 1 if it still waits for other servers;
     /// 69 if it does not answer within the timeout. Do not restart a server for code 1.
     Health(HealthOptions),
-    /// Begin a cluster of three or five servers, and change its members
+    /// Initialize a cluster and change its members
     Members(MembersOptions),
-    /// Say who this client is in the access policy of the servers
+    /// Print this client's identity in the access policy
     ///
     /// Prints the name of its identity. Exit code 0; 1 if the policy does not know it; 69 if no
     /// server answered.
     Whoami,
-    /// Say what an access policy allows
+    /// Check an access policy, or create an access token
     #[command(subcommand_required = true)]
     Access(AccessCommand),
-    /// Make certificates for TLS
+    /// Create and revoke TLS certificates
     ///
     /// Prints what to set on each server and client.
     #[command(subcommand_required = true)]
     Cert(CertOptions),
-    /// Measure how fast the servers answer, and how much processor time they use
+    /// Measure throughput, latency and server CPU time
     ///
     /// Locks and unlocks without a pause, with a lock of its own for each call in flight; frees the
     /// locks at the end. It loads the servers as much as it can: other clients will notice.
     Bench(BenchOptions),
-    /// Load the servers, and check that every answer is right
+    /// Check linearizability under a random load
     ///
     /// Many clerks lock and unlock at random: a few hot locks that all of them use, and many cold
-    /// ones. You can kill, stop and restart servers meanwhile, one at a time: as long as
-    /// `lockc status` says that they are whole before the next failure, every answer must be right.
-    /// The locks have names that nobody else uses, and are freed at the end.
+    /// ones. You can kill, stop and restart servers meanwhile, one at a time: as long as `lockc
+    /// status` says that they are whole before the next failure, every reply must be correct. The
+    /// locks have names that nobody else uses, and are freed at the end.
     ///
-    /// Right means linearizable: each call takes effect once, at one moment between its start and
-    /// its end, and no lock is granted while it is held. Exit code 0 if every answer was right; 1
+    /// Correct means linearizable: each call takes effect once, at one moment between its start and
+    /// its end, and no lock is granted while it is held. Exit code 0 if every reply was correct; 1
     /// if one was wrong (the history file has the calls that show it); 69 if no server answered at
     /// all. Calls that failed are counted, and are not wrong. SIGINT ends it early.
     Torture(TortureOptions),
@@ -270,7 +269,7 @@ pub(super) enum Command {
     /// For fish, in ~/.config/fish/config.fish: lockc completions fish | source
     ///
     /// These three also complete the names of locks, and the command of `lockc run`. The names come
-    /// from the servers of the line or of `LOCK_SERVERS`: at most 1,000, those that can be printed.
+    /// from the servers of --servers or `LOCK_SERVERS`: at most 1,000, those that can be printed.
     /// If no server answers within a second, or `LOCK_COMPLETION_TIMEOUT`, no names are offered.
     Completions {
         /// The shell
@@ -302,7 +301,7 @@ pub(super) struct BenchOptions {
     /// Acquire and release owned locks, instead of locking and unlocking
     #[arg(long)]
     pub(super) owned: bool,
-    /// The number of clerks, each with its own connection
+    /// Number of clerks, each with its own connection
     #[arg(
         long,
         value_name = "N",
@@ -310,7 +309,7 @@ pub(super) struct BenchOptions {
         value_parser = value_parser!(u32).range(1..=10_000)
     )]
     pub(super) clerks: u32,
-    /// The number of calls that each clerk has in flight
+    /// Number of calls that each clerk has in flight
     #[arg(
         long,
         value_name = "N",
@@ -344,7 +343,7 @@ pub(super) struct BenchOptions {
 /// The options of `lockc torture`.
 #[derive(Debug, Args)]
 pub(super) struct TortureOptions {
-    /// The number of clerks, each with its own connections
+    /// Number of clerks, each with its own connections
     #[arg(
         long,
         value_name = "N",
@@ -352,7 +351,7 @@ pub(super) struct TortureOptions {
         value_parser = value_parser!(u32).range(1..=10_000)
     )]
     pub(super) clerks: u32,
-    /// The number of calls that each clerk has in flight
+    /// Number of calls that each clerk has in flight
     #[arg(
         long,
         value_name = "N",
@@ -360,7 +359,7 @@ pub(super) struct TortureOptions {
         value_parser = value_parser!(u32).range(1..=1_000)
     )]
     pub(super) in_flight: u32,
-    /// The number of locks; up to four of them are hot, and get half of the calls
+    /// Number of locks; up to four of them are hot, and get half of the calls
     #[arg(
         long,
         value_name = "N",
@@ -368,7 +367,7 @@ pub(super) struct TortureOptions {
         value_parser = value_parser!(u32).range(1..=1_000_000)
     )]
     pub(super) locks: u32,
-    /// The number of further clerks that acquire owned locks
+    /// Number of further clerks that acquire owned locks
     ///
     /// They use three locks, and check that nobody else holds the same one; the third lock has two
     /// permits, so one other may. Now and then they break a lock.
@@ -397,13 +396,13 @@ pub(super) struct TortureOptions {
         allow_hyphen_values = true
     )]
     pub(super) duration: Duration,
-    /// The beginning of the locks' names; a unique part follows
+    /// Prefix of the lock names; a unique part follows
     #[arg(long, value_name = "TEXT", default_value = "lockc-torture")]
     pub(super) prefix: String,
     /// The seed of the random calls; the default is random, and is printed
     #[arg(long, value_name = "NUMBER")]
     pub(super) seed: Option<u64>,
-    /// The file for the calls that show a wrong answer, if there is one
+    /// Where to write the history of a violation
     #[arg(long, value_name = "FILE", default_value = "lockc-torture.history")]
     pub(super) history: PathBuf,
     /// Print JSON, with latencies in microseconds

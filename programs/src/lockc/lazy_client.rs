@@ -53,7 +53,7 @@ where
 
 /// The hint for when no server runs at all.
 pub(super) const NOBODY_LISTENS: &str =
-    "no server runs there: try `lockd dev`, or name others with --servers";
+    "no server is running there: try `lockd dev`, or set --servers";
 
 fn hint(error: &Error) -> String {
     match error.unavailable() {

@@ -1,4 +1,4 @@
-//! `lockc top`: shows the servers and the busiest locks, again and again.
+//! `lockc top`: a live view of servers and contended locks.
 
 use std::cmp::Reverse;
 use std::future::pending;
@@ -29,7 +29,7 @@ const USUAL_LOCKS: usize = 20;
 /// The options of `lockc top`.
 #[derive(Debug, Args)]
 pub(super) struct TopOptions {
-    /// How often to ask the servers
+    /// Refresh interval
     #[arg(
         long,
         value_name = "DURATION",

@@ -219,7 +219,7 @@ impl ClusterStatus {
                     .to_owned()
             }
             (false, Some(false)) if !self.has_begun() => {
-                "No cluster has begun: `lockc members init` begins one.".to_owned()
+                "The cluster is not initialized: run `lockc members init`.".to_owned()
             }
             (false, Some(false)) => {
                 "The cluster does NOT serve: no member leads a majority. The locks are on \
@@ -292,7 +292,7 @@ impl ClusterStatus {
         }
         let obstacle = state.obstacle.as_ref().map(|text| escaped(text));
         if state.member.is_some() {
-            return obstacle.map(|obstacle| format!("{server} takes no part: {obstacle}"));
+            return obstacle.map(|obstacle| format!("{server} is not participating: {obstacle}"));
         }
         let others = self.servers.iter().filter(|other| other.server != *server);
         let is_alone = others.clone().all(|other| !other.reachable);
@@ -308,7 +308,7 @@ impl ClusterStatus {
                 "{server} was paused: it is unconfirmed until {others} answers it"
             )),
             None if is_alone && state.role == "starting" => Some(format!(
-                "{server} answers nobody before it has met {others}: start it, or if it is gone \
+                "{server} cannot serve until it reaches {others}: start it, or if it is gone \
                  for good, start {server} with --alone"
             )),
             None => None,

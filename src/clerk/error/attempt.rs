@@ -18,7 +18,7 @@ pub enum AttemptError {
     #[error(transparent)]
     Dial(Arc<DialError>),
     /// No connection was established in time.
-    #[error("no connection in time")]
+    #[error("connection timed out")]
     NoConnection,
     /// The server and others of the list are members of different clusters.
     #[error(transparent)]
@@ -33,7 +33,7 @@ pub enum AttemptError {
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// The connection broke before an answer came.
-    #[error("the connection broke before it answered")]
+    #[error("connection lost before the reply")]
     ConnectionLost,
     /// The server did not answer in time.
     #[error("no answer")]

@@ -11,10 +11,10 @@ use crate::types::{LockName, NameError, RetentionError};
 #[non_exhaustive]
 pub enum LossReason {
     /// The lease ended: no renewal was answered in time.
-    #[error("the lease is over: no renewal was answered in time")]
+    #[error("the lease expired: no renewal was acknowledged in time")]
     Expired,
     /// The servers no longer know the session: it expired there, or the pair lost its state.
-    #[error("the servers do not know the session any more")]
+    #[error("the session no longer exists on the servers")]
     SessionLost,
     /// The lock was broken: taken from its holder by
     /// [`Clerk::break_lock`](crate::clerk::Clerk::break_lock).
@@ -22,7 +22,7 @@ pub enum LossReason {
     Broken,
     /// The servers were partitioned, each continued alone, and the state that they kept does not
     /// have this grant. Others may hold the lock.
-    #[error("the servers had been cut off from each other, and kept the state without this grant")]
+    #[error("the servers were partitioned, and the surviving state lacks this grant")]
     Diverged,
     /// [`Clerk::close`](crate::clerk::Clerk::close) was called.
     #[error("the clerk was closed")]
@@ -37,12 +37,12 @@ pub enum LossReason {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AcquireError {
-    /// The name is no lock name.
+    /// The name is not a valid lock name.
     #[error(transparent)]
     InvalidName(#[from] NameError),
     /// [`LockRequest::permits`](crate::clerk::LockRequest::permits) was 0, which lets nobody hold
     /// the lock.
-    #[error("a lock with 0 permits lets nobody in: at least 1 is needed")]
+    #[error("the number of permits must be at least 1")]
     NoPermits,
     /// The lock was not granted within the time set by
     /// [`LockRequest::timeout`](crate::clerk::LockRequest::timeout) or
@@ -71,11 +71,11 @@ pub enum AcquireError {
     SessionLost,
     /// The lock was granted, and broken before the request was complete: before the clerk knew of
     /// the grant, or before the other locks of the same request were granted.
-    #[error("it was granted, and broken before the request was complete")]
+    #[error("the lock was granted, but broken before the request completed")]
     Ended,
     /// One of several locks was granted, and lost before the others were granted: the servers had
     /// been partitioned, and kept the state without that grant.
-    #[error("one of the locks was lost: the servers had been cut off from each other")]
+    #[error("one of the locks was lost: the servers were partitioned")]
     Diverged,
     /// [`Clerk::close`](crate::clerk::Clerk::close) was called on a clone of this clerk.
     #[error("the clerk is closed")]
@@ -100,7 +100,7 @@ impl From<LossReason> for AcquireError {
 #[non_exhaustive]
 pub enum ReleaseError {
     /// The servers say that the guard no longer held the lock. Others may have held it meanwhile.
-    #[error("the lock was not held any more")]
+    #[error("the lock was no longer held")]
     NotHeld,
     /// The guard was lost before. Others may have held the lock meanwhile.
     #[error("the lock was lost before it was released: {0}")]
@@ -112,9 +112,9 @@ pub enum ReleaseError {
     /// The servers did not answer, or could not take the request. A release is retried in the
     /// background; the lock is free when the lease ends at the latest.
     #[error("{}", reason.with(if *.may_have_happened {
-        "; the release may have happened"
+        "; the operation may have happened"
     } else {
-        "; the release has not happened yet"
+        "; the operation has not happened yet"
     }))]
     Unavailable {
         /// What went wrong.

@@ -38,7 +38,7 @@ pub(super) fn begin(session: &Arc<LeasedSession>) -> Option<AbortOnDropHandle<()
             Some(AbortOnDropHandle::new(standby))
         }
         Err(error) => {
-            tracing::warn!(%error, "no thread to renew leases: a task that blocks may lose them");
+            tracing::warn!(%error, "cannot start the renewal thread: blocking may cost a lease");
             None
         }
     }
@@ -53,7 +53,7 @@ async fn stand_by(session: Arc<LeasedSession>) {
             continue;
         }
         let mut polls = session.polls.subscribe();
-        tracing::debug!(session = %session.opened.id, "renewing for a runtime that does not run");
+        tracing::debug!(session = %session.opened.id, "renewing on the standby thread");
         tokio::select! {
             biased;
             // Its sender is in the session.

@@ -22,7 +22,7 @@ use lockservice::types::{LockName, SessionId};
 enum Deposed {
     #[error(transparent)]
     Failed(#[from] Failure),
-    #[error("{name} is held around this command, by session {holder}: it would wait for itself")]
+    #[error("{name} is held by the enclosing session {holder}: it would wait for itself")]
     WaitsForItself { name: LockName, holder: SessionId },
     #[error("cannot catch signals: {0}")]
     Signals(#[from] io::Error),

@@ -31,7 +31,7 @@ the holder, or the sessions, that it runs inside";
 /// The options of `lockc ls`.
 #[derive(Debug, Args)]
 pub(in crate::lockc) struct LsOptions {
-    /// Only those whose names begin with this
+    /// Only locks with this name prefix
     #[arg(
         value_name = "PREFIX",
         default_value = "",
@@ -47,7 +47,7 @@ pub(in crate::lockc) struct LsOptions {
 /// The options of `lockc show`.
 #[derive(Debug, Args)]
 pub(in crate::lockc) struct ShowOptions {
-    /// The lock: 1 to 1,024 bytes of UTF-8
+    /// Lock name: 1 to 1,024 bytes of UTF-8
     pub(super) name: LockName,
     /// Print JSON
     ///
@@ -69,13 +69,12 @@ pub(in crate::lockc) struct WhyOptions {
 /// The options of `lockc break`.
 #[derive(Debug, Args)]
 pub(in crate::lockc) struct BreakOptions {
-    /// The lock: 1 to 1,024 bytes of UTF-8
+    /// Lock name: 1 to 1,024 bytes of UTF-8
     pub(super) name: LockName,
-    /// The token by which it is held, as `lockc show` prints it; with another token, nothing
-    /// happens
+    /// The holder's fencing token, as `lockc show` prints it; any other token has no effect
     #[arg(long, value_name = "TOKEN", value_parser = options::token, allow_hyphen_values = true)]
     pub(super) token: Token,
-    /// The reason, for the log of the servers: up to 1,024 bytes
+    /// The reason, for the server log: up to 1,024 bytes
     #[arg(long, value_name = "WHY")]
     pub(super) reason: Reason,
 }
@@ -83,7 +82,7 @@ pub(in crate::lockc) struct BreakOptions {
 /// The options of `lockc watch`.
 #[derive(Debug, Args)]
 pub(in crate::lockc) struct WatchOptions {
-    /// Only those whose names begin with this
+    /// Only locks with this name prefix
     #[arg(
         value_name = "PREFIX",
         default_value = "",
@@ -97,7 +96,7 @@ pub(in crate::lockc) struct WatchOptions {
     /// one of a holder also "token" and "since".
     #[arg(long)]
     pub(super) json: bool,
-    /// How often to inspect the locks
+    /// Polling interval
     #[arg(
         long,
         value_name = "DURATION",
@@ -113,7 +112,7 @@ pub(in crate::lockc) struct WatchOptions {
 pub(in crate::lockc) struct ElectOptions {
     /// The lock that the leader holds: 1 to 1,024 bytes of UTF-8
     pub(super) name: LockName,
-    /// How long nobody else is elected if this machine is lost: 100ms to 1h
+    /// How long the leadership outlasts a failure of this machine: 100ms to 1h
     #[arg(
         long,
         value_name = "DURATION",
@@ -131,10 +130,10 @@ pub(in crate::lockc) struct Reason(String);
 /// Why a text is no [`Reason`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(in crate::lockc) enum ReasonError {
-    #[error("a reason must be given, for the log of the servers")]
+    #[error("a reason must be given, for the server log")]
     Empty,
     #[error(
-        "a reason has at most {} bytes, this one has {bytes}",
+        "the reason must be at most {} bytes, but has {bytes}",
         Reason::MAX_BYTES
     )]
     TooLong { bytes: usize },

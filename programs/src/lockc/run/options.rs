@@ -30,9 +30,9 @@ const SHORTEST_CONNECT: Duration = Duration::from_secs(2);
 /// The options of `lockc run`.
 #[derive(Debug, Args)]
 pub(in crate::lockc) struct RunOptions {
-    /// The lock: 1 to 1,024 bytes of UTF-8
+    /// Lock name: 1 to 1,024 bytes of UTF-8
     pub(super) name: LockName,
-    /// Fail at once if others hold the lock
+    /// Fail immediately if others hold the lock
     #[arg(short, long, conflicts_with = "wait")]
     pub(super) nonblock: bool,
     /// Fail if the lock is not granted within this many seconds; default: no limit
@@ -46,19 +46,19 @@ pub(in crate::lockc) struct RunOptions {
         allow_hyphen_values = true
     )]
     pub(super) wait: Option<Duration>,
-    /// Hold the lock together with others that hold it shared
+    /// Acquire a shared lock
     #[arg(short, long)]
     pub(super) shared: bool,
-    /// Let at most N hold the lock at once; if requests differ, the smallest number applies
+    /// Allow at most N concurrent holders; if requests differ, the smallest number applies
     #[arg(long, value_name = "N", conflicts_with = "shared")]
     pub(super) permits: Option<NonZeroU32>,
     /// Exit with this code if others hold the lock; default: 1
     ///
-    /// The command itself may exit with 1. With 0, a held lock is no failure, and nothing is
+    /// The command itself may exit with 1. With 0, a held lock is not a failure, and nothing is
     /// printed.
     #[arg(short = 'E', long, value_name = "CODE", allow_negative_numbers = true)]
     pub(super) conflict_exit_code: Option<u8>,
-    /// How long the lock stays held if this machine is lost: 100ms to 1h
+    /// How long the lock stays held if this machine fails: 100ms to 1h
     #[arg(
         long,
         value_name = "DURATION",
@@ -67,7 +67,7 @@ pub(in crate::lockc) struct RunOptions {
         allow_hyphen_values = true
     )]
     lease: humantime::Duration,
-    /// How long the command may take to end if the lock is lost; default: a fifth of the lease
+    /// Grace period for the command to exit if the lock is lost; default: a fifth of the lease
     ///
     /// It gets SIGTERM that long before the lease ends, and is killed at the end.
     #[arg(
@@ -80,8 +80,8 @@ pub(in crate::lockc) struct RunOptions {
     /// Keep the lock held for at least this long after the grant, at most a day
     ///
     /// The servers do so even if the command ends earlier, or this machine is lost. This is for a
-    /// job that must run once a period, on the first of several machines that begins, although
-    /// their clocks differ. `lockc break` releases the lock earlier.
+    /// job that several machines start on the same schedule, and that must run only once despite
+    /// clock skew. `lockc break` releases the lock earlier.
     #[arg(long, value_name = "DURATION", value_parser = retention, allow_hyphen_values = true)]
     pub(super) at_least: Option<Duration>,
     /// The session that this program runs inside
@@ -137,7 +137,7 @@ pub(super) struct Terms {
 /// The grace is so long that a command would be ended although renewals are in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "--grace {} is too long for --lease {}: it may be half of it",
+    "--grace {} is too long for --lease {}: it must be at most half of it",
     humantime::format_duration(self.0.grace),
     humantime::format_duration(self.0.lease)
 )]
@@ -145,7 +145,7 @@ pub(super) struct GraceError(Terms);
 
 /// There is no name before the command, as in `lockc run -- make test`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the name of the lock comes before `--`: lockc run NAME -- COMMAND")]
+#[error("the lock name must come before `--`: lockc run NAME -- COMMAND")]
 pub(super) struct NoNameError;
 
 impl RunOptions {

@@ -51,7 +51,7 @@ fn a_wrong_value_is_told_in_the_words_of_the_option() {
             "write 500ms, 2s or 1m, or seconds: 2",
         ),
         ("log = \"xml\"", "[possible values: text, json]"),
-        ("listen = \"\"", "an address is HOST:PORT or unix:PATH"),
+        ("listen = \"\"", "expected HOST:PORT or unix:PATH"),
         ("servers = [\"a:1\", \"a:1\"]", "'servers'"),
         ("listen = [1]", "a list of texts"),
         ("listen = { port = 1 }", "a list of texts"),

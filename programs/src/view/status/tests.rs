@@ -357,7 +357,7 @@ fn a_server_that_waits_for_the_other_one_says_what_to_do() {
     let mut half = half();
     let waits = |half: &[ServerReport]| {
         let table = ClusterStatus::new(half).table(None);
-        table.contains("B answers nobody before it has met A")
+        table.contains("B cannot serve until it reaches A")
     };
     assert!(!waits(&half), "it serves");
     let status = half[1].status.as_mut().expect("it answers");
