@@ -112,21 +112,6 @@
 //! - `tls`: [`transport::Tls`](transport), encrypted connections with certificates on both sides.
 //! - `internals`: not public API. The programs and tests of this repository use it.
 
-// Without `internals`, some items of modules that are not public API have no user.
-#![cfg_attr(
-    not(feature = "internals"),
-    allow(
-        dead_code,
-        unnameable_types,
-        unreachable_pub,
-        unused_imports,
-        clippy::struct_field_names
-    )
-)]
-
-#[cfg(feature = "quorum")]
-#[doc(hidden)]
-pub mod administration;
 #[cfg(feature = "blocking")]
 pub mod blocking;
 pub mod clerk;
@@ -138,48 +123,36 @@ pub mod server;
 pub mod testkit;
 pub mod transport;
 pub mod types;
+
+// Not public API: the programs and tests of this repository use these.
+#[cfg(feature = "quorum")]
+#[doc(hidden)]
+pub mod administration;
+#[cfg(any(feature = "internals", feature = "testkit"))]
+#[doc(hidden)]
+pub mod checker;
+#[doc(hidden)]
+pub mod config;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub mod engine;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub mod machine;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub mod metrics;
+#[doc(hidden)]
+pub mod rpc;
+#[doc(hidden)]
+pub mod service;
 #[cfg(feature = "tls")]
 #[doc(hidden)]
 pub mod user_file;
 
-// Not public API: the implementation.
-#[cfg(all(feature = "testkit", not(feature = "internals")))]
-mod checker;
-#[cfg(feature = "internals")]
-#[doc(hidden)]
-pub mod checker;
-#[cfg(not(feature = "internals"))]
-mod config;
-#[cfg(feature = "internals")]
-#[doc(hidden)]
-pub mod config;
-#[cfg(all(feature = "server", not(feature = "internals")))]
-mod engine;
-#[cfg(all(feature = "server", feature = "internals"))]
-#[doc(hidden)]
-pub mod engine;
-#[cfg(all(feature = "server", not(feature = "internals")))]
-mod machine;
-#[cfg(all(feature = "server", feature = "internals"))]
-#[doc(hidden)]
-pub mod machine;
-#[cfg(all(feature = "server", not(feature = "internals")))]
-mod metrics;
-#[cfg(all(feature = "server", feature = "internals"))]
-#[doc(hidden)]
-pub mod metrics;
 mod platform;
-#[cfg(not(feature = "internals"))]
-mod rpc;
-#[cfg(feature = "internals")]
-#[doc(hidden)]
-pub mod rpc;
-#[cfg(not(feature = "internals"))]
-mod service;
-#[cfg(feature = "internals")]
-#[doc(hidden)]
-pub mod service;
 mod suspension;
+#[cfg(feature = "server")]
 mod throttle;
 
 // The client.

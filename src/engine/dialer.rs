@@ -27,7 +27,11 @@ impl Dialer {
     /// Whether it may speak for a server at one of `addresses`.
     #[cfg_attr(
         not(feature = "tls"),
-        expect(unused_variables, reason = "there is no certificate to compare with")
+        expect(
+            unused_variables,
+            clippy::needless_pass_by_value,
+            reason = "there is no certificate to compare with"
+        )
     )]
     pub(crate) fn speaks_for(&self, addresses: impl IntoIterator<Item = Addr>) -> bool {
         match &self.hosts {

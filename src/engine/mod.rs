@@ -263,7 +263,7 @@ impl Engine {
         match self {
             // A pair has only one kind of peer.
             Self::Pair(pair) => {
-                drop((purpose, dialer));
+                let _ = (purpose, dialer);
                 pair.serve_peer(number, stream, stopping).await;
             }
             #[cfg(feature = "quorum")]

@@ -15,10 +15,18 @@ mod resolve;
 #[cfg(feature = "server")]
 mod segments;
 mod servers;
+#[cfg_attr(
+    not(feature = "server"),
+    expect(dead_code, reason = "only a server asks who has connected")
+)]
 mod stream;
 mod system;
 mod tcp;
 #[cfg(feature = "tls")]
+#[cfg_attr(
+    not(feature = "server"),
+    expect(dead_code, reason = "only a server asks who has connected")
+)]
 mod tls;
 #[cfg(unix)]
 mod unix;

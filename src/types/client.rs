@@ -118,6 +118,7 @@ impl IdentityHash {
     }
 
     /// Its bytes, for a digest.
+    #[cfg(feature = "server")]
     pub(crate) const fn to_le_bytes(self) -> [u8; 4] {
         self.0.get().to_le_bytes()
     }

@@ -186,6 +186,7 @@ impl<T> Leader<T> {
     }
 
     /// Restarts the timer that has waited for a command, because that was not proposed.
+    #[cfg(feature = "quorum")]
     pub(crate) fn restart(&mut self, now: Now, machine: &Machine, command: &Command) {
         match command {
             Command::Expire { session, .. } => {
@@ -260,6 +261,7 @@ impl<T> Leader<T> {
 
 /// Whether a timer waits for this command to be applied. If it is not proposed, see
 /// [`Leader::restart`].
+#[cfg(feature = "quorum")]
 pub(crate) const fn has_timer(command: &Command) -> bool {
     matches!(
         command,

@@ -25,10 +25,11 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use rustls::pki_types::{CertificateDer, ServerName};
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
+#[cfg(feature = "server")]
+use tokio::{runtime::Handle, time::timeout};
 use tokio_rustls::TlsConnector;
 #[cfg(feature = "server")]
 use webpki::EndEntityCert;
