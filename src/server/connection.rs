@@ -112,7 +112,7 @@ pub(super) fn permit(shared: &Shared, caller: Option<&Caller>) -> Result<Permits
 }
 
 /// Logs why a connection with a bad preface was refused.
-fn log_refusal(shared: &Shared, who: &str, why: &GreetError) {
+pub(super) fn log_refusal(shared: &Shared, who: &str, why: &GreetError) {
     let kind = match why {
         // A check whether the port is open ends like this.
         GreetError::Broken(_) => {

@@ -8,6 +8,7 @@ mod secret;
 mod session;
 
 use std::fmt;
+use std::io;
 use std::sync::{Arc, OnceLock};
 
 use tarpc::trace;
@@ -17,7 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 pub use self::secret::{NoSecret, Secret};
 pub use self::session::{GatewayError, GatewaySession};
 use super::access::Caller;
-use super::connection::{Permits, log_rejection, permit};
+use super::connection::{Permits, log_refusal, log_rejection, permit};
 use super::observer::{Observer, SomeLocks, list};
 use super::rpc::ClientHandler;
 use super::{Shared, audit};
@@ -75,6 +76,11 @@ impl Gateway {
 }
 
 impl GatewayConnection {
+    /// Notes an error of the stream: a refused certificate is counted and audited.
+    pub fn failed(&self, error: io::Error) {
+        log_refusal(&self.shared, &self.who, &error.into());
+    }
+
     /// Finds out who sends a request, once it was read from the stream. A token that it shows says
     /// more than the connection, which may be that of a proxy.
     ///

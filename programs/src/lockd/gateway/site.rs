@@ -1,5 +1,6 @@
 //! What is at each address of the gateway.
 
+use std::io;
 use std::time::Duration;
 
 use hyper::body::Incoming;
@@ -75,6 +76,10 @@ impl http::Site for Locks {
 
     fn connect(&self, stream: &Stream, who: String) -> Option<GatewayConnection> {
         self.gateway.connect(stream, who)
+    }
+
+    fn failed(connection: &GatewayConnection, error: io::Error) {
+        connection.failed(error);
     }
 
     async fn answer(&self, connection: &GatewayConnection, request: Request<Incoming>) -> Answer {

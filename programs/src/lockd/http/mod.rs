@@ -6,6 +6,7 @@
 pub(super) mod answer;
 
 use std::convert::Infallible;
+use std::error::Error as _;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -57,6 +58,9 @@ pub(super) trait Site: Send + Sync + 'static {
 
     /// Admits a connection from `who`. None closes it.
     fn connect(&self, stream: &Stream, who: String) -> Option<Self::Connection>;
+
+    /// Notes that the stream of a connection has failed.
+    fn failed(_: &Self::Connection, _: io::Error) {}
 
     /// Answers a request.
     fn answer(
@@ -161,10 +165,17 @@ async fn answer_all<S: Site>(
         .header_read_timeout(HEADER_TIMEOUT);
     let serving = http.serve_connection(TokioIo::new(stream), service_fn(answer));
     let mut serving = std::pin::pin!(serving);
-    // An error is one of this connection alone, and the other side knows it too.
-    if timeout(CONNECTION_TIMEOUT, &mut serving).await.is_err() {
-        serving.as_mut().graceful_shutdown();
-        let _ = timeout(S::LONGEST_ANSWER, serving).await;
+    match timeout(CONNECTION_TIMEOUT, &mut serving).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => {
+            if let Some(cause) = error.source().and_then(|it| it.downcast_ref::<io::Error>()) {
+                S::failed(connection, io::Error::new(cause.kind(), cause.to_string()));
+            }
+        }
+        Err(_) => {
+            serving.as_mut().graceful_shutdown();
+            let _ = timeout(S::LONGEST_ANSWER, serving).await;
+        }
     }
 }
 

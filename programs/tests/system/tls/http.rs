@@ -55,6 +55,7 @@ async fn http_clients_prove_who_they_are_like_all_others() {
     pair.logs(0, "alone").await;
     assert_eq!(open(&pair, &secure, Some(&app), &[]), "201");
     assert_eq!(open(&pair, &secure, None, &token), "000", "nobody knows it");
+    pair.logs(0, "refused a connection").await;
     assert_eq!(open(&pair, &open_text, None, &[]), "403");
 
     let policy = pair.path().join("access.toml");
