@@ -215,6 +215,7 @@ fn an_excerpt_has_only_the_relevant_calls() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn long_histories_of_many_clients_are_checked_quickly() {
     for clients in [8, 32, 1_000] {
         let (operations, _) = from_a_real_lock(clients, 60_000, 1);

@@ -15,6 +15,7 @@ use lockservice::service::RoleName;
 use lockservice::testkit::{History, Pair, wait_until};
 use lockservice::types::{ServerId, View};
 
+use crate::support::edition::rounds;
 use crate::support::load::{Load, TIMEOUT, processes};
 use crate::support::one_sided::{clerk_that_reaches_only, clerk_with_lease};
 
@@ -208,8 +209,8 @@ async fn a_restarted_primary_joins_with_the_whole_state_while_clients_go_on() {
 }
 
 #[tokio::test]
-async fn a_restarted_backup_joins_with_the_state_of_50_000_locks_while_clients_go_on() {
-    rejoins_with_its_state(B, 50_000).await;
+async fn a_restarted_backup_joins_with_a_large_state_while_clients_go_on() {
+    rejoins_with_its_state(B, rounds(10_000, 50_000)).await;
 }
 
 #[tokio::test]

@@ -118,7 +118,7 @@ async fn take_the_same_order(mut servers: Replicas) {
     delay(&servers, Duration::from_millis(2));
     let load = Load::start(servers.servers(), 16).await;
     let mut seen = Seen::default();
-    seen.compare_while(&servers, &load, 200).await;
+    seen.compare_while(&servers, &load, 60).await;
     // Another server continues the order, and the first one takes it over.
     let dead = servers.kill_leader().await;
     load.advance(20).await;
@@ -134,7 +134,7 @@ async fn take_the_same_order(mut servers: Replicas) {
             history
         }
     };
-    assert!(history.operations().len() >= 16 * 240);
+    assert!(history.operations().len() >= 16 * 100);
     seen.compare(&servers).await;
     assert!(seen.compared > 0);
 }

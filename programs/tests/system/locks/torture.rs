@@ -191,6 +191,7 @@ fn without_a_server_there_is_no_verdict() {
 
 /// The script that replaces servers by those of another release, here of the same one.
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn a_rolling_upgrade_fails_no_call_and_loses_no_lock() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/upgrade");
     let programs = Path::new(env!("CARGO_BIN_EXE_lockd")).parent();
@@ -204,6 +205,7 @@ fn a_rolling_upgrade_fails_no_call_and_loses_no_lock() {
 
 /// The script that does the same from outside, for minutes.
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn the_nemesis_script_finds_nothing_wrong() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/nemesis");
     let programs = Path::new(env!("CARGO_BIN_EXE_lockd")).parent();

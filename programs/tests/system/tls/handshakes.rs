@@ -27,7 +27,7 @@ async fn case_15_thousands_of_handshakes_cause_no_failover() {
     let primary: Addr = pair.addresses[0].parse().expect("an address");
     // One that takes too long is ended, and tries again.
     let connect = async |_| while dial_as_client(&*network, &primary).await.is_err() {};
-    let clients = stream::iter(0..edition::rounds(500, 10_000)).map(connect);
+    let clients = stream::iter(0..edition::rounds(150, 10_000)).map(connect);
     clients.buffer_unordered(AT_ONCE).for_each(ready).await;
     torture.is_served().await;
     torture.end().await;
