@@ -9,7 +9,13 @@ const COLUMNS: usize = 100;
 
 /// The folders with source or pages.
 const PLACES: [&str; 7] = [
-    "src", "programs", "tests", "benches", "examples", "fuzz/src", "docs",
+    "src",
+    "programs",
+    "tests",
+    "benches",
+    "examples",
+    "fuzz/harness",
+    "docs",
 ];
 
 /// The pages at the root.

@@ -56,7 +56,7 @@ struct IdentityTable {
 #[derive(Debug, Deserialize)]
 #[serde(
     untagged,
-    expecting = "a list of `lock`, `look` and `break` is expected here, or `admin = true`"
+    expecting = "expected a list of `lock`, `look` and `break`, or `admin = true`"
 )]
 enum RoleValue {
     Flag(bool),
@@ -65,7 +65,7 @@ enum RoleValue {
 
 /// What a role allows, and the line that says so.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Rule {
+pub struct Rule {
     line: usize,
     role: String,
     pattern: LockPattern,
@@ -115,15 +115,15 @@ impl Client {
 
 /// The file of an access policy.
 #[derive(Debug)]
-pub(super) struct PolicyFile {
+pub struct PolicyFile {
     clients: BTreeMap<String, Client>,
     /// What it says, without the roles.
-    pub(super) policy: Policy,
+    pub policy: Policy,
 }
 
 /// Why the file of an access policy cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum PolicyFileError {
+pub enum PolicyFileError {
     #[error(transparent)]
     Unreadable(#[from] FileError),
     #[error("{}:{line}: {problem}", .path.display())]
@@ -138,23 +138,23 @@ pub(super) enum PolicyFileError {
 
 /// What is wrong with a line.
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub(super) enum Problem {
+pub enum Problem {
     #[error("{0}")]
     Syntax(String),
-    #[error("`{pattern}` is no lock: {source}")]
+    #[error("invalid pattern `{pattern}`: {source}")]
     Pattern {
         pattern: String,
         source: PatternError,
     },
-    #[error("{0}: `lockc access token` prints that of a token")]
+    #[error("{0}: `lockc access token` prints a token's hash")]
     Token(AccessTokenHashError),
     #[error("`{0}` needs a list of rights: `lock`, `look` or `break`")]
     NoRights(String),
-    #[error("there is no role `{0}`")]
+    #[error("unknown role `{0}`")]
     UnknownRole(String),
-    #[error("there is another identity `{0}`")]
+    #[error("duplicate identity `{0}`")]
     SameName(String),
-    #[error("there is no identity `{0}`")]
+    #[error("unknown identity `{0}`")]
     UnknownIdentity(String),
 }
 
@@ -163,7 +163,7 @@ impl PolicyFile {
         Self::parse(path, &FileKind::POLICY.read_text(path)?)
     }
 
-    pub(super) fn parse(path: &Path, text: &str) -> Result<Self, PolicyFileError> {
+    pub fn parse(path: &Path, text: &str) -> Result<Self, PolicyFileError> {
         let clients = parse(text).map_err(|(at, problem)| PolicyFileError::Invalid {
             path: path.to_owned(),
             line: Lines::of(text).number(&at),
@@ -183,7 +183,8 @@ impl PolicyFile {
     }
 
     /// The first rule that gives the identity `name` a right to a lock.
-    pub(super) fn rule(&self, name: &str, right: Right, lock: &LockName) -> Option<&Rule> {
+    #[must_use]
+    pub fn rule(&self, name: &str, right: Right, lock: &LockName) -> Option<&Rule> {
         let rules = &self.clients.get(name)?.rules;
         let allows = |rule: &&Rule| rule.rights.contains(&right) && rule.pattern.matches(lock);
         rules.iter().find(allows)
@@ -195,7 +196,7 @@ type Fault = (Range<usize>, Problem);
 
 fn parse(text: &str) -> Result<BTreeMap<String, Client>, Fault> {
     let document: Document = toml::from_str(text).map_err(|error| {
-        let problem = Problem::Syntax(error.message().to_owned());
+        let problem = Problem::Syntax(syntax_error(text, &error));
         (error.span().unwrap_or_default(), problem)
     })?;
     let lines = Lines::of(text);
@@ -271,6 +272,18 @@ fn role(
         }
     }
     Ok(role)
+}
+
+/// The message of a TOML error. Points out a space from a web page, which no editor shows.
+pub(super) fn syntax_error(text: &str, error: &toml::de::Error) -> String {
+    let number = Lines::of(text).number(&error.span().unwrap_or_default());
+    let line = text.lines().nth(number - 1).unwrap_or_default();
+    let space = line.chars().find(|it| it.is_whitespace() && !it.is_ascii());
+    let message = error.message();
+    match space.map(u32::from) {
+        Some(code) => format!("{message} (this line has a non-ASCII space, U+{code:04X})"),
+        None => message.to_owned(),
+    }
 }
 
 /// Where the lines of a text end.

@@ -6,7 +6,8 @@
 #[cfg(not(unix))]
 compile_error!("lockd and lockc need Linux or macOS; on Windows, use WSL");
 
-mod access;
+#[doc(hidden)] // for the fuzzer
+pub mod access;
 mod certificates;
 mod cluster;
 mod death;

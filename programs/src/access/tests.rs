@@ -5,10 +5,6 @@ use std::num::NonZeroU32;
 
 use super::*;
 
-#[path = "../../../fuzz/src/policy.rs"]
-#[expect(unreachable_pub, reason = "it belongs to the fuzzer")]
-mod fuzzed;
-
 const GOOD: &str = r#"
 [[identity]]
 name = "billing"
@@ -84,20 +80,17 @@ fn a_mistake_is_named_with_its_line() {
         ("\n[[identity]]\nnames = 'a'", "3: unknown field `names`"),
         (
             "[[identity]]\nname = 'a'\nroles = ['b']",
-            "3: there is no role `b`",
+            "3: unknown role `b`",
         ),
         (
             "[role.a]\n'x*' = ['see']",
-            "2: a list of `lock`, `look` and `break`",
+            "2: expected a list of `lock`, `look` and `break`",
         ),
-        (
-            "[role.a]\n'x*y' = ['lock']",
-            "2: `x*y` is no lock: a `*` can only",
-        ),
+        ("[role.a]\n'x*y' = ['lock']", "2: invalid pattern `x*y`: "),
         ("[role.a]\nx = true", "2: `x` needs a list of rights"),
         (
             "[[identity]]\nname = 'a'\n[[identity]]\nname = 'a'",
-            "4: there is another identity `a`",
+            "4: duplicate identity `a`",
         ),
         (
             "[[identity]]\nname = 'a'\nuid = [7]\n[[identity]]\nname = 'b'\nuid = [7]",
@@ -107,7 +100,7 @@ fn a_mistake_is_named_with_its_line() {
             "[[identity]]\nname = 'a'\ntoken-sha256 = [\n'12']",
             "4: a SHA-256 hash has 64 hexadecimal digits",
         ),
-        ("[quota.a]\nsessions = 7", "1: there is no identity `a`"),
+        ("[quota.a]\nsessions = 7", "1: unknown identity `a`"),
         (
             "[[identity]]\nname = 'a'\n[quota.a]\nlocks = 0",
             "4: invalid value: integer `0`, expected a nonzero u32",
@@ -119,15 +112,5 @@ fn a_mistake_is_named_with_its_line() {
     ] {
         let error = file(text).expect_err(text);
         assert!(error.starts_with(expected), "{text}: {error}");
-    }
-}
-
-/// The corpus of the fuzzer, which is beside its target.
-#[test]
-fn a_policy_allows_the_same_by_its_file_and_by_the_server() {
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus/policy");
-    let entries = fs::read_dir(corpus).expect("a corpus");
-    for entry in entries {
-        fuzzed::policy(&fs::read(entry.expect("a file").path()).expect("bytes"));
     }
 }

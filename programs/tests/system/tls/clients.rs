@@ -3,7 +3,6 @@
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
 use std::sync::Arc;
 
 use lockservice::transport::{BoxFuture, Listener, Network, Stream, SystemNetwork};
@@ -16,7 +15,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::certificates::{Ca, Identity};
-use super::fuzzed::tls_server;
 use super::pair::{HOSTS, Pair};
 use super::raw::{Oddity, client, greet};
 
@@ -242,14 +240,4 @@ async fn a_server_that_others_reach_needs_certificates_or_leave_to_do_without() 
     assert!(said.contains("--tls off"), "{said}");
     pair.start_with(0, &[&open[..], &["--tls", "off"]].concat())
         .await;
-}
-
-/// The corpus of the fuzzer, which is beside its target.
-#[test]
-fn the_first_byte_tells_tls_from_plaintext() {
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus/tls");
-    let entries = fs::read_dir(corpus).expect("a corpus");
-    for entry in entries {
-        tls_server(&fs::read(entry.expect("a file").path()).expect("bytes"));
-    }
 }

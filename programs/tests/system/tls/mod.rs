@@ -1,9 +1,5 @@
 //! TLS on real processes with real certificates: who is let in, who is not, and what they are told.
 
-#[path = "../../../../fuzz/src/tls.rs"]
-#[expect(unreachable_pub, reason = "it belongs to the fuzzer")]
-mod fuzzed;
-
 mod access;
 mod admin;
 mod certificates;

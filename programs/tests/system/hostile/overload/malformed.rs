@@ -1,19 +1,18 @@
 //! Sends a million malformed frames to live servers, as clients and as a peer: absurd contents,
-//! damaged, truncated and random. The fuzz targets have the generator (`fuzz/src/message.rs`).
+//! damaged, truncated and random. The fuzz targets have the generator (`fuzz/harness`).
 //!
 //! `LONG_TESTS=1` sends the million; without it, a few thousand.
 
-use arbitrary::{Arbitrary as _, Unstructured};
 use futures::future::join_all;
 use lockservice::config::MAX_FRAME_BYTES;
 use lockservice::rpc::{Purpose, RunId, client_transport, dial};
 use lockservice::service::{LockServiceClient, Versions};
 use lockservice::transport::{Addr, Network as _, Stream, SystemNetwork};
 use lockservice::types::{ClientId, ServerId};
+use lockservice_fuzz_harness::{Known, message};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
-use super::message::{Known, Message};
 use super::target::{Honest, TIMEOUT, Target, UNHURRIED};
 use crate::support::edition::rounds;
 
@@ -61,12 +60,12 @@ impl Noise {
         self.next() % end
     }
 
-    fn message(&mut self) -> Message {
+    fn message(&mut self, known: &Known) -> Vec<u8> {
         let length = 1 + self.below(25);
         let bytes: Vec<_> = (0..length)
             .flat_map(|_| self.next().to_be_bytes())
             .collect();
-        Message::arbitrary_take_rest(Unstructured::new(&bytes)).expect("any bytes will do")
+        message(&bytes, known)
     }
 }
 
@@ -88,7 +87,7 @@ async fn attack(addr: &Addr, purpose: Purpose, known: &Known, seed: u64, frames:
         };
         let frames = (1 + noise.below(8)).min(left);
         left -= frames;
-        let words = (0..frames).flat_map(|_| noise.message().bytes(known));
+        let words = (0..frames).flat_map(|_| noise.message(known));
         let words: Vec<_> = words.collect();
         // The server may close the connection early.
         let said = in_time("it to listen", stream.write_all(&words)).await;

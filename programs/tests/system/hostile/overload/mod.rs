@@ -2,6 +2,4 @@
 
 mod exhaustion;
 mod malformed;
-#[path = "../../../../../fuzz/src/message.rs"]
-mod message;
 mod target;

@@ -4,8 +4,7 @@ use std::path::Path;
 
 use lockservice::server::Credential;
 use lockservice::service::Right;
-
-use crate::access::{PolicyFile, PolicyFileError};
+use lockservice_programs::access::{PolicyFile, PolicyFileError};
 
 /// A policy allows the same by its file and by the server, and a mistake is on a line of the text.
 pub fn policy(data: &[u8]) {

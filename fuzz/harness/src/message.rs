@@ -4,7 +4,7 @@ use std::num::NonZeroU8;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arbitrary::Arbitrary;
+use arbitrary::{Arbitrary, Unstructured};
 use lockservice::engine::pair::protocol::{
     Frame, Introduction, PeerState, ReplicationRequest, StreamPurpose,
 };
@@ -21,11 +21,22 @@ use serde::Serialize;
 
 /// What any client can find out, and a hostile one may use.
 #[derive(Debug)]
-pub(crate) struct Known {
-    pub(crate) client: ClientId,
-    pub(crate) session: SessionId,
-    pub(crate) view: View,
-    pub(crate) op: OpNumber,
+pub struct Known {
+    /// Its own id.
+    pub client: ClientId,
+    /// A session that it has opened.
+    pub session: SessionId,
+    /// The current view.
+    pub view: View,
+    /// The last operation.
+    pub op: OpNumber,
+}
+
+/// Turns random bytes into a message, as it is sent.
+#[must_use]
+pub fn message(noise: &[u8], known: &Known) -> Vec<u8> {
+    let message = Message::arbitrary_take_rest(Unstructured::new(noise));
+    message.expect("any bytes will do").bytes(known)
 }
 
 /// What is sent on a connection after its preface.

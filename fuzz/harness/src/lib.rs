@@ -1,19 +1,25 @@
 //! The fuzz targets. Each takes an input, and panics if it shows a bug.
 //!
-//! `tests/corpus.rs` of the main package includes this file and replays the corpus through
-//! it, so nothing here may need more than that package's dev-dependencies.
+//! cargo-fuzz calls them on nightly, and the tests of the programs replay the corpus on stable.
+
+#![expect(clippy::missing_panics_doc, reason = "a panic is how a target reports")]
 
 mod conversation;
 mod false_server;
 mod frames;
 mod message;
+mod policy;
 mod preface;
 mod text;
+mod tls;
 
 pub use self::conversation::conversation;
 pub use self::frames::frames;
+pub use self::message::{Known, message};
+pub use self::policy::policy;
 pub use self::preface::preface;
 pub use self::text::{addresses, names};
+pub use self::tls::tls_server;
 
 /// Runs `future` on a paused clock, which advances whenever all tasks are idle.
 fn block_on<T>(future: impl Future<Output = T>) -> T {

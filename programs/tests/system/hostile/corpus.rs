@@ -4,12 +4,10 @@
 use std::fs;
 use std::path::Path;
 
-#[path = "../fuzz/src/lib.rs"]
-#[expect(unreachable_pub, reason = "it is a library to the fuzzer")]
-mod targets;
+use lockservice_fuzz_harness as targets;
 
 fn replay(name: &str, target: fn(&[u8])) {
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus");
+    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus");
     let entries = fs::read_dir(corpus.join(name)).expect("each target has a corpus");
     let mut paths: Vec<_> = entries.map(|entry| entry.expect("a file").path()).collect();
     paths.sort();
@@ -39,6 +37,16 @@ fn names_are_checked_wherever_they_come_from() {
 #[test]
 fn addresses_are_written_as_they_are_read() {
     replay("addresses", targets::addresses);
+}
+
+#[test]
+fn a_policy_allows_the_same_by_its_file_and_by_the_server() {
+    replay("policy", targets::policy);
+}
+
+#[test]
+fn the_first_byte_tells_tls_from_plaintext() {
+    replay("tls", targets::tls_server);
 }
 
 #[test]
