@@ -12,6 +12,7 @@ use rcgen::{
 };
 use time::{Duration, OffsetDateTime};
 
+use crate::platform::disable_core_dumps;
 use lockservice::transport::{TlsFiles, serial_number};
 use lockservice::user_file::{FileError, FileKind};
 
@@ -36,9 +37,9 @@ pub(super) enum Subject<'a> {
 /// Why no certificate was made.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CertificateError {
-    #[error("{} is there already, and nothing is overwritten", .path.display())]
+    #[error("{} already exists, and was not overwritten", .path.display())]
     Exists { path: PathBuf },
-    #[error("`{name}` is the name of other files there")]
+    #[error("the name `{name}` is reserved")]
     Reserved { name: String },
     #[error("cannot write {}: {source}", .path.display())]
     Unwritable { path: PathBuf, source: io::Error },
@@ -46,9 +47,9 @@ pub(super) enum CertificateError {
     Unreadable(#[from] FileError),
     #[error("{} has no CA from `lockc cert init`: {source}", .dir.display())]
     NoCa { dir: PathBuf, source: FileError },
-    #[error("{} has a malformed certificate or none: expected PEM", .path.display())]
+    #[error("{} is empty or malformed: expected PEM, as `lockc cert` writes it", .path.display())]
     Malformed { path: PathBuf },
-    #[error("no certificate can be made for `{subject}`: {source}")]
+    #[error("cannot issue a certificate for `{subject}`: {source}")]
     Failed {
         subject: String,
         source: rcgen::Error,
@@ -64,7 +65,7 @@ pub(super) struct Authority {
 impl Authority {
     /// Makes a new CA, and the directory if there is none.
     pub(super) fn create(dir: &Path) -> Result<Self, CertificateError> {
-        leave_no_core_dump();
+        disable_core_dumps();
         if !dir.is_dir() {
             let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
             made.map_err(|source| CertificateError::Unwritable {
@@ -87,14 +88,14 @@ impl Authority {
 
     /// Opens the CA that [`create`](Self::create) has made.
     pub(super) fn open(dir: &Path) -> Result<Self, CertificateError> {
-        leave_no_core_dump();
+        disable_core_dumps();
         let path = files(dir, CA).key;
         let key = FileKind::KEY.read_text(&path);
         let key = key.map_err(|source| CertificateError::NoCa {
             dir: dir.to_owned(),
             source,
         })?;
-        let key = KeyPair::from_pem(&key).map_err(failed(CA))?;
+        let key = KeyPair::from_pem(&key).map_err(|_| CertificateError::Malformed { path })?;
         Ok(Self {
             dir: dir.to_owned(),
             issuer: Issuer::new(ca(&key), key),
@@ -214,20 +215,6 @@ fn check_name(name: &str) -> Result<(), CertificateError> {
         return Err(CertificateError::Reserved { name });
     }
     Ok(())
-}
-
-/// From now on, this process leaves no core dump, which would have its keys and tokens.
-pub(super) fn leave_no_core_dump() {
-    use rustix::process;
-    // Linux ignores the limit if it pipes core dumps to a program.
-    #[cfg(target_os = "linux")]
-    let _ = process::set_dumpable_behavior(process::DumpableBehavior::NotDumpable);
-    #[cfg(not(target_os = "linux"))]
-    {
-        let mut limit = process::getrlimit(process::Resource::Core);
-        limit.current = Some(0);
-        let _ = process::setrlimit(process::Resource::Core, limit);
-    }
 }
 
 /// Replaces a file at once, so that servers never read a part of it.

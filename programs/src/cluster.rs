@@ -6,8 +6,9 @@ use std::sync::Arc;
 use clap::Args;
 use clap::builder::BoolishValueParser;
 
-use crate::certificates::{CertificateError, leave_no_core_dump};
+use crate::certificates::CertificateError;
 use crate::options::GLOBAL;
+use crate::platform::disable_core_dumps;
 use lockservice::clerk::{Clerk, ClerkBuilder};
 use lockservice::transport::{Network, Servers, SystemNetwork, Tls, TlsError, TlsFiles};
 use lockservice::types::SessionName;
@@ -53,7 +54,7 @@ pub(super) struct TlsOptions {
 
 /// Reads certificates, keys and tokens by `read`.
 pub(super) fn load(read: impl FnOnce() -> Result<Tls, TlsError>) -> Result<Tls, TlsError> {
-    leave_no_core_dump();
+    disable_core_dumps();
     read()
 }
 
@@ -77,7 +78,7 @@ pub(super) struct ClientTlsOptions {
 }
 
 impl ClientTlsOptions {
-    fn load(&self) -> Result<Option<Tls>, TlsOptionError> {
+    pub(super) fn load(&self) -> Result<Option<Tls>, TlsOptionError> {
         let Some(token) = &self.access_token else {
             let files = self.certificate.files()?;
             return Ok(files.map(|files| load(|| Tls::new(files))).transpose()?);

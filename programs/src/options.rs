@@ -37,7 +37,7 @@ pub(super) struct ClusterOptions {
 pub(super) enum DurationError {
     #[error("{0}; write 500ms, 2s or 1m, or seconds: 2")]
     Malformed(#[from] humantime::DurationError),
-    #[error("a duration is not negative; write 500ms, 2s or 1m, or seconds: 2")]
+    #[error("the duration must not be negative; write 500ms, 2s or 1m, or seconds: 2")]
     Negative,
     #[error("it must be from 1ms to 365days")]
     OutOfRange,
@@ -68,7 +68,7 @@ pub(super) fn span(text: &str) -> Result<Duration, DurationError> {
 
 /// A text is no token.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a token is a whole number, as `lockc show` prints it")]
+#[error("the token must be a whole number, as `lockc show` prints it")]
 pub(super) struct TokenError;
 
 /// Parses a token.
@@ -96,9 +96,9 @@ pub(super) fn lease(text: &str) -> Result<humantime::Duration, LeaseTextError> {
 pub(super) enum AddressError {
     #[error(transparent)]
     Malformed(#[from] AddrError),
-    #[error("`{0}` is in another process: an address is HOST:PORT or unix:PATH")]
+    #[error("`{0}` is an in-memory address: expected HOST:PORT or unix:PATH")]
     InMemory(Addr),
-    #[error("it has {bytes} bytes: no address is that long")]
+    #[error("the address has {bytes} bytes, expected at most {LONGEST_ADDRESS}")]
     TooLong { bytes: usize },
 }
 

@@ -97,8 +97,8 @@ mod tests {
                 "lockc --timeout soon ls",
                 "write 500ms, 2s or 1m, or seconds: 2",
             ),
-            ("lockc --timeout -1 ls", "a duration is not negative"),
-            ("lockc --timeout -1s ls", "a duration is not negative"),
+            ("lockc --timeout -1 ls", "must not be negative"),
+            ("lockc --timeout -1s ls", "must not be negative"),
             (
                 "lockc break a --token abc --reason b",
                 "as `lockc show` prints it",
@@ -110,7 +110,7 @@ mod tests {
             ("lockc torture --seed x", "it must be a whole number"),
             ("lockc torture --clerks x", "it must be a whole number"),
             ("lockc torture --clerks 0", "1..=10000"),
-            ("lockc watch --every -1s", "a duration is not negative"),
+            ("lockc watch --every -1s", "must not be negative"),
             (
                 "lockd primary --max-locks many",
                 "it must be a whole number",
@@ -119,10 +119,7 @@ mod tests {
                 "lockd primary --max-locks 99999999999999999999",
                 "out of range",
             ),
-            (
-                "lockd primary --peer-timeout -1s",
-                "a duration is not negative",
-            ),
+            ("lockd primary --peer-timeout -1s", "must not be negative"),
             ("lockd primary --busy-poll 60", "write 500us"),
         ] {
             let message = message(line);

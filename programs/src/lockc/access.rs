@@ -25,20 +25,20 @@ pub(in crate::lockc) struct AccessCommand {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Say whether a policy allows something, and by which line
+    /// Check whether a policy allows an operation, and print the rule
     ///
-    /// It reads the file here, and asks no server. Exit code 0 if it is allowed, 1 if not, 2 if the
+    /// Reads the local file, without a server. Exit code 0 if it is allowed, 1 if not, 2 if the
     /// file cannot be used.
     Check {
         /// The name of an identity in the file
         #[arg(long = "as", value_name = "IDENTITY")]
         identity: String,
-        /// What it wants to do: lock, look or break
+        /// The right: lock, look or break
         #[arg(value_parser = right)]
         right: Right,
         /// The lock
         name: LockName,
-        /// The file that `lockd --access` names
+        /// Access policy file
         #[arg(
             long,
             value_name = "FILE",
@@ -47,9 +47,9 @@ enum Command {
         )]
         access: PathBuf,
     },
-    /// Print the hash of an access token, for the policy; make the token if there is none
+    /// Print the hash of an access token, for the policy; create the token if it is missing
     Token {
-        /// The file of the token
+        /// Token file
         file: PathBuf,
     },
 }
@@ -65,7 +65,7 @@ enum TokenError {
 
 /// A text is no right.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a right is `lock`, `look` or `break`")]
+#[error("expected `lock`, `look` or `break`")]
 struct RightError;
 
 fn right(text: &str) -> Result<Right, RightError> {
@@ -144,17 +144,14 @@ pub(in crate::lockc) async fn whoami(client: LazyClient) -> Exit {
             Some(format!("{}: {error}", report.address))
         };
         let why: Vec<_> = reports.iter().filter_map(failed).collect();
-        complain(
-            "lockc",
-            &format!("no server says who this is; {}", why.join("; ")),
-        );
+        complain("lockc", &format!("no server responded; {}", why.join("; ")));
         return Exit::Unavailable;
     };
     if let Some((report, other)) = answers.find(|(_, other)| *other != first) {
         let server = &report.address;
         complain(
             "lockc",
-            &format!("the servers differ: to {server}, this client is {other}"),
+            &format!("the servers disagree: to {server}, this client is {other}"),
         );
     }
     let exit = match first {

@@ -19,28 +19,28 @@ pub(in crate::lockc) struct CertOptions {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Make a CA, a certificate for the host of each server, and one for clients
+    /// Create a CA, a server certificate for each host of --servers, and a client certificate
     Init {
-        /// Where to put them
+        /// Output directory
         dir: PathBuf,
     },
-    /// Make a certificate for the servers of another host
+    /// Issue a server certificate
     Server {
-        /// Where the CA is
+        /// Directory of the CA
         dir: PathBuf,
         /// The host, as --servers lists it
         host: String,
     },
-    /// Make another certificate for clients
+    /// Issue a client certificate
     Client {
-        /// Where the CA is
+        /// Directory of the CA
         dir: PathBuf,
-        /// Its name
+        /// The client's name, for `san` in the access policy
         name: String,
     },
-    /// Revoke a certificate that was made here, and remove its files
+    /// Revoke a certificate of this CA, and remove its files
     Revoke {
-        /// Where the CA is
+        /// Directory of the CA
         dir: PathBuf,
         /// The name of the client, or the host of the server
         name: String,

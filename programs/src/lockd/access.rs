@@ -12,7 +12,7 @@ use lockservice::transport::Addr;
 #[derive(Debug, Args)]
 #[command(next_help_heading = ACCESS)]
 pub(super) struct AccessOptions {
-    /// The file that says which clients may do what; without it, all may do everything
+    /// Access policy file (TOML); without one, every client has all rights
     ///
     /// It needs TLS, or a Unix socket. Give all servers the same file.
     #[arg(long, value_name = "FILE", env = "LOCK_ACCESS")]
@@ -23,7 +23,7 @@ pub(super) struct AccessOptions {
 #[derive(Debug, thiserror::Error)]
 #[error(
     "--access needs --tls require, or for `lockd dev` --tls: without TLS, neither clients nor \
-     servers can prove who they are at {0}"
+     servers can be authenticated at {0}"
 )]
 pub(super) struct UnprovenError(Addr);
 

@@ -12,18 +12,18 @@ use lockservice::transport::{Addr, Servers, Tls, TlsMode};
 #[derive(Debug, Args)]
 #[command(next_help_heading = TLS)]
 pub(super) struct ServerTlsOptions {
-    /// Which connections use TLS: all, once there is a certificate
+    /// TLS mode; `require` by default if there is a certificate
     ///
-    /// Without one, this server listens only where this machine reaches it, unless this is `off`.
+    /// Without a certificate, the server listens on loopback only, unless this is `off`.
     ///
-    /// Let one server after the other `allow` it, then give clients certificates, then let the
-    /// servers `prefer` it, one after the other, then `require` it: so nobody is ever refused.
+    /// To enable TLS without downtime, restart each server with `allow`, give the clients
+    /// certificates, then restart each server with `prefer`, and finally with `require`.
     #[arg(long, value_name = "MODE", env = "LOCK_TLS")]
     tls: Option<Mode>,
-    /// The CAs of the other servers, if clients have another one
+    /// CA certificates for other servers, if they differ from the clients'
     #[arg(long, value_name = "FILE", env = "LOCK_TLS_PEER_CA")]
     tls_peer_ca: Option<PathBuf>,
-    /// Lists of certificates that were revoked
+    /// Certificate revocation lists (PEM or DER)
     #[arg(long, value_name = "FILE", env = "LOCK_TLS_CRL")]
     tls_crl: Option<PathBuf>,
 }
@@ -31,9 +31,8 @@ pub(super) struct ServerTlsOptions {
 /// A server without certificates can be reached from other machines, and nobody has allowed that.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "other machines reach {0}, and without TLS anyone there could take and break locks: name a \
-     certificate, as `lockc cert init` makes it, or allow it with --tls off; `lockd dev` needs \
-     --tls"
+    "other machines reach {0}, and without TLS anyone there could take and break locks: set \
+     --tls-cert (see `lockc cert init`), or allow plaintext with --tls off; `lockd dev` needs --tls"
 )]
 pub(super) struct OpenError(Addr);
 
@@ -89,13 +88,13 @@ impl ServerTlsOptions {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Mode {
-    /// None: anyone who reaches this server can take and break locks
+    /// No TLS: anyone who reaches this server can take and break locks
     Off,
-    /// Clients may use it, and other servers too; this one dials them without
+    /// Accept TLS and plaintext; connect to other servers in plaintext
     Allow,
-    /// The same, but this server dials others with it
+    /// Accept TLS and plaintext; connect to other servers with TLS
     Prefer,
-    /// All
+    /// TLS on every connection
     Require,
 }
 

@@ -9,7 +9,7 @@ use std::path::Path;
 use ring::digest::{SHA256, digest};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use super::files::{Reader, TlsError, invalid};
+use super::files::{Reader, TlsError, check_access, invalid};
 use crate::types::AccessTokenHash;
 use crate::user_file::{FileKind, MIN_SECRET_BYTES, decode};
 
@@ -32,8 +32,7 @@ impl AccessToken {
 
     pub(super) fn read_with(reader: &mut Reader, path: &Path) -> Result<Self, TlsError> {
         let text = decode(&reader.bytes(FileKind::TOKEN, path)?).unwrap_or_default();
-        #[cfg(unix)]
-        super::files::check_access(path)?;
+        check_access(path)?;
         let text = text.trim();
         let is_token = (MIN_SECRET_BYTES..=usize::from(u8::MAX)).contains(&text.len())
             && text.bytes().all(|byte| byte.is_ascii_graphic());

@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::pem::{Item, items};
 use super::x509::Certificate;
+use crate::platform::is_exposed;
 use crate::transport::Addr;
 use crate::user_file::{FileError, FileKind};
 
@@ -116,20 +117,14 @@ impl Reader {
     }
 }
 
-/// Checks that no other user can read a secret. If it belongs to root, this process has it by its
-/// group or an access list: so systemd and Kubernetes hand out secrets.
-#[cfg(unix)]
+/// Checks that no other user can read a secret.
 pub(super) fn check_access(secret: &Path) -> Result<(), TlsError> {
-    use std::os::unix::fs::MetadataExt as _;
-
     let path = secret.to_owned();
     let file = match secret.metadata() {
         Ok(file) => file,
         Err(source) => return Err(TlsError::Unreadable { path, source }),
     };
-    let is_handed_out = file.uid() == 0 && !rustix::process::geteuid().is_root();
-    let forbidden = if is_handed_out { 0o037 } else { 0o077 };
-    if file.mode() & forbidden != 0 {
+    if is_exposed(&file) {
         return Err(TlsError::Exposed { path });
     }
     Ok(())

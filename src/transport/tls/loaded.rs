@@ -14,7 +14,7 @@ use rustls::{ConfigBuilder, Error, RootCertStore, ServerConfig};
 use webpki::KeyUsage;
 
 use super::access_token::AccessToken;
-use super::files::{Reader, TlsError, TlsFiles, invalid};
+use super::files::{Reader, TlsError, TlsFiles, check_access, invalid};
 use super::own;
 use super::revocation::Crl;
 use super::verifier::Authorities;
@@ -105,8 +105,7 @@ impl Loaded {
     fn with_certificate(files: &TlsFiles, current: Option<&Self>) -> Result<Self, TlsError> {
         let mut reader = Reader::default();
         let key = reader.items(FileKind::KEY, &files.key)?.remove(0);
-        #[cfg(unix)]
-        super::files::check_access(&files.key)?;
+        check_access(&files.key)?;
         let chain = reader.items(FileKind::CERTIFICATE, &files.cert)?;
         let (clients, peers) = authorities(&mut reader, files)?;
 

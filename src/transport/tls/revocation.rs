@@ -28,8 +28,8 @@ pub(super) enum CrlError {
     )]
     Unsupported(webpki::Error),
     #[error(
-        "has a CRL whose signature does not match the trusted CA of that name: replace it, or \
-         remove it if it is from a retired key"
+        "has a CRL whose signature cannot be verified with the trusted CA of that name: it is \
+         damaged, is from a retired key, or uses P-521 or SHA-1; replace or remove it"
     )]
     Signature,
 }

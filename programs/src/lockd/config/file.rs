@@ -9,7 +9,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::settable::{Settable, SettingError};
-use crate::access::Lines;
+use crate::access::{Lines, syntax_error};
 use crate::environment::trimmed;
 use crate::options::GLOBAL;
 use lockservice::user_file::{FileError, FileKind};
@@ -19,7 +19,7 @@ const ROLE: &str = "role";
 
 #[derive(Debug, Args)]
 pub(in crate::lockd) struct ConfigOptions {
-    /// A file with options, and the command (TOML)
+    /// Configuration file (TOML)
     ///
     /// Each key is a long option without its dashes, and `role` is `primary`, `backup` or `member`.
     /// Options and variables take precedence.
@@ -57,11 +57,11 @@ pub(super) enum ConfigError {
         problem: Problem,
     },
     #[error(
-        "{} does not say which server this is: set `role` to \"primary\", \"backup\" or \"member\"",
+        "{} has no role: set `role` to \"primary\", \"backup\" or \"member\"",
         .0.display()
     )]
     NoRole(PathBuf),
-    #[error("`lockd dev` has no configuration file: leave out --config, and unset LOCK_CONFIG")]
+    #[error("`lockd dev` has no configuration file: omit --config, and unset LOCK_CONFIG")]
     Dev,
 }
 
@@ -70,7 +70,7 @@ pub(super) enum ConfigError {
 pub(super) enum Problem {
     #[error("{0}")]
     Syntax(String),
-    #[error("`role` is \"primary\", \"backup\" or \"member\"")]
+    #[error("`role` must be \"primary\", \"backup\" or \"member\"")]
     Role,
     #[error(transparent)]
     Refused(#[from] SettingError),
@@ -82,7 +82,7 @@ type Fault = (Range<usize>, Problem);
 #[derive(Debug, Deserialize)]
 #[serde(
     untagged,
-    expecting = "a text, a number, `true`, `false` or a list of texts is expected here"
+    expecting = "expected a string, a number, a boolean or a list of strings"
 )]
 enum Value {
     Switch(bool),
@@ -136,7 +136,7 @@ impl ConfigFile {
     ) -> Result<Option<Self>, Fault> {
         let mut table: BTreeMap<Spanned<String>, Spanned<Value>> =
             toml::from_str(text).map_err(|error| {
-                let problem = Problem::Syntax(error.message().to_owned());
+                let problem = Problem::Syntax(syntax_error(text, &error));
                 (error.span().unwrap_or_default(), problem)
             })?;
         let mut role = role.map(str::to_owned);

@@ -35,7 +35,7 @@ async fn reload_on(started: Option<(&ConfigFile, Signal)>) {
             Ok(now) => now,
             Err(error) => {
                 RELOADS.add("refused");
-                tracing::error!("the configuration stays as it was: {}", summary(&error));
+                tracing::error!("the configuration was not reloaded: {}", summary(&error));
                 continue;
             }
         };

@@ -13,9 +13,9 @@ const SIMILAR: f64 = 0.7;
 /// Why a file may not set an option to a value.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(super) enum SettingError {
-    #[error("there is no option `{0}`")]
+    #[error("unknown option `{0}`")]
     Unknown(String),
-    #[error("there is no option `{key}`; did you mean `{nearest}`?")]
+    #[error("unknown option `{key}`; did you mean `{nearest}`?")]
     Misspelt { key: String, nearest: String },
     #[error("`{key}` is an option of a {has}, and this server is a {role}")]
     OtherRole {

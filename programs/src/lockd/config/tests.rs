@@ -27,8 +27,8 @@ fn a_wrong_key_is_told_with_the_right_one() {
         ("max-lock = 5", "did you mean `max-locks`?"),
         ("max_locks = 5", "did you mean `max-locks`?"),
         ("--listen = 5", "did you mean `listen`?"),
-        ("record-ttl = 5", "there is no option `record-ttl`"),
-        ("config = \"a\"", "there is no option `config`"),
+        ("record-ttl = 5", "unknown option `record-ttl`"),
+        ("config = \"a\"", "unknown option `config`"),
         (
             "data-dir = \"a\"",
             "`data-dir` is an option of a member, and this server is a primary",
@@ -53,8 +53,9 @@ fn a_wrong_value_is_told_in_the_words_of_the_option() {
         ("log = \"xml\"", "[possible values: text, json]"),
         ("listen = \"\"", "expected HOST:PORT or unix:PATH"),
         ("servers = [\"a:1\", \"a:1\"]", "'servers'"),
-        ("listen = [1]", "a list of texts"),
-        ("listen = { port = 1 }", "a list of texts"),
+        ("log\u{a0}= 1", "U+00A0"),
+        ("listen = [1]", "a list of strings"),
+        ("listen = { port = 1 }", "a list of strings"),
         ("role = \"backup\"", "duplicate key"),
     ] {
         let problem = problem(line);

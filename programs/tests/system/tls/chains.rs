@@ -35,7 +35,7 @@ fn unusable(pair: &Pair) -> [(Identity, &'static str); 8] {
     let web = leaf("web", &|it| it.extended_key_usages = vec![ServerAuth]);
     let app = leaf("user", &|it| it.extended_key_usages = vec![ClientAuth]);
     let ca = leaf("signer", &|it| {
-        it.is_ca = IsCa::Ca(BasicConstraints::Unconstrained)
+        it.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     });
     let early = leaf("early", &|it| it.not_before = tomorrow);
     let all = [

@@ -86,7 +86,10 @@ fn a_wait_is_seconds_or_a_duration_and_not_negative() {
     }
     for wait in ["-1", "-0.1", "-1s"] {
         let error = parse::<Cli>(&format!("lockc run -w {wait} a ls")).expect_err(wait);
-        assert!(error.to_string().contains("is not negative"), "{error}");
+        assert!(
+            error.to_string().contains("must not be negative"),
+            "{error}"
+        );
     }
 }
 

@@ -42,7 +42,7 @@ async fn a_wrong_file_is_refused_with_its_line() {
     for (config, expected) in [
         (
             "role = 'primary'\nmax-lock = 5",
-            "lockd.toml:2: there is no option `max-lock`; did you",
+            "lockd.toml:2: unknown option `max-lock`; did you",
         ),
         (
             "role = 'backup'\ndata-dir = 'a'",
@@ -57,10 +57,7 @@ async fn a_wrong_file_is_refused_with_its_line() {
             "lockd.toml:2: `alone` belongs on the command line",
         ),
         ("role: primary", "lockd.toml:1: "),
-        (
-            "max-locks = 5",
-            "lockd.toml does not say which server this is: set `role`",
-        ),
+        ("max-locks = 5", "lockd.toml has no role: set `role`"),
     ] {
         let place = TestDir::new(config);
         let (code, _, said) = place.ends(&["--config", "lockd.toml"]).await;

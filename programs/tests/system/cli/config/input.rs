@@ -38,7 +38,7 @@ async fn whitespace_around_a_value_is_ignored_except_in_a_path() {
     let place = TestDir::new("role = 'primary '\nmax-calls = '5 '\nmax-memory = '32MiB '");
     let mut lockd = place.lockd(&["--config", "lockd.toml", "--peer-timeout", "2 "]);
     lockd.envs([
-        ("LOCK_SERVERS", "unix:a, unix:b "),
+        ("LOCK_SERVERS", "unix:a, unix:b, "),
         ("LOCK_MAX_MEMORY", "64MiB "),
         ("LOCK_MAX_LOCKS", "100\r"),
         ("LOCK_LOG", " json"),

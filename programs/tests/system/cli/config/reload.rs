@@ -18,7 +18,7 @@ async fn a_log_filter_applies_on_sighup_and_the_rest_is_named() {
 
     place.configure("role = 'primary'\nmax-locks = 0\nlog-filter = 'info'");
     lockd.send(Signal::HUP);
-    let kept = "the configuration stays as it was: lockd.toml:2: invalid value '0'";
+    let kept = "the configuration was not reloaded: lockd.toml:2: invalid value '0'";
     let log = log_until(&mut lockd, kept).await;
     assert_eq!(log.lines().count(), 1, "only errors are logged now: {log}");
 

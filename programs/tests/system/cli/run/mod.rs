@@ -383,7 +383,7 @@ async fn a_time_to_wait_is_not_negative() {
     let mut run = Program::start(command);
     let (_, err) = run.rest().await;
     assert_eq!(run.exited().await.code(), Some(2));
-    assert!(err.contains("a duration is not negative"), "{err}");
+    assert!(err.contains("must not be negative"), "{err}");
 }
 
 #[tokio::test]
