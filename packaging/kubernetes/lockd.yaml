@@ -1,12 +1,21 @@
-# A cluster of three. docs/operations.md says how to start it, and where its secret comes from.
+# A cluster of three. It needs the secret lockd-tls: see docs/kubernetes.md.
 
+# For clients: LOCK_SERVERS=lockservice:5100 reaches a member that is ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: lockservice
+spec:
+  selector: { app: lockd }
+  ports:
+    - port: 5100
+---
+# Gives each member a stable name: lockd-0.lockd, and so on.
 apiVersion: v1
 kind: Service
 metadata:
   name: lockd
 spec:
-  # Each server has a name of its own: lockd-0.lockd, and so on. Servers and clients need to know
-  # whom they reach, so never put a load balancer or a cluster IP before them.
   clusterIP: None
   # The servers must find each other before they are ready.
   publishNotReadyAddresses: true
@@ -30,7 +39,7 @@ metadata:
 spec:
   serviceName: lockd
   replicas: 3
-  podManagementPolicy: Parallel # the cluster begins when all are there
+  podManagementPolicy: Parallel # the bootstrap needs all members
   minReadySeconds: 10
   selector:
     matchLabels: { app: lockd }
@@ -48,25 +57,26 @@ spec:
       securityContext:
         runAsNonRoot: true
         fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: lockd
           image: lockservice:0.1.0 # built from packaging/Containerfile
-          args: [member]
+          args: [member, --bootstrap]
           env:
             - name: POD
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: LOCK_ADVERTISE, value: "$(POD).lockd:5100" }
             - name: LOCK_SERVERS
               value: lockd-0.lockd:5100,lockd-1.lockd:5100,lockd-2.lockd:5100
-            - { name: LOCK_TLS_CERT, value: /etc/lockd/$(POD).lockd.pem }
-            - { name: LOCK_TLS_KEY, value: /etc/lockd/$(POD).lockd-key.pem }
-            - { name: LOCK_TLS_CA, value: /etc/lockd/ca.pem }
+            - { name: LOCK_TLS_CERT, value: /etc/lockd/cert.pem }
+            - { name: LOCK_TLS_KEY, value: /etc/lockd/key.pem }
+            - { name: LOCK_TLS_CA, value: /etc/lockd/trust/ca.pem }
           ports:
             - containerPort: 5100
           # There is no liveness probe: restarting a server that is slow or cut off helps nobody.
           readinessProbe:
-            exec: { command: [lockc, health] }
+            exec: { command: [lockc, health, --timeout=4s] }
             timeoutSeconds: 5
           resources:
             requests: { cpu: 500m, memory: 512Mi }
@@ -77,8 +87,22 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /var/lib/lockd }
-            - { name: tls, mountPath: /etc/lockd, readOnly: true }
+            - { name: trust, mountPath: /etc/lockd/trust, readOnly: true }
+            # A container sees only its own key. Such mounts change only when the pod is recreated.
+            - name: tls
+              subPathExpr: $(POD).lockd.pem
+              mountPath: /etc/lockd/cert.pem
+              readOnly: true
+            - name: tls
+              subPathExpr: $(POD).lockd-key.pem
+              mountPath: /etc/lockd/key.pem
+              readOnly: true
       volumes:
+        - name: trust
+          secret:
+            secretName: lockd-tls
+            items:
+              - { key: ca.pem, path: ca.pem }
         - name: tls
           secret: { secretName: lockd-tls, defaultMode: 0440 }
   volumeClaimTemplates:

@@ -28,8 +28,8 @@ const CA: &str = "ca";
 /// Whom a certificate is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Subject<'a> {
-    /// The servers on a host, which is listed like this.
-    Server(&'a str),
+    /// The servers on a host, which is listed like this, and their other names.
+    Server(&'a str, &'a [String]),
     /// Clients.
     Client(&'a str),
 }
@@ -105,15 +105,16 @@ impl Authority {
     /// Makes a certificate, and returns its files.
     pub(super) fn issue(&self, subject: Subject<'_>) -> Result<TlsFiles, CertificateError> {
         use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
-        let (name, usages) = match subject {
+        let (name, others, usages) = match subject {
             // A server is a client of the others.
-            Subject::Server(host) => (host, vec![ServerAuth, ClientAuth]),
-            Subject::Client(name) => (name, vec![ClientAuth]),
+            Subject::Server(host, others) => (host, others, vec![ServerAuth, ClientAuth]),
+            Subject::Client(name) => (name, &[][..], vec![ClientAuth]),
         };
         check_name(name)?;
         let failed = failed(name);
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(&failed)?;
-        let mut params = CertificateParams::new([name.to_owned()]).map_err(&failed)?;
+        let names = [&[name.to_owned()], others].concat();
+        let mut params = CertificateParams::new(names).map_err(&failed)?;
         params.distinguished_name.push(DnType::CommonName, name);
         params.not_before = yesterday();
         params.not_after = OffsetDateTime::now_utc() + VALIDITY;

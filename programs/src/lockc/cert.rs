@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -23,6 +24,8 @@ enum Command {
     Init {
         /// Output directory
         dir: PathBuf,
+        #[command(flatten)]
+        names: Names,
     },
     /// Issue a server certificate
     Server {
@@ -30,6 +33,8 @@ enum Command {
         dir: PathBuf,
         /// The host, as --servers lists it
         host: String,
+        #[command(flatten)]
+        names: Names,
     },
     /// Issue a client certificate
     Client {
@@ -47,6 +52,26 @@ enum Command {
     },
 }
 
+#[derive(Debug, Args)]
+struct Names {
+    /// An additional DNS name or IP address for server certificates, such as a load balancer's
+    #[arg(long, value_name = "HOST", value_delimiter = ',', value_parser = host)]
+    san: Vec<String>,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("expected a DNS name or an IP address, without a port")]
+struct HostError;
+
+fn host(text: &str) -> Result<String, HostError> {
+    let text = text.trim();
+    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "-_".contains(it);
+    let mut labels = text.strip_prefix("*.").unwrap_or(text).split('.');
+    let is_name = labels.all(|label| !label.is_empty() && label.chars().all(is_allowed));
+    let is_host = is_name || text.parse::<IpAddr>().is_ok();
+    is_host.then(|| text.to_owned()).ok_or(HostError)
+}
+
 pub(super) async fn run(servers: &Servers, options: CertOptions) -> Exit {
     match carry_out(servers, &options.command) {
         Ok(text) => exit_after(print(&text).await, Exit::Yes),
@@ -59,9 +84,9 @@ pub(super) async fn run(servers: &Servers, options: CertOptions) -> Exit {
 
 fn carry_out(servers: &Servers, command: &Command) -> Result<String, CertificateError> {
     Ok(match command {
-        Command::Init { dir } => init(servers, dir)?,
-        Command::Server { dir, host } => {
-            exports(&Authority::open(dir)?.issue(Subject::Server(host))?)
+        Command::Init { dir, names } => init(servers, dir, names)?,
+        Command::Server { dir, host, names } => {
+            exports(&Authority::open(dir)?.issue(Subject::Server(host, &names.san))?)
         }
         Command::Client { dir, name } => {
             exports(&Authority::open(dir)?.issue(Subject::Client(name))?)
@@ -73,12 +98,12 @@ fn carry_out(servers: &Servers, command: &Command) -> Result<String, Certificate
     })
 }
 
-fn init(servers: &Servers, dir: &Path) -> Result<String, CertificateError> {
+fn init(servers: &Servers, dir: &Path, names: &Names) -> Result<String, CertificateError> {
     let authority = Authority::create(dir)?;
     let mut text = String::new();
     let hosts: BTreeSet<_> = servers.addresses().iter().filter_map(Addr::host).collect();
     for host in hosts {
-        let files = authority.issue(Subject::Server(&host))?;
+        let files = authority.issue(Subject::Server(&host, &names.san))?;
         write!(text, "# on the server {host}:\n{}\n\n", exports(&files))
             .expect("a string takes it");
     }

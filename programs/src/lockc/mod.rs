@@ -89,7 +89,7 @@ async fn run(cli: Cli) -> Exit {
         Command::Watch(options) => locks::watch(client, &options).await,
         Command::Elect(options) => locks::elect(client, &options).await,
         Command::Status { json } => status(client, json).await,
-        Command::Health(options) => health::health(&client.cluster, timeout, options).await,
+        Command::Health(options) => health::health(&client.cluster, &tls, timeout, options).await,
         Command::Top(options) => top::top(client, &options).await,
         Command::Members(options) => members::run(client.cluster, client.timeout, options).await,
         Command::Access(options) => access::run(options).await,

@@ -112,10 +112,10 @@ pub(super) fn for_trial(servers: &Servers) -> Result<Tls, TlsOptionError> {
         // Version 0.1.0 did not. The directory may be read-only.
         let _ = certificates::hide_keys_from_git(dir);
     } else if files.ca.exists() {
-        Authority::open(dir)?.issue(Subject::Server(&host))?;
+        Authority::open(dir)?.issue(Subject::Server(&host, &[]))?;
     } else {
         let authority = Authority::create(dir)?;
-        authority.issue(Subject::Server(&host))?;
+        authority.issue(Subject::Server(&host, &[]))?;
         authority.issue(Subject::Client("client"))?;
     }
     Ok(load(|| Tls::new(files))?)

@@ -69,7 +69,7 @@ pub(super) struct ServerSide {
     /// The CAs of servers.
     peers: Arc<RootCertStore>,
     /// The own certificate, and those between it and its CA.
-    chain: Vec<CertificateDer<'static>>,
+    pub(super) chain: Vec<CertificateDer<'static>>,
     /// When the first certificate of that chain expires, including its CA.
     expires: Option<SystemTime>,
     provider: Arc<CryptoProvider>,

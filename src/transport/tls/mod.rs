@@ -171,6 +171,33 @@ impl Tls {
         })
     }
 
+    /// Returns a network for a health check that has the certificate of the server at `local`. It
+    /// expects a name from that certificate there: that of `local` or of one of `servers`, or else
+    /// its first DNS name.
+    #[cfg(feature = "server")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn over_to_own_server(
+        &self,
+        inner: Arc<dyn Network>,
+        local: &Addr,
+        servers: &[Addr],
+    ) -> Arc<dyn Network> {
+        let loaded = self.loaded();
+        let chain = loaded.server.as_ref().map_or(&[][..], |it| &it.chain);
+        let names = chain.first().map(names_of).unwrap_or_default();
+        let named = names
+            .iter()
+            .map(|name| Addr::Tcp(format!("{}:0", name.replace('*', "any"))));
+        let mut candidates = [local].into_iter().chain(servers).cloned().chain(named);
+        let own = candidates.find(|it| Self::is_for_host(chain, it));
+        let detour = own.filter(|_| self.is_server(chain)).map(|to| Detour {
+            via: local.clone(),
+            to,
+        });
+        self.over_for_server(inner, detour)
+    }
+
     /// Reads the files again, unless that was done a moment ago. If they cannot be used, everything
     /// stays as it was.
     async fn refresh(&self) {

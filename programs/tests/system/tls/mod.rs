@@ -7,6 +7,7 @@ mod chains;
 mod check;
 mod clients;
 mod cluster;
+mod containers;
 mod distant;
 mod files;
 mod first_steps;

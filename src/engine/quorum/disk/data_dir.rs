@@ -1,14 +1,15 @@
 //! The data directory: its lock, and the identity of its server.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::process;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rustix::fs::{Access, access};
+use rustix::process::geteuid;
 
 use super::identity::IDENTITY;
 use super::system::{SystemDisk, sync_directory};
@@ -16,6 +17,23 @@ use super::{Disk, DiskError, DiskId, Identity};
 
 /// The locked file, which names the process that has the lock.
 const LOCK: &str = "lock";
+
+/// Prefixes of the entries that file systems and storage servers create. Other hidden files suggest
+/// somebody's home directory.
+const STORAGE_ENTRIES: [&str; 12] = [
+    "lost+found",
+    "aquota.",
+    ".snap", // NetApp, CephFS, Btrfs
+    "~snapshot",
+    ".zfs",
+    ".nfs",
+    ".fuse_hidden",
+    ".trashcan", // GlusterFS
+    ".Trash",
+    ".DS_Store",
+    ".fseventsd",
+    ".Spotlight-",
+];
 
 /// The directory in which a server keeps its state. No other process can open it while this value,
 /// or a disk that it gave, exists.
@@ -26,17 +44,22 @@ pub(crate) struct DataDir {
 }
 
 impl DataDir {
-    /// Opens the directory, and creates it if there is none.
+    /// Opens the directory, and creates it if there is none. Closes it to other users: the
+    /// kubelet adds group permissions whenever it mounts a volume.
     ///
     /// # Errors
     ///
-    /// [`DiskError`] if other users can read or write it, another process uses it, a newer version
+    /// [`DiskError`] if it cannot be made private, another process uses it, a newer version
     /// wrote it, or it has files that are not of a server.
     pub(crate) fn open(path: &Path) -> Result<(Self, Identity), DiskError> {
         make(path)?;
         // First whose directory it is: nobody should close another program's to other users.
-        let is_new = check_names(path)?;
-        check_access(path)?;
+        let is_new = identity(path)?.is_none();
+        if must_restrict(path)? {
+            fs::set_permissions(path, Permissions::from_mode(0o700))
+                .map_err(DiskError::io("restrict the permissions of", path))?;
+            tracing::info!("changed the permissions of {} to 0700", path.display());
+        }
         let disk = Arc::new(SystemDisk::new(path, Some(lock(path)?)));
         if is_new {
             Identity::draw().write(&*disk)?;
@@ -54,10 +77,9 @@ impl DataDir {
         if existing != path {
             return Ok(None);
         }
-        let is_new = check_names(path)?;
-        check_access(path)?;
-        let identity = || Identity::read(&SystemDisk::new(path, None));
-        (!is_new).then(identity).transpose()
+        let identity = identity(path)?;
+        must_restrict(path)?;
+        Ok(identity)
     }
 
     /// Reads the identity of a disk that no other server uses.
@@ -93,7 +115,7 @@ fn make(path: &Path) -> Result<(), DiskError> {
     let is_missing = |path: &&Path| *path != Path::new("") && !path.is_dir();
     let missing: Vec<_> = path.ancestors().take_while(is_missing).collect();
     let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    made.map_err(DiskError::io("make", path))?;
+    made.map_err(DiskError::io("create", path))?;
     // Without this, a crash could remove the directory, with all that was synced inside.
     for made in missing {
         let parent = made.parent().filter(|parent| *parent != Path::new(""));
@@ -102,22 +124,34 @@ fn make(path: &Path) -> Result<(), DiskError> {
     Ok(())
 }
 
-fn check_access(path: &Path) -> Result<(), DiskError> {
+/// Whether other users have access. It is an error if the directory is not this server's to
+/// change, or if anyone could have replaced its files.
+fn must_restrict(path: &Path) -> Result<bool, DiskError> {
     let metadata = fs::metadata(path).map_err(DiskError::io("read", path))?;
-    let by_others = metadata.permissions().mode() & 0o077;
-    if by_others != 0 {
+    let is_open = metadata.mode() & 0o077 != 0;
+    let is_world_writable = metadata.mode() & 0o002 != 0;
+    if is_open && (is_world_writable || metadata.uid() != geteuid().as_raw()) {
         return Err(DiskError::Exposed {
             path: path.to_owned(),
         });
     }
-    Ok(())
+    Ok(is_open)
+}
+
+/// None if the directory is new.
+fn identity(path: &Path) -> Result<Option<Identity>, DiskError> {
+    let read = || Identity::read(&SystemDisk::new(path, None));
+    (!check_names(path)?).then(read).transpose()
 }
 
 /// Returns whether the directory is new. A crash can have left a lock and half an identity there.
 fn check_names(path: &Path) -> Result<bool, DiskError> {
     let mut is_new = true;
     for name in SystemDisk::new(path, None).list()? {
-        let is_begun = name == LOCK || name == "identity.new" || name == "lost+found";
+        if STORAGE_ENTRIES.iter().any(|it| name.starts_with(it)) {
+            continue;
+        }
+        let is_begun = name == LOCK || name == "identity.new";
         let is_ours = ["log", "snapshot"]
             .iter()
             .any(|kind| name.starts_with(kind));

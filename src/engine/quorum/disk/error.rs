@@ -37,7 +37,8 @@ pub(crate) enum DiskError {
     Missing { path: PathBuf },
     /// Other users can reach the directory.
     #[error(
-        "other users have access to {0}; if only this server uses it, run `chmod 700 {0}`",
+        "other users have access to {0}; use a subdirectory of it, or if only this server uses \
+         it, run `chmod 700 {0}`",
         .path.display()
     )]
     Exposed { path: PathBuf },
@@ -60,7 +61,7 @@ pub(crate) enum DiskError {
         known: u32,
     },
     /// The directory has a file that is not of a server.
-    #[error("{} is no file of a server; move it away, or use an empty directory", .path.display())]
+    #[error("unexpected file in the data directory: {}; move it away, or use an empty directory", .path.display())]
     Foreign { path: PathBuf },
 }
 

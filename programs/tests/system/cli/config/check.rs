@@ -60,7 +60,10 @@ async fn a_server_that_could_not_start_is_refused() {
             "check primary --audit none/audit.log",
             "cannot write the audit log",
         ),
-        ("check member --data-dir .", "is no file of a server"),
+        (
+            "check member --data-dir .",
+            "unexpected file in the data directory",
+        ),
         (
             "check member --data-dir new --listen 0.0.0.0:5100",
             "name one with --advertise",
@@ -90,7 +93,7 @@ async fn a_check_changes_no_data_directory_and_works_while_it_is_in_use() {
     fs::write(&identity, text.replace("format 2", "format 1")).expect("a file");
     let (code, _, said) = place.ends(&check).await;
     assert!(code == Some(2) && said.contains("has format 1"), "{said}");
-    let everybody = fs::Permissions::from_mode(0o755);
+    let everybody = fs::Permissions::from_mode(0o777);
     fs::set_permissions(place.path("data"), everybody).expect("it is ours");
     let (code, _, said) = place.ends(&check).await;
     assert!(code == Some(2) && said.contains("chmod 700"), "{said}");

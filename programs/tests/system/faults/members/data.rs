@@ -3,6 +3,7 @@
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::Path;
+use std::process::Command;
 
 use futures::future::join_all;
 use lockservice::testkit::wait_until;
@@ -14,17 +15,17 @@ use crate::support::{missing_namespaces, say_skipped};
 type Harm = (fn(&Path), &'static str);
 
 const HARMS: [Harm; 7] = [
-    (readable, "run `chmod 700 "),
+    (writable, "run `chmod 700 "),
     (older, "has format 1, and this version knows only format 2"),
     (newer, "start it with the `lockd` that wrote it"),
     (flipped, "log-00000001 is damaged at byte "),
     (without_log, "log-00000001 is missing"),
     (without_identity, "identity is missing"),
-    (shared, "notes.txt is no file of a server"),
+    (shared, "notes.txt; move it away"),
 ];
 
-fn readable(data: &Path) {
-    fs::set_permissions(data, Permissions::from_mode(0o755)).expect("they are set");
+fn writable(data: &Path) {
+    fs::set_permissions(data, Permissions::from_mode(0o777)).expect("they are set");
 }
 
 fn older(data: &Path) {
@@ -60,7 +61,7 @@ fn without_identity(data: &Path) {
 
 fn shared(data: &Path) {
     // Nobody should be told to close a directory that others use.
-    readable(data);
+    writable(data);
     fs::write(data.join("notes.txt"), "").expect("it is written");
 }
 
@@ -147,6 +148,23 @@ async fn a_server_with_an_older_copy_of_its_data_is_noticed_and_harms_no_other()
     wait_until("the leader has noticed", TIMEOUT, told).await;
     assert_eq!(clerk.unlock("a").await, Ok(true));
     assert_eq!(cluster.leader(), leader);
+}
+
+#[tokio::test]
+async fn members_restart_on_volumes_that_the_kubelet_has_mounted_again() {
+    let mut cluster = Cluster::begun().await;
+    cluster.lockc(&["lock", "a"]).assert().code(0);
+    cluster.kill_all();
+    for data in (0..3).map(|member| cluster.data_dir(member)) {
+        fs::create_dir(data.join(".snapshot")).expect("a directory");
+        for fs_group in [&["-R", "g+rwX"][..], &["g+s"]] {
+            let changed = Command::new("chmod").args(fs_group).arg(&data).status();
+            assert!(changed.expect("chmod runs").success());
+        }
+    }
+    cluster.start_all().await;
+    cluster.wait_until_whole();
+    cluster.lockc(&["lock", "a"]).assert().code(1);
 }
 
 /// What the first files of a data directory take, in KiB: a log, an identity, and a lock.

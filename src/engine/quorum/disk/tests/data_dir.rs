@@ -103,13 +103,20 @@ fn a_directory_in_use_is_refused_and_its_user_named() {
 }
 
 #[test]
-fn a_directory_that_others_can_use_is_refused() {
+fn an_own_directory_is_closed_to_others_unless_anyone_can_write_to_it() {
     let (_directory, path) = place();
     drop(DataDir::open(&path).expect("it is made"));
-    for mode in [0o750, 0o701, 0o720] {
-        fs::set_permissions(&path, Permissions::from_mode(mode)).expect("it is ours");
-        assert!(error(&path).contains("run `chmod 700 "));
+    let mode = || fs::metadata(&path).expect("it exists").permissions().mode() & 0o777;
+    for open in [0o755, 0o701, 0o770] {
+        fs::set_permissions(&path, Permissions::from_mode(open)).expect("it is ours");
+        DataDir::check(&path).expect("a server would start");
+        assert_eq!(mode(), open);
+        drop(DataDir::open(&path).expect("it is opened"));
+        assert_eq!(mode(), 0o700);
     }
+    fs::set_permissions(&path, Permissions::from_mode(0o777)).expect("it is ours");
+    assert!(error(&path).contains("run `chmod 700 "));
+    assert_eq!(mode(), 0o777);
 }
 
 #[test]
@@ -121,7 +128,7 @@ fn a_directory_with_other_files_is_refused_and_left_alone() {
     drop(DataDir::open(&path).expect("a file system of its own has that"));
     fs::remove_file(path.join("lock")).expect("it exists");
     fs::write(path.join("thesis.txt"), "").expect("a file");
-    assert!(error(&path).contains("thesis.txt is no file of a server"));
+    assert!(error(&path).contains("thesis.txt; move it away"));
     assert!(!path.join("lock").exists());
 }
 

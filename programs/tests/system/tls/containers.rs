@@ -1,0 +1,43 @@
+//! Servers that are reached under another name than their own, as in containers.
+
+use super::certificates::Identity;
+use super::pair::{HOSTS, Pair};
+
+#[tokio::test]
+async fn the_health_check_of_the_image_needs_no_certificate_for_loopback() {
+    for host in ["localhost", "127.0.0.3"] {
+        let mut pair = Pair::new();
+        let listen = pair.addresses[0].clone();
+        pair.addresses[0] = listen.replace(HOSTS[0], host);
+        let own = pair.ca.server(host);
+        pair.start(0, &own, &["--listen", &listen]).await;
+        let health = |identity: &Identity, args: &[&str]| {
+            let mut lockc = pair.lockc(&["health"]);
+            lockc.env("LOCK_LISTEN", listen.replace(HOSTS[0], "0.0.0.0"));
+            lockc.args(identity.options()).args(args).assert()
+        };
+        let role = health(&own, &[]).get_output().stdout.clone();
+        assert!(matches!(&*role, b"starting\n" | b"primary\n"), "{host}");
+        // The name is still checked.
+        health(&own, &[&listen]).code(69);
+        health(&pair.ca.server("other.test"), &[]).code(69);
+    }
+}
+
+#[tokio::test]
+async fn server_certificates_can_have_the_name_of_a_service() {
+    let mut pair = Pair::new();
+    let dir = pair.path().join("made");
+    for (names, code) in [("localhost:5100", 2), ("lockservice, localhost", 0)] {
+        let mut lockc = pair.lockc(&["cert", "init", "--san", names]);
+        lockc.arg(&dir).assert().code(code);
+    }
+    let identity = |name: &str| Identity {
+        cert: dir.join(format!("{name}.pem")),
+        key: dir.join(format!("{name}-key.pem")),
+        ca: dir.join("ca.pem"),
+    };
+    pair.start(0, &identity(HOSTS[0]), &[]).await;
+    pair.addresses[0] = pair.addresses[0].replace(HOSTS[0], "localhost");
+    assert_eq!(pair.connect(&identity("client")), Ok(()));
+}
