@@ -144,7 +144,10 @@ impl Accepted {
     fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut dyn Bytes>>> {
         let stream = match self.stream.take() {
             Some(stream) => stream,
-            None => ready!(self.opening.poll_unpin(cx))?,
+            None => ready!(self.opening.poll_unpin(cx)).inspect_err(|error| {
+                // A caller may still flush or shut down, and a finished future must not be polled.
+                self.opening = std::future::ready(Err(error.kind().into())).boxed();
+            })?,
         };
         Poll::Ready(Ok(Pin::new(&mut **self.stream.insert(stream))))
     }

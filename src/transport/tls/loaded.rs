@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use rustls::client::{ClientConfig, Resumption, WantsClientCert, verify_server_name};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate};
 use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
@@ -16,7 +16,7 @@ use webpki::KeyUsage;
 use super::access_token::AccessToken;
 use super::files::{Reader, TlsError, TlsFiles, check_access, invalid};
 use super::own;
-use super::revocation::Crl;
+use super::revocation::Revoked;
 use super::verifier::Authorities;
 use crate::user_file::FileKind;
 
@@ -91,7 +91,7 @@ impl Loaded {
         let servers = Authorities {
             cas: reader.cas(ca, &mut roots)?.into(),
             roots: Arc::new(roots),
-            crls: Arc::default(),
+            revoked: Arc::default(),
             provider: Arc::new(provider()),
         };
         Ok(Self {
@@ -110,10 +110,9 @@ impl Loaded {
         let (clients, peers) = authorities(&mut reader, files)?;
 
         let key = own::certified_key(files, &chain, key, &peers.provider)?;
-        let current = current.and_then(|it| it.server.as_ref());
-        let is_in_use = current.is_some_and(|it| it.chain == chain);
+        let in_use = current.and_then(|it| Some(&*it.server.as_ref()?.chain));
         let server = ServerSide {
-            expires: own::verify(files, &chain, &peers, is_in_use)?,
+            expires: own::verify(files, &chain, &peers, &clients, in_use)?,
             strict: server(&clients, false, key.clone()),
             lenient: server(&clients, true, key.clone()),
             clients,
@@ -143,17 +142,18 @@ fn authorities(
     if files.peer_ca.is_some() {
         cas.extend(reader.cas(&files.ca, &mut clients)?);
     }
-    let mut crls = Vec::new();
-    if let Some(path) = &files.crl {
-        for der in reader.items::<CertificateRevocationListDer<'_>>(FileKind::CRL, path)? {
-            let crl = Crl::parse(&der, &cas, provider.signature_verification_algorithms);
-            crls.push(crl.map_err(|error| invalid(path, &error))?);
+    let revoked = match &files.crl {
+        Some(path) => {
+            let algorithms = provider.signature_verification_algorithms;
+            let parsed = Revoked::parse(&reader.items(FileKind::CRL, path)?, &cas, algorithms);
+            parsed.map_err(|error| invalid(path, &error))?
         }
-    }
+        None => Revoked::default(),
+    };
     let clients = Authorities {
         roots: Arc::new(clients),
         cas: cas.into(),
-        crls: crls.into(),
+        revoked: Arc::new(revoked),
         provider,
     };
     let peers = Authorities {

@@ -60,25 +60,42 @@ pub(super) fn certified_key(
 /// Verifies a server's chain as its peers will, both when they dial it and when it dials them.
 /// Returns when the chain stops being valid, if that is known.
 ///
-/// `is_in_use`: the server presents this chain already. If it has expired or was revoked since,
-/// refusing the reload would not make it valid, and would hold back new CRLs.
+/// `in_use`: the chain that the server presents now, if this is a reload.
 pub(super) fn verify(
     files: &TlsFiles,
     chain: &[CertificateDer<'_>],
     peers: &Authorities,
-    is_in_use: bool,
+    clients: &Authorities,
+    in_use: Option<&[CertificateDer<'_>]>,
 ) -> Result<Option<SystemTime>, TlsError> {
-    let verify = |usage| peers.verify(&chain[0], &chain[1..], usage, UnixTime::now());
+    let now = UnixTime::now();
     if files.address.is_none() {
-        let verified = verify(KeyUsage::client_auth()).ok();
+        let verified = clients
+            .verify(&chain[0], &chain[1..], KeyUsage::client_auth(), now)
+            .ok();
         let ends = chain
             .iter()
             .filter_map(|it| Some(Certificate::parse(it)?.not_after));
         return Ok(verified.map(|it| it.whole).or_else(|| ends.min()));
     }
-    match verify(KeyUsage::server_auth()).and_then(|_| verify(KeyUsage::client_auth())) {
+    let verify = |cas: &Authorities, chain: &[CertificateDer<'_>]| {
+        cas.verify(&chain[0], &chain[1..], KeyUsage::server_auth(), now)?;
+        cas.verify(&chain[0], &chain[1..], KeyUsage::client_auth(), now)
+    };
+    let mut verified = verify(peers, chain);
+    // Each server may have a CA of its own, and list only the others' for its peers. But a reload
+    // must not replace a certificate of the peers' CA by one of the clients'.
+    if verified.is_err() && in_use.is_none_or(|in_use| verify(peers, in_use).is_err()) {
+        verified = verify(clients, chain);
+        if verified.is_ok() && in_use.is_none() {
+            let cert = files.cert.display();
+            tracing::warn!("{cert} is not from a peer CA: the other servers must trust its CA");
+        }
+    }
+    match verified {
         Ok(expiry) => Ok(Some(expiry.whole)),
-        Err(Error::CertExpired { .. } | Error::CertRevoked) if is_in_use => {
+        // Refusing this reload would not make the chain valid, and would hold back new CRLs.
+        Err(Error::CertExpired { .. } | Error::CertRevoked) if in_use == Some(chain) => {
             Ok(Some(SystemTime::UNIX_EPOCH))
         }
         Err(error) => Err(invalid(&files.cert, &explain(files, &chain[0], &error))),

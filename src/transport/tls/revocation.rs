@@ -1,24 +1,20 @@
 //! Certificate revocation lists.
 //!
-//! webpki consults only the first CRL with an issuer's name, whichever key has signed it. Here,
-//! all CRLs of the issuer count, in any order.
+//! webpki consults only the first CRL with an issuer's name. Here all of them count, whichever key
+//! has signed them: the issuer's name and the serial number identify a certificate (RFC 5280,
+//! 4.1.2.2), and a re-keyed CA revokes with its new key. So adding a CRL never admits anybody.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use rustls::crypto::WebPkiSupportedAlgorithms;
-use rustls::pki_types::SubjectPublicKeyInfoDer;
+use rustls::pki_types::CertificateRevocationListDer;
 use webpki::{BorrowedCertRevocationList, CertRevocationList};
 
 use super::x509::Certificate;
 
-#[derive(Debug)]
-pub(super) struct Crl {
-    issuer: Vec<u8>,
-    /// None if the issuer is not in a CA file, like most intermediates. Such a CRL counts without
-    /// a check of its signature: it comes from the operator, and can only deny access.
-    signer: Option<SubjectPublicKeyInfoDer<'static>>,
-    serials: HashSet<Box<[u8]>>,
-}
+/// The revoked serial numbers, by issuer.
+#[derive(Debug, Default)]
+pub(super) struct Revoked(HashMap<Vec<u8>, HashSet<Box<[u8]>>>);
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CrlError {
@@ -29,43 +25,52 @@ pub(super) enum CrlError {
     Unsupported(webpki::Error),
     #[error(
         "has a CRL whose signature cannot be verified with the trusted CA of that name: it is \
-         damaged, is from a retired key, or uses P-521 or SHA-1; replace or remove it"
+         damaged, is from a retired key, or uses P-521 or SHA-1; add a current one"
     )]
     Signature,
 }
 
-impl Crl {
+impl Revoked {
+    /// CRLs come from the operator and can only deny, so signatures only serve to notice a wrong
+    /// file: of the CRLs that name one of `cas`, at least one must be signed by it.
     pub(super) fn parse(
-        der: &[u8],
+        crls: &[CertificateRevocationListDer<'_>],
         cas: &[Certificate],
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Result<Self, CrlError> {
-        let list = BorrowedCertRevocationList::from_der(der).map_err(CrlError::Unsupported)?;
-        let serials = list.into_iter().map(|it| Ok(it?.serial_number.into()));
-        let serials = serials
-            .collect::<Result<_, _>>()
-            .map_err(CrlError::Unsupported)?;
-        let issuer = CertRevocationList::from(list).issuer().to_vec();
-        let namesakes = || cas.iter().filter(|ca| ca.subject == issuer);
-        let signer = namesakes().find(|ca| ca.has_signed(der, algorithms));
-        if signer.is_none() && namesakes().next().is_some() {
+        let (mut revoked, mut verified) = (Self::default(), HashSet::new());
+        for der in crls {
+            let issuer = revoked.add(der).map_err(CrlError::Unsupported)?;
+            let mut named = cas.iter().filter(|ca| ca.subject == issuer);
+            if named.any(|ca| ca.has_signed(der, algorithms)) {
+                verified.insert(issuer);
+            }
+        }
+        let mut names = cas.iter().map(|ca| &ca.subject);
+        if names.any(|name| revoked.0.contains_key(name) && !verified.contains(name)) {
             return Err(CrlError::Signature);
         }
-        Ok(Self {
-            signer: signer.map(|ca| ca.key.clone()),
-            issuer,
-            serials,
-        })
+        Ok(revoked)
     }
-}
 
-/// Whether `cert` is revoked. `issuer`: the certificate that has signed it, if that is known.
-///
-/// A re-keyed CA either publishes one CRL for all its keys, or one for each. Only in the second
-/// case can it reuse serial numbers, and then the CRLs of its other keys do not apply.
-pub(super) fn is_revoked(crls: &[Crl], cert: &Certificate, issuer: Option<&Certificate>) -> bool {
-    let named = || crls.iter().filter(|crl| crl.issuer == cert.issuer);
-    let is_own = |crl: &Crl| crl.signer.as_ref() == issuer.map(|issuer| &issuer.key);
-    let has_own = named().any(is_own);
-    named().any(|crl| (is_own(crl) || !has_own) && crl.serials.contains(&*cert.serial))
+    /// Adds a CRL, and returns its issuer.
+    fn add(&mut self, der: &[u8]) -> Result<Vec<u8>, webpki::Error> {
+        let list = BorrowedCertRevocationList::from_der(der)?;
+        let serials = list
+            .into_iter()
+            .map(|entry| entry.map(|it| Box::from(it.serial_number)));
+        let serials: Vec<Box<[u8]>> = serials.collect::<Result<_, _>>()?;
+        let issuer = CertRevocationList::from(list).issuer().to_vec();
+        self.0.entry(issuer.clone()).or_default().extend(serials);
+        Ok(issuer)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn contains(&self, cert: &Certificate) -> bool {
+        let serials = self.0.get(&cert.issuer);
+        serials.is_some_and(|serials| serials.contains(&*cert.serial))
+    }
 }

@@ -16,7 +16,7 @@ use rustls::{
 };
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath, spki_for_anchor};
 
-use super::revocation::{Crl, is_revoked};
+use super::revocation::Revoked;
 use super::x509::Certificate;
 
 /// The most CA certificates above each other. Cross-signed ones form cycles.
@@ -29,7 +29,7 @@ pub(super) struct Authorities {
     pub(super) roots: Arc<RootCertStore>,
     /// The certificates of all CA files, which include `roots`.
     pub(super) cas: Arc<[Certificate]>,
-    pub(super) crls: Arc<[Crl]>,
+    pub(super) revoked: Arc<Revoked>,
     pub(super) provider: Arc<CryptoProvider>,
 }
 
@@ -79,14 +79,12 @@ impl Authorities {
         let trusted = successors(anchor, |ca| self.issuer_of(ca)).take(MAX_DEPTH);
         let whole: Vec<_> = presented.iter().chain(trusted).collect();
 
-        let issuers = whole.iter().skip(1).copied().map(Some).chain([None]);
-        let mut links = whole.iter().zip(issuers);
         // A root is withdrawn by removing it. Its serial number may be that of a leaf too.
-        let is_root =
-            |cert: &Certificate, issuer: Option<_>| issuer.is_none() && cert.issuer == cert.subject;
-        if links
-            .any(|(cert, issuer)| !is_root(cert, issuer) && is_revoked(&self.crls, cert, issuer))
-        {
+        let below_root = match &whole[..] {
+            [below @ .., root] if root.issuer == root.subject => below,
+            all => all,
+        };
+        if below_root.iter().any(|cert| self.revoked.contains(cert)) {
             return Err(webpki::Error::CertRevoked);
         }
         let earliest = |chain: &[&Certificate]| {
@@ -155,7 +153,7 @@ impl<V: ?Sized> Verifier<V> {
         usage: KeyUsage,
         now: UnixTime,
     ) -> Result<(), CertificateError> {
-        if self.authorities.crls.is_empty() {
+        if self.authorities.revoked.is_empty() {
             return Ok(());
         }
         let verified = self.authorities.verify(cert, intermediates, usage, now);

@@ -4,6 +4,7 @@ use std::fs;
 
 use lockservice::testkit::Reserved;
 
+use super::certificates::Ca;
 use super::pair::{HOSTS, Pair};
 use super::raw::get;
 
@@ -43,6 +44,12 @@ async fn only_administrators_get_in_from_other_machines() {
     let identity = pair.ca.server(HOSTS[0]);
     pair.start(0, &identity, &[&admin, &access]).await;
     pair.logs(0, "health checks").await;
+    let stranger = Ca::new(pair.path(), "other")
+        .client("ops")
+        .trusting(&pair.ca);
+    get(Some(&stranger), &address, "/livez")
+        .await
+        .expect_err("its CA is not trusted");
     let [ops, app] = ["ops", "app"].map(|name| pair.ca.client(name));
     for (client, status) in [(Some(&ops), "200"), (Some(&app), "403"), (None, "403")] {
         let answer = get(client, &address, "/livez").await.expect("an answer");
@@ -60,4 +67,6 @@ async fn only_administrators_get_in_from_other_machines() {
     let mut lockc = pair.lockc(&["status"]);
     lockc.args(ops.options()).output().expect("it runs");
     assert!(handshakes().await > before);
+    let log = pair.server(0).log();
+    assert!(!log.contains("panicked"), "{log}");
 }

@@ -75,8 +75,11 @@ fn an_unusable_chain_is_refused_by_the_check_and_at_the_start_of_either_engine()
 async fn an_unusable_chain_is_not_reloaded() {
     let mut pair = Pair::new();
     let (server, client) = (pair.ca.server(HOSTS[0]), pair.ca.client("app"));
-    pair.start(0, &server, &[]).await;
-    for (identity, why) in unusable(&pair) {
+    let clients = Ca::new(pair.path(), "clients");
+    let peer_ca = format!("--tls-peer-ca={}", pair.ca.pem.display());
+    pair.start(0, &server.trusting(&clients), &[&peer_ca]).await;
+    let of_clients = (clients.server(HOSTS[0]), "from the clients' CA");
+    for (identity, why) in unusable(&pair).into_iter().chain([of_clients]) {
         identity.replace(&server);
         pair.reload(0, KEPT).await;
         assert_eq!(pair.connect(&client), Ok(()), "{why}");
@@ -112,4 +115,18 @@ fn an_expired_certificate_that_the_chain_does_not_need_is_ignored() {
     fs::write(&server.cert, text(&server.cert) + &text(&unused.pem)).expect("a file");
     let (code, said) = check(&pair, &server, &[]);
     assert!(code == Some(0) && !said.contains("expire"), "{said}");
+}
+
+#[tokio::test]
+async fn each_server_may_have_a_ca_of_its_own() {
+    let mut pair = Pair::new();
+    let cas = ["a", "b"].map(|name| Ca::new(pair.path(), name));
+    for (server, host) in HOSTS.into_iter().enumerate() {
+        let other = format!("--tls-peer-ca={}", cas[1 - server].pem.display());
+        pair.start(server, &cas[server].server(host), &[&other])
+            .await;
+        pair.logs(server, "is not from a peer CA").await;
+    }
+    let client = cas[0].client("app").also_trusting(&cas[1]);
+    pair.wait_until_whole(Some(&client)).await;
 }

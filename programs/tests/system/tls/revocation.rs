@@ -61,7 +61,7 @@ async fn clients_of_a_revoked_intermediate_are_refused_even_if_it_is_in_the_ca_f
 }
 
 #[tokio::test]
-async fn a_rekeyed_ca_has_a_crl_for_each_key_or_one_for_both() {
+async fn the_crls_of_a_rekeyed_ca_apply_to_both_keys() {
     let mut pair = Pair::new();
     let next = Ca::create(pair.path(), "next", None, |it| {
         it.distinguished_name.push(DnType::CommonName, "ca");
@@ -70,7 +70,9 @@ async fn a_rekeyed_ca_has_a_crl_for_each_key_or_one_for_both() {
     let server = pair.ca.server(HOSTS[0]);
     pair.start(0, &server.also_trusting(&next), &[&option])
         .await;
-    assert_eq!([&pair.ca, &next].map(|ca| revoked(&pair, ca)), [[7], [8]]);
+    assert_eq!([&pair.ca, &next].map(|ca| revoked(&pair, ca)), [[7, 8]; 2]);
+    let (code, said) = check(&pair, &server, &[&option]);
+    assert_eq!(code, Some(0), "the CRL of a retired key may stay: {said}");
 
     crls(&pair, &[(&next, 9)]);
     pair.reload(0, RELOADED).await;

@@ -105,7 +105,7 @@ fn a_lock_is_kept_for_a_day_at_most() {
             "{time}"
         );
     }
-    for (time, why) in [("25h", "at most a day"), ("-1s", "not negative")] {
+    for (time, why) in [("25h", "at most a day"), ("-1s", "not be negative")] {
         let error = kept(time).expect_err(time).to_string();
         assert!(error.contains(why), "{error}");
     }

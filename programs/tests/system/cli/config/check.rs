@@ -93,6 +93,7 @@ async fn a_check_changes_no_data_directory_and_works_while_it_is_in_use() {
     fs::write(&identity, text.replace("format 2", "format 1")).expect("a file");
     let (code, _, said) = place.ends(&check).await;
     assert!(code == Some(2) && said.contains("has format 1"), "{said}");
+    fs::write(&identity, text).expect("a file");
     let everybody = fs::Permissions::from_mode(0o777);
     fs::set_permissions(place.path("data"), everybody).expect("it is ours");
     let (code, _, said) = place.ends(&check).await;
