@@ -186,10 +186,10 @@ impl Tls {
         let loaded = self.loaded();
         let chain = loaded.server.as_ref().map_or(&[][..], |it| &it.chain);
         let names = chain.first().map(names_of).unwrap_or_default();
-        let named = names
+        let hosts = names
             .iter()
             .map(|name| Addr::Tcp(format!("{}:0", name.replace('*', "any"))));
-        let mut candidates = [local].into_iter().chain(servers).cloned().chain(named);
+        let mut candidates = [local].into_iter().chain(servers).cloned().chain(hosts);
         let own = candidates.find(|it| Self::is_for_host(chain, it));
         let detour = own.filter(|_| self.is_server(chain)).map(|to| Detour {
             via: local.clone(),
