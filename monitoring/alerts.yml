@@ -8,7 +8,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is not responding"
           description: >-
             The other servers continue. The next failure can stop the service, and cost a pair its
             locks. Start the server again.
@@ -38,7 +38,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: No server answers clients
+          summary: There is no primary or leader
           description: All servers wait for others. Their logs say for which.
 
       - alert: LockdFailsOver
@@ -46,14 +46,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has seen four changes of the primary or leader in 15 minutes"
-          description: A server or the network between them fails again and again, or is too slow.
+          description: A server or the network between them keeps failing, or is too slow.
 
       - alert: LockdCertificateExpires
         expr: lockd_certificate_not_after_timestamp_seconds - time() < 21 * 86400
         labels: { severity: warning }
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          description: Replace the files. The server reads them again by itself.
+          description: Replace the files. The server reloads them automatically.
 
       - alert: LockdCertificateExpiresSoon
         expr: lockd_certificate_not_after_timestamp_seconds - time() < 3 * 86400
@@ -105,6 +105,23 @@ groups:
           summary: "{{ $labels.instance }} writes slowly to its disk"
           description: Calls wait for the disks of a majority.
 
+      - alert: LockdDiskStalled
+        expr: lockd_disk_stalled == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has stalled"
+          description: The member neither leads nor votes. It resumes when the write returns.
+
+      - alert: LockdTimingTooTight
+        expr: |
+          max without (peer) (lockd_peer_round_trip_seconds) / lockd_election_timeout_seconds > 0.5
+          or lockd_sync_latency_seconds / lockd_election_timeout_seconds > 0.5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Round trips or syncs of {{ $labels.instance }} take over half the election timeout"
+          description: Elections may happen without a fault. Raise --election-timeout on all members.
+
       - alert: LockdClientsLost
         expr: increase(lockd_sessions_expired_total[5m]) > 10
         labels: { severity: warning }
@@ -126,7 +143,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} denies more than one request a second"
-          description: A client lacks a right, or tries what it must not. The audit log names it.
+          description: A client lacks a permission. The audit log names it.
 
       - alert: LockdReloadRefused
         expr: increase(lockd_reloads_total{result="refused"}[5m]) > 0

@@ -45,6 +45,9 @@ tests:
       - { series: 'lockd_access_policy_info{job="lockd", instance="a", digest="1"}', values: "1x30" }
       - { series: 'lockd_access_policy_info{job="lockd", instance="b", digest="2"}', values: "1x30" }
       - { series: 'lockd_certificate_not_after_timestamp_seconds{job="lockd", instance="a"}', values: "200000x30" }
+      - { series: 'lockd_disk_stalled{job="lockd", instance="a"}', values: "1x30" }
+      - { series: 'lockd_election_timeout_seconds{job="lockd", instance="a"}', values: "1x30" }
+      - { series: 'lockd_peer_round_trip_seconds{job="lockd", instance="a", peer="b"}', values: "0.6x30" }
       - { series: 'lockd_sessions_expired_total{job="lockd", instance="a"}', values: "0+5x30" }
       - { series: 'lockd_denied_total{job="lockd", instance="a", right="lock"}', values: "0+120x30" }
       - { series: 'lockd_reloads_total{job="lockd", instance="a", result="refused"}', values: "0+6x30" }
@@ -76,3 +79,5 @@ tests:
           - { labels: '{alertname="LockdReloadRefused"}', value: 1 }
           - { labels: '{alertname="LockdAuditLinesLost"}', value: 1 }
           - { labels: '{alertname="LockdOverloaded"}', value: 1 }
+          - { labels: '{alertname="LockdDiskStalled"}', value: 1 }
+          - { labels: '{alertname="LockdTimingTooTight"}', value: 1 }

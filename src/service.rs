@@ -14,6 +14,7 @@ mod owned;
 mod quota;
 mod session;
 mod status;
+mod timing;
 mod versions;
 
 use std::sync::Arc;
@@ -40,6 +41,7 @@ pub use self::owned::{
 pub use self::quota::Quota;
 pub use self::session::{Opened, SessionTerms};
 pub use self::status::{MemberStatus, ServerStatus};
+pub use self::timing::{MemberTiming, PeerTiming};
 pub use self::versions::Versions;
 #[cfg(test)]
 pub(crate) use self::versions::formats;

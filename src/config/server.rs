@@ -1,6 +1,7 @@
 //! The timing and the limits of a server.
 
 use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -71,6 +72,19 @@ pub struct Timing {
     /// From how long on a request is logged as slow; `None` to log none. Waiting for a lock does
     /// not count. Default `None`.
     pub slow_request: Option<Duration>,
+    /// How long the leader of a cluster may be silent before the others elect a new one. The other
+    /// timeouts of consensus are derived from it. It is clamped to [`Self::ELECTION_TIMEOUTS`].
+    ///
+    /// Too low: elections without a fault. Too high: clients wait that much longer when a leader
+    /// hangs. (One that *exits* is noticed immediately.) Default 1 s: three times a round trip
+    /// between continents, or a sync of a slow disk.
+    pub election_timeout: Duration,
+}
+
+impl Timing {
+    /// The range of [`Self::election_timeout`].
+    pub const ELECTION_TIMEOUTS: RangeInclusive<Duration> =
+        Duration::from_millis(100)..=Duration::from_mins(1);
 }
 
 impl Default for Timing {
@@ -83,6 +97,7 @@ impl Default for Timing {
             stop_timeout: Duration::from_secs(5),
             busy_poll: Duration::ZERO,
             slow_request: None,
+            election_timeout: Duration::from_secs(1),
         }
     }
 }

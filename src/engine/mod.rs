@@ -39,7 +39,7 @@ pub(crate) use self::trace::RequestTrace;
 use crate::config::{Limits, Timing};
 use crate::metrics::Metrics;
 use crate::rpc::{Purpose, Rejection, RunId};
-use crate::service::{Answer, Refusal, Request};
+use crate::service::{Answer, MemberTiming, Refusal, Request};
 use crate::throttle::Warnings;
 use crate::transport::{Addr, Network, Servers, Stream};
 use crate::types::{ClusterId, IdentityHash, ServerId};
@@ -185,6 +185,15 @@ impl Engine {
             Self::Pair(pair) => pair.load(),
             #[cfg(feature = "quorum")]
             Self::Quorum(quorum) => quorum.load(),
+        }
+    }
+
+    /// The latencies that a member of a cluster measures.
+    pub(crate) fn timing(&self) -> Option<MemberTiming> {
+        match self {
+            Self::Pair(_) => None,
+            #[cfg(feature = "quorum")]
+            Self::Quorum(quorum) => quorum.timing(),
         }
     }
 

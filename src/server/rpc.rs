@@ -161,6 +161,7 @@ impl Shared {
             certificate: None,
             access,
             usage: Some(status.usage),
+            timing: self.engine.timing(),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AccessStatus, DifferentLimits, LimitUsage, Obstacle, RoleName};
+use super::{AccessStatus, DifferentLimits, LimitUsage, MemberTiming, Obstacle, RoleName};
 use crate::types::{ClusterId, Digest, MemberId, OpNumber, ProcessId, ServerId, Term, View};
 
 /// The additional status of a member of a cluster of three or five servers.
@@ -105,6 +105,8 @@ pub struct ServerStatus {
     pub servers: Vec<String>,
     /// The advertised address of the primary or leader, if it knows one.
     pub leader: Option<String>,
+    /// The latencies that a member measures; `None` for a server of a pair.
+    pub timing: Option<MemberTiming>,
 }
 
 impl ServerStatus {
@@ -155,6 +157,7 @@ impl ServerStatus {
             address: String::new(),
             servers: Vec::new(),
             leader: None,
+            timing: None,
         }
     }
 }

@@ -51,7 +51,7 @@ pub(crate) enum HostAction {
     Crash(usize),
     /// Starts the host of an owner, if it has crashed.
     Revive(usize),
-    /// Sets the longest latency between two hosts.
+    /// Sets the longest latency between two hosts, on top of their distance.
     Latency(&'static str, &'static str, Duration),
 }
 

@@ -18,6 +18,7 @@ use lockservice::types::{LockName, ServerId};
 use tokio::task::spawn_local;
 
 use super::context::{Context, HostAction, pass};
+use super::liveness;
 use super::members::Members;
 use super::network::{client_host, host};
 use super::owner_faults;
@@ -87,7 +88,7 @@ pub(crate) async fn schedule(context: Context, plan: FaultPlan, mut rng: Rng) ->
         context.log(format_args!("all servers are there"));
     }
     if let ServerFaults::Members(members) = &plan.servers {
-        members.repair(&context).await?;
+        members.end_faults().await?;
     }
     pass(rng.millis(0..300)).await;
     for ends in [varying, injecting] {
@@ -95,12 +96,19 @@ pub(crate) async fn schedule(context: Context, plan: FaultPlan, mut rng: Rng) ->
         let _ = ends.await;
     }
     clear_up(&context);
+    let term = match plan.servers {
+        ServerFaults::Members(_) => Some(liveness::recovers(&context).await?),
+        _ => None,
+    };
     everybody_is_answered(&context).await?;
     context.close();
     owner_faults::lose_one(&context, owners, &mut rng);
     context.wait_clients_gone().await?;
     inspecting.abort();
     owner_faults::succeed(&context, owners).await?;
+    if let Some(term) = term {
+        liveness::keeps_term(&context, term, rng.millis(0..5_000)).await?;
+    }
     inspect(&context, &plan).await
 }
 
@@ -231,6 +239,8 @@ async fn vary_network(context: Context, plan: FaultPlan, mut rng: Rng) {
         pass(rng.millis(5..400)).await;
         let server = context.any_server(&mut rng);
         match rng.within(0..10) {
+            // Distant servers need a second to connect, and would never be connected.
+            0 | 1 if context.faults().has_distance() && !rng.one_in(20) => {}
             0 => context.act(HostAction::ResetPeer(server)),
             1 => {
                 for server in context.servers().ids() {

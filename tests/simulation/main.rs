@@ -8,9 +8,11 @@ mod breaks;
 mod checker;
 mod clients;
 mod context;
+mod distance;
 mod fault_scheduler;
 mod faulty_reference;
 mod http;
+mod liveness;
 mod lock_model;
 mod members;
 mod network;
@@ -35,6 +37,7 @@ use rustix::process::geteuid;
 
 use self::clients::Workload;
 use self::fault_scheduler::{FaultPlan, ServerFaults};
+use self::liveness::Conditions;
 use self::members::{EVENTS, Event, Members};
 use self::owners::Owners;
 use self::rng::Rng;
@@ -105,13 +108,17 @@ fn real(seed: u64) -> RunSpec {
 
 /// Returns a cluster of three or five members, in conditions that the seed decides.
 fn cluster(seed: u64) -> RunSpec {
-    cluster_with(EVENTS, seed)
+    cluster_in(Conditions::draw(&mut Rng::new(!seed)), EVENTS, seed)
 }
 
 fn cluster_with(events: &'static [Event], seed: u64) -> RunSpec {
+    cluster_in(Conditions::new(0, 0), events, seed)
+}
+
+fn cluster_in(conditions: Conditions, events: &'static [Event], seed: u64) -> RunSpec {
     let mut rng = Rng::new(seed).fork();
     let count = rng.pick(&[3, 3, 5]);
-    let members = Members::new(count, events, rng.fork());
+    let members = Members::new(count, events, conditions, rng.fork());
     RunSpec {
         software: members.software(),
         plan: FaultPlan {
@@ -122,7 +129,7 @@ fn cluster_with(events: &'static [Event], seed: u64) -> RunSpec {
             ballast: rng.pick(&[0, 0, 0, 50, 120]),
             owners: Owners {
                 // An election takes more than a second.
-                lease: rng.millis(500..2_500),
+                lease: rng.millis(500..2_500) + 10 * conditions.commit_time(),
                 ..owners(&mut rng)
             },
         },
@@ -135,7 +142,7 @@ fn cluster_with(events: &'static [Event], seed: u64) -> RunSpec {
             may_lose_sessions: false,
         },
         peer_timeout: Duration::from_millis(200),
-        tick: Duration::from_millis(rng.pick(&[2, 3])),
+        tick: Duration::from_millis(rng.pick(&[2, 3])).max(conditions.tick()),
         latency: rng.within(1..20),
     }
 }

@@ -13,7 +13,6 @@ use lockservice::administration::{self, Client, Refused};
 use lockservice::rpc::unhurried;
 use lockservice::server::MemberOptions;
 use lockservice::server::simulated::{Fault, Names, SimulatedDisk};
-use lockservice::service::RoleName;
 use lockservice::transport::Servers;
 use lockservice::types::{MemberId, ServerId};
 use lockservice::{Clerk, Server};
@@ -23,12 +22,13 @@ use tokio::time::{Instant, timeout};
 
 use super::context::{Context, HostAction, TIMEOUT, pass};
 use super::fault_scheduler::mend;
+use super::liveness::{self, Conditions};
 use super::network::host;
 use super::rng::Rng;
 use super::run::Software;
 
 /// How long a member may take to answer an administrator.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a client may be without an answer when the leader hangs or is cut off.
 const LONGEST_GAP: Duration = Duration::from_millis(1_500);
@@ -37,6 +37,7 @@ const LONGEST_GAP: Duration = Duration::from_millis(1_500);
 pub(crate) struct Members {
     slots: RefCell<Vec<Slot>>,
     events: &'static [Event],
+    conditions: Conditions,
     /// The faults under way.
     faults: RefCell<Vec<JoinHandle<turmoil::Result>>>,
     /// One member at a time is replaced.
@@ -98,11 +99,19 @@ pub(crate) const EVENTS: &[Event] = &[
 ];
 
 impl Members {
-    pub(crate) fn new(count: usize, events: &'static [Event], mut rng: Rng) -> Rc<Self> {
-        let slots = (0..count).map(|_| Slot::new(&mut rng)).collect();
+    pub(crate) fn new(
+        count: usize,
+        events: &'static [Event],
+        conditions: Conditions,
+        mut rng: Rng,
+    ) -> Rc<Self> {
+        let slots = (0..count)
+            .map(|_| Slot::new(conditions, &mut rng))
+            .collect();
         Rc::new(Self {
             slots: RefCell::new(slots),
             events,
+            conditions,
             faults: RefCell::default(),
             replacing: Semaphore::new(1),
             rng: RefCell::new(rng),
@@ -120,6 +129,9 @@ impl Members {
             let listen = context.servers().address(me).clone();
             let mut options = MemberOptions::new("unused".into(), listen);
             options.network = network;
+            if let Some(timeout) = members.conditions.election_timeout {
+                options.timing.election_timeout = timeout;
+            }
             options.trust.access = Some(super::access());
             let (disk, gateways) = (members.disk(me), context.gateways());
             async move {
@@ -133,12 +145,13 @@ impl Members {
         })
     }
 
-    fn disk(&self, server: ServerId) -> SimulatedDisk {
+    pub(crate) fn disk(&self, server: ServerId) -> SimulatedDisk {
         self.slots.borrow()[server.index()].disk.clone()
     }
 
     /// Begins the cluster.
     pub(crate) async fn form(&self, context: &Context) -> turmoil::Result {
+        self.conditions.place(context, &mut self.rng.borrow_mut());
         let (network, servers) = (context.network("scheduler"), context.servers());
         let deadline = Instant::now() + TIMEOUT;
         loop {
@@ -169,11 +182,17 @@ impl Members {
         Ok(())
     }
 
-    /// Waits until all faults are over and the members are whole again.
-    pub(crate) async fn repair(&self, context: &Context) -> turmoil::Result {
+    /// Waits until all faults are over.
+    pub(crate) async fn end_faults(&self) -> turmoil::Result {
         for fault in self.faults.take() {
             fault.await??;
         }
+        Ok(())
+    }
+
+    /// Waits until all faults are over and the members are whole again.
+    async fn repair(&self, context: &Context) -> turmoil::Result {
+        self.end_faults().await?;
         context.wait_whole().await?;
         context.log(format_args!("all members are there"));
         let servers = context.servers().ids();
@@ -183,10 +202,11 @@ impl Members {
 }
 
 impl Slot {
-    fn new(rng: &mut Rng) -> Self {
+    fn new(conditions: Conditions, rng: &mut Rng) -> Self {
         let id = u32::try_from(rng.within(1..1 << 32)).expect("it has 32 bits");
         let disk = SimulatedDisk::new(u64::from(id) << 32);
         disk.delay(rng.millis(0..8));
+        disk.set_sync_time(conditions.sync);
         let id = MemberId(id);
         Self { id, disk }
     }
@@ -218,7 +238,7 @@ impl Episode {
                 let ended = self
                     .context
                     .wait("its end", || !self.context.is_running(server));
-                let _ = timeout(ANSWER_TIMEOUT, ended).await;
+                let _ = timeout(Duration::from_secs(5), ended).await;
                 self.start_later().await;
             }
             Event::Paused => {
@@ -229,11 +249,9 @@ impl Episode {
             Event::DiskFails => self.break_disk(Fault::Fails).await,
             Event::DiskFull => self.break_disk(Fault::Full).await,
             Event::DiskSlow => {
-                self.context.set_fragile(server, true);
                 disk.delay(self.rng.millis(50..8_000));
                 pass(self.rng.millis(500..8_000)).await;
                 disk.delay(self.rng.millis(0..8));
-                self.context.act(HostAction::Start(server));
             }
             Event::CutOff => self.cut_off().await,
             Event::Promoted => {
@@ -293,7 +311,7 @@ impl Episode {
 
     /// The leader loses entries that others have acknowledged, and is back before they miss it.
     async fn forget(&mut self) {
-        let Some(leader) = self.leader().await else {
+        let Some(leader) = liveness::leader(&self.context).await else {
             return;
         };
         let disk = self.members.disk(leader);
@@ -314,7 +332,9 @@ impl Episode {
         let members = self.members.clone();
         let _turn = members.replacing.acquire().await?;
         self.context.wait_whole().await?;
-        let leader = self.leader().await.ok_or("nobody leads")?;
+        let leader = liveness::leader(&self.context)
+            .await
+            .ok_or("nobody leads")?;
         let servers = self.context.servers();
         let mut leader_first = servers.addresses().to_vec();
         leader_first.rotate_left(leader.index());
@@ -363,13 +383,6 @@ impl Episode {
             mend(&self.context, client, member);
             self.context.act(HostAction::ResetClients(member));
         }
-    }
-
-    async fn leader(&self) -> Option<ServerId> {
-        let reports = self.context.reports().await.into_iter();
-        let statuses = reports.filter_map(|it| Some((it.server, it.status.ok()?)));
-        let mut leaders = statuses.filter(|(_, status)| status.role == RoleName::Leader);
-        leaders.next_back().map(|(leader, _)| leader)
     }
 
     /// The disk fails at one of its next operations. The member ends then, also by a loss of power.
@@ -428,7 +441,7 @@ impl Episode {
         let _turn = members.replacing.acquire().await?;
         let server = self.server;
         self.lose_power(server).await;
-        let new = Slot::new(&mut members.rng.borrow_mut());
+        let new = Slot::new(members.conditions, &mut members.rng.borrow_mut());
         let old = std::mem::replace(&mut members.slots.borrow_mut()[server.index()], new);
         let remove = async |client: Client| match client.remove(unhurried(), old.id).await {
             Ok(Err(Refused::Unknown(_))) => Ok(Ok(())),

@@ -1,14 +1,17 @@
 //! The simulated network of the clerks, and its current faults.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use lockservice::transport::{Addr, Listener, Network, Stream};
 use lockservice::types::ServerId;
+
+use super::context::pass;
 
 /// The hosts of servers.
 pub(crate) const HOSTS: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -35,9 +38,41 @@ struct Inner {
     vanished: BTreeSet<&'static str>,
     cut: BTreeSet<(String, &'static str)>,
     loses_dials: bool,
+    loses_dials_of: Option<&'static str>,
+    /// The round trips between servers, in both orders, without jitter.
+    round_trips: BTreeMap<(&'static str, &'static str), Duration>,
+    firewalls: BTreeMap<&'static str, Firewall>,
+}
+
+/// What a firewall does with incoming connections.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Firewall {
+    Drop,
+    Reject,
 }
 
 impl Faults {
+    pub(crate) fn set_round_trip(&self, one: ServerId, other: ServerId, round_trip: Duration) {
+        let ways = [(host(one), host(other)), (host(other), host(one))];
+        self.inner()
+            .round_trips
+            .extend(ways.map(|way| (way, round_trip)));
+    }
+
+    pub(crate) fn round_trip(&self, from: &str, to: &str) -> Duration {
+        let round_trip = self.inner().round_trips.get(&(from, to)).copied();
+        round_trip.unwrap_or_default()
+    }
+
+    /// Whether any two servers are far apart.
+    pub(crate) fn has_distance(&self) -> bool {
+        self.inner().round_trips.values().any(|it| !it.is_zero())
+    }
+
+    pub(crate) fn set_firewall(&self, server: ServerId, firewall: Firewall) {
+        self.inner().firewalls.insert(host(server), firewall);
+    }
+
     pub(crate) fn set_vanished(&self, server: ServerId, vanished: bool) {
         let mut inner = self.inner();
         if vanished {
@@ -61,8 +96,15 @@ impl Faults {
         self.inner().loses_dials = lost;
     }
 
+    /// Lets no new connection of a client through.
+    pub(crate) fn lose_dials_of(&self, client: &'static str) {
+        self.inner().loses_dials_of = Some(client);
+    }
+
     fn loses_dial(&self, from: &str, to: &str) -> bool {
-        self.inner().loses_dials && HOSTS.contains(&from) && HOSTS.contains(&to)
+        let inner = self.inner();
+        inner.loses_dials_of == Some(from)
+            || inner.loses_dials && HOSTS.contains(&from) && HOSTS.contains(&to)
     }
 
     /// Returns whether nothing passes, not even a refusal.
@@ -88,10 +130,22 @@ pub(crate) async fn dial(
     if faults.loses_dial(me, host) {
         return pending().await;
     }
-    match turmoil::net::TcpStream::connect(addr).await {
-        Err(_) if faults.is_silent(me, host) => pending().await,
-        result => result,
+    let firewall = faults.inner().firewalls.get(host).copied();
+    let connected = match firewall {
+        Some(Firewall::Drop) => pending().await,
+        Some(Firewall::Reject) => Err(io::ErrorKind::ConnectionRefused.into()),
+        None => turmoil::net::TcpStream::connect(addr).await,
+    };
+    if connected.is_err() && faults.is_silent(me, host) {
+        return pending().await;
     }
+    // Turmoil charges only the way there. This adds the way back, and two round trips for TLS.
+    let round_trip = faults.round_trip(me, host);
+    if !round_trip.is_zero() {
+        let handshake = if connected.is_ok() { 2 } else { 0 };
+        pass(round_trip / 2 + handshake * round_trip).await;
+    }
+    connected
 }
 
 /// The network of a clerk's host.

@@ -91,16 +91,24 @@ fn perform(seed: u64, spec: &RunSpec, context: &Context) -> Result<Duration, Str
     simulation.add_owners(spec, &mut rng);
     let scheduling = fault_scheduler::schedule(context.clone(), spec.plan.clone(), rng.fork());
     simulation.sim.client("scheduler", scheduling);
-    loop {
-        let is_over = simulation.sim.step().map_err(|error| error.to_string())?;
-        if is_over {
-            return Ok(simulation.sim.elapsed());
-        }
-        simulation.run_processes()?;
-        for action in context.take_actions() {
-            simulation.carry_out(action);
-        }
-    }
+    simulation.finish()
+}
+
+/// Runs the servers of `spec`, with `script` in place of its clients and faults.
+pub(crate) fn run_script(
+    seed: u64,
+    spec: &RunSpec,
+    script: impl AsyncFnOnce(Context) -> turmoil::Result + 'static,
+) -> Result<(), String> {
+    count_panics();
+    let panics = PANICS.get();
+    fastrand::seed(seed);
+    let context = Context::new(spec);
+    let mut simulation = Simulation::new(seed, spec, &context);
+    simulation.sim.client("scheduler", script(context.clone()));
+    let result = simulation.finish().map(drop);
+    assert_eq!(PANICS.get(), panics, "seed {seed}: a task panicked");
+    result.map_err(|error| format!("seed {seed}: {error}\n{}", context.event_log()))
 }
 
 fn evaluate(context: &Context, simulated: Duration) -> Result<Run, String> {
@@ -186,6 +194,17 @@ impl Simulation {
         }
     }
 
+    /// Runs until all clients have ended, and returns the simulated time.
+    fn finish(mut self) -> Result<Duration, String> {
+        while !self.sim.step().map_err(|error| error.to_string())? {
+            self.run_processes()?;
+            for action in self.context.take_actions() {
+                self.carry_out(action);
+            }
+        }
+        Ok(self.sim.elapsed())
+    }
+
     fn run_processes(&mut self) -> Result<(), String> {
         for server in self.context.servers().ids() {
             let slot = &mut self.servers[server.index()];
@@ -225,7 +244,10 @@ impl Simulation {
                 }
             }
             HostAction::Latency(one, other, most) => {
-                self.sim.set_link_max_message_latency(one, other, most);
+                let least = self.context.faults().round_trip(one, other) / 2;
+                self.sim.set_link_latency(one, other, least);
+                self.sim
+                    .set_link_max_message_latency(one, other, least + most);
             }
         }
     }

@@ -12,7 +12,7 @@ use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
 use self::dev::{CountError, DevOptions};
-use self::tuning::{LimitOptions, TuningOptions};
+use self::tuning::{ElectionOptions, LimitOptions, TuningOptions};
 use super::access::{AccessOptions, UnprovenError, check_proven};
 use super::admin::AdminOptions;
 use super::config::file::ConfigOptions;
@@ -190,6 +190,8 @@ pub(super) struct MemberArgs {
     bootstrap: bool,
     #[command(flatten)]
     trust: TrustOptions,
+    #[command(flatten)]
+    election: ElectionOptions,
     #[command(flatten)]
     limits: LimitOptions,
 }
@@ -370,6 +372,7 @@ impl MemberArgs {
         }
         member.bootstrap = self.bootstrap;
         self.limits.apply(&mut member.timing, &mut member.limits);
+        member.timing.election_timeout = self.election.election_timeout;
         member
     }
 }

@@ -2,11 +2,13 @@
 
 #[cfg(test)]
 pub(crate) mod tests;
+mod timing;
 
 use std::ops::Not;
 
 use serde::Serialize;
 
+use self::timing::Timing;
 use super::table::{Column, table};
 use crate::escape::escaped;
 use lockservice::clerk::{AttemptError, DialError, ServerReport, is_whole, mix};
@@ -100,6 +102,8 @@ struct Known {
     /// What only a member has.
     #[serde(skip_serializing_if = "Option::is_none")]
     member: Option<Member>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    timing: Option<Timing>,
 }
 
 /// What a member of a cluster of three or five says beside the rest.
@@ -230,6 +234,7 @@ impl ClusterStatus {
         let complaints = self.servers.iter().map(|server| self.complaint(server));
         let mut lines: Vec<_> = complaints.flatten().collect();
         lines.extend(self.servers.iter().filter_map(ServerLine::expiry));
+        lines.extend(self.servers.iter().filter_map(ServerLine::timing_warning));
         let mix = self.mixed_clusters.as_ref();
         lines.extend(mix.map(|mix| format!("Not a {group}: {mix}.")));
         let limits = self.different_limits.as_ref();
@@ -248,7 +253,8 @@ impl ClusterStatus {
 
     /// Returns a table for a terminal with `width` columns; of any width if there is none.
     pub(crate) fn table(&self, width: Option<usize>) -> String {
-        let more = MEMBER_ROWS.iter().filter(|_| self.serves.is_some());
+        let more = MEMBER_ROWS.iter().chain(&timing::ROWS);
+        let more = more.filter(|_| self.serves.is_some());
         let rows = ROWS.iter().chain(more);
         let mut rows: Vec<_> = rows.map(|row| vec![(*row).to_owned()]).collect();
         let mut columns = vec![Column::Whole("SERVER")];
@@ -370,18 +376,25 @@ impl ServerLine {
         }
     }
 
-    /// In the order of [`ROWS`] and [`MEMBER_ROWS`].
+    fn timing_warning(&self) -> Option<String> {
+        let warning = self.state.as_ref()?.timing.as_ref()?.warning.as_ref()?;
+        Some(format!("At {}, {warning}.", self.server))
+    }
+
+    /// In the order of [`ROWS`], [`MEMBER_ROWS`] and [`timing::ROWS`].
     fn cells(&self) -> Vec<String> {
         let address = self.address.clone();
         let Some(state) = &self.state else {
-            let mut cells = vec!["-".to_owned(); ROWS.len() + MEMBER_ROWS.len()];
+            let mut cells =
+                vec!["-".to_owned(); ROWS.len() + MEMBER_ROWS.len() + timing::ROWS.len()];
             cells[0] = address;
             "unreachable".clone_into(&mut cells[1]);
             return cells;
         };
         let of_member = state.member.as_ref().map(Member::cells);
         let of_member = of_member.unwrap_or_else(|| MEMBER_ROWS.map(|_| "-".to_owned()));
-        state.cells(address).into_iter().chain(of_member).collect()
+        let cells = state.cells(address).into_iter().chain(of_member);
+        cells.chain(Timing::cells(state.timing.as_ref())).collect()
     }
 }
 
@@ -446,6 +459,7 @@ impl Known {
             certificate_seconds: status.certificate.map(|left| left.as_secs()),
             access_policy: status.access.as_ref().map(|it| it.policy.to_string()),
             member: status.member.map(|member| Member::new(&member, last)),
+            timing: status.timing.as_ref().map(Timing::new),
         }
     }
 

@@ -7,7 +7,7 @@
 
 use std::future::pending;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use futures::FutureExt as _;
 use tokio::sync::{SetOnce, mpsc, oneshot, watch};
@@ -33,9 +33,6 @@ const ROUND: usize = 256;
 /// How often other tasks may run before a lease counts as over: a renewal that has arrived needs a
 /// few steps from the socket to this task.
 const HOPS: usize = 8;
-
-/// How long a stopping leader waits for its successor.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The inputs of the driver.
 pub(super) struct Sources {
@@ -224,7 +221,8 @@ impl Driver {
             return;
         };
         tracing::info!("handing over to member {next}");
-        self.handing_over = Some((Instant::now() + HAND_OVER_TIMEOUT, handed_over));
+        let until = Instant::now() + consensus.timeouts().election;
+        self.handing_over = Some((until, handed_over));
         tokio::spawn(async move { consensus.hand_over(next).await });
     }
 

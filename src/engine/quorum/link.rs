@@ -1,20 +1,29 @@
-//! A connection to another member, dialled when it is needed.
+//! The connections to the other members.
+//!
+//! A task owns each one. It dials, probes, and dials again when replies stop. So a call that is
+//! cancelled never cancels a dial, an election finds its connections open, and calls need no
+//! timeouts of their own: on a slow network each waits for all those before it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
 
-use futures::FutureExt as _;
-use tarpc::client::{Config, NewClient};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::addresses::Addresses;
-use super::protocol::{ConsensusClient, ConsensusRequest, ConsensusResponse};
-use crate::config::{DIAL_TIMEOUT, MAX_FRAME_BYTES};
-use crate::rpc::{Checked, DialError, Purpose, client_transport, dial_for_relay};
-use crate::transport::{Addr, Network};
-use crate::types::{ClusterId, MemberId};
+use super::core::Timeouts;
+use super::latency::Latency;
+use super::protocol::{Candidacy, ConsensusClient, ConsensusRequest, ConsensusResponse};
+use crate::config::RETRY_DELAY_MIN;
+use crate::rpc::{Checked, DialError, Purpose, dial_for_relay, unhurried};
+use crate::transport::{Addr, Network, Stream};
+use crate::types::{ClusterId, MemberId, Term};
+
+/// The least room for requests on a connection. Only a leader sends many of its own, and it relays
+/// none.
+const CONSENSUS_REQUESTS: usize = 256;
 
 pub(super) type Client = ConsensusClient<Checked<ConsensusRequest, ConsensusResponse>>;
 
@@ -26,169 +35,254 @@ pub(super) struct Dialler {
     pub(super) cluster: ClusterId,
     /// The addresses of the members, which may change while a connection is open.
     pub(super) addresses: Addresses,
-}
-
-/// A connection to one other member. Cheap to clone: the clones share the connection, and the last
-/// one closes it.
-#[derive(Debug, Clone)]
-pub(super) struct Link(Arc<Shared>);
-
-#[derive(Debug)]
-struct Shared {
-    dialler: Dialler,
-    to: MemberId,
-    /// Its address while the membership has none.
-    address: Addr,
-    /// How many requests may be unanswered.
-    capacity: usize,
-    current: Mutex<Option<Connection>>,
-    /// One caller dials, and the others wait for it.
-    dialling: Semaphore,
-}
-
-#[derive(Debug)]
-struct Connection {
-    client: Client,
-    version: u16,
-    running: AbortHandle,
-}
-
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.running.abort();
-    }
+    pub(super) timeouts: Timeouts,
+    /// How many relayed requests may be in flight.
+    pub(super) relays: usize,
 }
 
 /// The connections to the other members: one to each, shared by all who use it. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct Links {
-    dialler: Dialler,
-    capacity: usize,
-    open: Arc<Mutex<BTreeMap<MemberId, Weak<Shared>>>>,
+    dialler: Arc<Dialler>,
+    open: Arc<Mutex<BTreeMap<MemberId, Weak<Handle>>>>,
+    refused: Arc<Notify>,
 }
 
 impl Links {
-    /// `capacity`: how many requests to a member may be unanswered.
-    pub(super) fn new(dialler: Dialler, capacity: usize) -> Self {
+    pub(super) fn new(dialler: Dialler) -> Self {
         Self {
-            dialler,
-            capacity,
+            dialler: Arc::new(dialler),
             open: Arc::default(),
+            refused: Arc::default(),
         }
     }
 
-    /// Returns the shared connection to a member. Its last user closes it.
+    /// Returns the shared connection to a member, and opens it if nobody uses it yet.
     pub(super) fn to(&self, member: MemberId, address: &Addr) -> Link {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(shared) = open.get(&member).and_then(Weak::upgrade) {
-            return Link(shared);
+        if let Some(handle) = open.get(&member).and_then(Weak::upgrade) {
+            return Link(handle);
         }
         let link = self.separate(member, address);
         open.insert(member, Arc::downgrade(&link.0));
         link
     }
 
-    /// Returns another connection to a member, for what would delay the rest.
+    /// Opens another connection to a member, for what would delay the rest.
     pub(super) fn separate(&self, member: MemberId, address: &Addr) -> Link {
-        let dialler = self.dialler.clone();
-        Link::new(dialler, member, address.clone(), self.capacity)
+        let peer = Arc::new(Peer {
+            dialler: self.dialler.clone(),
+            id: member,
+            address: address.clone(),
+            state: watch::Sender::new(State::Dialling),
+            health: Mutex::default(),
+        });
+        let task = tokio::spawn(peer.clone().maintain(self.refused.clone())).abort_handle();
+        Link(Arc::new(Handle { peer, task }))
+    }
+
+    /// The health of the shared connection to a member, if there is one.
+    pub(super) fn health(&self, member: MemberId) -> Option<Health> {
+        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        Some(open.get(&member)?.upgrade()?.peer.health(|health| *health))
+    }
+
+    /// Whether a member has replied lately.
+    pub(super) fn reaches(&self, member: MemberId) -> bool {
+        self.health(member).is_some_and(|health| {
+            let limit = self.dialler.timeouts.election + health.round_trip.unwrap_or_default();
+            health.replied_at.is_some_and(|at| at.elapsed() < limit)
+        })
+    }
+
+    /// Waits until the host of some member refuses a dial. For one waiter.
+    pub(super) async fn refused(&self) {
+        self.refused.notified().await;
     }
 }
+
+/// What a connection has shown of its member.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Health {
+    /// The last reply that was not an error.
+    pub(super) replied_at: Option<Instant>,
+    /// The last reply that accepted this member as leader.
+    pub(super) followed_at: Option<Instant>,
+    /// When the last dial began that its host refused.
+    pub(super) refused_at: Option<Instant>,
+    pub(super) round_trip: Option<Duration>,
+}
+
+/// A connection to one other member. Cheap to clone: the last clone closes it.
+#[derive(Debug, Clone)]
+pub(super) struct Link(Arc<Handle>);
+
+/// The last dial failed.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+#[error("the member is not connected")]
+pub(super) struct Disconnected;
 
 impl Link {
-    pub(super) fn new(dialler: Dialler, to: MemberId, address: Addr, capacity: usize) -> Self {
-        Self(Arc::new(Shared {
-            dialler,
-            to,
-            address,
-            capacity,
-            current: Mutex::new(None),
-            dialling: Semaphore::new(1),
-        }))
+    /// Returns the connection's client. Waits for a dial that is under way.
+    pub(super) async fn client(&self) -> Result<Client, Disconnected> {
+        Ok(self.client_and_version().await?.0)
     }
 
-    /// Returns the connection's client. Dials if there is no working connection.
-    ///
-    /// # Errors
-    ///
-    /// [`DialError`] if the member cannot be reached, or refuses this one.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe.
-    pub(super) async fn client(&self) -> Result<Client, DialError> {
-        let (client, _) = self.client_and_version().await?;
-        Ok(client)
-    }
-
-    /// The same, with the version of the protocol that the member understands on the connection.
-    ///
-    /// # Errors
-    ///
-    /// [`DialError`] if the member cannot be reached, or refuses this one.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe.
-    pub(super) async fn client_and_version(&self) -> Result<(Client, u16), DialError> {
-        if let Some(client) = self.0.client() {
-            return Ok(client);
-        }
-        // It is never closed.
-        let _turn = self.0.dialling.acquire().await;
-        match self.0.client() {
-            Some(client) => Ok(client),
-            None => self.0.dial().await,
+    /// The same, with the version of the protocol on the connection.
+    pub(super) async fn client_and_version(&self) -> Result<(Client, u16), Disconnected> {
+        let mut state = self.0.peer.state.subscribe();
+        loop {
+            match &*state.borrow_and_update() {
+                State::Connected(client, version) => return Ok((client.clone(), *version)),
+                State::Down => return Err(Disconnected),
+                State::Dialling => {}
+            }
+            state.changed().await.map_err(|_| Disconnected)?;
         }
     }
 
-    /// Closes the connection, because no answer arrives on it.
-    pub(super) fn hang_up(&self) {
-        self.0.replace(None);
+    /// Notes a reply. It keeps the connection open while a probe waits behind other requests.
+    pub(super) fn note_reply(&self) {
+        self.0
+            .peer
+            .health(|health| health.replied_at = Some(Instant::now()));
+    }
+
+    /// Notes that the member has accepted this one as leader.
+    pub(super) fn note_followed(&self) {
+        self.0
+            .peer
+            .health(|health| health.followed_at = Some(Instant::now()));
     }
 }
 
-impl Shared {
-    fn client(&self) -> Option<(Client, u16)> {
-        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        let works = current.as_ref().filter(|it| !it.running.is_finished());
-        works.map(|it| (it.client.clone(), it.version))
+#[derive(Debug)]
+struct Handle {
+    peer: Arc<Peer>,
+    task: AbortHandle,
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// What a link shares with its task.
+#[derive(Debug)]
+struct Peer {
+    dialler: Arc<Dialler>,
+    id: MemberId,
+    /// Its address while the membership has none.
+    address: Addr,
+    state: watch::Sender<State>,
+    health: Mutex<Health>,
+}
+
+#[derive(Debug)]
+enum State {
+    Dialling,
+    Connected(Client, u16),
+    Down,
+}
+
+impl Peer {
+    fn health<T>(&self, access: impl FnOnce(&mut Health) -> T) -> T {
+        access(&mut self.health.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn replace(&self, connection: Option<Connection>) {
-        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = connection;
+    fn has_replied_since(&self, moment: Instant) -> bool {
+        self.health(|health| health.replied_at >= Some(moment))
     }
 
-    async fn dial(&self) -> Result<(Client, u16), DialError> {
-        let Dialler {
-            network,
-            from,
-            cluster,
-            ..
-        } = &self.dialler;
-        let moved = self.dialler.addresses.of(self.to);
+    async fn maintain(self: Arc<Self>, refused: Arc<Notify>) {
+        let mut pause = RETRY_DELAY_MIN;
+        loop {
+            self.state.send_replace(State::Dialling);
+            let begun = Instant::now();
+            let mut longest_pause = self.dialler.timeouts.redial;
+            match self.dial().await {
+                Ok((stream, version)) => self.run(stream, version).await,
+                Err(DialError::Refused(_)) => {
+                    self.health(|health| health.refused_at = Some(begun));
+                    refused.notify_one();
+                }
+                Err(error) => {
+                    tracing::debug!("cannot connect to member {}: {error}", self.id);
+                    // These last, and each attempt costs both sides a handshake.
+                    if matches!(error, DialError::Rejected(_) | DialError::Tls(_)) {
+                        longest_pause = self.dialler.timeouts.election;
+                    }
+                }
+            }
+            if self.has_replied_since(begun) {
+                pause = RETRY_DELAY_MIN;
+                continue;
+            }
+            self.state.send_replace(State::Down);
+            sleep(pause).await;
+            pause = (2 * pause).min(longest_pause);
+        }
+    }
+
+    async fn dial(&self) -> Result<(Stream, u16), DialError> {
+        let dialler = &self.dialler;
+        let moved = dialler.addresses.of(self.id);
         let address = moved.as_ref().unwrap_or(&self.address);
         let purpose = Purpose::Member {
-            from: *from,
-            to: self.to,
-            cluster: *cluster,
+            from: dialler.from,
+            to: self.id,
+            cluster: dialler.cluster,
         };
-        let dialled = timeout(DIAL_TIMEOUT, dial_for_relay(&**network, address, purpose)).await;
-        let (stream, version) =
-            dialled.unwrap_or_else(|late| Err(DialError::Unreachable(late.into())))?;
-        let mut config = Config::default();
-        config.max_in_flight_requests = self.capacity;
-        config.pending_request_buffer = self.capacity;
-        let transport = client_transport(stream, MAX_FRAME_BYTES);
-        let NewClient { client, dispatch } = tarpc::client::new(config, transport);
-        let running = tokio::spawn(dispatch.map(drop)).abort_handle();
-        let client = Client::from(Checked::new(client));
-        let connection = Connection {
-            client: client.clone(),
-            version,
-            running,
-        };
-        self.replace(Some(connection));
-        Ok((client, version))
+        let dialling = dial_for_relay(&*dialler.network, address, purpose);
+        let result = timeout(dialler.timeouts.reply, dialling).await;
+        result.unwrap_or_else(|late| Err(DialError::Unreachable(late.into())))
+    }
+
+    /// Runs a connection until it breaks or is silent. Calls in flight fail then.
+    async fn run(&self, stream: Stream, version: u16) {
+        let capacity = self.dialler.relays.max(CONSENSUS_REQUESTS);
+        let (stub, dispatch) = Checked::over(stream, capacity);
+        let client = Client::from(stub);
+        self.state
+            .send_replace(State::Connected(client.clone(), version));
+        tokio::select! {
+            biased;
+            () = self.probe(&client) => {}
+            () = self.until_silent() => {}
+            _ = dispatch => {}
+        }
+    }
+
+    /// A pre-vote for term 0 is the probe: it changes nothing, and every release replies to it.
+    async fn probe(&self, client: &Client) {
+        let Dialler { from, timeouts, .. } = *self.dialler;
+        let probe = Candidacy::new(Term(0), from, None);
+        let mut round_trips = Latency::default();
+        loop {
+            let sent = Instant::now();
+            if let Ok(Ok(_)) = client.pre_vote(unhurried(), probe).await {
+                round_trips.record(sent.elapsed());
+                self.health(|health| {
+                    health.replied_at = Some(Instant::now());
+                    health.round_trip = round_trips.median();
+                });
+            }
+            sleep(timeouts.probe).await;
+        }
+    }
+
+    /// Adds up its sleeps instead of reading the clock, so a paused process blames no connection.
+    async fn until_silent(&self) {
+        let Timeouts { probe, reply, .. } = self.dialler.timeouts;
+        let mut silence = Duration::ZERO;
+        while silence < reply {
+            let begun = Instant::now();
+            sleep(probe).await;
+            silence += probe;
+            if self.has_replied_since(begun) {
+                silence = Duration::ZERO;
+            }
+        }
     }
 }

@@ -8,8 +8,7 @@
 //! - [`disk`] keeps the log, snapshots, and who this member is.
 //! - [`protocol`] is what members say to each other, over a [`link`].
 //! - [`members`] begins a cluster and changes its members; [`place`] tells the leader when a member
-//!   has moved, and the member when it was removed; [`succession`] replaces a leader that has
-//!   ended or is silent.
+//!   has moved, and the member when it was removed.
 //! - [`admission`] decides which servers to trust; [`bootstrap`] initializes a cluster unattended.
 //! - [`compaction`] decides when a snapshot replaces the log.
 //!
@@ -26,6 +25,7 @@ mod core;
 pub(crate) mod disk;
 mod driver;
 mod entry;
+mod latency;
 mod link;
 mod members;
 mod place;
@@ -36,7 +36,6 @@ mod relay;
 mod serve;
 mod status;
 mod storage;
-mod succession;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -50,14 +49,13 @@ use self::addresses::Addresses;
 use self::admission::Admission;
 use self::belonging::Belonging;
 use self::compaction::compact;
-use self::core::Settings;
+use self::core::{Settings, Timeouts};
 #[cfg(feature = "testkit")]
 pub use self::disk::simulated;
 use self::driver::{Driver, Sources};
 use self::link::Dialler;
 use self::raft::Consensus;
 use self::raft_state::RaftState;
-use self::relay::Relay;
 use self::storage::Compaction;
 pub(crate) use self::storage::Storage;
 use super::requests::Requests;
@@ -99,7 +97,7 @@ struct Shared {
     network: Arc<dyn Network>,
     requests: Requests,
     metrics: Arc<Metrics>,
-    relay: Relay,
+    timeouts: Timeouts,
     load: Arc<LoadCounter>,
     storage: storage::MemberDir,
     warnings: Warnings,
@@ -116,8 +114,6 @@ struct Shared {
     is_removed: AtomicBool,
     /// Held during a change of the members, so that there is one at a time.
     changing: Semaphore,
-    /// One attempt at a time is made to replace a leader.
-    succeeding: Semaphore,
 }
 
 impl std::fmt::Debug for Shared {
@@ -173,7 +169,7 @@ impl QuorumHandle {
             network: config.network.clone(),
             requests,
             metrics: config.metrics.clone(),
-            relay: Relay::new(config.limits.relays()),
+            timeouts: Timeouts::new(&config.timing),
             load: load.clone(),
             storage: dir,
             warnings: Warnings::default(),
@@ -186,19 +182,13 @@ impl QuorumHandle {
             last_seen: watch::Sender::new(None),
             is_removed: AtomicBool::new(false),
             changing: Semaphore::new(1),
-            succeeding: Semaphore::new(1),
         }));
         let mut tasks = JoinSet::new();
         let running = Driver::new(settings, sources, load, config.metrics).run();
         tasks.spawn(async { EngineFailure(running.await.to_string()) });
         let shared = handle.0.clone();
         tasks.spawn(async move {
-            shared.report_raft_state().await;
-            std::future::pending().await
-        });
-        let shared = handle.0.clone();
-        tasks.spawn(async move {
-            shared.replace_silent_leaders().await;
+            tokio::join!(shared.report_raft_state(), shared.report_timing());
             std::future::pending().await
         });
         let shared = handle.0.clone();
@@ -218,6 +208,8 @@ impl QuorumHandle {
                 from: me,
                 cluster,
                 addresses,
+                timeouts: Timeouts::new(&config.timing),
+                relays: config.limits.relays(),
             };
             let disk = log.1.clone();
             let snapshots = (snapshots, kept_entries);
@@ -231,7 +223,7 @@ impl QuorumHandle {
             tokio::select! {
                 biased;
                 error = disk.failed() => EngineFailure(error.to_string()),
-                stopped = joined.tell(&tell_raft_state) => EngineFailure(stopped.to_string()),
+                stopped = joined.run(&tell_raft_state) => EngineFailure(stopped.to_string()),
                 stopped = compact(&joined, log_bytes) => EngineFailure(stopped.to_string()),
             }
         });
@@ -324,11 +316,8 @@ impl QuorumHandle {
         let dialer = Arc::new(dialer);
         tokio::select! {
             biased;
-            () = self.0.member_dismissed(&dialer, from) => return,
+            () = self.0.member_dismissed(&dialer, from) => {}
             () = serve::serve(self, from, dialer.clone(), stream, stopping) => {}
-        }
-        if !stopping.is_cancelled() {
-            self.0.succeed(from).await;
         }
     }
 }

@@ -30,9 +30,9 @@ kinds!(
     Append, Vote, PreVote, Transfer, Install, Relay
 );
 
-/// The member cannot answer: it is stopping.
+/// The member cannot answer: it is starting or stopping, or its disk has stalled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("the member is stopping")]
+#[error("the member is not ready")]
 pub(super) struct Unanswered;
 
 /// The position of an entry in the log.
@@ -80,8 +80,23 @@ pub(super) enum Appended {
 pub(super) struct Candidacy {
     pub(super) vote: Vote,
     pub(super) last: Option<Position>,
-    /// The leader's lease does not matter: it has asked the candidate to take over, or has ended.
+    /// The leader has asked the candidate to take over. Only release 0.1.0 reads this.
     pub(super) ignores_lease: bool,
+}
+
+impl Candidacy {
+    pub(super) const fn new(term: Term, candidate: MemberId, last: Option<Position>) -> Self {
+        let vote = Vote {
+            term,
+            candidate,
+            is_elected: false,
+        };
+        Self {
+            vote,
+            last,
+            ignores_lease: false,
+        }
+    }
 }
 
 /// The answer to [`Candidacy`].

@@ -6,7 +6,7 @@ use super::entry::Membership;
 use super::protocol::Position;
 use crate::types::{MemberId, Term};
 
-/// How long a leader or a follower may be silent before it counts as gone: several heartbeats.
+/// How long a change of the members waits for a member to reply.
 pub(super) const SILENCE: Duration = Duration::from_secs(1);
 
 /// The leader and the members, as far as this member knows.

@@ -1,33 +1,14 @@
 //! Relays clients' requests to the leader.
 
-use std::sync::{Mutex, PoisonError};
-
 use tarpc::client::RpcError;
 use tokio::sync::watch;
 
 use super::Shared;
-use super::link::{Dialler, Link};
+use super::link::Link;
 use super::raft_state::RaftState;
 use crate::engine::RequestTrace;
 use crate::service::{Answer, Refusal, Request};
 use crate::types::MemberId;
-
-/// The connection to the leader.
-#[derive(Debug)]
-pub(super) struct Relay {
-    /// The most unanswered requests.
-    capacity: usize,
-    current: Mutex<Option<(MemberId, Link)>>,
-}
-
-impl Relay {
-    pub(super) const fn new(capacity: usize) -> Self {
-        Self {
-            capacity,
-            current: Mutex::new(None),
-        }
-    }
-}
 
 impl Shared {
     /// Sends a request to the leader, and returns its answer. If another member becomes leader
@@ -67,25 +48,7 @@ impl Shared {
         let leader = self.raft_state.borrow().leader;
         let leader = leader.filter(|leader| *leader != self.me)?;
         let address = self.addresses.of(leader)?;
-        let mut current = self
-            .relay
-            .current
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let known = current.take_if(|(id, _)| *id != leader);
-        drop(known);
-        let (id, link) = current.get_or_insert_with(|| {
-            let dialler = Dialler {
-                network: self.network.clone(),
-                from: self.me,
-                cluster: self.cluster.borrow().unwrap_or_default(),
-                addresses: self.addresses.clone(),
-            };
-            let capacity = self.relay.capacity;
-            let link = Link::new(dialler, leader, address, capacity);
-            (leader, link)
-        });
-        Some((*id, link.clone()))
+        Some((leader, self.consensus.get()?.link_to(leader, &address)))
     }
 }
 

@@ -4,6 +4,8 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tarpc::context::Context;
+use tokio::sync::Semaphore;
+use tokio::task::unconstrained;
 use tokio_util::sync::CancellationToken;
 
 use super::QuorumHandle;
@@ -42,6 +44,7 @@ pub(super) async fn serve(
         from,
         dialer,
         incoming: Arc::default(),
+        installing: Arc::new(Semaphore::new(1)),
     };
     let transport = server_transport(stream, MAX_FRAME_BYTES);
     let pending = AdmissionControl::new(MEMBER_REQUESTS).connection();
@@ -59,6 +62,8 @@ struct MemberRpc {
     dialer: Arc<Dialer>,
     /// The snapshot that arrives on this connection.
     incoming: Arc<Mutex<Option<Incoming>>>,
+    /// Its parts are pipelined, and written one at a time.
+    installing: Arc<Semaphore>,
 }
 
 /// A snapshot whose last part has not arrived.
@@ -139,15 +144,12 @@ impl super::protocol::Consensus for MemberRpc {
         Ok(appended)
     }
 
-    async fn vote(self, _: Context, mut request: Candidacy) -> Result<Ballot, Unanswered> {
-        let consensus = self.consensus(request.vote)?;
-        // The lease of a leader that has ended protects nobody.
-        request.ignores_lease |= self.quorum.0.leader_has_ended().await;
-        consensus.vote(request).await
+    async fn vote(self, _: Context, request: Candidacy) -> Result<Ballot, Unanswered> {
+        self.consensus(request.vote)?.vote(request).await
     }
 
     async fn pre_vote(self, _: Context, request: Candidacy) -> Result<Ballot, Unanswered> {
-        self.consensus(request.vote)?.pre_vote(request).await
+        self.consensus(request.vote)?.pre_vote(request)
     }
 
     async fn transfer(self, _: Context, request: Transfer) -> Result<Transferred, Unanswered> {
@@ -157,6 +159,8 @@ impl super::protocol::Consensus for MemberRpc {
     async fn install(self, _: Context, part: SnapshotPart) -> Result<Installed, Unanswered> {
         let consensus = self.consensus(part.leader)?;
         let (leader, meta) = (part.leader, part.snapshot.clone());
+        // Unconstrained, so that each part queues when it is first polled: in the order of arrival.
+        let _turn = unconstrained(self.installing.acquire()).await;
         match self.take(part).await {
             Ok(Some(Taken::Part(incoming))) => {
                 let mut current = self.incoming.lock().unwrap_or_else(PoisonError::into_inner);

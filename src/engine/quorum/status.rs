@@ -3,15 +3,15 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::disk::SnapshotFile;
 use super::entry::Membership;
 use super::raft::Consensus;
-use super::raft_state::{RaftRole, RaftState, SILENCE};
+use super::raft_state::{RaftRole, RaftState};
 use super::{QuorumHandle, Shared};
 use crate::engine::EngineStatus;
-use crate::service::{MemberStatus, Obstacle, RoleName};
+use crate::service::{MemberStatus, MemberTiming, Obstacle, RoleName};
 use crate::transport::Addr;
 
 /// How long a member waits for a leader before it logs that: far longer than an election takes.
@@ -30,6 +30,11 @@ impl QuorumHandle {
         self.0.addresses.of(status.member?.leader?)
     }
 
+    /// The latencies that the member measures, once it belongs to a cluster.
+    pub(crate) fn timing(&self) -> Option<MemberTiming> {
+        self.0.timing()
+    }
+
     /// Returns the status. A stopping member reports that it is starting.
     pub(crate) async fn status(&self) -> EngineStatus {
         let state = self.0.requests.status().await;
@@ -41,6 +46,7 @@ impl QuorumHandle {
         let snapshot = self.0.storage.snapshots().current();
         let is_removed = self.0.is_removed.load(Ordering::Relaxed);
         let (role, in_sync) = match raft_state.role {
+            _ if consensus.is_some_and(Consensus::is_stalled) => (RoleName::Starting, false),
             RaftRole::Leader if progress.is_followed() => {
                 let members = consensus.map(Consensus::members);
                 let answer = members.is_some_and(|members| members.iter().all(|it| it.answers));
@@ -89,7 +95,32 @@ impl Shared {
     pub(super) fn hears_leader(&self) -> bool {
         self.last_seen
             .borrow()
-            .is_some_and(|at| at.elapsed() < SILENCE)
+            .is_some_and(|at| at.elapsed() < self.timeouts.contact)
+    }
+
+    fn timing(&self) -> Option<MemberTiming> {
+        let membership = self.raft_state.borrow().membership.clone();
+        Some(self.consensus.get()?.timing(&membership))
+    }
+
+    /// Logs when the disk stalls and resumes, and while the timeouts are too tight.
+    pub(super) async fn report_timing(&self) {
+        let (mut was_stalled, mut quiet_until) = (false, Instant::now());
+        loop {
+            sleep(self.timeouts.probe).await;
+            let Some(timing) = self.timing() else {
+                continue;
+            };
+            if was_stalled && !timing.disk_stalled {
+                tracing::info!("the disk has resumed");
+            }
+            let is_due = timing.disk_stalled && !was_stalled || Instant::now() >= quiet_until;
+            if let Some(warning) = timing.warning().filter(|_| is_due) {
+                tracing::warn!("{warning}");
+                quiet_until = Instant::now() + REMIND;
+            }
+            was_stalled = timing.disk_stalled;
+        }
     }
 
     /// Logs each change of the leader or the members, and what a member without a leader waits for.
@@ -100,8 +131,8 @@ impl Shared {
             .is_err();
         if is_unused {
             tracing::info!(
-                "member {} belongs to no cluster yet: begin one with `lockc members init`, or add \
-                 it to one with `lockc members add`",
+                "member {} belongs to no cluster yet: initialize one with `lockc members init`, \
+                 or add it to one with `lockc members add`",
                 self.me
             );
         }
@@ -148,9 +179,9 @@ impl Shared {
         let others: Vec<_> = others.collect();
         if !others.is_empty() {
             tracing::warn!(
-                "no member leads, and no request is answered: that takes a majority, and this \
-                 member looks for {}; if they have moved, say where they are with `lockc members \
-                 init`",
+                "there is no leader, so no request is served: an election needs a majority, and \
+                 this member is trying {}; if they have moved, run `lockc members init` with their \
+                 new addresses",
                 others.join(", ")
             );
         }

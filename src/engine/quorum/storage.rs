@@ -13,9 +13,8 @@ use super::disk::{
 use crate::metrics::Metrics;
 use crate::types::MemberId;
 
-/// How long a write to the disk may take before the member stops. 5 s: a disk that stalls for
-/// longer is about to fail, and another member can lead meanwhile.
-const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a stopping member waits for its last writes. 5 s: nobody has relied on them yet.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The opened data of a member.
 #[derive(Debug)]
@@ -78,7 +77,7 @@ impl Storage {
             SEGMENT_BYTES,
             Compaction::default(),
             |wal| {
-                let thread = LogThread::spawn(wal, STALL_TIMEOUT, metrics.clone());
+                let thread = LogThread::spawn(wal, STOP_TIMEOUT, metrics.clone());
                 Ok(Arc::new(thread.map_err(OpenError::Thread)?))
             },
         )
@@ -102,7 +101,7 @@ impl Storage {
             kept_entries: 16,
         };
         Self::read(dir, &identity, 16 << 10, compaction, |wal| {
-            let writer = SimulatedWriter::new(wal, disk.clone(), STALL_TIMEOUT);
+            let writer = SimulatedWriter::new(wal, disk.clone());
             Ok(Arc::new(writer))
         })
     }

@@ -83,6 +83,7 @@ impl Collector for Scrape {
         usage::limits(&mut output)?;
         usage::identities(&mut output)?;
         member(&mut output)?;
+        timing(&mut output)?;
         counts(&mut output)?;
         process_metrics(&mut output)
     }
@@ -241,6 +242,37 @@ fn member(output: &mut Output<'_, '_>) -> fmt::Result {
     output.gauge("lockd_members", "The members of the cluster.", |status| {
         Some(status.member?.members as f64)
     })
+}
+
+/// The latencies that a member measures, and the timeout that they must fit.
+fn timing(output: &mut Output<'_, '_>) -> fmt::Result {
+    output.gauge(
+        "lockd_election_timeout_seconds",
+        "The election timeout of the member.",
+        |status| Some(status.timing.as_ref()?.election_timeout.as_secs_f64()),
+    )?;
+    output.gauge(
+        "lockd_sync_latency_seconds",
+        "The median duration of the last writes to the log.",
+        |status| Some(status.timing.as_ref()?.sync_latency?.as_secs_f64()),
+    )?;
+    output.gauge(
+        "lockd_disk_stalled",
+        "Whether a write to the log has been pending for three election timeouts.",
+        |status| Some(yes(status.timing.as_ref()?.disk_stalled)),
+    )?;
+    output.gauges(
+        "lockd_peer_round_trip_seconds",
+        "The median of the last round trips to each member that replies.",
+        |server| {
+            let timing = server.status.iter().flat_map(|status| &status.timing);
+            let samples = timing.flat_map(|timing| &timing.peers).filter_map(|peer| {
+                let labels = vec![("peer", peer.member.to_string())];
+                Some((labels, peer.round_trip?.as_secs_f64()))
+            });
+            samples.collect()
+        },
+    )
 }
 
 fn counts(output: &mut Output<'_, '_>) -> fmt::Result {

@@ -48,6 +48,25 @@ pub(super) struct TuningOptions {
 
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Timing and limits")]
+pub(super) struct ElectionOptions {
+    /// How long the leader may be silent before an election; set the same on all members
+    ///
+    /// The default covers round trips and disk syncs of up to 300ms. Beyond that, use three times
+    /// the longer of the two. A higher value delays the failover from a leader that hangs, but not
+    /// from one that exits.
+    #[arg(
+        long,
+        value_name = "DURATION",
+        env = "LOCK_ELECTION_TIMEOUT",
+        default_value = "1s",
+        value_parser = election_timeout,
+        allow_hyphen_values = true
+    )]
+    pub(super) election_timeout: Duration,
+}
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Timing and limits")]
 pub(super) struct LimitOptions {
     /// How long a client's session outlives its last request
     #[arg(
@@ -60,7 +79,7 @@ pub(super) struct LimitOptions {
         allow_hyphen_values = true
     )]
     session_ttl: Duration,
-    /// Log requests that take longer than this, without waiting for locks
+    /// Log requests that take longer than this, not counting waits for a lock
     #[arg(
         long,
         value_name = "DURATION",
@@ -69,7 +88,7 @@ pub(super) struct LimitOptions {
         allow_hyphen_values = true
     )]
     slow: Option<Duration>,
-    /// The most connections of clients
+    /// Maximum number of client connections
     #[arg(
         long,
         value_name = "COUNT",
@@ -78,7 +97,7 @@ pub(super) struct LimitOptions {
         value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_000_000)
     )]
     max_connections: usize,
-    /// The most unanswered calls of all clients
+    /// Maximum number of calls in flight, of all clients
     #[arg(
         long,
         value_name = "COUNT",
@@ -87,7 +106,7 @@ pub(super) struct LimitOptions {
         value_parser = RangedU64ValueParser::<usize>::new().range(1..=1_000_000)
     )]
     max_calls: usize,
-    /// The most sessions, including those of clients that ended without closing them
+    /// Maximum number of sessions, including those of clients that exited without closing them
     #[arg(
         long,
         value_name = "COUNT",
@@ -96,7 +115,7 @@ pub(super) struct LimitOptions {
         value_parser = clap::value_parser!(u64).range(1..)
     )]
     max_clients: u64,
-    /// The most memory that this server may use, such as 512MiB; set the same on both servers
+    /// Memory limit of this server, such as 512MiB; set the same on all servers
     ///
     /// It limits the room for locks and clients: new ones beyond it are refused, and held locks
     /// stay held. `auto` is the limit of the control group, `none` is no limit. With less than
@@ -109,7 +128,7 @@ pub(super) struct LimitOptions {
         value_parser = max_memory
     )]
     pub(super) max_memory: MaxMemory,
-    /// The most held locks and queue entries together; an owned lock counts as both
+    /// Maximum number of held locks plus queue entries; an owned lock counts as both
     ///
     /// An unowned lock takes some 100 bytes and its name, an owned one some 370.
     #[arg(
@@ -157,5 +176,21 @@ fn busy_poll(text: &str) -> Result<Duration, BusyPollError> {
     match options::span(text)? {
         duration if duration > Duration::from_millis(10) => Err(BusyPollError::TooLong),
         duration => Ok(duration),
+    }
+}
+
+/// Why a value of `--election-timeout` is invalid.
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum ElectionTimeoutError {
+    #[error(transparent)]
+    Malformed(#[from] options::DurationError),
+    #[error("it must be between 100ms and 1m; a number without a unit is in seconds")]
+    OutOfRange,
+}
+
+fn election_timeout(text: &str) -> Result<Duration, ElectionTimeoutError> {
+    match options::span(text)? {
+        timeout if Timing::ELECTION_TIMEOUTS.contains(&timeout) => Ok(timeout),
+        _ => Err(ElectionTimeoutError::OutOfRange),
     }
 }

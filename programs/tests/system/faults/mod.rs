@@ -1,6 +1,8 @@
 //! Servers and connections that fail while clients go on.
 
 mod breaking;
+#[cfg(target_os = "linux")]
+mod distance;
 mod failures;
 mod members;
 mod scenarios;

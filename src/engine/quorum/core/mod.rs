@@ -13,17 +13,21 @@
 //! - A new leader renews every lease in full, so no lease ends early because the leader changed.
 
 mod checkpoints;
+mod election;
 mod leadership;
 mod rounds;
 #[cfg(test)]
 mod tests;
+mod timeouts;
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use self::checkpoints::Checkpoints;
+pub(super) use self::election::{ElectionTimer, LeaderLink};
 use self::leadership::Leadership;
+pub(super) use self::timeouts::Timeouts;
 use super::entry::{Entry, Round, UnreadableEntry};
 use crate::config::Limits;
 use crate::engine::leader::LeaderEvent;

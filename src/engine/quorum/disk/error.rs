@@ -3,7 +3,6 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use rustix::io::Errno;
 
@@ -18,13 +17,6 @@ pub(crate) enum DiskError {
         path: PathBuf,
         source: Arc<io::Error>,
     },
-    /// A write or sync takes too long. Its data may be there or not.
-    #[error(
-        "the disk did not finish a write to the log in {} within {limit:?}; check the disk, then \
-         start the server again",
-        .directory.display()
-    )]
-    Stalled { directory: PathBuf, limit: Duration },
     /// Durable data cannot be read.
     #[error("{} is damaged at byte {offset}: {what}; {REPLACE}", .path.display())]
     Damaged {

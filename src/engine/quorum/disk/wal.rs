@@ -15,7 +15,6 @@
 mod recovery;
 
 use std::collections::VecDeque;
-use std::path::Path;
 use std::sync::Arc;
 
 use bytes::BufMut as _;
@@ -171,11 +170,6 @@ impl Wal {
     /// As [`tidy`](Self::tidy), for when a write follows at once: its frame is as good as a mark.
     pub(super) fn tidy_before_write(&mut self) -> Result<(), DiskError> {
         self.unless_failed(Self::remove_segments)
-    }
-
-    /// The directory that the log is in.
-    pub(super) fn directory(&self) -> &Path {
-        self.disk.path()
     }
 
     /// The bytes written to the segments that are still there. A purge of everything leaves those

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::io;
 use std::mem;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, ThreadId};
@@ -15,14 +15,10 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
-use tokio::time;
 
 use super::{Change, DiskError, Wal};
+use crate::engine::quorum::latency::Latency;
 use crate::metrics::{Histogram, Metrics};
-
-/// The number of ticks in a stall timeout. A suspended process sees one tick pass when it resumes,
-/// not the whole timeout, so it does not blame the disk.
-const STALL_TICKS: u32 = 8;
 
 /// Called when a change is durable, or has failed.
 pub(crate) type Done = Box<dyn FnOnce(Result<(), DiskError>) + Send>;
@@ -38,8 +34,14 @@ pub(crate) trait LogWriter: fmt::Debug + Send + Sync {
     /// The size of the log on disk, as [`Wal::bytes`].
     fn bytes(&self) -> u64;
 
-    /// Waits until a write fails, or takes too long. The server must then end: nothing is retried,
-    /// and every later change gets the same error.
+    /// How long recent writes took until they were durable; none before the first.
+    fn latency(&self) -> Option<Duration>;
+
+    /// How long the write in progress has taken so far; zero without one.
+    fn busy_for(&self) -> Duration;
+
+    /// Waits until a write fails. The server must then exit: nothing is retried, and every later
+    /// change gets the same error. A slow write is no failure.
     ///
     /// # Cancel safety
     ///
@@ -50,33 +52,27 @@ pub(crate) trait LogWriter: fmt::Debug + Send + Sync {
 /// A thread that owns the log.
 ///
 /// It ends when this is dropped, after it has written what was submitted. The drop waits for that,
-/// but no longer than the stall timeout, so that the log can be opened again.
+/// but no longer than `stop_timeout`, so that the log can be opened again.
 #[derive(Debug)]
 pub(crate) struct LogThread {
     shared: Arc<Shared>,
     thread: ThreadId,
-    directory: PathBuf,
-    stall_timeout: Duration,
+    stop_timeout: Duration,
 }
 
 impl LogThread {
     /// Starts the thread.
-    ///
-    /// A write that takes longer than `stall_timeout` counts as a failure. Too short a timeout ends
-    /// servers whose disks are only slow; too long a one keeps a leader that cannot write.
     pub(crate) fn spawn(
         wal: Wal,
-        stall_timeout: Duration,
+        stop_timeout: Duration,
         metrics: Arc<Metrics>,
     ) -> io::Result<Self> {
         let shared = Arc::new(Shared {
             queue: Mutex::default(),
             changed: Condvar::new(),
             bytes: AtomicU64::new(wal.bytes()),
-            write: AtomicU64::new(IDLE),
             failure: watch::Sender::new(None),
         });
-        let directory = wal.directory().to_owned();
         let thread = thread::Builder::new().name("log".to_owned()).spawn({
             let shared = shared.clone();
             move || run(wal, &shared, &metrics.log_writes)
@@ -84,35 +80,8 @@ impl LogThread {
         Ok(Self {
             shared,
             thread: thread.thread().id(),
-            directory,
-            stall_timeout,
+            stop_timeout,
         })
-    }
-
-    async fn failure(&self) -> DiskError {
-        let Self {
-            shared,
-            stall_timeout,
-            ..
-        } = self;
-        let mut failure = shared.failure.subscribe();
-        let (mut seen, mut ticks) = (0, 0);
-        loop {
-            if let Some(error) = &*failure.borrow_and_update() {
-                return error.clone();
-            }
-            let tick = time::timeout(*stall_timeout / STALL_TICKS, failure.changed());
-            if tick.await.is_ok() {
-                continue;
-            }
-            let write = shared.write.load(Ordering::Relaxed);
-            ticks = if write == seen { ticks + 1 } else { 0 };
-            seen = write;
-            if write != IDLE && ticks == STALL_TICKS {
-                let (directory, limit) = (self.directory.clone(), *stall_timeout);
-                shared.fail(&DiskError::Stalled { directory, limit });
-            }
-        }
     }
 }
 
@@ -138,9 +107,25 @@ impl LogWriter for LogThread {
         self.shared.bytes.load(Ordering::Relaxed)
     }
 
-    fn failed(&self) -> BoxFuture<'_, DiskError> {
-        self.failure().boxed()
+    fn latency(&self) -> Option<Duration> {
+        self.shared.queue().latency.median()
     }
+
+    fn busy_for(&self) -> Duration {
+        let since = self.shared.queue().busy_since;
+        since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    fn failed(&self) -> BoxFuture<'_, DiskError> {
+        first_error(&self.shared.failure).boxed()
+    }
+}
+
+pub(super) async fn first_error(failure: &watch::Sender<Option<DiskError>>) -> DiskError {
+    let mut failure = failure.subscribe();
+    let failed = failure.wait_for(Option::is_some).await;
+    let error = failed.ok().and_then(|failed| failed.clone());
+    error.expect("the sender is there, and sends an error")
 }
 
 impl Drop for LogThread {
@@ -151,7 +136,7 @@ impl Drop for LogThread {
         // A `done` may drop it.
         if thread::current().id() != self.thread {
             let changed = &self.shared.changed;
-            let ended = changed.wait_timeout_while(queue, self.stall_timeout, |q| !q.has_ended);
+            let ended = changed.wait_timeout_while(queue, self.stop_timeout, |q| !q.has_ended);
             drop(ended);
         }
     }
@@ -163,12 +148,8 @@ struct Shared {
     /// Notified when the queue is no longer empty, is closed, or has ended.
     changed: Condvar,
     bytes: AtomicU64,
-    /// The number of the write in progress, or [`IDLE`].
-    write: AtomicU64,
     failure: watch::Sender<Option<DiskError>>,
 }
-
-const IDLE: u64 = 0;
 
 #[derive(Default)]
 struct Queue {
@@ -177,6 +158,8 @@ struct Queue {
     done: Vec<Done>,
     is_closed: bool,
     has_ended: bool,
+    busy_since: Option<Instant>,
+    latency: Latency,
 }
 
 impl fmt::Debug for Queue {
@@ -193,8 +176,11 @@ impl Shared {
     /// Waits for changes. Returns none when the queue is closed and empty.
     fn next(&self) -> Option<(Vec<Change>, Vec<Done>)> {
         let is_idle = |queue: &mut Queue| queue.changes.is_empty() && !queue.is_closed;
-        let queue = self.changed.wait_while(self.queue(), is_idle);
+        let mut queue = self.queue();
+        queue.busy_since = None;
+        let queue = self.changed.wait_while(queue, is_idle);
         let mut queue = queue.unwrap_or_else(PoisonError::into_inner);
+        queue.busy_since = Some(Instant::now());
         let changes = mem::take(&mut queue.changes);
         (!changes.is_empty()).then(|| (changes, mem::take(&mut queue.done)))
     }
@@ -208,7 +194,7 @@ impl Shared {
         });
     }
 
-    /// Returns the first error, which may be that this write took too long.
+    /// Returns the first error of the log.
     fn judge(&self, written: &Result<(), DiskError>) -> Result<(), DiskError> {
         if let Err(error) = written {
             self.fail(error);
@@ -220,14 +206,12 @@ impl Shared {
 fn run(wal: Wal, shared: &Shared, durations: &Histogram) {
     let _end = End(shared);
     let mut wal = wal; // dropped before the end is announced
-    for write in IDLE + 1.. {
-        let Some((changes, done)) = shared.next() else {
-            return;
-        };
-        shared.write.store(write, Ordering::Relaxed);
+    while let Some((changes, done)) = shared.next() {
         let begun = Instant::now();
         let written = wal.write(&changes);
-        durations.record(begun.elapsed());
+        let took = begun.elapsed();
+        durations.record(took);
+        shared.queue().latency.record(took);
         let written = shared.judge(&written);
         for done in done {
             done(written.clone());
@@ -241,7 +225,6 @@ fn run(wal: Wal, shared: &Shared, durations: &Histogram) {
         // An error is kept for the next changes, and for `failed`.
         let _ = shared.judge(&tidied);
         shared.bytes.store(wal.bytes(), Ordering::Relaxed);
-        shared.write.store(IDLE, Ordering::Relaxed);
     }
 }
 

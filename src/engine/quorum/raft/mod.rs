@@ -4,11 +4,13 @@
 //! The configuration differs from openraft's defaults; `config` says why.
 
 mod acknowledged;
-mod ask;
 mod config;
+mod election;
+mod heartbeat;
 mod log_store;
 mod network;
 mod runtime;
+mod snapshot;
 mod state_machine;
 #[cfg(test)]
 mod tests;
@@ -23,27 +25,28 @@ use bytes::Bytes;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal, InitializeError, RaftError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteResponse};
 use openraft::storage::Snapshot;
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use openraft::{ChangeMembers, Raft, ServerState};
 use tokio::sync::{mpsc, watch};
 
-pub(super) use self::config::LEASE;
+use self::election::Elections;
 use self::log_store::LogStore;
 use self::network::Members;
 pub(super) use self::state_machine::FromLog;
 use self::state_machine::StateMachine;
 use self::types::{Data, OnRejection, Types, entry_of};
+use super::core::Timeouts;
 use super::disk::{LogWriter, Recovered, SnapshotFile, SnapshotStore};
 use super::entry::Membership;
-use super::link::{Dialler, Links};
+use super::link::{Dialler, Link, Links};
 use super::protocol::{
-    Append, Appended, Ballot, Candidacy, Installed, SnapshotMeta, Transfer, Transferred,
-    Unanswered, Vote,
+    Append, Appended, Ballot, Installed, SnapshotMeta, Transfer, Transferred, Unanswered, Vote,
 };
-use super::raft_state::{RaftRole, RaftState, SILENCE};
+use super::raft_state::{RaftRole, RaftState};
 use crate::administration::MemberInfo;
+use crate::service::{MemberTiming, PeerTiming};
 use crate::transport::Addr;
 use crate::types::{MemberId, Term};
 
@@ -54,6 +57,8 @@ pub(super) struct Consensus {
     raft: Raft<Types, StateMachine>,
     disk: Arc<dyn LogWriter>,
     links: Links,
+    timeouts: Timeouts,
+    elections: Arc<Elections>,
     /// The last term in which this member has handed over; 0 for none.
     handed_over: Arc<AtomicU64>,
 }
@@ -72,12 +77,13 @@ pub(super) struct Progress {
     pub(super) last_answered: Option<Duration>,
     /// The size of the log on disk, in bytes.
     pub(super) log_bytes: u64,
+    pub(super) is_followed: bool,
 }
 
 impl Progress {
     /// Whether a majority has answered this leader lately.
-    pub(super) fn is_followed(&self) -> bool {
-        self.last_answered.is_some_and(|since| since < SILENCE)
+    pub(super) const fn is_followed(&self) -> bool {
+        self.is_followed
     }
 }
 
@@ -108,11 +114,11 @@ impl Consensus {
     ) -> Result<Self, Stopped> {
         let failed = |error: io::Error| Stopped(error.to_string());
         let log = LogStore::new(log, disk.clone()).map_err(failed)?;
-        let me = dialler.from;
-        let links = Links::new(dialler, network::CAPACITY);
+        let (me, timeouts) = (dialler.from, dialler.timeouts);
+        let links = Links::new(dialler);
         let raft = Raft::new(
             me,
-            config::config(kept_entries)?,
+            config::config(timeouts, kept_entries)?,
             Members::new(links.clone()),
             log,
             StateMachine::new(driver, snapshots),
@@ -122,7 +128,9 @@ impl Consensus {
             me,
             raft,
             disk,
+            elections: Arc::new(Elections::new(timeouts, links.clone())),
             links,
+            timeouts,
             handed_over: Arc::default(),
         })
     }
@@ -135,6 +143,11 @@ impl Consensus {
         entry: Bytes,
         rejected: impl FnOnce() + Send + 'static,
     ) -> Result<(), Stopped> {
+        // It would be committed when nobody expects it any more.
+        if !self.can_lead() {
+            rejected();
+            return Ok(());
+        }
         let told = OnRejection(Box::new(|result: Result<_, _>| {
             use ClientWriteError::{ForwardToLeader, PreconditionFailed};
             if let Err(ForwardToLeader(_) | PreconditionFailed(_)) = result {
@@ -147,11 +160,31 @@ impl Consensus {
         Ok(())
     }
 
-    /// Sends each change of the leader and the members, until consensus stops.
-    pub(super) async fn tell(&self, raft_state: &watch::Sender<RaftState>) -> Stopped {
+    /// Takes part in consensus until it stops, and sends each change of the leader and the members.
+    pub(super) async fn run(&self, raft_state: &watch::Sender<RaftState>) -> Stopped {
+        tokio::select! {
+            biased;
+            stopped = self.publish(raft_state) => stopped,
+            Err(stopped) = self.send_heartbeats() => stopped,
+            Err(stopped) = self.campaign() => stopped,
+        }
+    }
+
+    /// Also keeps a connection to every member open.
+    async fn publish(&self, raft_state: &watch::Sender<RaftState>) -> Stopped {
         let mut metrics = self.raft.server_metrics();
+        let mut _open: Vec<Link>;
         loop {
-            raft_state.send_replace(raft_state_of(&metrics.borrow_and_update()));
+            let state = raft_state_of(&metrics.borrow_and_update());
+            let others = state
+                .membership
+                .members
+                .iter()
+                .filter(|(id, _)| **id != self.me);
+            _open = others
+                .map(|(id, address)| self.link_to(*id, address))
+                .collect();
+            raft_state.send_replace(state);
             if metrics.changed().await.is_err() {
                 let ended = self.raft.metrics().borrow_watched().running_state.clone();
                 let why = ended.err().map(|fatal| fatal.to_string());
@@ -160,7 +193,53 @@ impl Consensus {
         }
     }
 
+    pub(super) fn link_to(&self, member: MemberId, address: &Addr) -> Link {
+        self.links.to(member, address)
+    }
+
+    pub(super) const fn timeouts(&self) -> Timeouts {
+        self.timeouts
+    }
+
+    /// Whether a write takes so long that this member takes no part until it returns.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.disk.busy_for() >= self.timeouts.stall
+    }
+
+    /// Refuses a call that would only queue behind a stalled disk.
+    fn check_disk(&self) -> Result<(), Unanswered> {
+        (!self.is_stalled()).then_some(()).ok_or(Unanswered)
+    }
+
+    /// The latencies of the disk, and of the connections to the others in `membership`.
+    pub(super) fn timing(&self, membership: &Membership) -> MemberTiming {
+        let others = membership.members.keys().filter(|id| **id != self.me);
+        let peers = others.map(|&member| {
+            let health = self
+                .links
+                .health(member)
+                .filter(|_| self.links.reaches(member));
+            let round_trip = health.and_then(|health| health.round_trip);
+            PeerTiming { member, round_trip }
+        });
+        MemberTiming {
+            election_timeout: self.timeouts.election,
+            sync_latency: self.disk.latency(),
+            disk_stalled: self.is_stalled(),
+            peers: peers.collect(),
+        }
+    }
+
+    /// Whether a member has accepted this one as leader lately.
+    fn is_followed_by(&self, member: MemberId) -> bool {
+        let followed_at = self.links.health(member).and_then(|it| it.followed_at);
+        self.links.reaches(member)
+            && followed_at.is_some_and(|at| at.elapsed() < self.timeouts.contact)
+    }
+
     pub(super) fn progress(&self) -> Progress {
+        let leads = self.raft.server_metrics().borrow_watched().state == ServerState::Leader;
+        let is_followed = leads && self.is_majority(|member| self.is_followed_by(member));
         let metrics = self.raft.data_metrics();
         let metrics = metrics.borrow_watched();
         let index = |id: &Option<types::RaftLogId>| id.map(|id| id.index);
@@ -172,6 +251,7 @@ impl Consensus {
             purged: index(&metrics.purged),
             last_answered: metrics.last_quorum_acked.map(|at| at.elapsed()),
             log_bytes: self.disk.bytes(),
+            is_followed,
         }
     }
 
@@ -250,14 +330,13 @@ impl Consensus {
     /// The members, as this leader sees them. Nobody leads if no majority has answered it lately.
     pub(super) fn members(&self) -> Vec<MemberInfo> {
         let is_followed = self.progress().is_followed();
-        // Without a majority, a leader calls the others only half of the time.
-        let silence = if is_followed { SILENCE } else { 3 * SILENCE };
+        // Without a majority, a leader sends nothing but probes.
+        let only_probes = !self.reaches_majority();
+        let answers = |id| self.is_followed_by(id) || only_probes && self.links.reaches(id);
         let membership = raft_state_of(&self.raft.server_metrics().borrow_watched()).membership;
         let metrics = self.raft.data_metrics().borrow_watched().clone();
         let last = metrics.last_log.map_or(0, |last| last.index);
-        let (replication, heartbeats) = (metrics.replication, metrics.heartbeat);
-        let matched = |id| replication.as_ref()?.get(&id)?.map(|at| at.index);
-        let answered = |id| heartbeats.as_ref()?.get(&id)?.map(|at| at.elapsed());
+        let matched = |id| metrics.replication.as_ref()?.get(&id)?.map(|at| at.index);
         let members = membership.members.iter().map(|(id, address)| {
             let is_me = *id == self.me;
             MemberInfo {
@@ -266,7 +345,7 @@ impl Consensus {
                 leads: is_me && is_followed,
                 votes: membership.votes(*id),
                 lag: matched(*id).map(|at| last.saturating_sub(at)),
-                answers: is_me || answered(*id).is_some_and(|since| since < silence),
+                answers: is_me || answers(*id),
             }
         });
         members.collect()
@@ -298,6 +377,8 @@ fn raft_state_of(metrics: &openraft::metrics::RaftServerMetrics<Types>) -> RaftS
 /// Answers the calls of other members.
 impl Consensus {
     pub(super) async fn append(&self, request: Append) -> Result<Appended, Unanswered> {
+        self.check_disk()?;
+        let hold = self.elections.hold();
         let entries = request.entries.into_iter();
         let entries: Result<_, _> = entries.map(|(at, body)| entry_of(at, body)).collect();
         let answer = self.raft.append_entries(AppendEntriesRequest {
@@ -306,27 +387,27 @@ impl Consensus {
             entries: entries.map_err(|_| Unanswered)?,
             leader_commit: request.committed.map(Into::into),
         });
-        Ok(match answer.await.map_err(|_| Unanswered)? {
+        let answer = answer.await.map_err(|_| Unanswered)?;
+        drop(hold);
+        let appended = match answer {
             AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {
                 Appended::Done
             }
             AppendEntriesResponse::Conflict => Appended::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Appended::HigherVote(vote.into()),
-        })
-    }
-
-    pub(super) async fn vote(&self, candidacy: Candidacy) -> Result<Ballot, Unanswered> {
-        let answer = self.raft.vote(candidacy.into()).await;
-        answer.map(Into::into).map_err(|_| Unanswered)
-    }
-
-    pub(super) async fn pre_vote(&self, candidacy: Candidacy) -> Result<Ballot, Unanswered> {
-        let answer = self.raft.pre_vote(candidacy.into()).await;
-        answer.map(Into::into).map_err(|_| Unanswered)
+            AppendEntriesResponse::HigherVote(vote) => {
+                return Ok(Appended::HigherVote(vote.into()));
+            }
+        };
+        let Vote {
+            term, candidate, ..
+        } = request.leader;
+        self.elections.note_leader(term, candidate);
+        Ok(appended)
     }
 
     pub(super) async fn transfer(&self, transfer: Transfer) -> Result<Transferred, Unanswered> {
         use openraft::raft::{TransferLeaderError, TransferLeaderRequest};
+        self.check_disk()?;
         let last = transfer.last.map(Into::into);
         let request = TransferLeaderRequest::new(transfer.leader.into(), transfer.to, last);
         let answer = self.raft.handle_transfer_leader(request).await;
@@ -353,14 +434,6 @@ impl Consensus {
             .install_full_snapshot(leader.into(), Snapshot { meta, snapshot });
         let installed = installed.await.map_err(|_| Unanswered)?;
         Ok(Installed::Done(installed.vote.into()))
-    }
-}
-
-impl From<Candidacy> for VoteRequest<Types> {
-    fn from(candidacy: Candidacy) -> Self {
-        let mut request = Self::new(candidacy.vote.into(), candidacy.last.map(Into::into));
-        request.leadership_transfer = candidacy.ignores_lease;
-        request
     }
 }
 

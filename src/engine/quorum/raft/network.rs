@@ -3,9 +3,6 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::iter::once;
-use std::pin::pin;
-use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all, ready};
 use futures::stream::{BoxStream, empty, iter};
@@ -20,19 +17,16 @@ use openraft::raft::{
     TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tarpc::client::RpcError;
-use tokio::sync::{mpsc, watch};
 use tokio::task::unconstrained;
-use tokio::time::error::Elapsed;
-use tokio::time::{Instant, timeout, timeout_at};
 
 use super::acknowledged::Acknowledged;
+use super::snapshot;
 use super::types::{RaftVote, Types, body_of};
 use crate::config::MAX_PAYLOAD_BYTES;
-use crate::engine::quorum::disk::{DiskError, SnapshotFile};
+use crate::engine::quorum::disk::SnapshotFile;
 use crate::engine::quorum::link::{Client, Link, Links};
 use crate::engine::quorum::protocol::{
-    Append, Appended, Candidacy, Installed, Position, SnapshotMeta, SnapshotPart, Transfer,
-    Transferred, Unanswered, Vote,
+    Append, Appended, Candidacy, Position, Transfer, Transferred, Unanswered, Vote,
 };
 use crate::rpc::unhurried;
 use crate::transport::Addr;
@@ -41,21 +35,7 @@ use crate::types::MemberId;
 /// The most unanswered appends to a member: enough to fill a round trip with disk writes.
 const PIPELINE: usize = 64;
 
-/// The most unanswered requests on a connection: those appends, heartbeats and votes.
-pub(super) const CAPACITY: usize = 2 * PIPELINE;
-
-/// How long a member may take to answer before the connection is dialled again. 2 s: its disk may
-/// stall for a moment, and a new connection would not help.
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long a member may take to install a snapshot after the last part. A minute: it writes some
-/// 100 MB.
-const INSTALL_TIMEOUT: Duration = Duration::from_mins(1);
-
-/// The number of parts of a snapshot to read ahead.
-const PARTS_AHEAD: usize = 4;
-
-type RaftError = RPCError<Types>;
+pub(super) type RaftError = RPCError<Types>;
 
 /// Creates the connections to other members.
 #[derive(Debug, Clone)]
@@ -79,8 +59,8 @@ pub(super) struct Member {
     id: MemberId,
     acknowledged: Acknowledged,
     link: Link,
-    /// Snapshots have a connection of their own, so that they delay no heartbeat.
-    bulk: Link,
+    links: Links,
+    address: Addr,
 }
 
 impl RaftNetworkFactory<Types> for Members {
@@ -91,13 +71,14 @@ impl RaftNetworkFactory<Types> for Members {
             id: target,
             acknowledged: self.acknowledged.entry(target).or_default().clone(),
             link: self.links.to(target, address),
-            bulk: self.links.separate(target, address),
+            links: self.links.clone(),
+            address: address.clone(),
         }
     }
 }
 
 /// The error after which openraft waits a moment before it tries again.
-fn unreachable(why: impl ToString) -> RaftError {
+pub(super) fn unreachable(why: impl ToString) -> RaftError {
     RPCError::Unreachable(Unreachable::from_string(why))
 }
 
@@ -108,13 +89,9 @@ impl Member {
         F: Future<Output = Result<Result<T, Unanswered>, RpcError>>,
     {
         let client = self.link.client().await.map_err(unreachable)?;
-        let answered = timeout(ANSWER_TIMEOUT, question(client)).await;
-        answered
-            .map_err(|late| {
-                self.link.hang_up();
-                unreachable(late)
-            })?
-            .map_err(unreachable)?
+        let reply = question(client).await.map_err(unreachable)?;
+        reply
+            .inspect(|_| self.link.note_reply())
             .map_err(unreachable)
     }
 }
@@ -138,7 +115,7 @@ impl NetStreamAppend<Types> for Member {
     {
         async {
             // openraft pauses after a failure before it gives the next request, not before it opens
-            // the next stream. So dial only for a request, or a dead member is dialled in a loop.
+            // the next stream. So fail only for a request, or it spins while a member is down.
             let Some(first) = requests.next().await else {
                 return Ok(empty().boxed());
             };
@@ -149,26 +126,22 @@ impl NetStreamAppend<Types> for Member {
             let requests = requests.filter(move |request| ready(has_entries(request)));
             let requests = iter([first]).chain(requests);
             let (id, acknowledged, link) = (self.id, &self.acknowledged, &self.link);
-            let last_answer = Arc::new(watch::Sender::new(Instant::now()));
             let append = move |request: AppendEntriesRequest<Types>| {
                 let leader = request.vote.into();
                 // Each must be sent when it is polled first, even if this task has done so much
                 // that Tokio wants it to pause. Otherwise a later one overtakes it.
-                let last_answer = last_answer.clone();
-                let appending = append(client.clone(), request, last_answer.clone());
-                let answered = while_it_answers(unconstrained(appending), last_answer);
-                answered.map(move |answered| {
-                    let answered = answered.unwrap_or_else(|late| {
-                        link.hang_up();
-                        Err(unreachable(late))
-                    });
-                    (leader, answered)
-                })
+                let appending = unconstrained(append(client.clone(), request, link));
+                appending.map(move |answered| (leader, answered))
             };
             // They are sent in order, and the receiver processes them in order.
             let answers = requests.map(append).buffered(PIPELINE);
-            let answers = answers
-                .map(move |(leader, answered)| accepted(answered?, leader, acknowledged, id));
+            let answers = answers.map(move |(leader, answered)| {
+                let answer = accepted(answered?, leader, acknowledged, id)?;
+                if !matches!(answer, Err(StreamAppendError::HigherVote(_))) {
+                    link.note_followed();
+                }
+                Ok(answer)
+            });
             let answers = answers.scan(false, |has_ended, answer| {
                 let is_last = !matches!(answer, Ok(Ok(_)));
                 let ended_before = std::mem::replace(has_ended, is_last);
@@ -180,35 +153,19 @@ impl NetStreamAppend<Types> for Member {
     }
 }
 
-/// Waits for `asked` as long as the member answers anything within [`ANSWER_TIMEOUT`]. On a slow
-/// network, a request waits for all those before it.
-async fn while_it_answers<T>(
-    asked: impl Future<Output = T>,
-    last_answer: Arc<watch::Sender<Instant>>,
-) -> Result<T, Elapsed> {
-    let mut asked = pin!(asked);
-    let mut since = Instant::now();
-    loop {
-        let answered = timeout_at(since + ANSWER_TIMEOUT, &mut asked).await;
-        let last = *last_answer.borrow();
-        if answered.is_ok() || last <= since {
-            return answered;
-        }
-        since = last;
-    }
-}
-
 /// Sends a request, in parts that fit into frames. Returns the answer, and the last entry that the
 /// member has acknowledged, or the one that it misses.
 async fn append(
     client: Client,
     request: AppendEntriesRequest<Types>,
-    last_answer: Arc<watch::Sender<Instant>>,
+    link: &Link,
 ) -> Result<(Appended, Option<Position>), RaftError> {
     let parts = cut(&request);
     let asked = parts.iter().map(async |part| {
         let answer = client.append(unhurried(), part.clone()).await;
-        last_answer.send_replace(Instant::now());
+        if matches!(answer, Ok(Ok(_))) {
+            link.note_reply();
+        }
         answer
     });
     let answers = join_all(asked).await;
@@ -295,16 +252,6 @@ impl NetVote<Types> for Member {
         let ballot = self.ask(|client| async move { client.vote(unhurried(), request).await });
         ballot.await.map(Into::into)
     }
-
-    async fn pre_vote(
-        &mut self,
-        request: VoteRequest<Types>,
-        _: RPCOption,
-    ) -> Result<VoteResponse<Types>, RaftError> {
-        let request = candidacy(&request);
-        let ballot = self.ask(|client| async move { client.pre_vote(unhurried(), request).await });
-        ballot.await.map(Into::into)
-    }
 }
 
 impl NetTransferLeader<Types> for Member {
@@ -344,54 +291,18 @@ impl NetSnapshot<Types> for Member {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let client = self.bulk.client().await.map_err(unreachable)?;
-        let sent = async {
-            let meta = (&snapshot.meta).into();
-            let mut parts = read_ahead(snapshot.snapshot);
-            let (mut number, mut chunk) = (0, parts.recv().await);
-            while let Some(read) = chunk {
-                let next = parts.recv().await;
-                let part = SnapshotPart {
-                    leader: vote.into(),
-                    snapshot: SnapshotMeta::clone(&meta),
-                    number,
-                    chunk: read.map_err(unreachable)?.into(),
-                    is_last: next.is_none(),
-                };
-                let asked = timeout(INSTALL_TIMEOUT, client.install(unhurried(), part)).await;
-                let answer = asked.map_err(unreachable)?.map_err(unreachable)?;
-                match answer.map_err(unreachable)? {
-                    Installed::Taken => {}
-                    Installed::Unexpected => return Err(unreachable("it was begun anew")),
-                    Installed::Done(vote) => return Ok(SnapshotResponse::new(vote.into())),
-                }
-                (number, chunk) = (number + 1, next);
-            }
-            Err(unreachable("the snapshot ended too soon"))
-        };
+        // A connection of its own, so that the snapshot delays no heartbeat.
+        let link = self.links.separate(self.id, &self.address);
+        let sent = snapshot::send(
+            link,
+            vote.into(),
+            (&snapshot.meta).into(),
+            snapshot.snapshot,
+        );
         tokio::select! {
             biased;
             closed = cancel => Err(closed.into()),
-            sent = sent => Ok(sent?),
+            sent = sent => Ok(SnapshotResponse::new(sent?.into())),
         }
     }
-}
-
-/// Reads the chunks of a snapshot while earlier ones are sent.
-fn read_ahead(file: SnapshotFile) -> mpsc::Receiver<Result<Vec<u8>, DiskError>> {
-    let (parts, read) = mpsc::channel(PARTS_AHEAD);
-    tokio::spawn(async move {
-        let mut chunks = file.chunks();
-        loop {
-            let next = move || (chunks.next(), chunks);
-            let Ok((Some(chunk), rest)) = file.disk().run(next).await else {
-                return;
-            };
-            if parts.send(chunk).await.is_err() {
-                return;
-            }
-            chunks = rest;
-        }
-    });
-    read
 }

@@ -1,5 +1,6 @@
 //! What a member decides, with consensus moved by hand.
 
+mod election;
 mod explore;
 mod world;
 

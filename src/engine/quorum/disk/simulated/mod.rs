@@ -50,6 +50,8 @@ pub struct SimulatedDisk {
     stall: Arc<(Mutex<Stall>, Condvar)>,
     /// The longest that a write to the log takes in a simulation, in milliseconds.
     delay: Arc<AtomicU64>,
+    /// What each of them takes in addition, in milliseconds.
+    sync_time: Arc<AtomicU64>,
 }
 
 #[derive(Debug, Default)]
@@ -131,11 +133,36 @@ impl SimulatedDisk {
         self.delay.store(millis, Ordering::Relaxed);
     }
 
+    /// Adds `time` to each write to the log.
+    pub fn set_sync_time(&self, time: Duration) {
+        let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        self.sync_time.store(millis, Ordering::Relaxed);
+    }
+
+    /// Waits for a part of a write. It ends early if the disk has become faster meanwhile.
+    async fn take(&self, time: Duration) {
+        const SLICE: Duration = Duration::from_millis(50);
+        let mut taken = Duration::ZERO;
+        loop {
+            let longest =
+                self.sync_time.load(Ordering::Relaxed) + self.delay.load(Ordering::Relaxed);
+            let left = time
+                .min(Duration::from_millis(longest))
+                .saturating_sub(taken);
+            tokio::time::sleep(left.min(SLICE)).await;
+            if left <= SLICE {
+                return;
+            }
+            taken += SLICE;
+        }
+    }
+
     /// Draws how long a write takes, before and after its data are durable.
     fn delays(&self) -> (Duration, Duration) {
         let longest = self.delay.load(Ordering::Relaxed);
         let before = fastrand::u64(0..=longest);
         let after = fastrand::u64(0..=longest - before);
+        let before = before + self.sync_time.load(Ordering::Relaxed);
         (Duration::from_millis(before), Duration::from_millis(after))
     }
 
@@ -150,6 +177,7 @@ impl SimulatedDisk {
             files: Arc::new(Mutex::new(self.files().clone())),
             stall: Arc::default(),
             delay: Arc::default(),
+            sync_time: Arc::default(),
         }
     }
 

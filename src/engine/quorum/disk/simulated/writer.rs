@@ -8,11 +8,12 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::Instant;
 
-use super::super::writer::Done;
+use super::super::writer::{Done, first_error};
 use super::super::{Change, DiskError, LogWriter, Wal};
 use super::SimulatedDisk;
+use crate::engine::quorum::latency::Latency;
 
 /// A task that owns the log. It ends with its runtime: what was not written is lost then.
 #[derive(Debug)]
@@ -21,7 +22,6 @@ pub(crate) struct SimulatedWriter(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     disk: SimulatedDisk,
-    stall_timeout: Duration,
     state: Mutex<State>,
     failure: watch::Sender<Option<DiskError>>,
 }
@@ -32,6 +32,8 @@ struct State {
     /// One for each change.
     done: Vec<Done>,
     is_writing: bool,
+    busy_since: Option<Instant>,
+    latency: Latency,
 }
 
 impl std::fmt::Debug for State {
@@ -41,16 +43,17 @@ impl std::fmt::Debug for State {
 }
 
 impl SimulatedWriter {
-    pub(crate) fn new(wal: Wal, disk: SimulatedDisk, stall_timeout: Duration) -> Self {
+    pub(crate) fn new(wal: Wal, disk: SimulatedDisk) -> Self {
         let state = State {
             wal,
             changes: Vec::new(),
             done: Vec::new(),
             is_writing: false,
+            busy_since: None,
+            latency: Latency::default(),
         };
         Self(Arc::new(Shared {
             disk,
-            stall_timeout,
             state: Mutex::new(state),
             failure: watch::Sender::new(None),
         }))
@@ -75,14 +78,17 @@ impl LogWriter for SimulatedWriter {
         self.0.state().wal.bytes()
     }
 
+    fn latency(&self) -> Option<Duration> {
+        self.0.state().latency.median()
+    }
+
+    fn busy_for(&self) -> Duration {
+        let since = self.0.state().busy_since;
+        since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
     fn failed(&self) -> BoxFuture<'_, DiskError> {
-        let mut failure = self.0.failure.subscribe();
-        async move {
-            let failed = failure.wait_for(Option::is_some).await;
-            let error = failed.ok().and_then(|failed| failed.clone());
-            error.expect("the sender is there, and sends an error")
-        }
-        .boxed()
+        first_error(&self.0.failure).boxed()
     }
 }
 
@@ -96,23 +102,21 @@ impl Shared {
 /// reported it or not.
 async fn write(shared: Arc<Shared>) {
     loop {
+        let begun = Instant::now();
         let (changes, done) = {
             let mut state = shared.state();
             state.is_writing = !state.changes.is_empty();
+            state.busy_since = state.is_writing.then_some(begun);
             if !state.is_writing {
                 return;
             }
             (mem::take(&mut state.changes), mem::take(&mut state.done))
         };
         let (before, after) = shared.disk.delays();
-        sleep(before).await;
-        let mut written = shared.state().wal.write(&changes);
-        sleep(after).await;
-        if before + after >= shared.stall_timeout {
-            let directory = shared.state().wal.directory().to_owned();
-            let limit = shared.stall_timeout;
-            written = Err(DiskError::Stalled { directory, limit });
-        }
+        shared.disk.take(before).await;
+        let written = shared.state().wal.write(&changes);
+        shared.disk.take(after).await;
+        shared.state().latency.record(begun.elapsed());
         for done in done {
             done(written.clone());
         }

@@ -6,7 +6,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
 use rustix::io::Errno;
-use tokio::time::{advance, timeout};
+use tokio::time::timeout;
 
 use super::super::simulated::{Fault, SimulatedDisk};
 use super::super::{Change, DiskError, LogThread, LogWriter};
@@ -100,55 +100,29 @@ async fn after_a_failure_nothing_is_written_and_every_change_gets_the_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_that_stalls_is_a_failure() {
+async fn a_write_that_stalls_is_measured_and_is_no_failure() {
     let disk = SimulatedDisk::default();
     let writer = spawn(&disk);
-    assert!(
-        timeout(50 * HOUR, writer.failed()).await.is_err(),
-        "nothing is written"
+    assert_eq!(
+        (writer.busy_for(), writer.latency()),
+        (Duration::ZERO, None)
     );
     disk.stall(true);
-    let stalled = submit(&writer, 0..1);
+    let stalled = submit(&writer, 0..2);
     disk.until_stalled();
-    let error = timeout(2 * HOUR, writer.failed()).await;
-    assert!(matches!(error, Ok(DiskError::Stalled { .. })), "{error:?}");
-    assert!(submit(&writer, 1..2).iter().eq([(1, false)]), "at once");
+    assert!(timeout(50 * HOUR, writer.failed()).await.is_err());
+    assert!(writer.busy_for() > Duration::ZERO);
     disk.stall(false);
-    assert!(stalled.iter().eq([(0, false)]), "it comes too late");
+    assert!(stalled.iter().eq([(0, true), (1, true)]));
+    assert!(writer.latency().is_some());
 }
 
 #[test]
-fn the_error_of_a_disk_that_fails_or_stalls_says_where_and_what_to_do() {
-    let directory = PathBuf::from("/data");
-    let failed = DiskError::io("sync", &directory.join("log-00000001"))(Errno::IO.into());
-    let limit = Duration::from_secs(5);
-    let stalled = DiskError::Stalled { directory, limit };
-    for (error, place) in [(failed, "/data/log-00000001"), (stalled, "/data")] {
-        let told = error.to_string();
-        assert!(told.contains(place), "{told}");
-        assert!(told.contains("start the server again"), "{told}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_suspended_process_does_not_blame_its_disk() {
-    let disk = SimulatedDisk::default();
-    let writer = spawn(&disk);
-    disk.stall(true);
-    let done = submit(&writer, 0..1);
-    disk.until_stalled();
-    let resumed = async {
-        for _ in 0..3 {
-            advance(50 * HOUR).await;
-        }
-    };
-    tokio::select! {
-        biased;
-        error = writer.failed() => panic!("{error}"),
-        () = resumed => {}
-    }
-    disk.stall(false);
-    assert!(done.iter().eq([(0, true)]));
+fn the_error_of_a_disk_that_fails_says_where_and_what_to_do() {
+    let file = PathBuf::from("/data/log-00000001");
+    let told = DiskError::io("sync", &file)(Errno::IO.into()).to_string();
+    assert!(told.contains("/data/log-00000001"), "{told}");
+    assert!(told.contains("start the server again"), "{told}");
 }
 
 #[tokio::test]

@@ -9,17 +9,23 @@ use bytes::Bytes;
 use futures::stream::{iter, pending, unfold};
 use futures::{FutureExt as _, StreamExt as _};
 use openraft::EntryPayload;
-use openraft::network::{NetStreamAppend as _, RPCOption, RaftNetworkFactory as _};
+use openraft::network::{
+    NetSnapshot as _, NetStreamAppend as _, RPCOption, RaftNetworkFactory as _,
+};
 use openraft::raft::AppendEntriesRequest;
+use openraft::storage::{Snapshot, SnapshotMeta};
 use tarpc::context::Context;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::super::network::{CAPACITY, Member, Members};
+use super::super::network::{Member, Members};
 use super::super::types::{Data, RaftEntry, RaftLogId, RaftVote, Types};
-use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES, MAX_PAYLOAD_BYTES};
+use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES, MAX_PAYLOAD_BYTES, Timing};
 use crate::engine::quorum::addresses::Addresses;
+use crate::engine::quorum::core::Timeouts;
+use crate::engine::quorum::disk::simulated::SimulatedDisk;
+use crate::engine::quorum::disk::{LogPosition, SnapshotStore};
 use crate::engine::quorum::link::{Dialler, Links};
 use crate::engine::quorum::protocol::{
     Append, Appended, Ballot, Candidacy, Consensus, Installed, Position, SnapshotPart, Transfer,
@@ -53,14 +59,16 @@ async fn member(network: Arc<dyn Network>, address: &Addr) -> Member {
         from: MemberId(1),
         cluster: ClusterId(1),
         addresses: Addresses::new(watch::channel(RaftState::default()).1),
+        timeouts: Timeouts::new(&Timing::default()),
+        relays: 0,
     };
-    let mut members = Members::new(Links::new(dialler, CAPACITY));
+    let mut members = Members::new(Links::new(dialler));
     members.new_client(MemberId(2), address).await
 }
 
 /// openraft opens the next stream at once, and pauses only before it gives the next request.
-#[tokio::test]
-async fn a_dead_member_is_dialled_only_for_a_request() {
+#[tokio::test(start_paused = true)]
+async fn a_dead_member_causes_no_busy_loop() {
     let network = Arc::<Nobody>::default();
     let address = "b:1".parse().expect("an address");
     let mut member = member(network.clone(), &address).await;
@@ -72,7 +80,6 @@ async fn a_dead_member_is_dialled_only_for_a_request() {
     let no_request = unfold((), async |()| None);
     let opened = member.stream_append(Box::pin(no_request), option()).await;
     assert!(opened.expect("no error").next().await.is_none());
-    assert_eq!(network.0.load(Ordering::Relaxed), 0);
 
     let heartbeat = AppendEntriesRequest::<Types> {
         vote: RaftVote::new_committed(1, MemberId(1)),
@@ -83,7 +90,9 @@ async fn a_dead_member_is_dialled_only_for_a_request() {
     let requests = iter([heartbeat]).chain(pending());
     let opened = member.stream_append(requests, option()).await;
     assert!(opened.is_err(), "nobody is there");
-    assert_eq!(network.0.load(Ordering::Relaxed), 1);
+    sleep(Duration::from_secs(10)).await;
+    let dials = network.0.load(Ordering::Relaxed);
+    assert!((45..60).contains(&dials), "{dials} dials");
 }
 
 /// A member that has no log yet, and takes only the entries that follow those that it has.
@@ -129,8 +138,17 @@ impl Consensus for Recorder {
         Err(Unanswered)
     }
 
-    async fn install(self, _: Context, _: SnapshotPart) -> Result<Installed, Unanswered> {
-        Err(Unanswered)
+    /// As release 0.1.0 does, it takes one part at a time.
+    async fn install(self, _: Context, part: SnapshotPart) -> Result<Installed, Unanswered> {
+        let Ok(_turn) = self.turns.try_acquire() else {
+            return Ok(Installed::Unexpected);
+        };
+        sleep(self.pace).await;
+        Ok(if part.is_last {
+            Installed::Done(part.leader)
+        } else {
+            Installed::Taken
+        })
     }
 
     async fn relay(self, _: Context, _: Request) -> Result<Answer, Refusal> {
@@ -138,9 +156,14 @@ impl Consensus for Recorder {
     }
 }
 
-/// Accepts one connection from another member.
+/// Accepts connections from another member.
 async fn record(mut listener: Listener, recorder: Recorder) {
-    let (mut stream, _) = listener.accept().await.expect("a member");
+    while let Ok((stream, _)) = listener.accept().await {
+        tokio::spawn(serve(stream, recorder.clone()));
+    }
+}
+
+async fn serve(mut stream: Stream, recorder: Recorder) {
     greet(&mut stream).await.expect("a preface");
     welcome(&mut stream, None).await.expect("it listens");
     let transport = server_transport(stream, MAX_FRAME_BYTES);
@@ -170,6 +193,26 @@ async fn entries_arrive_in_order_however_many_are_on_the_way() {
 #[tokio::test(start_paused = true)]
 async fn a_member_behind_a_slow_network_gets_the_log() {
     send_log(Duration::from_millis(50)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_rejects_pipelined_parts_gets_the_snapshot() {
+    let network = Arc::new(MemoryNetwork::new());
+    let address: Addr = "memory:b".parse().expect("an address");
+    let listener = network.listen(&address).await.expect("a free name");
+    tokio::spawn(record(listener, Recorder::new(Duration::from_millis(5))));
+    let store = SnapshotStore::open(Arc::new(SimulatedDisk::default())).expect("it is empty");
+    let mut file = store.begin(LogPosition::default(), &[]).expect("it writes");
+    (0..5).for_each(|chunk| file.push(&[chunk]).expect("it writes"));
+    let snapshot = Snapshot {
+        meta: SnapshotMeta::default(),
+        snapshot: file.finish().expect("it writes"),
+    };
+    let vote = RaftVote::new_committed(1, MemberId(1));
+    let option = RPCOption::new(Duration::from_secs(1));
+    let mut member = member(network, &address).await;
+    let sent = member.full_snapshot(vote, snapshot, std::future::pending(), option);
+    assert_eq!(sent.await.expect("it is installed").vote, vote);
 }
 
 /// Sends a log to a member that takes `pace` for each part.

@@ -77,7 +77,7 @@ fn log_on(disk: SimulatedDisk) -> LogStore {
     let (dir, identity) = DataDir::on(Arc::new(disk.clone())).expect("a new disk");
     let opened = Wal::open(dir.disk(), &identity, None, SEGMENT_BYTES);
     let (wal, recovered) = opened.expect("a new log");
-    let writer = SimulatedWriter::new(wal, disk, Duration::from_secs(1));
+    let writer = SimulatedWriter::new(wal, disk);
     LogStore::new(recovered, Arc::new(writer)).expect("a new log")
 }
 

@@ -1,35 +1,29 @@
-//! What a member asks the others by itself: whether it still leads, for answers that no entry of
-//! the log proves, and whether it is the one to lead next.
+//! The heartbeats of a leader: periodic ones, and those that confirm it for a read.
+//!
+//! A leader that cannot work sends none, because they keep its followers from electing another.
 //!
 //! openraft's read index is not used: it takes the answer to one message for the answer to all that
 //! were sent since with the same end of the log, also to those sent after the read came. So a
 //! leader that was paused could confirm itself by an answer from before the pause.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use futures::StreamExt as _;
-use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::Fatal;
-use tokio::time::error::Elapsed;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use super::network::ANSWER_TIMEOUT;
 use super::types::Types;
 use super::{Consensus, Stopped};
 use crate::engine::quorum::entry::Membership;
-use crate::engine::quorum::protocol::{Append, Appended, Candidacy, Position, Vote};
+use crate::engine::quorum::protocol::{Append, Appended, Vote};
 use crate::rpc::unhurried;
 use crate::transport::Addr;
 use crate::types::{MemberId, Term};
-
-/// How long the others may take to say how long their logs are. 500 ms: without an answer two could
-/// stand at once, so it is better then to wait for the ordinary election.
-const LOG_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What this member knows when it asks.
 pub(super) struct Own {
@@ -38,8 +32,65 @@ pub(super) struct Own {
 }
 
 impl Consensus {
+    /// Sends heartbeats whenever this member leads, and hands over if its disk stalls.
+    pub(super) async fn send_heartbeats(&self) -> Result<Infallible, Stopped> {
+        loop {
+            sleep(self.timeouts.heartbeat).await;
+            let Some(term) = self.leading_term() else {
+                continue;
+            };
+            if self.can_lead() {
+                self.elections.note_leader(term, self.me);
+                self.raft.trigger().heartbeat().await?;
+            } else if self.is_stalled()
+                && let Some(next) = self.successor()
+            {
+                self.hand_over(next.member).await?;
+            }
+        }
+    }
+
+    /// The term in which this member leads, unless it has handed over.
+    fn leading_term(&self) -> Option<Term> {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let term = metrics.vote.leader_id.term;
+        let has_handed_over = self.handed_over.load(Ordering::Relaxed) == term;
+        (metrics.state == ServerState::Leader && !has_handed_over).then_some(Term(term))
+    }
+
+    /// Whether its disk works, and it reaches a majority.
+    pub(super) fn can_lead(&self) -> bool {
+        !self.is_stalled() && self.reaches_majority()
+    }
+
+    pub(super) fn reaches_majority(&self) -> bool {
+        self.is_majority(|member| self.links.reaches(member))
+    }
+
+    /// Whether this member and the others that `agree` are a majority.
+    pub(super) fn is_majority(&self, agree: impl Fn(MemberId) -> bool) -> bool {
+        let membership = self
+            .raft
+            .server_metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
+        membership
+            .membership()
+            .get_joint_config()
+            .iter()
+            .all(|voters| {
+                let agreeing = voters.iter().filter(|id| **id == self.me || agree(**id));
+                2 * agreeing.count() > voters.len()
+            })
+    }
+
     /// Asks a majority whether this member leads in `term`: true if it did after the call.
     pub(in crate::engine::quorum) async fn confirm(&self, term: Term) -> bool {
+        if !self.can_lead() {
+            return false;
+        }
         let leader = Vote {
             term,
             candidate: self.me,
@@ -49,7 +100,6 @@ impl Consensus {
         let Some(Own { membership, .. }) = own else {
             return false;
         };
-        // Being asked would keep the followers from electing another leader.
         if self.handed_over.load(Ordering::Relaxed) == term.0 {
             return false;
         }
@@ -70,57 +120,6 @@ impl Consensus {
         true
     }
 
-    /// Asks the other members that vote, except `leader`, whether one has a longer log: true if
-    /// none has, and none is late. Of equal logs, that of the lowest id counts as the longest.
-    pub(in crate::engine::quorum) async fn has_longest_log(&self, leader: MemberId) -> bool {
-        let Ok(Own { vote, membership }) = self.own().await else {
-            return false;
-        };
-        let last = self.raft.data_metrics().borrow_watched().last_log;
-        let last = last.map(Position::from);
-        let candidacy = Candidacy {
-            vote: Vote {
-                term: Term(vote.term.0 + 1),
-                candidate: self.me,
-                is_elected: false,
-            },
-            last,
-            ignores_lease: false,
-        };
-        let own = (last, Reverse(self.me));
-        let others = self
-            .other_voters(&membership)
-            .filter(|(id, _)| *id != leader)
-            .map(|(id, address)| async move {
-                let asked = timeout(LOG_TIMEOUT, self.end_of_log(id, address, candidacy)).await?;
-                Ok(asked.is_none_or(|last| (last, Reverse(id)) < own))
-            });
-        let are_shorter: Result<Vec<_>, Elapsed> = join_all(others).await.into_iter().collect();
-        membership.votes(self.me) && are_shorter.is_ok_and(|all| !all.contains(&false))
-    }
-
-    /// Asks a member where its log ends. None if it does not run.
-    async fn end_of_log(
-        &self,
-        member: MemberId,
-        address: &Addr,
-        candidacy: Candidacy,
-    ) -> Option<Option<Position>> {
-        let link = self.links.to(member, address);
-        let client = link.client().await.ok()?;
-        let ballot = client.pre_vote(unhurried(), candidacy).await.ok()?;
-        Some(ballot.ok()?.last)
-    }
-
-    /// Stands for election now. With `pre_vote`, first asks whether a majority would vote for this
-    /// member, which it does not while it follows a leader.
-    pub(in crate::engine::quorum) async fn stand_for_election(
-        &self,
-        pre_vote: bool,
-    ) -> Result<(), Stopped> {
-        Ok(self.raft.trigger().elect(pre_vote).await?)
-    }
-
     pub(super) async fn own(&self) -> Result<Own, Fatal<Types>> {
         let own = self.raft.with_raft_state(|state| Own {
             vote: (*state.vote_ref()).into(),
@@ -129,7 +128,7 @@ impl Consensus {
         own.await
     }
 
-    fn other_voters<'a>(
+    pub(super) fn other_voters<'a>(
         &self,
         membership: &'a Membership,
     ) -> impl Iterator<Item = (MemberId, &'a Addr)> {
@@ -152,7 +151,7 @@ impl Consensus {
         let Ok(client) = link.client().await else {
             return false;
         };
-        let answered = timeout(ANSWER_TIMEOUT, client.append(unhurried(), heartbeat)).await;
+        let answered = timeout(self.timeouts.reply, client.append(unhurried(), heartbeat)).await;
         matches!(answered, Ok(Ok(Ok(Appended::Done))))
     }
 }

@@ -1,0 +1,228 @@
+//! Three members with TLS, each behind a delaying proxy and on a disk that can be slowed.
+
+use std::fs::File;
+use std::io;
+use std::net::SocketAddr;
+use std::process::Output;
+use std::time::Duration;
+
+use lockservice::testkit::{Process, Reserved, wait_until};
+use lockservice::transport::{Tls, TlsFiles};
+use lockservice::{Clerk, Servers};
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::tcp::{ReadHalf, WriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::process::Command;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use crate::support::group::TIMEOUT;
+
+pub(super) struct Regions {
+    pub(super) members: Vec<Member>,
+    dir: TempDir,
+}
+
+pub(super) struct Member {
+    pub(super) process: Process,
+    /// Once cancelled, no connection of another member gets through to this one.
+    pub(super) firewall: CancellationToken,
+    port: Reserved,
+}
+
+impl Regions {
+    /// Starts a cluster, and waits until it is whole.
+    pub(super) async fn start(round_trip: Duration, options: &[&str]) -> Self {
+        let mut regions = Self {
+            members: Vec::new(),
+            dir: tempfile::tempdir().expect("a directory"),
+        };
+        let source = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/tests/system/faults/distance/slow_sync.c"
+        );
+        let lockc = env!("CARGO_BIN_EXE_lockc");
+        for command in [
+            &["cc", "-shared", "-fPIC", "-o", "slow_sync.so", source][..],
+            &[lockc, "cert", "init", "tls"],
+        ] {
+            let ran = Command::new(command[0])
+                .args(&command[1..])
+                .current_dir(&regions.dir)
+                .output();
+            let output = ran.await.expect("it runs");
+            assert!(output.status.success(), "{output:?}");
+        }
+        for _ in 0..3 {
+            regions.start_member(round_trip, options).await;
+        }
+        regions.succeed(&["members", "init"]).await;
+        regions.wait_until_whole().await;
+        regions
+    }
+
+    /// Returns its advertised address.
+    pub(super) async fn start_member(&mut self, round_trip: Duration, options: &[&str]) -> String {
+        let (number, dir) = (self.members.len(), self.dir.path().display());
+        let port = Reserved::tcp().expect("a port");
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let advertised = listener.local_addr().expect("it is bound").to_string();
+        let args = [
+            format!("LD_PRELOAD={dir}/slow_sync.so"),
+            format!("SYNC_TIME={dir}/sync-time"),
+            env!("CARGO_BIN_EXE_lockd").to_owned(),
+            "member".to_owned(),
+            format!("--data-dir={dir}/{number}"),
+            format!("--listen={}", port.addr()),
+            format!("--advertise={advertised}"),
+        ];
+        let args = args
+            .into_iter()
+            .chain(self.tls())
+            .chain(options.iter().map(|&it| it.to_owned()));
+        let log = self.dir.path().join(format!("{number}.log"));
+        let process = Process::start(
+            format!("member {number}"),
+            "/usr/bin/env".as_ref(),
+            args,
+            log,
+        );
+        let process = process.expect("lockd starts");
+        let listens = async || process.log().contains(&port.addr().to_string());
+        wait_until("it listens", TIMEOUT, listens).await;
+        let (upstream, firewall) = (port.addr().to_string(), CancellationToken::new());
+        let upstream = upstream.parse().expect("a socket address");
+        tokio::spawn(proxy(listener, upstream, round_trip / 2, firewall.clone()));
+        self.members.push(Member {
+            process,
+            firewall,
+            port,
+        });
+        advertised
+    }
+
+    pub(super) async fn clerk(&self) -> Clerk {
+        let file = |name| self.dir.path().join(format!("tls/{name}.pem"));
+        let files = TlsFiles::new(file("127.0.0.1"), file("127.0.0.1-key"), file("ca"));
+        let servers = Servers::of(self.members.iter().map(|it| it.port.addr().clone()));
+        let builder = Clerk::builder(servers.expect("a list")).timeout(TIMEOUT);
+        let builder = builder.tls(Tls::new(files).expect("valid files"));
+        builder.connect().await.expect("it serves")
+    }
+
+    fn tls(&self) -> [String; 3] {
+        let dir = self.dir.path().display();
+        [
+            ("cert", "127.0.0.1"),
+            ("key", "127.0.0.1-key"),
+            ("ca", "ca"),
+        ]
+        .map(|(option, file)| format!("--tls-{option}={dir}/tls/{file}.pem"))
+    }
+
+    pub(super) fn set_sync_millis(&self, millis: u64) {
+        let file = File::create(self.dir.path().join("sync-time"));
+        file.and_then(|file| file.set_len(millis))
+            .expect("it writes");
+    }
+
+    /// Runs `lockc` next to the members, except those behind a firewall.
+    async fn lockc(&self, args: &[&str]) -> Output {
+        let open = self.members.iter().filter(|it| !it.firewall.is_cancelled());
+        let servers: Vec<_> = open.map(|it| it.port.addr().to_string()).collect();
+        let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));
+        lockc.env_clear().env("LOCK_SERVERS", servers.join(","));
+        lockc.args(self.tls()).args(args).kill_on_drop(true);
+        lockc.output().await.expect("lockc runs")
+    }
+
+    pub(super) async fn succeed(&self, args: &[&str]) -> String {
+        let output = self.lockc(&[&["--timeout=1m"], args].concat()).await;
+        assert!(output.status.success(), "{args:?}: {output:?}");
+        String::from_utf8(output.stdout).expect("text")
+    }
+
+    pub(super) async fn wait_for_status(
+        &self,
+        what: &str,
+        holds: impl Fn(&Value) -> bool,
+    ) -> Value {
+        let begun = Instant::now();
+        loop {
+            let output = self.lockc(&["status", "--json"]).await;
+            let status = serde_json::from_slice(&output.stdout).expect("JSON");
+            if holds(&status) {
+                return status;
+            }
+            assert!(begun.elapsed() < TIMEOUT, "waiting until {what}: {status}");
+            sleep_until(Instant::now() + Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Returns the leader.
+    pub(super) async fn wait_until_whole(&self) -> usize {
+        let status = self
+            .wait_for_status("it is whole", |it| it["whole"] == true)
+            .await;
+        let leader = (0..3).find(|member| status["servers"][member]["role"] == "leader");
+        leader.expect("one leads")
+    }
+
+    pub(super) async fn wait_until_all_log(&self, text: &str) {
+        let have = async || {
+            self.members
+                .iter()
+                .all(|it| it.process.log().contains(text))
+        };
+        wait_until(text, TIMEOUT, have).await;
+    }
+}
+
+async fn proxy(
+    listener: TcpListener,
+    upstream: SocketAddr,
+    delay: Duration,
+    firewall: CancellationToken,
+) {
+    let mut connections = JoinSet::new();
+    while let Some(Ok((mut near, _))) = firewall.run_until_cancelled(listener.accept()).await {
+        connections.spawn(async move {
+            // The handshake of TCP.
+            sleep_until(Instant::now() + 2 * delay).await;
+            let mut far = TcpStream::connect(upstream).await?;
+            near.set_nodelay(true)
+                .and_then(|()| far.set_nodelay(true))?;
+            let (near, far) = (near.split(), far.split());
+            tokio::try_join!(carry(near.0, far.1, delay), carry(far.0, near.1, delay))
+        });
+    }
+    drop(connections);
+    // The listener stays, so that new connections hang instead of being refused.
+    std::future::pending::<()>().await;
+}
+
+/// Delays every byte by the same time, however many are on their way.
+async fn carry(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, delay: Duration) -> io::Result<()> {
+    let (sent, mut in_flight) = mpsc::channel(4_096);
+    let read = async move {
+        let mut buffer = vec![0; 64 * 1024];
+        while let Ok(count @ 1..) = from.read(&mut buffer).await {
+            let _ = sent
+                .send((Instant::now() + delay, buffer[..count].to_vec()))
+                .await;
+        }
+        Ok(())
+    };
+    let write = async {
+        while let Some((due, bytes)) = in_flight.recv().await {
+            sleep_until(due).await;
+            to.write_all(&bytes).await?;
+        }
+        to.shutdown().await
+    };
+    tokio::try_join!(read, write).map(drop)
+}

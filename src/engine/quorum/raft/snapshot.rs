@@ -1,0 +1,107 @@
+//! Sends a snapshot to a member, with many parts in flight.
+
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::unfold;
+use tokio::sync::mpsc;
+use tokio::task::unconstrained;
+use tokio::time::timeout;
+
+use super::network::{RaftError, unreachable};
+use crate::engine::quorum::disk::{DiskError, SnapshotFile};
+use crate::engine::quorum::link::Link;
+use crate::engine::quorum::protocol::{Installed, SnapshotMeta, SnapshotPart, Vote};
+use crate::rpc::unhurried;
+
+/// The most parts in flight: 6 MiB, the largest TCP window of Linux by default.
+const WINDOW: usize = 128;
+
+/// How long a member may take for one part. A minute: after the last one it installs some 100 MB.
+const INSTALL_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The number of parts to read ahead.
+const PARTS_AHEAD: usize = 4;
+
+/// Returns the member's vote once it has installed the snapshot.
+pub(super) async fn send(
+    link: Link,
+    leader: Vote,
+    meta: SnapshotMeta,
+    file: SnapshotFile,
+) -> Result<Vote, RaftError> {
+    // Release 0.1.0 rejects a part that arrives while it writes the previous one.
+    for window in [WINDOW, 1] {
+        if let Some(vote) = send_parts(&link, leader, &meta, file.clone(), window).await? {
+            return Ok(vote);
+        }
+    }
+    Err(unreachable("the member rejected a part of the snapshot"))
+}
+
+/// Returns none if the member rejects a part.
+async fn send_parts(
+    link: &Link,
+    leader: Vote,
+    meta: &SnapshotMeta,
+    file: SnapshotFile,
+    window: usize,
+) -> Result<Option<Vote>, RaftError> {
+    let client = &link.client().await.map_err(unreachable)?;
+    let mut chunks = read_ahead(file);
+    let first = chunks.recv().await;
+    let parts = unfold(
+        (0, first, chunks),
+        |(number, chunk, mut chunks)| async move {
+            let next = chunks.recv().await;
+            let part = chunk?.map(|chunk| SnapshotPart {
+                leader,
+                snapshot: meta.clone(),
+                number,
+                chunk: chunk.into(),
+                is_last: next.is_none(),
+            });
+            Some((part, (number + 1, next, chunks)))
+        },
+    );
+    // Unconstrained, so that each is sent when it is first polled, and none overtakes another.
+    let replies = parts.map(|part| {
+        unconstrained(async move {
+            let reply = client
+                .install(unhurried(), part.map_err(unreachable)?)
+                .await;
+            reply.map_err(unreachable)?.map_err(unreachable)
+        })
+    });
+    let mut replies = replies.buffered(window).boxed();
+    while let Some(reply) = timeout(INSTALL_TIMEOUT, replies.next())
+        .await
+        .map_err(unreachable)?
+    {
+        match reply? {
+            Installed::Taken => link.note_reply(),
+            Installed::Unexpected => return Ok(None),
+            Installed::Done(vote) => return Ok(Some(vote)),
+        }
+    }
+    Err(unreachable("the snapshot ended too soon"))
+}
+
+/// Reads the chunks of a snapshot while earlier ones are sent.
+fn read_ahead(file: SnapshotFile) -> mpsc::Receiver<Result<Vec<u8>, DiskError>> {
+    let (parts, read) = mpsc::channel(PARTS_AHEAD);
+    tokio::spawn(async move {
+        let mut chunks = file.chunks();
+        loop {
+            let next = move || (chunks.next(), chunks);
+            let Ok((Some(chunk), rest)) = file.disk().run(next).await else {
+                return;
+            };
+            if parts.send(chunk).await.is_err() {
+                return;
+            }
+            chunks = rest;
+        }
+    });
+    read
+}

@@ -1,0 +1,126 @@
+//! Liveness: once faults have ended, a cluster serves within a bound, and keeps its leader.
+
+use std::time::Duration;
+
+use lockservice::service::RoleName;
+use lockservice::types::{ServerId, Term};
+use tokio::time::timeout;
+
+use super::context::{Context, HostAction, pass};
+use super::fault_scheduler::clerk;
+use super::network::host;
+use super::rng::Rng;
+
+/// How long after the last fault a new client may wait for its session and its first call.
+const RECOVERY: Duration = Duration::from_secs(15);
+
+/// The most that a message between distant members takes on top of their distance.
+const JITTER: Duration = Duration::from_millis(10);
+
+/// The network and the disks of a cluster while nothing fails.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Conditions {
+    /// Between two members.
+    pub(crate) round_trip: Duration,
+    /// Whether some members are closer than that.
+    is_uneven: bool,
+    /// Of each write to a log.
+    pub(crate) sync: Duration,
+    /// None for the default.
+    pub(crate) election_timeout: Option<Duration>,
+}
+
+impl Conditions {
+    pub(crate) const fn new(round_trip_ms: u64, sync_ms: u64) -> Self {
+        Self {
+            round_trip: Duration::from_millis(round_trip_ms),
+            is_uneven: false,
+            sync: Duration::from_millis(sync_ms),
+            election_timeout: None,
+        }
+    }
+
+    /// Draws from the supported range. Fast clusters are frequent: they make the most calls.
+    pub(crate) fn draw(rng: &mut Rng) -> Self {
+        let round_trip = rng.pick(&[0, 0, 0, 40, 110, 300]);
+        let sync = rng.pick(&[0, 0, 0, 0, 30, 300]);
+        Self {
+            is_uneven: rng.one_in(2),
+            ..Self::new(round_trip, sync)
+        }
+    }
+
+    pub(crate) fn commit_time(self) -> Duration {
+        self.round_trip + self.sync
+    }
+
+    /// A step of the simulation that is short in these conditions. Longer steps cost less.
+    pub(crate) fn tick(self) -> Duration {
+        let millis = u64::try_from(self.commit_time().as_millis()).expect("seconds");
+        Duration::from_millis((millis / 15).clamp(1, 10))
+    }
+
+    /// Sets the distances between the members.
+    pub(crate) fn place(self, context: &Context, rng: &mut Rng) {
+        if self.round_trip.is_zero() {
+            return;
+        }
+        for one in context.servers().ids() {
+            for other in context.servers().ids().take(one.index()) {
+                let divisor = if self.is_uneven {
+                    rng.pick(&[1, 2, 10])
+                } else {
+                    1
+                };
+                set_round_trip(context, [one, other], self.round_trip / divisor);
+            }
+        }
+    }
+}
+
+pub(crate) fn set_round_trip(context: &Context, [one, other]: [ServerId; 2], time: Duration) {
+    context.faults().set_round_trip(one, other, time);
+    context.act(HostAction::Latency(host(one), host(other), JITTER));
+}
+
+/// Checks that a call succeeds in time and that the cluster becomes whole. Returns its term.
+pub(crate) async fn recovers(context: &Context) -> turmoil::Result<Term> {
+    context.log(format_args!("the last fault is over"));
+    let served = timeout(RECOVERY, async {
+        let clerk = clerk(context).await?;
+        clerk.unlock("liveness").await?;
+        turmoil::Result::Ok(clerk)
+    });
+    let late = |_| format!("no call succeeded within {RECOVERY:?} of the last fault");
+    served.await.map_err(late)??.close().await;
+    context.wait_whole().await?;
+    Ok(term(context).await)
+}
+
+/// Checks that there has been no election since `expected`, and is none in an `idle` period.
+pub(crate) async fn keeps_term(
+    context: &Context,
+    expected: Term,
+    idle: Duration,
+) -> turmoil::Result {
+    pass(idle).await;
+    let found = term(context).await;
+    if found != expected {
+        return Err(format!("the term rose from {expected} to {found} without a fault").into());
+    }
+    Ok(())
+}
+
+/// The highest term of any member.
+pub(crate) async fn term(context: &Context) -> Term {
+    let reports = context.reports().await.into_iter();
+    let terms = reports.filter_map(|report| Some(report.status.ok()?.member?.term));
+    terms.max().unwrap_or_default()
+}
+
+pub(crate) async fn leader(context: &Context) -> Option<ServerId> {
+    let reports = context.reports().await.into_iter();
+    let statuses = reports.filter_map(|it| Some((it.server, it.status.ok()?)));
+    let mut leaders = statuses.filter(|(_, status)| status.role == RoleName::Leader);
+    leaders.next_back().map(|(leader, _)| leader)
+}
