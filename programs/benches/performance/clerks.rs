@@ -36,7 +36,7 @@ impl Clerks {
 }
 
 pub(crate) async fn measure(scale: &Scale) {
-    let mut measured: Clerks = scale.results.begin(NAME);
+    let mut measured = Clerks::default();
     for _ in 0..scale.runs {
         let (plain, encrypted) = (
             ProcessPair::start(Sockets::Tcp),

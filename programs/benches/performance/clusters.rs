@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::Scale;
 use super::calls::hold;
 use super::child::Counters;
-use super::comparison::{Comparison, Goal};
+use super::comparison::{Comparison, Ratio};
 use super::etcd::Etcd;
 use super::load::load;
 use super::loads::{Figures, run_lockc};
@@ -25,51 +25,39 @@ use super::results::{Results, median};
 
 const NAME: &str = "clusters";
 
-pub(crate) const TO_ETCD: [Goal; 4] = [
-    Goal {
+pub(crate) const TO_ETCD: [Ratio; 4] = [
+    Ratio {
         what: "latency p50, one call in flight, to etcd, us",
         load: load(1, 1),
         figure: |it| it.p50_us,
-        must: "0.6",
-        aim: "0.35",
     },
-    Goal {
+    Ratio {
         what: "throughput, 64 clerks with one call each, to 64 clients of etcd, calls/s",
         load: load(1, 64),
         figure: |it| it.calls_per_second,
-        must: "6",
-        aim: "12",
     },
-    Goal {
+    Ratio {
         what: "throughput, one clerk, 64 in flight, to 64 clients of etcd, calls/s",
         load: load(64, 1),
         figure: |it| it.calls_per_second,
-        must: "8",
-        aim: "20",
     },
-    Goal {
+    Ratio {
         what: "throughput, one clerk, 256 in flight, to 256 clients of etcd, calls/s",
         load: load(256, 1),
         figure: |it| it.calls_per_second,
-        must: "8",
-        aim: "20",
     },
 ];
 
-pub(crate) const TO_DISK: Goal = Goal {
+pub(crate) const TO_DISK: Ratio = Ratio {
     what: "latency p50, one call in flight, to one write that is synced (`fdatasync`), us",
     load: load(1, 1),
     figure: |it| it.p50_us,
-    must: "4",
-    aim: "",
 };
 
-pub(crate) const OWNED: Goal = Goal {
+pub(crate) const OWNED: Ratio = Ratio {
     what: "latency p50, `try_acquire` and `release`, to `lock` and `unlock`, us",
     load: load(1, 1),
     figure: |it| it.p50_us,
-    must: "1.2",
-    aim: "1.05",
 };
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -98,7 +86,7 @@ pub(crate) async fn measure(scale: &Scale) {
         seconds: scale.seconds.max(0.5),
         ..scale.clone()
     };
-    let mut clusters = scale.results.begin(NAME);
+    let mut clusters = Clusters::default();
     compare(&mut clusters, scale).await;
     for _ in 0..scale.runs {
         let seconds = return_of_a_member(scale).await;
@@ -117,7 +105,7 @@ async fn compare(clusters: &mut Clusters, scale: &Scale) {
     match etcd {
         Ok(etcd) => {
             let to_etcd = clusters.to_etcd.get_or_insert_default();
-            for Goal { load, .. } in TO_ETCD {
+            for Ratio { load, .. } in TO_ETCD {
                 let clients = load.in_flight * load.clients;
                 let usual = || etcd.run(clients, scale);
                 to_etcd.measure(load, scale.runs, usual, || run(load, &[]));

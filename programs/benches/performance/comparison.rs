@@ -8,13 +8,11 @@ use super::load::Load;
 use super::loads::{Figure, Figures};
 use super::results::{Results, Spread, median};
 
-/// A figure of one load, relative to the usual way, and its goals.
-pub(crate) struct Goal {
+/// A figure of one load, relative to the usual way.
+pub(crate) struct Ratio {
     pub(crate) what: &'static str,
     pub(crate) load: Load,
     pub(crate) figure: Figure,
-    pub(crate) must: &'static str,
-    pub(crate) aim: &'static str,
 }
 
 /// The runs of every load, by its name.
@@ -56,24 +54,24 @@ impl Comparison {
     }
 
     /// Returns the ratios within the runs.
-    pub(crate) fn ratio(&self, goal: &Goal) -> Option<Spread> {
-        let runs = self.0.get(&goal.load.to_string())?;
-        let ratio = |run: &Run| (goal.figure)(&run.other) / (goal.figure)(&run.usual);
+    pub(crate) fn ratio(&self, wanted: &Ratio) -> Option<Spread> {
+        let runs = self.0.get(&wanted.load.to_string())?;
+        let ratio = |run: &Run| (wanted.figure)(&run.other) / (wanted.figure)(&run.usual);
         Some(Spread::of(runs.iter().map(ratio)))
     }
 
     /// Returns the median of each way.
-    pub(crate) fn medians(&self, goal: &Goal) -> Option<[f64; 2]> {
-        let runs = self.0.get(&goal.load.to_string())?;
-        let usual = runs.iter().map(|run| (goal.figure)(&run.usual));
-        let other = runs.iter().map(|run| (goal.figure)(&run.other));
+    pub(crate) fn medians(&self, wanted: &Ratio) -> Option<[f64; 2]> {
+        let runs = self.0.get(&wanted.load.to_string())?;
+        let usual = runs.iter().map(|run| (wanted.figure)(&run.usual));
+        let other = runs.iter().map(|run| (wanted.figure)(&run.other));
         Some([median(usual), median(other)])
     }
 
-    pub(crate) fn print(&self, goals: &[Goal]) {
-        for goal in goals {
-            let ratio = self.ratio(goal).expect("it was measured").median;
-            println!("{}: {ratio:.2}", goal.what);
+    pub(crate) fn print(&self, ratios: &[Ratio]) {
+        for wanted in ratios {
+            let ratio = self.ratio(wanted).expect("it was measured").median;
+            println!("{}: {ratio:.2}", wanted.what);
         }
     }
 }

@@ -134,7 +134,7 @@ pub(crate) async fn measure(scale: &Scale) {
         (Failure::End, scale.ends),
         (Failure::Stop, scale.stops),
     ] {
-        let mut failovers: Failovers = scale.results.begin(failure.name());
+        let mut failovers = Failovers::default();
         for _ in 0..rounds {
             failovers.add(&Box::pin(round(failure)).await);
         }

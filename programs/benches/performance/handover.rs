@@ -40,7 +40,7 @@ pub(crate) async fn measure(scale: &Scale) {
     let pair = ProcessPair::start(Sockets::Tcp).await;
     let clerks = [pair.clerk().await, pair.clerk().await];
     let rounds = if scale.runs > 1 { ROUNDS } else { 50 };
-    let mut handovers: Handovers = scale.results.begin(NAME);
+    let mut handovers = Handovers::default();
     for _ in 0..scale.runs {
         let spans = hand_over(&clerks, rounds).await;
         handovers.p50.push(percentile(&spans, 50));

@@ -53,7 +53,7 @@ impl Held {
 }
 
 pub(crate) async fn measure(scale: &Scale) {
-    let mut held: Held = scale.results.begin(NAME);
+    let mut held = Held::default();
     for _ in 0..scale.runs {
         held.runs.push(run(scale).await);
     }

@@ -1,4 +1,4 @@
-//! Measures the processor time of an idle pair.
+//! Measures the CPU time of an idle pair.
 
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +26,7 @@ impl Idle {
 
 pub(crate) async fn measure(scale: &Scale) {
     let pair = ProcessPair::start(Sockets::Tcp).await;
-    let mut idle: Idle = scale.results.begin(NAME);
+    let mut idle = Idle::default();
     for _ in 0..scale.runs {
         let before = pair.cpu_time().await;
         tokio::time::sleep(scale.idle).await;

@@ -16,8 +16,8 @@ pub(crate) const fn load(in_flight: usize, clients: usize) -> Load {
     Load { in_flight, clients }
 }
 
-/// The loads that targets are set for.
-pub(crate) const TARGETS: [Load; 6] = [
+/// The loads of the table.
+pub(crate) const TABULATED: [Load; 6] = [
     load(1, 1),
     load(8, 1),
     load(64, 1),
@@ -37,7 +37,7 @@ pub(crate) const BETWEEN: [Load; 5] = [
 
 /// The loads of one client, from light to heavy.
 pub(crate) fn one_client() -> Vec<Load> {
-    let all = TARGETS.into_iter().chain(BETWEEN);
+    let all = TABULATED.into_iter().chain(BETWEEN);
     let mut loads: Vec<_> = all.filter(|load| load.clients == 1).collect();
     loads.sort_by_key(|load| load.in_flight);
     loads

@@ -1,4 +1,4 @@
-//! Compares a replicated lock with a plain call: throughput, latency and processor time. Every
+//! Compares a replicated lock with a plain call: throughput, latency and CPU time. Every
 //! server is a process, and so are the clients of each load.
 //!
 //! Each run measures plain, tuned and pair one after the other, so that other work on the machine
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::load::{BETWEEN, Load, TARGETS};
+use super::load::{BETWEEN, Load, TABULATED};
 use super::process_pair::{ProcessPair, Sockets};
 use super::reference::Flavour;
 use super::results::{Results, Spread, median};
@@ -44,14 +44,14 @@ impl LoadOptions {
 
     fn loads(&self) -> Vec<Load> {
         if self.only.is_empty() {
-            TARGETS.into_iter().chain(BETWEEN).collect()
+            TABULATED.into_iter().chain(BETWEEN).collect()
         } else {
             self.only.clone()
         }
     }
 }
 
-/// What the clients measured, and the servers' processor time.
+/// What the clients measured, and the servers' CPU time.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct Figures {
     pub(crate) calls_per_second: f64,
@@ -127,7 +127,7 @@ pub(crate) async fn measure(scale: &Scale, options: &LoadOptions) {
     let subjects = Subjects::start(options.sockets).await;
     for load in options.loads() {
         let name = name(load, options.sockets);
-        let mut measured: Measured = scale.results.begin(&name);
+        let mut measured = Measured::default();
         let runs = (0..scale.runs).map(|_| subjects.run(load, scale));
         measured.runs.extend(runs);
         report(load, &measured);

@@ -52,9 +52,6 @@ struct Cli {
     /// How long to measure each load, after a warm-up of half a second
     #[arg(long, global = true, value_name = "S")]
     seconds: Option<f64>,
-    /// Keep the runs of earlier measurements, and add new ones
-    #[arg(long, global = true)]
-    add: bool,
     /// Only check that everything works
     #[arg(long, global = true)]
     test: bool,
@@ -65,7 +62,7 @@ struct Cli {
 
 #[derive(Debug, Clone, Subcommand)]
 enum Part {
-    /// Throughput, latency and processor time, beside the references
+    /// Throughput, latency and CPU time, beside the references
     Loads(LoadOptions),
     /// What a million held locks cost
     Held,
@@ -192,12 +189,11 @@ impl Scale {
 
 fn main() {
     let cli = Cli::parse();
-    let mut usual = if cli.test {
+    let usual = if cli.test {
         Scale::small()
     } else {
         Scale::whole()
     };
-    usual.results.adds = cli.add;
     let scale = Scale {
         runs: cli.runs.unwrap_or(usual.runs),
         seconds: cli.seconds.unwrap_or(usual.seconds),

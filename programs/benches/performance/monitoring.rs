@@ -9,35 +9,29 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use super::Scale;
-use super::comparison::{Comparison, Goal};
+use super::comparison::{Comparison, Ratio};
 use super::load::load;
 use super::loads::{Figures, run_pair};
 use super::process_pair::{ProcessPair, Sockets};
 
 pub(crate) const NAME: &str = "monitoring";
 
-pub(crate) const GOALS: [Goal; 3] = [
-    Goal {
+pub(crate) const RATIOS: [Ratio; 3] = [
+    Ratio {
         what: "calls while the metrics are read relative to those of a pair without `--admin`: \
                throughput, 64 in flight",
         load: load(64, 1),
         figure: |it| it.calls_per_second,
-        must: "0.99",
-        aim: "",
     },
-    Goal {
-        what: "the same, processor time a call, 64 in flight",
+    Ratio {
+        what: "the same, CPU time a call, 64 in flight",
         load: load(64, 1),
         figure: |it| it.server_cpu_us_per_call,
-        must: "1.01",
-        aim: "",
     },
-    Goal {
+    Ratio {
         what: "the same, p50, one call in flight",
         load: load(1, 1),
         figure: |it| it.p50_us,
-        must: "1.01",
-        aim: "",
     },
 ];
 
@@ -47,7 +41,7 @@ const PERIOD: Duration = Duration::from_millis(500);
 pub(crate) async fn measure(scale: &Scale) {
     let plain = ProcessPair::start(Sockets::Tcp).await;
     let monitored = ProcessPair::start_with_admin().await;
-    let mut comparison: Comparison = scale.results.begin(NAME);
+    let mut comparison = Comparison::default();
     for load in [load(64, 1), load(1, 1)] {
         comparison.measure(
             load,
@@ -60,7 +54,7 @@ pub(crate) async fn measure(scale: &Scale) {
             },
         );
     }
-    comparison.print(&GOALS);
+    comparison.print(&RATIOS);
     scale.results.write(NAME, &comparison);
 }
 

@@ -46,7 +46,7 @@ impl Owned {
 }
 
 pub(crate) async fn measure(scale: &Scale) {
-    let mut owned: Owned = scale.results.begin(NAME);
+    let mut owned = Owned::default();
     for _ in 0..scale.runs {
         owned.runs.push(run(scale).await);
     }

@@ -2,48 +2,40 @@
 //! other in each run.
 
 use super::Scale;
-use super::comparison::{Comparison, Goal};
+use super::comparison::{Comparison, Ratio};
 use super::load::load;
 use super::loads::run_pair;
 use super::process_pair::{ProcessPair, Sockets};
 
 pub(crate) const NAME: &str = "ownership";
 
-pub(crate) const GOALS: [Goal; 4] = [
-    Goal {
+pub(crate) const RATIOS: [Ratio; 4] = [
+    Ratio {
         what: "`try_acquire` and `release` relative to `lock` and `unlock`: p50, one call in \
                flight",
         load: load(1, 1),
         figure: |it| it.p50_us,
-        must: "1.2",
-        aim: "1.05",
     },
-    Goal {
+    Ratio {
         what: "the same, throughput, 64 clerks with one call each",
         load: load(1, 64),
         figure: |it| it.calls_per_second,
-        must: "0.85",
-        aim: "0.95",
     },
-    Goal {
+    Ratio {
         what: "the same, throughput, one clerk, 64 in flight",
         load: load(64, 1),
         figure: |it| it.calls_per_second,
-        must: "0.9",
-        aim: "1.0",
     },
-    Goal {
-        what: "the same, processor time of both servers for a call, one in flight",
+    Ratio {
+        what: "the same, CPU time of both servers for a call, one in flight",
         load: load(1, 1),
         figure: |it| it.server_cpu_us_per_call,
-        must: "1.15",
-        aim: "1.05",
     },
 ];
 
 pub(crate) async fn measure(scale: &Scale) {
     let pair = ProcessPair::start(Sockets::Tcp).await;
-    let mut ownership: Comparison = scale.results.begin(NAME);
+    let mut ownership = Comparison::default();
     for load in [load(1, 1), load(64, 1), load(1, 64)] {
         ownership.measure(
             load,
@@ -52,6 +44,6 @@ pub(crate) async fn measure(scale: &Scale) {
             || run_pair(&pair, load, scale, &["--owned"]),
         );
     }
-    ownership.print(&GOALS);
+    ownership.print(&RATIOS);
     scale.results.write(NAME, &ownership);
 }

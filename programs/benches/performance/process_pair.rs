@@ -185,7 +185,7 @@ impl ProcessPair {
         views.max().expect("a server with a view").primary
     }
 
-    /// Returns the processor time that both servers have used.
+    /// Returns the CPU time that both servers have used.
     pub(crate) async fn cpu_time(&self) -> Duration {
         let statuses = self.statuses().await;
         let times = statuses.iter().flatten().map(|status| status.cpu_time);

@@ -59,7 +59,7 @@ pub(crate) async fn measure(scale: &Scale) {
     hold(&clerks[0], scale.locks).await;
     let mut callers = Callers::start(&clerks, 1, Names::Random);
     callers.measure(scale.warm_up).await;
-    let mut restart: Restart = scale.results.begin(NAME);
+    let mut restart = Restart::default();
     for _ in 0..scale.runs {
         restart.runs.push(run(scale, &mut pair, &mut callers).await);
     }

@@ -10,16 +10,11 @@ use serde::de::DeserializeOwned;
 #[derive(Debug, Clone)]
 pub(crate) struct Results {
     folder: PathBuf,
-    /// Whether earlier runs are kept.
-    pub(crate) adds: bool,
 }
 
 impl Results {
     pub(crate) const fn new(folder: PathBuf) -> Self {
-        Self {
-            folder,
-            adds: false,
-        }
+        Self { folder }
     }
 
     pub(crate) fn write(&self, name: &str, result: &impl Serialize) {
@@ -32,12 +27,6 @@ impl Results {
     pub(crate) fn read<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
         let json = fs::read(self.file(name)).ok()?;
         Some(serde_json::from_slice(&json).expect("a result of this version"))
-    }
-
-    /// Returns what new runs are added to: earlier ones if they are kept, or nothing.
-    pub(crate) fn begin<T: DeserializeOwned + Default>(&self, name: &str) -> T {
-        let earlier = self.adds.then(|| self.read(name)).flatten();
-        earlier.unwrap_or_default()
     }
 
     fn file(&self, name: &str) -> PathBuf {

@@ -60,7 +60,7 @@ impl Tenants {
 pub(crate) async fn measure(scale: &Scale) {
     let pair = ProcessPair::start_with_policy(POLICY).await;
     let primary = pair.servers.address(pair.primary().await).clone();
-    let mut tenants: Tenants = scale.results.begin(NAME);
+    let mut tenants = Tenants::default();
     for _ in 0..scale.runs {
         let p99 = || run_pair(&pair, load(1, 1), scale, &[]).p99_us;
         tenants.alone.push(p99());

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-/// Returns the processor time of all threads of a process, in microseconds.
+/// Returns the CPU time of all threads of a process, in microseconds.
 pub(crate) fn cpu_micros(process: u32) -> f64 {
     let tasks = fs::read_dir(format!("/proc/{process}/task")).expect("it runs");
     let nanos = tasks.map(|task| {
