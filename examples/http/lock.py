@@ -4,10 +4,13 @@ If the lock is broken, or not renewed for two thirds of the lease, the block get
 KeyboardInterrupt, and the processes that the program started since the block began get SIGTERM.
 A sixth of the lease later they get SIGKILL, and if the block still runs, THE PROGRAM EXITS with 75.
 Outside the main thread, and on Windows, the interrupt waits for a blocking call to return.
+In the main thread, a SIGTERM or SIGHUP that ends the program stops those processes first.
 
 It cannot stop other threads, older or orphaned processes, those of another user (on Windows, any),
-or work handed to a daemon or another machine. It stops nothing while the interpreter is paused,
-killed, or in a call that keeps the GIL. Against those, have the resource check the token.
+work handed to a daemon or another machine, or what the block leaves running when it returns or
+raises, such as a shell's children after a timeout of subprocess.run(). It stops nothing while the
+interpreter is paused, killed, or in a call that keeps the GIL. Against those, have the resource
+check the token.
 """
 
 from __future__ import annotations
@@ -207,6 +210,7 @@ class _Watchdog(threading.Thread):
         # programs have their own use for it. A late SIGURG does no harm.
         if self.by_signal:
             self.outer_handler = signal.signal(signal.SIGURG, self.on_signal)
+            self.replace_fatal_handlers(signal.SIG_DFL, self.on_fatal_signal)
         self.start()
 
     def __exit__(self, error_type: type[BaseException] | None, *_: object) -> None:
@@ -216,8 +220,27 @@ class _Watchdog(threading.Thread):
         finally:
             if self.by_signal:
                 signal.signal(signal.SIGURG, self.outer_handler or signal.SIG_DFL)
+                self.replace_fatal_handlers(self.on_fatal_signal, signal.SIG_DFL)
         if self.lost and error_type is not KeyboardInterrupt:
             raise KeyboardInterrupt(_LOST)
+
+    @staticmethod
+    def replace_fatal_handlers(old: object, new: Any) -> None:
+        for number in (signal.SIGTERM, signal.SIGHUP):
+            if signal.getsignal(number) == old:
+                signal.signal(number, new)
+
+    def on_fatal_signal(self, number: int, _: FrameType | None) -> None:
+        try:
+            until = _now() + self.lease.seconds / 6
+            self.subprocesses.find()
+            self.subprocesses.send(signal.SIGTERM)
+            while _now() < until and self.subprocesses.find():
+                time.sleep(0.1)
+        finally:
+            self.subprocesses.kill()
+            signal.signal(number, signal.SIG_DFL)
+            os.kill(os.getpid(), number)
 
     def on_signal(self, number: int, frame: FrameType | None) -> None:
         if callable(self.outer_handler):

@@ -12,7 +12,7 @@
 #
 # It cannot stop processes of another user (sudo), work handed to a daemon or another machine, what
 # the command leaves running when it exits by itself, or anything while the watchdog below is
-# paused or killed. Against those, have the resource check the token.
+# paused, starved of CPU or killed. Against those, have the resource check the token.
 #
 # Variables begin with `_`, so that they do not overwrite the command's environment.
 set -eu
@@ -22,14 +22,21 @@ fail() {
     exit "${2:-1}"
 }
 
-# Prints a time in seconds. Both clocks count a suspend, but only the second can be set back.
-now() {
-    if [ -r /proc/uptime ]; then cut -d. -f1 /proc/uptime; else date +%s; fi
+# Sets _now, in seconds. Both clocks count a suspend, but only the second can be set back. What
+# keeps the deadline starts few processes, as that is slow on an overloaded machine.
+clock() {
+    if [ -r /proc/uptime ]; then IFS=. read -r _now _ </proc/uptime; else _now=$(date +%s); fi
+}
+
+is_before() {
+    clock
+    [ "$_now" -lt "$1" ]
 }
 
 # request URL SECONDS [CURL OPTION...] sets _sent, _code and _reply. Fails if it should be retried.
 request() {
-    _sent=$(now) _target=$1
+    clock
+    _sent=$_now _target=$1
     shift
     # The session is a secret, and `ps` shows arguments to every user.
     _reply=$(echo "header = \"Lock-Session: $_session\"" |
@@ -64,21 +71,22 @@ ask() {
     fail "no server responded: $LOCK_URLS"
 }
 
-# Prints a field of the reply: a number, a secret, or numbers with commas between them.
+# Prints a number or a secret of the reply.
 field() {
-    printf '%s\n' "$(printf %s "$_reply" | tr -d ' \n"[')" |
-        sed -n "s/.*[{,]$1:\([^]}:]*\)[]},].*/\1/p"
+    printf '%s\n' "$_reply" | sed -n "s/.*\"$1\": *\"*\([^\",} ]*\).*/\1/p"
 }
 
 reply_has_token() {
-    case ,$(field tokens), in *,"$LOCK_TOKEN",*) ;; *) return 1 ;; esac
+    case $_reply in *'"tokens"'*[!0-9]"$LOCK_TOKEN"[!0-9]*) ;; *) return 1 ;; esac
 }
 
 # A silent server looks like a long wait, so each request is cut short and repeated at the next
 # server that renews the lease. The session keeps its place in the queue.
 acquire() {
-    _until=$(($(now) + 30))
-    while _wait=$((_until - $(now))) && [ "$_wait" -gt 0 ]; do
+    clock
+    _until=$((_now + 30))
+    while is_before "$_until"; do
+        _wait=$((_until - _now))
         if request "${_urls%% *}/v1/locks/acquire" $((_lease / 3)) -d "wait=${_wait}s" "$@"; then
             case $_code in 200) return 0 ;; *) fail "$_reply" ;; esac
         fi
@@ -119,21 +127,27 @@ find_job() {
     [ "$_job" ]
 }
 
+# Signals the processes that were found last. Fails if none is left.
+signal_found() {
+    _none=1
+    for _pid in $_job; do kill -s "$1" "$_pid" 2>/dev/null && _none=0; done
+    return "$_none"
+}
+
 signal_job() {
-    find_job || return 1
-    for _pid in $_job; do kill -s "$1" "$_pid" 2>/dev/null || :; done
+    find_job && signal_found "$1"
 }
 
 # Renews the lease at one server until the watchdog is gone. Prints "lost", or when each successful
 # renewal was sent: the lease runs from then, however late the reply is.
 renew_at() {
-    _due=$((_sent + _lease / 3))
+    _due=$((_sent + _lease / 5))
     while sleep 1 && echo; do
-        if [ "$(now)" -ge "$_due" ] && request "$1/v1/sessions/renew" $((_lease / 3)) -X POST; then
+        if ! is_before "$_due" && request "$1/v1/sessions/renew" $((_lease / 3)) -X POST; then
             case $_reply in
                 *'"tokens"'*' 200')
                     if reply_has_token; then echo "$_sent"; else echo lost; fi
-                    _due=$((_sent + _lease / 3))
+                    _due=$((_sent + _lease / 5))
                     ;;
                 *' 410') echo lost ;;
             esac
@@ -152,15 +166,17 @@ watchdog() {
     while read -r _event && [ "$_event" != lost ]; do
         kill -0 "$_command" || find_job || return 0
         if [ "${_event:-0}" -gt "$_sent" ]; then _sent=$_event; fi
-        [ "$(now)" -lt $((_sent + _stop_after)) ] || break
+        is_before $((_sent + _stop_after)) || break
     done
     trap '' USR1
     # After a pause, the grace may be over already.
-    _until=$(($(now) + _lease / 6)) _latest=$((_sent + _lease * 5 / 6))
+    clock
+    _until=$((_now + _lease / 6)) _latest=$((_sent + _lease * 5 / 6))
     [ "$_until" -le "$_latest" ] || _until=$_latest
     signal_job TERM
-    while [ "$(now)" -lt "$_until" ] && find_job; do sleep 1; done
+    while is_before "$_until" && signal_found 0; do sleep 1; done
     # A stopped process cannot start another between the search and the kill.
+    signal_found STOP
     while signal_job STOP && signal_job KILL; do sleep 1; done
     return 75
 }
@@ -205,7 +221,7 @@ LOCK_TOKEN=$(field token)
 export LOCK_TOKEN
 # The grant may be old by now, so the deadline counts from a renewal.
 ask /v1/sessions/renew -X POST
-if ! reply_has_token || [ "$(now)" -ge $((_sent + _stop_after)) ]; then
+if ! reply_has_token || ! is_before $((_sent + _stop_after)); then
     fail 'the lock was lost before the command started'
 fi
 

@@ -25,7 +25,7 @@ const PYTHON: &str = r#"exec python3 -uBc "$PROGRAM""#;
 const PROGRAM: &str = r#"
 import contextlib, os, subprocess, threading, time, lock
 def hold():
-    with lock.lock(os.environ["NAME"], os.getenv("WAIT", "1m"), lease_seconds=10) as token:
+    with lock.lock(os.environ["NAME"], os.getenv("WAIT", "1m"), lease_seconds=15) as token:
         os.environ["LOCK_TOKEN"] = str(token)
         exec(os.getenv("BLOCK", """subprocess.run('sh -c "$WORK"; :', shell=True)"""))
 threading.Thread(target=hold).start() if os.getenv("THREAD") else hold()
@@ -57,7 +57,7 @@ async fn start(group: Group) -> Option<Api> {
 fn shell(urls: &str, name: &str) -> Command {
     let mut command = Command::new("sh");
     command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/http"));
-    command.envs([("LOCK_URLS", urls), ("LOCK_LEASE_SECONDS", "10")]);
+    command.envs([("LOCK_URLS", urls), ("LOCK_LEASE_SECONDS", "15")]);
     command.envs([("NAME", name), ("WORK", WORK), ("PROGRAM", PROGRAM)]);
     command.env("no_proxy", "*");
     command
@@ -143,7 +143,7 @@ async fn take(api: &Api, name: &str, lease: &str) -> String {
 
 /// Lets more than the examples' lease pass on the servers' clock.
 async fn outlast_a_lease(api: &Api, timer: &str) {
-    take(api, timer, "11s").await;
+    take(api, timer, "16s").await;
     take(api, timer, "1m").await;
 }
 
@@ -267,6 +267,19 @@ async fn a_terminated_script_holds_the_lock_until_its_last_process_has_exited() 
     assert_eq!(api.try_acquire(0, &next, "name=job&wait=1s").await.0, 409);
     assert_eq!(job.finish().await.0, 128 + 15);
     assert_nothing_held(&api).await;
+}
+
+#[tokio::test]
+async fn a_terminated_python_program_stops_its_subprocesses() {
+    let Some(api) = start(Group::pair()).await else {
+        return;
+    };
+    let mut job = Job::start(&api.urls(), "job", PYTHON);
+    job.token().await;
+    job.program.send(Signal::TERM);
+    job.program.exited().await;
+    let (code, out, err) = job.finish().await;
+    assert_eq!((code, &*out), (128 + 15, ""), "{err}");
 }
 
 #[tokio::test]
