@@ -30,7 +30,7 @@ fn options(help: &str) -> BTreeSet<String> {
     for option in help.split("\n  -").skip(1).map(|rest| format!("-{rest}")) {
         let variable = option
             .split_once("[env:")
-            .and_then(|it| it.1.split_once('='));
+            .and_then(|it| it.1.split_once(['=', ']']));
         for flag in option
             .split_whitespace()
             .take_while(|it| it.starts_with('-'))
