@@ -154,7 +154,7 @@ fn gaps(area: &Area<'_>, killed: &Failovers, [ended, stopped]: &[Failovers; 2]) 
     let groups = [
         ("undisturbed", &killed.primary.before, COLOURS[0]),
         ("killed", &killed.primary.after, COLOURS[2]),
-        ("asked to end", &ended.primary.after, COLOURS[2]),
+        ("shut down", &ended.primary.after, COLOURS[2]),
         ("stopped", &stopped.primary.after, COLOURS[1]),
     ];
     let all = groups.iter().flat_map(|(_, gaps, _)| gaps.iter().copied());
