@@ -141,7 +141,7 @@ pub enum NameError {
     Empty,
     /// The name is too long.
     #[error(
-        "a lock name has at most {} bytes, this one has {bytes}",
+        "a lock name must have at most {} bytes, but has {bytes}",
         LockName::MAX_BYTES
     )]
     TooLong {
@@ -203,7 +203,7 @@ const HIGHEST: u64 = u64::MAX / 2;
 fn countable<'de, D: Deserializer<'de>>(decoder: D) -> Result<u64, D::Error> {
     let number = u64::deserialize(decoder)?;
     if number > HIGHEST {
-        return Err(D::Error::custom("a number too high to count on from"));
+        return Err(D::Error::custom("a counter that would overflow"));
     }
     Ok(number)
 }
@@ -378,7 +378,7 @@ impl From<Lease> for u32 {
 
 /// A duration is not a valid [`Lease`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
-#[error("a lease lasts 100 milliseconds to an hour")]
+#[error("the lease must be from 100 milliseconds to an hour")]
 pub struct LeaseError;
 
 /// A numbered configuration of the pair, as in Viewstamped Replication (Liskov and Cowling, 2012).

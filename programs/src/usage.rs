@@ -156,7 +156,7 @@ mod tests {
         }
         let message = message(&format!("lockc lock {long}"));
         assert!(
-            message.contains("at most 1024 bytes, this one has 1025"),
+            message.contains("at most 1024 bytes, but has 1025"),
             "{message}"
         );
     }

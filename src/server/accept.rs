@@ -74,7 +74,7 @@ impl Acceptor {
         let most = limits.connections + limits.greetings;
         if self.connections.len() >= most && !self.greetings.end_oldest() {
             if let Some(skipped) = self.shared.warnings.pass("too many connections") {
-                tracing::warn!(%who, "closed a connection: there are {most} already{skipped}");
+                tracing::warn!(%who, "closed a connection: limit of {most} reached{skipped}");
             }
             return;
         }

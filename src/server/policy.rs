@@ -150,7 +150,7 @@ pub struct Policy {
 #[non_exhaustive]
 pub enum PolicyError {
     /// Two identities have the same credential.
-    #[error("`{credential}` is both `{one}` and `{other}`: each client has one identity")]
+    #[error("`{credential}` is both `{one}` and `{other}`: it must have one identity")]
     Ambiguous {
         /// The credential.
         credential: Credential,
@@ -161,7 +161,7 @@ pub enum PolicyError {
     },
     /// A user number stands for many users.
     #[error(
-        "uid {NOBODY} of `{identity}` is no user: the system shows it for all that it does not know"
+        "uid {NOBODY} of `{identity}` is not allowed: the system reports it for every unmapped user"
     )]
     Nobody {
         /// The identity.

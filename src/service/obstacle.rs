@@ -30,7 +30,7 @@ pub enum Obstacle {
         /// The newest version that it speaks.
         theirs: u16,
     },
-    /// The process there is not a lock server.
+    /// The process there is not a lockservice server.
     NotALockServer,
     /// The two servers do not agree on TLS.
     Tls,
@@ -51,7 +51,7 @@ impl fmt::Display for Obstacle {
                  start one as `primary` and the other as `backup`",
             ),
             Self::Itself => f.write_str(
-                "this very process answers there: start one server as `primary` and the other as \
+                "the server connected to itself: start one server as `primary` and the other as \
                  `backup`, and let --listen and --peer-addr name the right addresses",
             ),
             Self::OtherServers => f.write_str(
@@ -64,9 +64,9 @@ impl fmt::Display for Obstacle {
                  {}: upgrade the older one",
                 Versions::OURS
             ),
-            Self::NotALockServer => f.write_str("the process there is not a lock server"),
+            Self::NotALockServer => f.write_str("the process there is not a lockservice server"),
             Self::Tls => f.write_str(
-                "TLS fails between the two: use the same --tls on both, and certificates from CAs \
+                "the TLS handshake failed: use the same --tls on both, and certificates from CAs \
                  that both trust, each for its server's listed host; the logs say more",
             ),
             Self::Removed => f.write_str(

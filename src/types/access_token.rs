@@ -11,7 +11,7 @@ pub struct AccessTokenHash(pub [u8; 32]);
 
 /// A text is not the SHA-256 hash of anything.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a SHA-256 hash has 64 hexadecimal digits")]
+#[error("a SHA-256 hash must have 64 hexadecimal digits")]
 pub struct AccessTokenHashError;
 
 impl fmt::Display for AccessTokenHash {

@@ -42,7 +42,7 @@ impl FromStr for MemberId {
 
 /// The text is not a [`MemberId`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
-#[error("a member is named by eight hexadecimal digits, as `lockc members list` shows them")]
+#[error("a member id must be eight hexadecimal digits, as `lockc members list` shows them")]
 pub struct MemberIdError;
 
 /// A term of consensus: at most one member leads in each.

@@ -21,7 +21,7 @@ pub struct LockPattern {
 #[non_exhaustive]
 pub enum PatternError {
     /// A star is not at the end.
-    #[error("a `*` can only be the last character, where it stands for any rest of a name")]
+    #[error("`*` must be the last character, where it matches any suffix")]
     InnerStar,
     /// No lock can have such a name.
     #[error(transparent)]

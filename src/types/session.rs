@@ -23,11 +23,11 @@ pub struct SessionName(Arc<str>);
 #[non_exhaustive]
 pub enum SessionNameError {
     /// The name has no characters.
-    #[error("the name of a session must not be empty")]
+    #[error("a session name must not be empty")]
     Empty,
     /// The name is too long.
     #[error(
-        "the name of a session has at most {} bytes, this one has {bytes}",
+        "a session name must have at most {} bytes, but has {bytes}",
         SessionName::MAX_BYTES
     )]
     TooLong {
@@ -150,7 +150,7 @@ pub struct Retention(u32);
 
 /// A duration is too long for a [`Retention`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
-#[error("a lock stays held without its session for at most a day")]
+#[error("the retention must be at most a day")]
 pub struct RetentionError;
 
 impl Retention {

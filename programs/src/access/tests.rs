@@ -98,7 +98,7 @@ fn a_mistake_is_named_with_its_line() {
         ),
         (
             "[[identity]]\nname = 'a'\ntoken-sha256 = [\n'12']",
-            "4: a SHA-256 hash has 64 hexadecimal digits",
+            "4: a SHA-256 hash must have 64 hexadecimal digits",
         ),
         ("[quota.a]\nsessions = 7", "1: unknown identity `a`"),
         (
@@ -107,7 +107,7 @@ fn a_mistake_is_named_with_its_line() {
         ),
         (
             "[[identity]]\nname = 'a'\nuid = [65534]",
-            "uid 65534 of `a` is no user",
+            "uid 65534 of `a` is not allowed",
         ),
     ] {
         let error = file(text).expect_err(text);

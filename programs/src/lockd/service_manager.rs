@@ -54,6 +54,6 @@ pub(super) async fn tell_roles(servers: Vec<Observer>) {
 /// Does nothing if no service manager has started this process.
 fn notify(state: &NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(slice::from_ref(state)) {
-        tracing::error!("cannot tell the service manager `{state}`: {error}");
+        tracing::error!("cannot notify the service manager of `{state}`: {error}");
     }
 }

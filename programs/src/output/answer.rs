@@ -15,7 +15,7 @@ use crate::exit::{Exit, complain};
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unwritten {
     /// The other end of the pipe was closed: the reader has read enough.
-    #[error("its reader has gone")]
+    #[error("broken pipe")]
     ReaderGone,
     #[error("{0}")]
     Failed(io::Error),

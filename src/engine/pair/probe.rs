@@ -96,7 +96,7 @@ pub(super) async fn ask(peer: &Peer, request: ProbeRequest) -> ProbeResult {
             Err(error) => {
                 if let Some(skipped) = peer.warnings.pass(&error.to_string()) {
                     let peer = &peer.address;
-                    tracing::warn!(%peer, "cannot ask the peer who it is: {error}{skipped}");
+                    tracing::warn!(%peer, "cannot probe the peer: {error}{skipped}");
                 }
                 return ProbeResult::Broken;
             }

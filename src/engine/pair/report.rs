@@ -40,7 +40,7 @@ impl Reporter {
         let (counted, told) = match result {
             None => ("silent", "it does not answer"),
             Some(ProbeResult::Refused) => ("refused", "nobody listens there"),
-            Some(ProbeResult::Broken) => ("broken", "it could not be asked"),
+            Some(ProbeResult::Broken) => ("broken", "the probe could not be sent"),
             Some(ProbeResult::Obstructed(_) | ProbeResult::Answered(_)) => {
                 ("answered", "it has answered")
             }
@@ -73,12 +73,12 @@ impl Reporter {
             // It runs: going on without it would split the pair.
             if let Some(obstacle) = obstacle {
                 return tracing::info!(
-                    "serves nobody: cannot pair with the `{other}` at {address}: {obstacle}"
+                    "not serving: cannot pair with the `{other}` at {address}: {obstacle}"
                 );
             }
             let last = self.probed.unwrap_or("it does not answer");
             tracing::info!(
-                "serves nobody yet: waits for the other server, the `{other}` at {address}: \
+                "not serving yet: waiting for the other server, the `{other}` at {address}: \
                  {last}. If that one is gone for good, start this one with --alone"
             );
         }

@@ -80,7 +80,7 @@ async fn what_has_changed_is_told_when_its_answer_cannot_be_written() {
         (b"break a 7 why", "the lock `a` was taken from its holder"),
     ] {
         let ended = failed(line, true).await.to_string();
-        let expected = format!("{what}, but the answer could not be written: its reader has gone");
+        let expected = format!("{what}, but the answer could not be written: broken pipe");
         assert_eq!(ended, expected);
         let ended = failed(line, false).await;
         assert!(matches!(ended, ShellError::Output(_)), "{ended}");

@@ -185,7 +185,7 @@ async fn work(
 fn remark(counters: &Counters) -> String {
     let failed: u64 = counters.failed.values().sum();
     let rate = counters.calls_per_second();
-    format!("{rate} calls/s, {failed} failed, nothing wrong")
+    format!("{rate} calls/s, {failed} failed, no violation")
 }
 
 fn verdict(is_wrong: bool, counters: &Counters) -> Verdict {

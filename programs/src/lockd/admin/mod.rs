@@ -26,8 +26,8 @@ use lockservice::transport::{Addr, Tls};
 pub(super) struct AdminOptions {
     /// Serve health checks, metrics and a status page over HTTP at this address
     ///
-    /// For example 127.0.0.1:5180, or unix:PATH. An address that other machines reach needs TLS,
-    /// and there only administrators get in, by their certificates.
+    /// For example 127.0.0.1:5180, or unix:PATH. A non-loopback address requires TLS, and an
+    /// administrator's client certificate.
     #[arg(
         long = "admin",
         value_name = "ADDR",

@@ -97,7 +97,7 @@ impl Site {
             let verdict = if is_one_fine { "" } else { "not " };
             let state = status
                 .as_ref()
-                .map_or_else(|| "it does not answer".to_owned(), state);
+                .map_or_else(|| "not responding".to_owned(), state);
             // A string takes what is written to it.
             let _ = writeln!(told, "{verdict}{fine}: {state}");
         }

@@ -568,7 +568,7 @@ async fn two_servers_started_as_the_same_one_both_say_so_once() {
         );
         for (lockd, reason) in [
             (&mut first, "was started as the same server of the pair"),
-            (&mut second, "this very process answers there"),
+            (&mut second, "the server connected to itself"),
         ] {
             let line = lockd.line_with("cannot pair").await;
             assert!(line.contains(&told) && line.contains(reason), "{line}");
@@ -630,7 +630,7 @@ async fn a_second_signal_stops_a_server_that_waits_for_its_peer() {
 async fn a_server_that_waits_for_its_peer_says_where_and_why() {
     let place = TestDir::new();
     let mut primary = place.start(&["primary", "--peer-timeout", "100ms"]);
-    let line = primary.line_with("waits for the other server").await;
+    let line = primary.line_with("waiting for the other server").await;
     let address = format!("the `backup` at unix:{}/b: ", place.path().display());
     assert!(line.contains(&address), "{line}");
     assert!(line.contains("nobody listens there"), "{line}");

@@ -234,7 +234,7 @@ async fn a_server_that_is_told_to_be_its_own_peer_says_so_and_answers_nobody() {
     let log = directory.path().join("log");
     let lockd = Process::start("lockd", Path::new(env!("CARGO_BIN_EXE_lockd")), args, log)
         .expect("lockd starts");
-    let says = "this very process answers there";
+    let says = "the server connected to itself";
     wait_until(says, TIMEOUT, async || lockd.log().contains(says)).await;
     let clerk = Clerk::builder(servers).timeout(Duration::from_millis(500));
     clerk.connect().await.expect_err("it has not met its peer");

@@ -184,7 +184,7 @@ impl Pair {
     pub(crate) async fn wait_until_apart(&self, client: &Identity) {
         let is_apart = |status: &Value| {
             let obstacle = status["servers"][0]["obstacle"].as_str();
-            obstacle.is_some_and(|why| why.starts_with("TLS fails"))
+            obstacle.is_some_and(|why| why.starts_with("the TLS handshake failed"))
         };
         self.wait_for("TLS fails between the two", Some(client), is_apart)
             .await;

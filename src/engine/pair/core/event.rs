@@ -28,12 +28,12 @@ pub enum FailureCause {
 impl fmt::Display for FailureCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Refused => "nobody listens at the peer's address",
+            Self::Refused => "the peer's host refused the connection",
             Self::Restarted => "the peer was restarted and has lost its state",
             Self::Silent => "the peer did not answer a probe for a whole peer timeout",
-            Self::Diverged => "the peer's log does not fit this server's",
-            Self::Dismissed => "the peer could not be fed and has stepped down, as it was asked to",
-            Self::Retired => "the peer was asked to end and has handed over",
+            Self::Diverged => "the peer's log does not match this server's",
+            Self::Dismissed => "replication stalled, and the peer stepped down on request",
+            Self::Retired => "the peer is shutting down and has handed over",
         })
     }
 }
@@ -61,11 +61,11 @@ pub enum StepDownReason {
 impl fmt::Display for StepDownReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Dismissed => f.write_str("the primary cannot feed this server, and asked it to"),
+            Self::Dismissed => f.write_str("the primary cannot replicate to this server"),
             Self::HigherView(view) => write!(f, "the peer has the higher view {view}"),
             Self::Unconfirmed(cause) => write!(
                 f,
-                "this server was stopped, the peer may have taken over meanwhile, and now {cause}"
+                "this server was paused, the peer may have taken over meanwhile, and now {cause}"
             ),
             Self::Diverged { op, theirs, ours } => write!(
                 f,
@@ -212,12 +212,12 @@ impl fmt::Display for Suspicion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::StreamClosed => "its connection ended",
-            Self::Silence => "nothing came from it",
-            Self::RelayFailed => "a relayed request failed on the way",
+            Self::Silence => "no message was received",
+            Self::RelayFailed => "a relayed request failed in transit",
             Self::UnexpectedProbe => "the peer's view is not the expected one",
-            Self::BadFrame => "a frame did not fit",
+            Self::BadFrame => "a frame was out of sequence",
             Self::Unacknowledged => "a frame was not acknowledged",
-            Self::Unconfirmed => "this server was not running for a while",
+            Self::Unconfirmed => "this server was paused",
         })
     }
 }
@@ -275,13 +275,13 @@ impl fmt::Display for Event {
             } => stepped_down(f, *view, *reason, *dropped),
             Self::PeerDropped { dropped } => peer_dropped(f, dropped),
             Self::Retired { view: Some(view) } => {
-                write!(f, "handed over, asked to end: gave up view {view}")
+                write!(f, "handed over for shutdown: gave up view {view}")
             }
             Self::Retired { view: None } => {
-                f.write_str("asked to end; there is nothing to hand over")
+                f.write_str("shutting down; there is nothing to hand over")
             }
             Self::SyncBegan { op } => write!(f, "syncing the peer from op {op}"),
-            Self::SyncBroken => f.write_str("the sync of the peer broke off"),
+            Self::SyncBroken => f.write_str("the sync of the peer was interrupted"),
             Self::BackupJoining { view } => {
                 write!(
                     f,

@@ -75,7 +75,7 @@ impl Fixture {
 async fn what_was_changed_is_told_where_the_answer_could_not_be_written() {
     let fixture = Fixture::new().await;
     for (fault, why) in [
-        (ReaderGone, "its reader has gone"),
+        (ReaderGone, "broken pipe"),
         (Full, "No space left on device (os error 28)"),
     ] {
         let told = |what| {
