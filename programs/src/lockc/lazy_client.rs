@@ -155,7 +155,7 @@ impl LazyClient {
         }
     }
 
-    async fn clerk(&mut self) -> Result<Clerk, ConnectError> {
+    pub(super) async fn clerk(&mut self) -> Result<Clerk, ConnectError> {
         if let Some(clerk) = &self.clerk {
             return Ok(clerk.clone());
         }

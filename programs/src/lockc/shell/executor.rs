@@ -55,7 +55,7 @@ impl Executor {
         }
     }
 
-    /// Executes one command, within the timeout in all.
+    /// Executes one command.
     pub(in crate::lockc) async fn execute(
         &mut self,
         command: ShellCommand,
@@ -134,12 +134,10 @@ impl Executor {
         name: &LockName,
         make: impl AsyncFnOnce(LockRequest) -> Result<LockGuard, AcquireError>,
     ) -> Result<String, Refused> {
-        let limit = self.client.timeout;
-        let asked = self.client.ask(async |clerk| {
-            let request = clerk.request(name.as_str()).timeout(limit);
-            make(request).await
-        });
-        let guard = asked.await?;
+        // Only the request's own timeout can tell a held lock from silent servers.
+        let clerk = self.client.clerk().await.map_err(Failure::from)?;
+        let request = clerk.request(name.as_str()).timeout(self.client.timeout);
+        let guard = make(request).await.map_err(Failure::from)?;
         Ok(self.keep(guard))
     }
 
