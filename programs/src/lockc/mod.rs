@@ -88,7 +88,10 @@ async fn run(cli: Cli) -> Exit {
         Command::Break(options) => locks::break_lock(client, &options).await,
         Command::Watch(options) => locks::watch(client, &options).await,
         Command::Elect(options) => locks::elect(client, &options).await,
-        Command::Status { json } => status(client, json).await,
+        Command::Status { json } => {
+            let wait = cli.timeout.map_or(Wait::Briefly, |_| Wait::WholeTimeout);
+            status(client, wait, json).await
+        }
         Command::Health(options) => health::health(&client.cluster, &tls, timeout, options).await,
         Command::Top(options) => top::top(client, &options).await,
         Command::Members(options) => members::run(client.cluster, client.timeout, options).await,
@@ -196,8 +199,8 @@ async fn shell(client: LazyClient) -> Exit {
     exit
 }
 
-async fn status(client: LazyClient, json: bool) -> Exit {
-    let reports = survey(&client.cluster, client.timeout, Wait::WholeTimeout).await;
+async fn status(client: LazyClient, wait: Wait, json: bool) -> Exit {
+    let reports = survey(&client.cluster, client.timeout, wait).await;
     let status = ClusterStatus::new(&reports);
     let exit = if status.is_answered() {
         Exit::Yes

@@ -12,7 +12,8 @@ use lockservice::transport::Addr;
 use lockservice::types::ServerId;
 
 /// How long [`Wait::Briefly`] waits after the first reply, beyond twice the time that it took.
-const GRACE: Duration = Duration::from_secs(1);
+/// 2 s: a member that is 300 ms away needs four round trips with TLS.
+const GRACE: Duration = Duration::from_secs(2);
 
 /// How often to dial an address that may be a load balancer, to meet each member behind it. With
 /// 32 random choices, one of three members is missed less than once in 100,000 surveys.
@@ -129,4 +130,44 @@ impl Survey<'_> {
 /// Whether the server advertises `addr` as its own.
 fn is_at(status: &ServerStatus, addr: &Addr) -> bool {
     status.address == addr.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::cluster::ClientOptions;
+    use lockservice::server::Server;
+    use lockservice::transport::{MemoryNetwork, Servers};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_server_that_hangs_costs_the_grace_or_the_whole_timeout() {
+        let cluster = Cluster {
+            servers: Servers::new("memory:a", "memory:b").expect("a pair"),
+            network: Arc::new(MemoryNetwork::new()),
+            options: ClientOptions {
+                session_name: None,
+                no_discovery: false,
+            },
+        };
+        let bind = async |id| {
+            let builder = Server::builder(cluster.servers.clone(), id);
+            builder
+                .network(cluster.network.clone())
+                .bind()
+                .await
+                .expect("it is free")
+        };
+        let _hung = bind(ServerId::A).await;
+        tokio::spawn(bind(ServerId::B).await.run(pending()));
+        let timeout = Duration::from_secs(30);
+        for (wait, expected) in [(Wait::Briefly, GRACE), (Wait::WholeTimeout, timeout)] {
+            let begun = Instant::now();
+            let reports = survey(&cluster, timeout, wait).await;
+            assert!(reports[0].status.is_err() && reports[1].status.is_ok());
+            assert_eq!(begun.elapsed().as_secs(), expected.as_secs());
+        }
+    }
 }

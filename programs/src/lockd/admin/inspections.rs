@@ -27,8 +27,9 @@ use lockservice::types::{LockName, ServerId};
 /// How long an answer is repeated.
 const KEPT: Duration = Duration::from_secs(1);
 
-/// How long to wait for the status of another server.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to wait for the status of another server. 2 s: a member that is 300 ms away needs four
+/// round trips with TLS.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long an answer may take. Later questions wait for it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
