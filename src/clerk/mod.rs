@@ -29,7 +29,6 @@ mod inspect;
 mod status;
 mod watch;
 
-mod attempt_log;
 mod call;
 mod clusters;
 mod connection;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::call::FailedAttempts;
-use super::connection::{Connection, Sent};
-use super::error::{AttemptError, AttemptReport, ServerAttempts};
+use super::FailedAttempts;
+use crate::clerk::connection::{Connection, Sent};
+use crate::clerk::error::{AttemptError, AttemptReport, ServerAttempts};
 use crate::service::Resource;
 use crate::types::{PerServer, ServerId};
 
