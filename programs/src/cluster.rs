@@ -140,7 +140,13 @@ pub(super) struct ClientOptions {
     )]
     pub(super) session_name: Option<SessionName>,
     /// Use only the addresses of --servers, not those that the servers advertise
-    #[arg(long, env = "LOCK_NO_DISCOVERY", value_parser = BoolishValueParser::new(), global = true, hide_short_help = true)]
+    #[arg(
+        long,
+        env = "LOCK_NO_DISCOVERY",
+        value_parser = BoolishValueParser::new(),
+        global = true,
+        hide_short_help = true
+    )]
     pub(super) no_discovery: bool,
 }
 

@@ -19,7 +19,8 @@ async fn run_gives_the_servers_the_whole_timeout_however_short_its_wait_for_the_
         let proxy = proxy.expect("a proxy");
         proxy.delay(Direction::Replies, Duration::from_millis(2_100));
         let line = format!(
-            "run {wait} -E 0 --at-least 60s --timeout 50s --lease 5m --no-discovery {name} -- echo ran"
+            "run {wait} -E 0 --at-least 60s --timeout 50s --lease 5m --no-discovery \
+             {name} -- echo ran"
         );
         let args: Vec<_> = line.split(' ').collect();
         let mut run = lockc(&proxy.addr().to_string(), &args);
