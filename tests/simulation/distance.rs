@@ -4,10 +4,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use lockservice::Clerk;
 use lockservice::clerk::is_whole;
 use lockservice::service::{RoleName, ServerStatus};
 use lockservice::types::ServerId;
+use lockservice::{Clerk, Servers};
 use tokio::time::{Instant, timeout};
 use turmoil::Result;
 
@@ -262,6 +262,26 @@ fn a_leader_that_accepts_no_connections_is_replaced_for_good() {
             keeps_term(context, term(context).await, 5 * SECOND).await
         });
     }
+}
+
+#[test]
+fn such_a_leader_is_also_replaced_while_a_connected_client_writes() {
+    scenario(Conditions::new(100, 0), async |cluster| {
+        let (context, leader) = (&cluster.context, cluster.leader);
+        let only_leader = Servers::of([context.servers().address(leader).clone()])?;
+        let writer = Clerk::builder(only_leader).network(context.network("scheduler"));
+        let writer = writer.connect().await?;
+        context.faults().set_firewall(leader, Firewall::Drop);
+        context.act(HostAction::ResetPeer(leader));
+        pass(SECOND / 10).await;
+        let writes = async { while writer.lock("busy").await.is_ok() {} };
+        let newcomer = async { clerk(context).await.map(drop) };
+        tokio::select! {
+            biased;
+            () = writes => Err("a write failed".into()),
+            served = within(6 * SECOND, "a new session", newcomer) => served,
+        }
+    });
 }
 
 #[test]

@@ -19,7 +19,7 @@ use super::protocol::{Candidacy, ConsensusClient, ConsensusRequest, ConsensusRes
 use crate::config::RETRY_DELAY_MIN;
 use crate::rpc::{Checked, DialError, Purpose, dial_for_relay, unhurried};
 use crate::transport::{Addr, Network, Stream};
-use crate::types::{ClusterId, MemberId, Term};
+use crate::types::{ClusterId, MemberId};
 
 /// The least room for requests on a connection. Only a leader sends many of its own, and it relays
 /// none.
@@ -111,6 +111,8 @@ pub(super) struct Health {
     /// When the last dial began that its host refused.
     pub(super) refused_at: Option<Instant>,
     pub(super) round_trip: Option<Duration>,
+    /// Whether it follows this member, and cannot connect to it.
+    pub(super) is_one_way: bool,
 }
 
 /// A connection to one other member. Cheap to clone: the last clone closes it.
@@ -254,18 +256,18 @@ impl Peer {
         }
     }
 
-    /// A pre-vote for term 0 is the probe: it changes nothing, and every release replies to it.
     async fn probe(&self, client: &Client) {
         let Dialler { from, timeouts, .. } = *self.dialler;
-        let probe = Candidacy::new(Term(0), from, None);
+        let probe = Candidacy::new(Candidacy::PROBE, from, None);
         let mut round_trips = Latency::default();
         loop {
             let sent = Instant::now();
-            if let Ok(Ok(_)) = client.pre_vote(unhurried(), probe).await {
+            if let Ok(Ok(ballot)) = client.pre_vote(unhurried(), probe).await {
                 round_trips.record(sent.elapsed());
                 self.health(|health| {
                     health.replied_at = Some(Instant::now());
                     health.round_trip = round_trips.median();
+                    health.is_one_way = ballot.is_granted;
                 });
             }
             sleep(timeouts.probe).await;

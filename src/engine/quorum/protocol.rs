@@ -85,6 +85,10 @@ pub(super) struct Candidacy {
 }
 
 impl Candidacy {
+    /// A pre-vote for this term is a probe: it changes nothing, and every release replies to it.
+    /// A member "grants" it only to its leader, to say that it cannot connect to it.
+    pub(super) const PROBE: Term = Term(0);
+
     pub(super) const fn new(term: Term, candidate: MemberId, last: Option<Position>) -> Self {
         let vote = Vote {
             term,

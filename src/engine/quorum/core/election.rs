@@ -94,7 +94,7 @@ impl ElectionTimer {
 
     /// Whether to ask for pre-votes.
     pub(in crate::engine::quorum) fn is_due(&self, now: Now, link: Option<LeaderLink>) -> bool {
-        now.since(self.reset_at) >= self.timeout() || self.has_lost_leader(now, link)
+        now.since(self.reset_at) >= self.timeout() || self.leader_has_exited(link)
     }
 
     /// Whether to grant a pre-vote. That begins earlier, as no two timers were reset at once.
@@ -105,7 +105,7 @@ impl ElectionTimer {
     ) -> bool {
         self.phase == Phase::Starting
             || now.since(self.reset_at) >= self.timeout() * 3 / 4
-            || self.has_lost_leader(now, link)
+            || self.leader_has_exited(link)
     }
 
     /// Whether to stand, with a majority of pre-votes and `ahead` better candidates. They get one
@@ -113,6 +113,21 @@ impl ElectionTimer {
     pub(in crate::engine::quorum) fn stands(&mut self, now: Now, ahead: u32) -> bool {
         let since = *self.supported_since.get_or_insert(now);
         now.since(since) >= self.timeout().max(self.timeouts.election) * ahead
+    }
+
+    /// Whether no request can be relayed to the leader, although its heartbeats may arrive.
+    ///
+    /// An election would not help: while that leader appends, every candidate's log is stale on
+    /// arrival. So the leader is told, and hands over.
+    pub(in crate::engine::quorum) fn cannot_reach_leader(
+        &self,
+        now: Now,
+        link: Option<LeaderLink>,
+    ) -> bool {
+        let (Phase::Following { since, .. }, Some(link)) = (self.phase, link) else {
+            return false;
+        };
+        now.since(link.replied_at.max(since)) >= self.timeouts.reply
     }
 
     fn timeout(&self) -> Duration {
@@ -124,13 +139,7 @@ impl ElectionTimer {
         }
     }
 
-    /// Whether the leader's process has exited, or no request can be relayed to it although its
-    /// heartbeats may arrive.
-    fn has_lost_leader(&self, now: Now, link: Option<LeaderLink>) -> bool {
-        let (Phase::Following { since, .. }, Some(link)) = (self.phase, link) else {
-            return false;
-        };
-        link.refused_at >= Some(self.reset_at)
-            || now.since(link.replied_at.max(since)) >= self.timeouts.reply
+    fn leader_has_exited(&self, link: Option<LeaderLink>) -> bool {
+        link.is_some_and(|link| link.refused_at >= Some(self.reset_at))
     }
 }

@@ -110,9 +110,14 @@ impl Consensus {
     ) -> Result<Ballot, Unanswered> {
         self.check_disk()?;
         let (vote, last) = self.vote_and_last();
-        let is_granted = candidacy.vote.term > vote.term
-            && candidacy.last >= last
-            && self.elections.ask(ElectionTimer::grants_pre_vote);
+        let is_granted = if candidacy.vote.term == Candidacy::PROBE {
+            candidacy.vote.candidate == vote.candidate
+                && self.elections.ask(ElectionTimer::cannot_reach_leader)
+        } else {
+            candidacy.vote.term > vote.term
+                && candidacy.last >= last
+                && self.elections.ask(ElectionTimer::grants_pre_vote)
+        };
         Ok(Ballot {
             is_granted,
             vote,

@@ -32,22 +32,34 @@ pub(super) struct Own {
 }
 
 impl Consensus {
-    /// Sends heartbeats whenever this member leads, and hands over if its disk stalls.
+    /// Sends heartbeats whenever this member leads, and hands over if another would serve better.
     pub(super) async fn send_heartbeats(&self) -> Result<Infallible, Stopped> {
         loop {
             sleep(self.timeouts.heartbeat).await;
             let Some(term) = self.leading_term() else {
                 continue;
             };
-            if self.can_lead() {
-                self.elections.note_leader(term, self.me);
-                self.raft.trigger().heartbeat().await?;
-            } else if self.is_stalled()
+            if let Some(why) = self.handicap()
                 && let Some(next) = self.successor()
             {
+                tracing::warn!("handing over to member {}: {why}", next.member);
                 self.hand_over(next.member).await?;
+            } else if self.can_lead() {
+                self.elections.note_leader(term, self.me);
+                self.raft.trigger().heartbeat().await?;
             }
         }
+    }
+
+    /// Why this member should not lead.
+    fn handicap(&self) -> Option<&'static str> {
+        if self.is_stalled() {
+            return Some("the disk has stalled");
+        }
+        let is_one_way = |id| self.links.health(id).is_some_and(|it| it.is_one_way);
+        // Fewer could not elect a successor, which cannot ask this member for its vote.
+        self.is_quorum(|id| is_one_way(id) && self.links.reaches(id))
+            .then_some("a majority cannot connect to this member; check firewalls and --advertise")
     }
 
     /// The term in which this member leads, unless it has handed over.
@@ -70,6 +82,10 @@ impl Consensus {
 
     /// Whether this member and the others that `agree` are a majority.
     pub(super) fn is_majority(&self, agree: impl Fn(MemberId) -> bool) -> bool {
+        self.is_quorum(|id| id == self.me || agree(id))
+    }
+
+    fn is_quorum(&self, includes: impl Fn(MemberId) -> bool) -> bool {
         let membership = self
             .raft
             .server_metrics()
@@ -81,7 +97,7 @@ impl Consensus {
             .get_joint_config()
             .iter()
             .all(|voters| {
-                let agreeing = voters.iter().filter(|id| **id == self.me || agree(**id));
+                let agreeing = voters.iter().filter(|id| includes(**id));
                 2 * agreeing.count() > voters.len()
             })
     }

@@ -54,7 +54,7 @@ fn a_refused_dial_counts_only_after_the_last_heartbeat() {
 }
 
 #[test]
-fn heartbeats_do_not_keep_an_unreachable_leader() {
+fn heartbeats_do_not_make_a_leader_reachable() {
     let mut timer = timer();
     timer.note_leader(at(5_000), Term(1), LEADER);
     timer.note_leader(at(7_900), Term(1), LEADER);
@@ -63,7 +63,8 @@ fn heartbeats_do_not_keep_an_unreachable_leader() {
             replied_at: at(replied),
             refused_at: None,
         };
-        assert_eq!(moments(&timer, Some(link)), [expected; 2]);
+        assert!(!timer.cannot_reach_leader(at(expected - 1), Some(link)));
+        assert!(timer.cannot_reach_leader(at(expected), Some(link)));
     }
 }
 
