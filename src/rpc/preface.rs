@@ -97,11 +97,11 @@ pub enum DialError {
     #[error("nobody listens there: {0}")]
     Refused(#[source] io::Error),
     /// The connection did not open in time. The host is silent, but a server may be running.
-    #[error("it cannot be reached: {0}")]
+    #[error("unreachable: {0}")]
     Unreachable(#[source] io::Error),
     /// This side could not dial: it knows no address, or lacks a resource such as a file
     /// descriptor.
-    #[error("it cannot be asked: {0}")]
+    #[error("cannot connect: {0}")]
     NotAsked(#[source] io::Error),
     /// The connection broke before the server answered.
     #[error("the connection broke: {0}")]
@@ -113,7 +113,7 @@ pub enum DialError {
     #[error(transparent)]
     Rejected(Rejection),
     /// Another service listens there.
-    #[error("what listens there is no lock server")]
+    #[error("not a lockservice server")]
     NotALockServer,
 }
 
@@ -141,7 +141,7 @@ impl Eq for DialError {}
 #[non_exhaustive]
 pub enum GreetError {
     /// The dialer is neither a clerk nor a server. It has been sent a line of text.
-    #[error("a stranger's bytes")]
+    #[error("unrecognized protocol")]
     Stranger,
     /// The dialer speaks no version that this server speaks, and has been told which these are.
     #[error(

@@ -170,7 +170,7 @@ pub enum BindError {
         source: io::Error,
     },
     /// The list does not name the two servers of a pair, including this server.
-    #[error("a pair has two servers, and the list names {}: {servers}", .servers.ids().len())]
+    #[error("a pair must have two servers, but the list has {}: {servers}", .servers.ids().len())]
     NotAPair {
         /// The list.
         servers: Servers,

@@ -28,41 +28,58 @@ use lockservice::server::{MemberOptions, ServerConfig, Trust};
 use lockservice::transport::{Addr, Servers};
 use lockservice::types::ServerId;
 
-const AFTER_HELP: &str = "\
+const EXAMPLES: &str = "\
 Examples:
-  lockd dev                            both servers here; then:
+  lockd demo                           show a failover, and exit
+  lockd dev                            a pair on this machine; then:
                                        lockc run hello -- date
+  lockd --config lockd.toml            options and command from a file
+  lockd check --config lockd.toml      check that file without starting
 
+  For deployment, see `lockd primary --help` or `lockd member --help`.";
+
+const PAIR_EXAMPLES: &str = "\
+Examples:
   export LOCK_SERVERS=10.0.0.1:5100,10.0.0.2:5100
   lockd primary                        on 10.0.0.1
   lockd backup                         on 10.0.0.2
-
   lockd primary --listen 0.0.0.0:5100  bind another address than the listed one
-  lockd --config lockd.toml            options and command from a file
-  lockd check --config lockd.toml      whether that would start
 
-  Servers that other machines reach need certificates: see `lockc cert init`.
+Restart a failed server with the same command line: it rejoins as backup.";
 
-Start a lost server again with the same command line: it joins as backup.
+const MEMBER_EXAMPLES: &str = "\
+Examples:
+  export LOCK_SERVERS=10.0.0.1:5100,10.0.0.2:5100,10.0.0.3:5100
+  lockd member --data-dir /var/lib/lockd --listen 10.0.0.1:5100 --bootstrap
+                                       on each machine, with its own address
+
+Restart a failed member with the same data directory. If that is lost, replace
+the member with `lockc members remove` and `lockc members add`.";
+
+const AFTER_EXAMPLES: &str = "\
+A server that listens beyond loopback needs certificates: see `lockc cert init`.
 
 Signals:
-  SIGTERM, SIGINT   stop accepting, answer the calls in flight, and hand over to
-                    the other server; a second one stops at once
-  SIGHUP            read certificates, access policy and configuration again
+  SIGTERM, SIGINT   hand over to another server, finish the calls in flight, and
+                    exit; a second signal exits immediately
+  SIGHUP            reload certificates, access policy and configuration
 
 Exit codes:
   0    stopped on request
-  2    the command line or the configuration file is wrong
+  2    invalid command line or configuration file
   69   the address cannot be bound, or the data directory cannot be used
   70   internal error";
 
+fn after_help(examples: &str) -> String {
+    format!("{examples}\n\n{AFTER_EXAMPLES}")
+}
+
 /// A server of the lock service
 ///
-/// Two servers, a `primary` and a `backup`, keep the same locks in memory. Or three or five, each a
-/// `member`, keep them on disk. If one server is lost, the others continue with every acknowledged
-/// call.
+/// A pair (`primary` and `backup`) replicates the locks in memory. A cluster of three or five
+/// (`member`) replicates them on disk. If one server fails, no acknowledged call is lost.
 #[derive(Debug, Parser)]
-#[command(name = "lockd", version, after_help = AFTER_HELP, subcommand_required = true)]
+#[command(name = "lockd", version, after_help = after_help(EXAMPLES), subcommand_required = true)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(super) cluster: ClusterOptions,
@@ -83,22 +100,21 @@ pub(crate) struct Cli {
 /// The server that a process runs.
 #[derive(Debug, Subcommand)]
 pub(super) enum ServerCommand {
-    /// Run the server that is listed first
+    /// Run the first listed server of a pair
     ///
-    /// It is the first primary. After a failure the other server is, and this one joins it as
-    /// backup.
-    #[command(after_help = AFTER_HELP)]
+    /// It starts as primary. After a failover, it rejoins as backup.
+    #[command(after_help = after_help(PAIR_EXAMPLES))]
     Primary(ServeOptions),
-    /// Run the server that is listed second
+    /// Run the second listed server of a pair
     ///
-    /// It is the first backup. If the primary is lost, it takes over.
-    #[command(after_help = AFTER_HELP)]
+    /// It starts as backup, and takes over if the primary fails.
+    #[command(after_help = after_help(PAIR_EXAMPLES))]
     Backup(ServeOptions),
-    /// Run a member of a cluster of three or five servers, which keeps the locks on disk
+    /// Run a member of a cluster, which keeps the locks on disk
     ///
-    /// It waits until `lockc members init` begins the cluster, or `lockc members add` adds it to
-    /// one. It is started again with the same data directory, and continues where it was.
-    #[command(after_help = AFTER_HELP)]
+    /// A new member serves once --bootstrap or `lockc members init` has initialized its cluster, or
+    /// `lockc members add` has added it to one. Until then, it trusts the hosts of --servers.
+    #[command(after_help = after_help(MEMBER_EXAMPLES))]
     Member(MemberArgs),
 }
 
@@ -106,7 +122,7 @@ pub(super) enum ServerCommand {
 pub(super) enum Command {
     #[command(flatten)]
     Run(ServerCommand),
-    /// Run all servers of a cluster in this process, to try things out
+    /// Run a pair or a cluster in this process, for development
     ///
     /// Then, in another terminal: lockc run hello -- date. Ctrl-C stops them; the locks of a pair
     /// are gone then.
@@ -116,7 +132,7 @@ pub(super) enum Command {
     /// Starts a pair on free loopback ports, lets two clients contend for a lock, and kills the
     /// primary. It uses none of the options, and leaves nothing behind.
     Demo,
-    /// Check whether a server would start, and what the others say
+    /// Check a server's configuration, and query the other servers
     ///
     /// It takes the same options, environment and configuration file as the start, and neither
     /// binds the address nor changes anything. The exit code is 0 if the server would start.
@@ -144,7 +160,7 @@ pub(super) struct ServeOptions {
     /// For a tunnel or a proxy between the two.
     #[arg(long, value_name = "ADDR", env = "LOCK_PEER_ADDR", value_parser = options::address)]
     peer_addr: Option<Addr>,
-    /// Serve without the other server if it does not answer
+    /// Serve without the other server if it does not respond
     ///
     /// Otherwise a server that has just started waits for it. Use this only if the other server is
     /// gone for good: if it runs and cannot be reached, both will grant the same locks.
@@ -167,10 +183,10 @@ struct TrustOptions {
 
 #[derive(Debug, Args)]
 pub(super) struct MemberArgs {
-    /// Where to keep the data: a directory of its own, which is made if it is not there
+    /// Data directory of this member, created if missing
     #[arg(long, value_name = "DIR", env = "LOCK_DATA_DIR")]
     data_dir: PathBuf,
-    /// The address to bind
+    /// Address to listen on
     #[arg(
         long,
         value_name = "ADDR",
@@ -179,7 +195,7 @@ pub(super) struct MemberArgs {
         value_parser = options::address
     )]
     listen: Addr,
-    /// Where clients and other members reach this server, if not there
+    /// Address that clients and other members connect to, if it differs from --listen
     #[arg(long, value_name = "ADDR", env = "LOCK_ADVERTISE", value_parser = options::address)]
     advertise: Option<Addr>,
     /// Initialize the cluster of --servers without `lockc members init`

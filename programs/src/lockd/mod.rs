@@ -76,7 +76,7 @@ fn run(cli: &Cli) -> Exit {
         Err(error) => {
             complain(
                 "lockd",
-                &format!("cannot make a directory for the data: {error}"),
+                &format!("cannot create a temporary data directory: {error}"),
             );
             return Exit::Internal;
         }
@@ -228,14 +228,14 @@ const fn exit_code(error: &BindError) -> Exit {
 fn hint(error: &BindError) -> &'static str {
     let source = match error {
         BindError::Address { source, .. } => source,
-        BindError::NotAPair { .. } => return "; name the same two with --servers at both",
+        BindError::NotAPair { .. } => return "; set the same two in --servers on both",
         BindError::Unreachable { .. } => return "; name one with --advertise",
         BindError::Bootstrap { .. } => return "; set the same --servers on each member",
         _ => return "",
     };
     match source.kind() {
         ErrorKind::AddrInUse => {
-            "; does a server run there already? --listen names another address to bind, and \
+            "; is a server already running there? --listen sets another address to bind, and \
              --servers those of a pair or of `lockd dev`"
         }
         ErrorKind::AddrNotAvailable => {
@@ -275,6 +275,6 @@ async fn bind(servers: Vec<ServerOptions>) -> Result<Vec<Server>, BindError> {
 async fn form(network: &Arc<dyn Network>, addresses: &[Addr]) {
     match administration::form(network, addresses).await {
         Ok(cluster) => tracing::info!("the members form cluster {cluster}"),
-        Err(error) => tracing::error!("the members form no cluster: {error}"),
+        Err(error) => tracing::error!("cannot initialize the cluster: {error}"),
     }
 }

@@ -22,7 +22,7 @@ pub enum Rejection {
         theirs: Versions,
     },
     /// It has reached its limit of connections.
-    #[error("it is busy: it has as many connections as it accepts")]
+    #[error("the server is busy: it has reached its connection limit")]
     Busy,
     /// The access policy limits the connections of the dialer's identity.
     #[error("it has too many connections of this identity, whose quota is {quota}")]
@@ -31,15 +31,16 @@ pub enum Rejection {
         quota: u32,
     },
     /// It has another list of servers.
-    #[error("it belongs to another pair: the two servers were not given the same list")]
+    #[error("it belongs to another pair: both servers must have the same --servers")]
     OtherServers,
     /// Both processes were started as the same server of the list.
     #[error(
-        "both were started as the same server of the pair: one is `primary`, the other `backup`"
+        "both were started as the same server of the pair: one must be `primary`, the other \
+         `backup`"
     )]
     SameServer,
     /// It is the process that dials.
-    #[error("it is the very process that dials")]
+    #[error("the server connected to itself")]
     Itself,
     /// It is not the member that was dialled.
     #[error(
@@ -48,31 +49,30 @@ pub enum Rejection {
     )]
     OtherMember,
     /// It is not a member of the cluster, or the dialling server no longer is.
-    #[error("it is no member of the same cluster")]
+    #[error("not a member of the same cluster")]
     OtherCluster,
     /// It accepts only TLS.
     #[error(
-        "it accepts only TLS: name a certificate, its key and a CA (--tls-cert, --tls-key, \
+        "it accepts only TLS: provide a certificate, its key and a CA (--tls-cert, --tls-key, \
          --tls-ca)"
     )]
     Plaintext,
     /// The dialer has not proven that it is the server that it says it is.
     #[error(
-        "the certificate is not that of the other server: it must be for a server, with its listed \
-         host among its names, and from a CA of the servers; on a Unix socket, both servers must \
-         run as the same user"
+        "not authorized as a peer: expected a server certificate from a CA of the servers, for the \
+         host of a current peer; on a Unix socket, both servers must run as the same user"
     )]
     NotThatServer,
     /// The access policy does not know the dialer's access token.
     #[error("its access policy does not know the access token")]
     UnknownToken,
     /// The access policy does not let the dialer change the members.
-    #[error("its access policy does not make this client an administrator")]
+    #[error("this requires `admin` in the access policy, or a current member's certificate")]
     NotAdmin,
     /// This kind of server does not offer the service.
     #[error(
-        "it is a server of another kind: a pair has a `primary` and a `backup`, other clusters \
-         have members"
+        "it is a server of another kind: a pair has a `primary` and a `backup`, a cluster \
+         has members"
     )]
     OtherKind,
 }

@@ -409,7 +409,7 @@ async fn a_server_of_a_pair_that_is_listed_with_other_than_two_says_so_and_exits
     for (count, listed) in [(1, "unix:/a"), (3, "unix:/a,unix:/b,unix:/c")] {
         for command in ["primary", "backup", "dev"] {
             let mut lockd = place.start(&[command, "--servers", listed]);
-            let line = lockd.line_with("a pair has two servers").await;
+            let line = lockd.line_with("a pair must have two servers").await;
             assert!(line.contains(&format!("names {count}: {listed}")), "{line}");
             assert_eq!(lockd.exit_code().await, Some(2));
         }
@@ -683,7 +683,7 @@ async fn probes_of_the_port_are_not_logged_and_strangers_once_a_minute() {
         }
     }
     assert_eq!(refused.len(), 1, "{refused:?}");
-    assert!(refused[0].contains("a stranger's bytes"), "{refused:?}");
+    assert!(refused[0].contains("unrecognized protocol"), "{refused:?}");
 }
 
 #[tokio::test]

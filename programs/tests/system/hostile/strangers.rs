@@ -119,7 +119,7 @@ async fn a_stranger_is_told_in_plain_text_what_this_port_is() {
             .expect("text");
         assert!(told.starts_with("This is a lock server"), "{told}");
     }
-    logs(&pair, A, "a stranger's bytes").await;
+    logs(&pair, A, "unrecognized protocol").await;
     serves_an_honest_clerk(&pair).await;
 }
 

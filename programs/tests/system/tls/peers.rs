@@ -29,7 +29,7 @@ async fn assert_no_pair(mut pair: Pair, wrong: Identity, clients: Option<&Ca>) {
         .expect("a free port");
     let impostor = tokio::spawn(impostor.run(pending()));
     pair.wait_until_apart(&client).await;
-    let why = "the certificate is not that of the other server";
+    let why = "not authorized as a peer";
     pair.logs(0, why).await;
     let (code, said) = pair.lock(&client, "x");
     assert_eq!(code, Some(69), "{said}");

@@ -54,7 +54,7 @@ async fn a_server_that_could_not_start_is_refused() {
         ),
         (
             "check primary --servers a:1,b:1,c:1",
-            "a pair has two servers",
+            "a pair must have two servers",
         ),
         (
             "check primary --audit none/audit.log",
