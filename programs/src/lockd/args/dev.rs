@@ -60,10 +60,11 @@ impl DevOptions {
             let servers = ServerId::BOTH.map(|me| self.tuning.server(servers, me));
             return Ok(servers.map(ServerOptions::Pair).into());
         };
-        let addresses = addresses(servers, count)?.into_iter();
-        let members = addresses.zip(1..).map(|(address, number)| {
+        let addresses = addresses(servers, count)?;
+        let members = addresses.iter().cloned().zip(1..).map(|(address, number)| {
             let data_dir = data_dir.unwrap_or(&self.data_dir).join(format!("{number}"));
             let mut member = MemberOptions::new(data_dir, address);
+            member.servers.clone_from(&addresses);
             self.tuning
                 .limits
                 .apply(&mut member.timing, &mut member.limits);
