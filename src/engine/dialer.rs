@@ -1,7 +1,7 @@
 //! What the other end of a connection has proven about itself.
 //!
-//! There is no way to ask whether it is "a server": an engine must name the addresses that it
-//! trusts. So a certificate that may serve gets nothing where an engine knows no address.
+//! Being "a server" grants nothing by itself: an engine must name the addresses that it trusts. So
+//! where it knows no address, the check fails.
 
 use crate::transport::Addr;
 
@@ -24,6 +24,12 @@ pub(crate) enum Hosts {
 }
 
 impl Dialer {
+    /// Whether it is a server that could make itself a member, because it is an administrator too.
+    #[cfg(feature = "quorum")]
+    pub(crate) const fn is_admin_server(&self) -> bool {
+        self.is_admin && !matches!(self.hosts, Hosts::None)
+    }
+
     /// Whether it may speak for a server at one of `addresses`.
     #[cfg_attr(
         not(feature = "tls"),

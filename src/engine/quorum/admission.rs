@@ -3,11 +3,11 @@
 //! It trusts the hosts of the members in its own log. But a new member has no log, and one that
 //! slept has an old one, so either may not know the leader that would bring it up to date. Until
 //! that has happened, it also trusts the servers that were *introduced* to it: by its
-//! configuration, by an administrator, or by a trusted member with a newer membership. No server
-//! can introduce itself.
+//! configuration, by an administrator, or by a trusted member with a newer membership. A server
+//! can introduce itself only if it is an administrator, as all are without an access policy.
 
 use std::collections::BTreeMap;
-use std::mem::take;
+use std::mem::{replace, take};
 
 use tokio::sync::watch;
 
@@ -28,6 +28,8 @@ pub(super) struct Admission {
 struct Introduced {
     configured: Vec<Addr>,
     members: BTreeMap<MemberId, Addr>,
+    /// Whether servers that are administrators need no other introduction.
+    admin_servers: bool,
 }
 
 impl Admission {
@@ -38,7 +40,7 @@ impl Admission {
             started_empty,
             introduced: watch::Sender::new(Introduced {
                 configured: configured.to_vec(),
-                members: BTreeMap::new(),
+                ..Introduced::default()
             }),
         }
     }
@@ -46,6 +48,12 @@ impl Admission {
     /// Trusts `members` until this member is up to date.
     pub(super) fn introduce(&self, members: BTreeMap<MemberId, Addr>) {
         self.introduced.send_modify(|it| it.members.extend(members));
+    }
+
+    /// Notes that this member has no leader, perhaps because it does not know it.
+    pub(super) fn note_leaderless(&self) {
+        self.introduced
+            .send_if_modified(|it| !replace(&mut it.admin_servers, true));
     }
 
     pub(super) fn introduced(&self) -> BTreeMap<MemberId, Addr> {
@@ -106,8 +114,9 @@ impl Shared {
     /// Whether `dialer` may make consensus calls as the member `from`.
     pub(super) fn may_replicate(&self, dialer: &Dialer, from: MemberId) -> bool {
         let Some(known) = self.known_members().remove(&from) else {
+            let admits_admins = self.admission.introduced.borrow().admin_servers;
             // A server that replaces another on the same host has a new id.
-            return self.trusts_host(dialer);
+            return self.trusts_host(dialer) || (admits_admins && dialer.is_admin_server());
         };
         let moved = self.admission.introduced().remove(&from);
         dialer.speaks_for(moved.into_iter().chain([known]))

@@ -53,6 +53,8 @@ impl Shared {
                 .is_some_and(|it| it.progress().is_followed())
             {
                 self.admission.forget_introductions();
+            } else if !self.hears_leader() {
+                self.admission.note_leaderless();
             }
             let answer = if self.has_place(&raft_state) {
                 Some(Ok(()))

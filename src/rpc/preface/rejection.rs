@@ -60,7 +60,8 @@ pub enum Rejection {
     /// The dialer has not proven that it is the server that it says it is.
     #[error(
         "not authorized as a peer: expected a server certificate from a CA of the servers, for the \
-         host of a current peer; on a Unix socket, both servers must run as the same user"
+         host of a current peer (on a Unix socket: the same user); if a member has missed \
+         membership changes, run `lockc members init` with the members that are running"
     )]
     NotThatServer,
     /// The access policy does not know the dialer's access token.

@@ -57,15 +57,22 @@ struct Guarded {
     members: [Option<Process>; HOSTS.len()],
     cluster: Cluster,
     ops: Identity,
-    access: [String; 1],
+    access: Vec<String>,
 }
 
 impl Guarded {
     async fn start() -> Self {
+        Self::with_policy(Some(POLICY)).await
+    }
+
+    async fn with_policy(policy: Option<&str>) -> Self {
         let cluster = Cluster::new();
-        let access = cluster.write_policy(POLICY);
+        let access: Vec<_> = policy
+            .iter()
+            .flat_map(|it| cluster.write_policy(it))
+            .collect();
         let servers = format!("--servers={}", cluster.addresses[..3].join(","));
-        let options = [access[0].clone(), servers, "--bootstrap".to_owned()];
+        let options = [access.clone(), vec![servers, "--bootstrap".to_owned()]].concat();
         let mut members = cluster.start_three(&options).await.into_iter();
         let ops = cluster.ca.client("ops");
         cluster.wait_until_whole(Some(&ops)).await;
@@ -265,19 +272,27 @@ async fn a_member_that_slept_votes_for_one_that_joined_meanwhile() {
     it.expect(&[2, 3], &["lock", "y"], 1);
 }
 
-#[tokio::test]
-async fn a_member_that_slept_while_all_others_were_replaced_is_introduced_to_them() {
-    let mut it = Guarded::start().await;
+/// A majority runs: a member that slept, and one that it has never heard of.
+async fn strangers(policy: Option<&str>) -> Guarded {
+    let mut it = Guarded::with_policy(policy).await;
     it.members[2] = None;
     it.add(3).await;
-    it.add(4).await;
-    for old in [0, 1] {
-        it.expect(&[3, 4], &["members", "remove", &it.id(old).await], 0);
-        it.members[old] = None;
-    }
-    it.members[4] = None;
+    it.expect(&[1, 3], &["members", "remove", &it.id(0).await], 0);
+    it.members[..2].fill_with(|| None);
     it.run(2).await;
-    it.logs(2, "refused a connection").await;
+    it
+}
+
+#[tokio::test]
+async fn without_a_policy_a_member_that_knows_no_running_one_rejoins_by_itself() {
+    strangers(None).await.expect(&[2, 3], &["lock", "x"], 1);
+}
+
+#[tokio::test]
+async fn under_a_policy_a_member_that_knows_no_running_one_needs_an_introduction() {
+    let it = strangers(Some(POLICY)).await;
+    it.logs(2, "`lockc members init` with the members that are running")
+        .await;
     it.expect(&[2, 3], &["members", "init"], 0);
     it.expect(&[2, 3], &["lock", "x"], 1);
 }
