@@ -74,3 +74,36 @@ async fn concurrent_inits_with_differently_ordered_lists_form_one_cluster() {
     assert_eq!(ids.len(), 1);
     cluster.wait_until_whole();
 }
+
+#[tokio::test]
+async fn a_cluster_of_one_serves_and_grows_to_three() {
+    let mut cluster = Cluster::new();
+    bootstrap(&mut cluster, 0, &[0]).await;
+    logs(&cluster, 0, "tolerates no failure").await;
+    let only = cluster.address(0);
+    cluster
+        .lockc(&["--servers", &only, "lock", "a"])
+        .assert()
+        .code(0);
+    cluster.kill(0);
+    bootstrap(&mut cluster, 0, &[0]).await;
+    assert_eq!(cluster.leader(), 0);
+    cluster.lockc(&["health", &only]).assert().code(0);
+    for member in [1, 2] {
+        // The same command line starts no second cluster on another machine.
+        bootstrap(&mut cluster, member, &[0]).await;
+        logs(&cluster, member, "does not list this server").await;
+        let add = [
+            "--servers",
+            &only,
+            "members",
+            "add",
+            &cluster.address(member),
+        ];
+        cluster.lockc(&add).assert().code(0);
+    }
+    logs(&cluster, 0, "more members than --servers lists").await;
+    cluster.wait_until_whole();
+    cluster.kill(0);
+    cluster.lockc(&["lock", "a"]).assert().code(1);
+}

@@ -1,9 +1,10 @@
 //! What `lockc members` reports when servers hang, replies are lost, or the network is slow.
 
-use std::process::{Output, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use lockservice::testkit::{Direction, Proxy, wait_until};
+use tokio::process::Child;
 
 use super::cluster::{Cluster, TIMEOUT};
 
@@ -13,11 +14,6 @@ async fn every_command_fails_over_past_a_hung_server() {
     let ids = [0, 1].map(|member| cluster.member_at(member));
     cluster.start(3).await;
     cluster.process(0).stop();
-    cluster.refused(
-        &["--timeout", "300ms", "members", "init"],
-        69,
-        "nothing was changed",
-    );
     let new = cluster.address(3);
     for command in [
         ["list", "--json"],
@@ -31,6 +27,11 @@ async fn every_command_fails_over_past_a_hung_server() {
             .assert()
             .code(0);
     }
+    cluster.refused(
+        &["--timeout", "300ms", "members", "init"],
+        69,
+        "nothing was changed",
+    );
 }
 
 #[tokio::test]
@@ -54,12 +55,11 @@ async fn no_fixed_limit_undercuts_the_timeout() {
     tokio::join!(run("init"), run("list"));
 }
 
-/// Removes a follower, and kills the leader between the two steps of that change. No leader can be
-/// elected until it is back, which it is before the command ends if `restarts_in_time`.
-async fn interrupted_removal(timeout: &str, restarts_in_time: bool) -> Output {
+/// Starts `count` servers that advertise a proxy each. The first three form a cluster.
+async fn behind_proxies(count: usize) -> (Cluster, Vec<Proxy>) {
     let mut cluster = Cluster::new();
     let mut proxies = vec![];
-    for member in 0..3 {
+    for member in 0..count {
         let upstream = cluster.address(member).parse().expect("an address");
         let proxy = Proxy::start(upstream).await.expect("it is free");
         cluster
@@ -69,42 +69,87 @@ async fn interrupted_removal(timeout: &str, restarts_in_time: bool) -> Output {
     }
     cluster.lockc(&["members", "init"]).assert().code(0);
     cluster.wait_until_whole();
+    (cluster, proxies)
+}
+
+fn set_round_trip(proxies: &[Proxy], millis: u64) {
+    for proxy in proxies {
+        proxy.delay(Direction::Replies, Duration::from_millis(millis));
+    }
+}
+
+#[tokio::test]
+async fn changes_work_from_one_address_at_a_round_trip_of_300_ms() {
+    let (cluster, proxies) = behind_proxies(4).await;
     let leader = cluster.leader();
-    let (removed, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    let id = cluster.member_at(removed);
-    // The removed one answers at once, which keeps the leader in office.
-    proxies[other].delay(Direction::Replies, Duration::from_millis(300));
+    let id = cluster.member_at(leader);
+    let [follower, new] = [(leader + 1) % 3, 3].map(|it| proxies[it].addr().to_string());
+    set_round_trip(&proxies, 300);
+    // Removing the leader includes a transfer.
+    for change in [["add", &new], ["remove", &id]] {
+        let mut lockc = cluster.lockc(&["--servers", &follower, "--timeout", "40s", "members"]);
+        lockc.args(change).assert().code(0);
+    }
+}
+
+/// Begins to remove a follower. Returns the command and the leader, which is stopped between the
+/// two steps of that change.
+async fn interrupt_removal(
+    cluster: &mut Cluster,
+    proxies: &[Proxy],
+    timeout: &str,
+) -> (Child, usize) {
+    let leader = cluster.leader();
+    let id = cluster.member_at((leader + 1) % 3);
+    set_round_trip(proxies, 300);
     let mut remove = cluster.lockc_async(&["--timeout", timeout, "members", "remove", &id]);
+    let changes = || {
+        cluster
+            .log((leader + 2) % 3)
+            .matches("the members are changing")
+            .count()
+    };
+    let before = changes();
     let removing = remove.stderr(Stdio::piped()).kill_on_drop(true).spawn();
-    let has_begun = async || cluster.log(other).contains("the members are changing");
-    wait_until("the first step arrives", TIMEOUT, has_begun).await;
-    cluster.kill(leader);
-    proxies[other].delay(Direction::Replies, Duration::ZERO);
-    let advertised = ["--advertise", &proxies[leader].addr().to_string()];
-    if restarts_in_time {
-        cluster.start_as(leader, &advertised).await;
-    }
-    let output = removing.expect("lockc runs").wait_with_output().await;
-    if !restarts_in_time {
-        cluster.start_as(leader, &advertised).await;
-        cluster.wait_for_members(|members| members.len() == 2);
-    }
-    assert_eq!(cluster.members().len(), 2);
-    output.expect("lockc ends")
+    wait_until("the first step arrives", TIMEOUT, async || {
+        changes() > before
+    })
+    .await;
+    cluster.process(leader).stop();
+    set_round_trip(proxies, 0);
+    (removing.expect("lockc runs"), leader)
 }
 
 #[tokio::test]
 async fn a_removal_across_a_leader_change_is_reported_as_done() {
-    let output = interrupted_removal("40s", true).await;
+    let (mut cluster, proxies) = behind_proxies(4).await;
+    cluster
+        .lockc(&["members", "add", &cluster.address(3)])
+        .assert()
+        .code(0);
+    cluster.wait_until_caught_up();
+    let (removing, _) = interrupt_removal(&mut cluster, &proxies, "40s").await;
+    let output = tokio::time::timeout(TIMEOUT, removing.wait_with_output()).await;
+    let output = output.expect("it keeps its timeout").expect("lockc ends");
     assert!(output.status.success(), "{output:?}");
+    assert_eq!(cluster.members().len(), 3);
 }
 
 #[tokio::test]
 async fn a_removal_that_the_next_leader_completes_after_the_timeout_is_reported_as_unknown() {
-    let output = interrupted_removal("5s", false).await;
-    assert_eq!(output.status.code(), Some(69), "{output:?}");
-    assert!(
-        String::from_utf8_lossy(&output.stderr).contains("the outcome is unknown"),
-        "{output:?}"
-    );
+    let (mut cluster, proxies) = behind_proxies(3).await;
+    let (removing, leader) = interrupt_removal(&mut cluster, &proxies, "5s").await;
+    // The two that stay have no majority without it.
+    cluster.kill(leader);
+    let output = removing.wait_with_output().await.expect("lockc ends");
+    let told = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(69), "{told}");
+    assert!(told.contains("the outcome is unknown"), "{told}");
+    cluster
+        .start_as(
+            leader,
+            &["--advertise", &proxies[leader].addr().to_string()],
+        )
+        .await;
+    cluster.wait_for_members(|members| members.len() == 2);
 }
