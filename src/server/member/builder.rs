@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::MemberOptions;
 use crate::config::{Limits, Timing};
@@ -62,7 +63,14 @@ impl MemberBuilder {
         self
     }
 
-    /// Sets all timeouts.
+    /// Sets the timeout that all timing between members derives from. Use the same on each. See
+    /// [`Timing::election_timeout`].
+    pub const fn election_timeout(mut self, election_timeout: Duration) -> Self {
+        self.options.timing.election_timeout = election_timeout;
+        self
+    }
+
+    /// Sets all timeouts, including [`election_timeout`](Self::election_timeout).
     pub const fn timing(mut self, timing: Timing) -> Self {
         self.options.timing = timing;
         self
