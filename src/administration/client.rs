@@ -1,7 +1,6 @@
 //! Connects to one server, and checks which one it is.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tarpc::client::RpcError;
 use tokio::time::error::Elapsed;
@@ -12,10 +11,6 @@ use crate::config::CALLS_PER_CONNECTION;
 use crate::rpc::{Checked, DialError, Purpose, dial, unhurried};
 use crate::transport::{Addr, Network};
 use crate::types::MemberId;
-
-/// How long a member waits for another server to connect and reply. 5 s: with TLS that takes four
-/// round trips, so each may take over a second.
-pub(crate) const REACH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A client of the service.
 pub type Client = AdministrationClient<Checked<AdministrationRequest, AdministrationResponse>>;

@@ -15,10 +15,13 @@ use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 use super::client::{Client, ReachError, check_advertised, describe};
-use super::{Description, Founding, REACH_TIMEOUT, Refused};
+use super::{Description, Founding, Refused};
 use crate::rpc::{DialError, Rejection, unhurried};
 use crate::transport::{Addr, Network};
 use crate::types::{ClusterId, MemberId};
+
+/// The timeout of [`form`]. 15 s: about ten round trips, and a sync at each server.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Why no cluster was formed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -83,7 +86,7 @@ pub enum FormError {
 ///
 /// Safe: the next call completes it.
 pub async fn form(network: &Arc<dyn Network>, addresses: &[Addr]) -> Result<ClusterId, FormError> {
-    Survey::of(network, addresses, 3 * REACH_TIMEOUT)
+    Survey::of(network, addresses, DEFAULT_TIMEOUT)
         .await?
         .form()
         .await

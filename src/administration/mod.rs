@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::client::{Client, connect};
-pub(crate) use self::client::{REACH_TIMEOUT, ReachError, check_advertised, describe, find};
+pub(crate) use self::client::{ReachError, check_advertised, describe, find};
 pub use self::command::{Command, CommandError};
 pub use self::form::{FormError, Survey, form};
 use crate::service::{Refusal, kinds};

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::Shared;
 use super::raft_state::RaftState;
-use crate::administration::{FormError, REACH_TIMEOUT, Survey};
+use crate::administration::{FormError, Survey};
 use crate::transport::Addr;
 
 /// The pause between attempts. It can be long, because the last server to start finds all others.
@@ -50,7 +50,7 @@ impl Shared {
     }
 
     async fn try_to_bootstrap(&self, servers: &[Addr]) -> Result<(), FormError> {
-        let survey = Survey::of(&self.network, servers, 3 * REACH_TIMEOUT).await?;
+        let survey = Survey::of(&self.network, servers, 3 * self.reach_timeout()).await?;
         // Behind a load balancer, each server could find itself at the one address.
         let is_ambiguous = matches!(servers, [only] if *only != self.address);
         if is_ambiguous || !survey.includes(self.me) {

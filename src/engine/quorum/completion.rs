@@ -8,8 +8,7 @@
 use tokio::time::{sleep, timeout};
 
 use super::Shared;
-use super::members::CHANGE_TIMEOUT;
-use super::raft_state::{RaftRole, RaftState, SILENCE};
+use super::raft_state::{RaftRole, RaftState};
 
 impl Shared {
     /// Takes the second step of a change that nobody else completes, whenever this member leads.
@@ -24,13 +23,13 @@ impl Shared {
             if let Some(consensus) = self.consensus.get()
                 && is_half_done(&self.raft_state.borrow())
             {
-                match timeout(CHANGE_TIMEOUT, consensus.complete_change()).await {
+                match timeout(self.change_timeout(), consensus.complete_change()).await {
                     Ok(Ok(())) => tracing::info!("completed a change of the members"),
                     // Its first step may not be committed yet.
                     failed => {
                         tracing::debug!(?failed, "a change of the members is not completed");
                         drop(turn);
-                        sleep(SILENCE).await;
+                        sleep(self.timeouts.election).await;
                     }
                 }
             }

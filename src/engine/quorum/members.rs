@@ -13,14 +13,13 @@ use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::QuorumHandle;
 use super::belonging::Belonging;
 use super::entry::Membership;
 use super::raft::{ChangeError, Consensus};
-use super::raft_state::{RaftRole, RaftState, SILENCE};
+use super::raft_state::{RaftRole, RaftState};
+use super::{QuorumHandle, Shared};
 use crate::administration::{
-    self, Administration, Description, Founding, MemberInfo, REACH_TIMEOUT, ReachError, Refused,
-    Roster,
+    self, Administration, Description, Founding, MemberInfo, ReachError, Refused, Roster,
 };
 use crate::config::{CALLS_PER_CONNECTION, LONGEST_WAIT, MAX_FRAME_BYTES};
 use crate::engine::Dialer;
@@ -32,15 +31,27 @@ use crate::types::{ClusterId, MemberId, OpNumber};
 /// How long a new member may take to catch up. Ten minutes: it copies the state and the log.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// How long a new member may be silent before it has caught up. Ten seconds: time to start again.
+/// For how many election timeouts a member that catches up may be silent: time to restart.
 const SILENT_TICKS: u32 = 10;
 
-/// How long a majority may take to agree to a change. Ten seconds: many times what it needs.
-pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often to look at the progress of replication, which sends no notification.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long to wait while the members are changed otherwise. A second: a change takes some
 /// milliseconds, unless a majority is slow or away.
 const TURN_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Shared {
+    /// How long another server may take to accept a new connection, and reply on it.
+    pub(super) fn reach_timeout(&self) -> Duration {
+        2 * self.timeouts.reply
+    }
+
+    /// How long a change may take, which needs several round trips and syncs.
+    pub(super) fn change_timeout(&self) -> Duration {
+        4 * self.timeouts.reply
+    }
+}
 
 /// Serves a connection of an administrator until it ends.
 pub(super) async fn serve(
@@ -53,7 +64,7 @@ pub(super) async fn serve(
     if welcome(&mut stream, cluster).await.is_err() {
         return;
     }
-    let rpc = Administrator(quorum.clone());
+    let rpc = Administrator(quorum.0.clone());
     let transport = server_transport(stream, MAX_FRAME_BYTES);
     let pending = AdmissionControl::new(CALLS_PER_CONNECTION).connection();
     let idle = Idle::new(LONGEST_WAIT);
@@ -74,29 +85,29 @@ pub(super) async fn serve(
         () = &mut serving => return,
     }
     // Whoever removes a member with that member's certificate still gets the reply.
-    let _ = timeout(REACH_TIMEOUT, serving).await;
+    let _ = timeout(quorum.0.reach_timeout(), serving).await;
 }
 
 /// Implements the service.
 #[derive(Clone)]
-struct Administrator(QuorumHandle);
+struct Administrator(Arc<Shared>);
 
 impl Administrator {
     fn raft_state(&self) -> RaftState {
-        self.0.0.raft_state.borrow().clone()
+        self.0.raft_state.borrow().clone()
     }
 
     /// Returns consensus if this member leads.
     fn leading(&self) -> Result<&Consensus, Refused> {
         let raft_state = self.raft_state();
-        if self.0.0.belonging.borrow().is_none() {
+        if self.0.belonging.borrow().is_none() {
             return Err(Refused::NoCluster);
         }
-        if let (RaftRole::Leader, Some(consensus)) = (raft_state.role, self.0.0.consensus.get()) {
+        if let (RaftRole::Leader, Some(consensus)) = (raft_state.role, self.0.consensus.get()) {
             return Ok(consensus);
         }
         let leader = raft_state.leader;
-        let leader = leader.and_then(|leader| self.0.0.addresses.of(leader));
+        let leader = leader.and_then(|leader| self.0.addresses.of(leader));
         Err(Refused::NotLeader { leader })
     }
 
@@ -104,9 +115,13 @@ impl Administrator {
     /// and be made when nobody expects it any more.
     async fn followed(&self) -> Result<&Consensus, Refused> {
         let consensus = self.leading()?;
-        let confirmed = timeout(REACH_TIMEOUT, consensus.confirm(self.raft_state().term)).await;
+        let confirmed = timeout(
+            self.0.reach_timeout(),
+            consensus.confirm(self.raft_state().term),
+        )
+        .await;
         if confirmed == Ok(true) {
-            self.0.0.admission.forget_introductions();
+            self.0.admission.forget_introductions();
             return Ok(consensus);
         }
         self.leading().and(Err(Refused::Unfollowed))
@@ -116,7 +131,7 @@ impl Administrator {
     async fn turn(&self, consensus: &Consensus) -> Result<SemaphorePermit<'_>, Refused> {
         let settled = async {
             loop {
-                let turn = self.0.0.changing.acquire().await;
+                let turn = self.0.changing.acquire().await;
                 self.leading()?;
                 let RaftState {
                     membership,
@@ -130,7 +145,7 @@ impl Administrator {
                 }
                 // Completing a change needs the turn too.
                 drop(turn);
-                sleep(TURN_TIMEOUT / 50).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         timeout(TURN_TIMEOUT, settled)
@@ -144,7 +159,9 @@ impl Administrator {
         change: impl Future<Output = Result<(), ChangeError>>,
     ) -> Result<(), Refused> {
         let late = |_| Refused::Failed("no majority has acknowledged the change yet".to_owned());
-        let changed = timeout(CHANGE_TIMEOUT, change).await.map_err(late)?;
+        let changed = timeout(self.0.change_timeout(), change)
+            .await
+            .map_err(late)?;
         changed.map_err(unconfirmed)
     }
 
@@ -153,10 +170,10 @@ impl Administrator {
         let term = self.raft_state().term;
         let handed_over = consensus.hand_over(member).await;
         handed_over.map_err(|error| Refused::Failed(error.to_string()))?;
-        let mut raft_state = self.0.0.raft_state.clone();
+        let mut raft_state = self.0.raft_state.clone();
         let is_decided =
             |it: &RaftState| it.leader == Some(member) || (it.term > term && it.leader.is_some());
-        let led = timeout(CHANGE_TIMEOUT, raft_state.wait_for(is_decided)).await;
+        let led = timeout(self.0.change_timeout(), raft_state.wait_for(is_decided)).await;
         let led = matches!(led, Ok(Ok(it)) if it.leader == Some(member));
         let late = || Refused::Failed(format!("member {member} did not take over in time"));
         led.then_some(()).ok_or_else(late)
@@ -169,7 +186,7 @@ impl Administrator {
         consensus: &Consensus,
         member: MemberId,
     ) -> (Vec<MemberInfo>, usize) {
-        let deadline = Instant::now() + SILENCE;
+        let deadline = Instant::now() + self.0.timeouts.contact;
         loop {
             let left = consensus.members().into_iter();
             let left: Vec<_> = left.filter(|it| it.votes && it.member != member).collect();
@@ -177,7 +194,7 @@ impl Administrator {
             if answering == left.len() || Instant::now() >= deadline {
                 return (left, answering);
             }
-            sleep(SILENCE / 20).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -185,7 +202,7 @@ impl Administrator {
     async fn is_silent(&self, consensus: &Consensus, member: MemberId) {
         let mut silent = 0;
         while silent < SILENT_TICKS {
-            sleep(SILENCE).await;
+            sleep(self.0.timeouts.election).await;
             let members = consensus.members();
             let answers = members.iter().any(|it| it.member == member && it.answers);
             silent = if answers { 0 } else { silent + 1 };
@@ -207,14 +224,14 @@ impl Administrator {
         while !consensus.members().iter().any(has_log) {
             self.leading()
                 .map_err(|_| unconfirmed(ChangeError::NotLeading))?;
-            sleep(SILENCE / 50).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
     /// Makes this server a member of a cluster, durably, unless it belongs to another one.
     async fn belong(&self, belonging: Belonging) -> Result<(), Refused> {
-        let shared = Arc::clone(&self.0.0);
+        let shared = Arc::clone(&self.0);
         let disk = shared.storage.snapshots().disk().clone();
         let kept = disk.run(move || {
             let mut kept = Ok(());
@@ -252,10 +269,10 @@ impl Administrator {
                 why => why.to_string(),
             },
         };
-        let (network, deadline) = (&self.0.0.network, || Instant::now() + REACH_TIMEOUT);
+        let (network, deadline) = (&self.0.network, || Instant::now() + self.0.reach_timeout());
         let described = administration::describe(network, address, deadline()).await;
         let (client, it) = described.map_err(unreachable)?;
-        let members = self.0.0.known_members();
+        let members = self.0.known_members();
         let is_taken = |(id, at): &(&MemberId, &Addr)| **id != it.member && **at == it.address;
         if let Some((member, address)) = members.iter().find(is_taken) {
             let (address, member) = (address.clone(), *member);
@@ -263,9 +280,10 @@ impl Administrator {
         }
         let joined = async {
             administration::check_advertised(network, address, &it, deadline()).await?;
-            let joined = timeout(CHANGE_TIMEOUT, client.join(unhurried(), cluster)).await??;
+            let joined =
+                timeout(self.0.change_timeout(), client.join(unhurried(), cluster)).await??;
             if joined.is_ok() {
-                timeout(REACH_TIMEOUT, client.meet(unhurried(), members)).await??;
+                timeout(self.0.reach_timeout(), client.meet(unhurried(), members)).await??;
             }
             Ok(joined)
         };
@@ -278,10 +296,10 @@ impl Administration for Administrator {
     async fn describe(self, _: Context) -> Description {
         let time = SystemTime::now().duration_since(UNIX_EPOCH);
         let micros = time.map_or(0, |time| time.as_micros());
-        let belonging = self.0.0.belonging.borrow().clone();
+        let belonging = self.0.belonging.borrow().clone();
         Description {
-            member: self.0.0.me,
-            address: self.0.0.address.clone(),
+            member: self.0.me,
+            address: self.0.address.clone(),
             cluster: belonging.as_ref().map(|it| it.cluster),
             base: OpNumber(u64::try_from(micros).unwrap_or(u64::MAX / 2)),
             founding: belonging.and_then(|it| it.founding),
@@ -297,7 +315,7 @@ impl Administration for Administrator {
     }
 
     async fn join(self, _: Context, cluster: ClusterId) -> Result<(), Refused> {
-        let is_member = *self.0.0.cluster.borrow() == Some(cluster);
+        let is_member = *self.0.cluster.borrow() == Some(cluster);
         if is_member {
             return Ok(());
         }
@@ -309,12 +327,12 @@ impl Administration for Administrator {
     }
 
     async fn begin(self, _: Context) -> Result<(), Refused> {
-        let belonging = self.0.0.belonging.borrow().clone();
+        let belonging = self.0.belonging.borrow().clone();
         let Some(founding) = belonging.ok_or(Refused::NoCluster)?.founding else {
             return Ok(()); // it joined a cluster that had begun
         };
         // The member begins to take part a moment after it belongs to the cluster.
-        let consensus = self.0.0.consensus.wait().await;
+        let consensus = self.0.consensus.wait().await;
         let membership = Membership {
             voters: vec![founding.members.keys().copied().collect()],
             members: founding.members,
@@ -324,12 +342,12 @@ impl Administration for Administrator {
     }
 
     async fn meet(self, _: Context, members: BTreeMap<MemberId, Addr>) {
-        self.0.0.addresses.note(members.clone());
-        self.0.0.admission.introduce(members);
+        self.0.addresses.note(members.clone());
+        self.0.admission.introduce(members);
     }
 
     async fn roster(self, _: Context) -> Roster {
-        self.0.0.roster()
+        self.0.roster()
     }
 
     async fn members(self, _: Context) -> Result<Vec<MemberInfo>, Refused> {
@@ -338,7 +356,7 @@ impl Administration for Administrator {
 
     async fn add(self, _: Context, address: Addr) -> Result<MemberId, Refused> {
         let consensus = self.followed().await?;
-        let cluster = self.0.0.cluster.borrow().ok_or(Refused::NoCluster)?;
+        let cluster = self.0.cluster.borrow().ok_or(Refused::NoCluster)?;
         let Description {
             member, address, ..
         } = self.invite(&address, cluster).await?;
@@ -363,7 +381,7 @@ impl Administration for Administrator {
             () = self.is_silent(consensus, member) => return Err(stalled("stopped responding")),
         }
         // It is never closed.
-        let _turn = self.0.0.changing.acquire().await;
+        let _turn = self.0.changing.acquire().await;
         self.changed(consensus.promote(member)).await?;
         Ok(member)
     }
@@ -384,7 +402,7 @@ impl Administration for Administrator {
             let voters = left.len();
             return Err(Refused::NoMajority { voters, answering });
         }
-        if member == self.0.0.me {
+        if member == self.0.me {
             // The next leader removes this one: so somebody leads all the while.
             let next = consensus.successor().ok_or(Refused::Last(member))?;
             let handed_over = self.hand_over(consensus, next.member).await;
@@ -400,7 +418,7 @@ impl Administration for Administrator {
             return Err(Refused::Unknown(member));
         }
         // A failed transfer costs an election.
-        let deadline = Instant::now() + SILENCE;
+        let deadline = Instant::now() + self.0.timeouts.contact;
         let is_silent = |it: &MemberInfo| it.member == member && !it.answers;
         while let Some(MemberInfo { address, .. }) = consensus.members().into_iter().find(is_silent)
         {
@@ -411,7 +429,7 @@ impl Administration for Administrator {
                     .leading()
                     .and(Err(Refused::Unreachable { address, why }));
             }
-            sleep(SILENCE / 20).await;
+            sleep(POLL_INTERVAL).await;
         }
         self.hand_over(consensus, member).await
     }
@@ -419,7 +437,7 @@ impl Administration for Administrator {
     async fn locate(self, _: Context, member: MemberId, address: Addr) -> Result<(), Refused> {
         let consensus = self.leading()?;
         // It is never closed.
-        let _turn = self.0.0.changing.acquire().await;
+        let _turn = self.0.changing.acquire().await;
         // A leader that was replaced may not know a new member.
         if !consensus.confirm(self.raft_state().term).await {
             return Err(Refused::NotLeader { leader: None });
@@ -428,7 +446,8 @@ impl Administration for Administrator {
             None => return Err(Refused::Unknown(member)),
             Some(known) if *known == address => return Ok(()),
             Some(known) => {
-                let (network, deadline) = (&self.0.0.network, Instant::now() + REACH_TIMEOUT);
+                let (network, deadline) =
+                    (&self.0.network, Instant::now() + self.0.reach_timeout());
                 let (found, old) = tokio::join!(
                     administration::find(network, member, &address, deadline),
                     administration::find(network, member, known, deadline),

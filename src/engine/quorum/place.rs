@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Shared;
 use super::raft_state::{RaftRole, RaftState};
-use crate::administration::{self, REACH_TIMEOUT, ReachError, Refused, Roster};
+use crate::administration::{self, ReachError, Refused, Roster};
 use crate::engine::EngineFailure;
 use crate::rpc::{DialError, Rejection, unhurried};
 use crate::service::Obstacle;
@@ -123,11 +123,11 @@ impl Shared {
 
     async fn learn_members_at(&self, address: &Addr) -> Result<(), ReachError> {
         let client = timeout(
-            REACH_TIMEOUT,
+            self.reach_timeout(),
             administration::connect(&self.network, address),
         )
         .await??;
-        let theirs = timeout(REACH_TIMEOUT, client.roster(unhurried())).await??;
+        let theirs = timeout(self.reach_timeout(), client.roster(unhurried())).await??;
         let own = self.roster();
         if theirs.cluster == own.cluster && theirs.entry > own.entry {
             self.admission.introduce(theirs.members);
@@ -166,10 +166,10 @@ impl Shared {
 
     async fn ask_at(&self, address: &Addr) -> Option<Result<(), Refused>> {
         let connecting = administration::connect(&self.network, address);
-        let client = timeout(REACH_TIMEOUT, connecting).await.ok()?.ok()?;
+        let client = timeout(self.reach_timeout(), connecting).await.ok()?.ok()?;
         // The leader first looks for a copy of this member at its old address.
         let located = client.locate(unhurried(), self.me, self.address.clone());
-        timeout(2 * REACH_TIMEOUT, located).await.ok()?.ok()
+        timeout(2 * self.reach_timeout(), located).await.ok()?.ok()
     }
 
     fn report(&self, refused: &Refused) {

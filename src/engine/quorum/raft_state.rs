@@ -1,13 +1,8 @@
 //! Who leads the cluster, as one member knows it.
 
-use std::time::Duration;
-
 use super::entry::Membership;
 use super::protocol::Position;
 use crate::types::{MemberId, Term};
-
-/// How long a change of the members waits for a member to reply.
-pub(super) const SILENCE: Duration = Duration::from_secs(1);
 
 /// The leader and the members, as far as this member knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
