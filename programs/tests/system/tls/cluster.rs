@@ -120,7 +120,7 @@ impl Cluster {
 
     /// Waits until all three serve. `client`: none for one without TLS.
     pub(super) async fn wait_until_whole(&self, client: Option<&Identity>) {
-        let args = ["--timeout", "300ms", "status", "--json"];
+        let args = ["status", "--json"];
         let is_whole = async || {
             let mut lockc = match client {
                 Some(client) => self.lockc(client, &args),
