@@ -51,6 +51,12 @@ pub enum FormError {
         /// The other address.
         other: Addr,
     },
+    /// The only address may be a load balancer, behind which each server would become a cluster.
+    #[error(
+        "a new cluster must list every member; for a cluster of one, list the server's advertised \
+         address, {0}; nothing was changed"
+    )]
+    Indirect(Addr),
     /// A server belongs to a cluster already. Nothing was changed.
     #[error(
         "the server at {address} already belongs to cluster {cluster}; nothing was changed. Add \
@@ -116,6 +122,12 @@ impl Survey {
     ) -> Result<Self, FormError> {
         let deadline = Instant::now() + timeout;
         let servers = try_join_all(addresses.iter().map(|it| ask(network, it, deadline))).await?;
+        if let ([address], [(_, it)]) = (addresses, servers.as_slice())
+            && it.cluster.is_none()
+            && it.address != *address
+        {
+            return Err(FormError::Indirect(it.address.clone()));
+        }
         let mut seen = BTreeMap::new();
         for (one, (_, it)) in addresses.iter().zip(&servers) {
             if let Some(other) = seen.insert(it.member, one) {

@@ -3,6 +3,9 @@
 //! Every listed server does what `lockc members init` does, which needs *all* of them to respond,
 //! and none to belong to another cluster. A wiped server has a new id, so a single listed server
 //! that still has its data prevents a second cluster.
+//!
+//! A list of one has no such witness. That server first listens for a while: if its cluster has
+//! grown, the other members keep dialing the member that it was before it was wiped.
 
 use std::time::Duration;
 
@@ -51,15 +54,23 @@ impl Shared {
 
     async fn try_to_bootstrap(&self, servers: &[Addr]) -> Result<(), FormError> {
         let survey = Survey::of(&self.network, servers, 3 * self.reach_timeout()).await?;
-        // Behind a load balancer, each server could find itself at the one address.
-        let is_ambiguous = matches!(servers, [only] if *only != self.address);
-        if is_ambiguous || !survey.includes(self.me) {
+        if !survey.includes(self.me) {
             let address = &self.address;
             tracing::warn!(
                 "not bootstrapping: --servers does not list this server ({address}); list it, or \
                  add it to a cluster with `lockc members add {address}`"
             );
             return Ok(());
+        }
+        if servers.len() == 1 && survey.is_new() {
+            sleep(self.timeouts.reply + self.timeouts.election).await;
+            if let Some(cluster) = self.expected_in.get() {
+                tracing::warn!(
+                    "not bootstrapping: cluster {cluster} has a member at this address; replace \
+                     it with `lockc members remove` and `lockc members add`"
+                );
+                return Ok(());
+            }
         }
         let cluster = survey.form().await?;
         tracing::info!("bootstrapped cluster {cluster}");

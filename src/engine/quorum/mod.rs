@@ -106,6 +106,8 @@ struct Shared {
     raft_state: watch::Receiver<RaftState>,
     addresses: Addresses,
     admission: Admission,
+    /// The cluster of a server that has dialed another member at this address.
+    expected_in: SetOnce<ClusterId>,
     /// Set once the member takes part in consensus.
     consensus: Arc<SetOnce<Consensus>>,
     /// When another member last sent something as leader.
@@ -178,6 +180,7 @@ impl QuorumHandle {
             raft_state,
             addresses: addresses.clone(),
             admission: Admission::new(is_empty, &config.servers),
+            expected_in: SetOnce::new(),
             consensus: consensus.clone(),
             last_seen: watch::Sender::new(None),
             is_removed: AtomicBool::new(false),
@@ -289,7 +292,11 @@ impl QuorumHandle {
         let own = shared.belonging.borrow().as_ref().map(|it| it.cluster);
         shared.membership_loaded().await;
         match purpose {
-            Purpose::Member { to, .. } if to != shared.me => Some(Rejection::OtherMember),
+            Purpose::Member { to, cluster, .. } if to != shared.me => {
+                // The first one is enough.
+                let _ = shared.expected_in.set(cluster);
+                Some(Rejection::OtherMember)
+            }
             Purpose::Member { cluster, .. } if Some(cluster) != own => {
                 Some(Rejection::OtherCluster)
             }

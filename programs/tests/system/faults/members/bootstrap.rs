@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use lockservice::administration::Survey;
-use lockservice::testkit::wait_until;
+use lockservice::testkit::{Proxy, wait_until};
 use lockservice::{Network, Servers, SystemNetwork};
 
 use super::cluster::{Cluster, TIMEOUT};
@@ -105,5 +105,24 @@ async fn a_cluster_of_one_serves_and_grows_to_three() {
     logs(&cluster, 0, "more members than --servers lists").await;
     cluster.wait_until_whole();
     cluster.kill(0);
+    cluster.remove_data(0);
+    bootstrap(&mut cluster, 0, &[0]).await;
+    logs(&cluster, 0, "has a member at this address").await;
     cluster.lockc(&["lock", "a"]).assert().code(1);
+}
+
+#[tokio::test]
+async fn a_cluster_of_one_is_not_initialized_through_a_load_balancer() {
+    let mut cluster = Cluster::new();
+    cluster.start(0).await;
+    let own = cluster.address(0);
+    let balancer = Proxy::start(own.parse().expect("an address"))
+        .await
+        .expect("it is free");
+    let init = ["--servers", &balancer.addr().to_string(), "members", "init"];
+    cluster.refused(&init, 1, "must list every member");
+    cluster
+        .lockc(&["--servers", &own, "members", "init"])
+        .assert()
+        .code(0);
 }
