@@ -5,6 +5,7 @@ pub(crate) mod group;
 pub(crate) mod load;
 pub(crate) mod one_sided;
 pub(crate) mod program;
+#[cfg(target_os = "linux")]
 pub(crate) mod terminal;
 pub(crate) mod traced;
 
