@@ -94,6 +94,8 @@ pub(super) async fn supervise(
         kill_at: None,
     };
     watch.brief_watchdog();
+    // This process may have been paused beyond the lease. From here on, the watchdog covers that.
+    watch.enforce();
     gate.open();
     loop {
         if let Some(ended) = watch.ended() {
