@@ -274,11 +274,11 @@ fn such_a_leader_is_also_replaced_while_a_connected_client_writes() {
         context.faults().set_firewall(leader, Firewall::Drop);
         context.act(HostAction::ResetPeer(leader));
         pass(SECOND / 10).await;
-        let writes = async { while writer.lock("busy").await.is_ok() {} };
+        let load = async { while writer.lock("busy").await.is_ok() {} };
         let newcomer = async { clerk(context).await.map(drop) };
         tokio::select! {
             biased;
-            () = writes => Err("a write failed".into()),
+            () = load => Err("a write failed".into()),
             served = within(6 * SECOND, "a new session", newcomer) => served,
         }
     });

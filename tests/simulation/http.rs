@@ -109,8 +109,8 @@ impl Client<'_> {
             pass(self.owners.hedge_delay).await;
             return Ok(());
         };
-        for _ in 0..self.rng.within(1..12) {
-            if self.context.is_over() || !self.take_turn(secret).await? {
+        for turn in 0..self.rng.within(1..12) {
+            if self.context.is_over() || !self.take_turn(secret, turn == 0).await? {
                 break;
             }
         }
@@ -121,27 +121,23 @@ impl Client<'_> {
     }
 
     /// Tries to acquire, hold and release a lock. Returns whether the session can be used again.
-    async fn take_turn(&mut self, secret: Secret) -> Result<bool, String> {
+    ///
+    /// Short waits can starve behind clerks, so only a patient client must be served.
+    async fn take_turn(&mut self, secret: Secret, is_patient: bool) -> Result<bool, String> {
         let name = lock_name(name(self.rng.within(0..self.owners.locks)));
         let mode = match self.rng.within(0..9) {
             0 => LockMode::Shared,
             1 => LockMode::Permits(NonZeroU32::MIN.saturating_add(1)),
             _ => LockMode::Exclusive,
         };
-        let sent = now();
-        let attempts = (0..self.rng.within(1..5)).map(|_| {
-            let wait = self.rng.pick(&[1, 50, 200, self.owners.lease_millis()]);
-            let (name, wait) = (name.clone(), self.rng.millis(0..wait));
-            let acquire = async move |client| {
-                let session = GatewaySession::new(&client, secret);
-                session.acquire(&name, mode, wait).await
-            };
-            self.send(acquire).boxed_local()
-        });
-        let token = match select_ok(attempts).map_ok(|(token, _)| token).await {
-            Ok(token) => token,
-            Err(GatewayError::Refused(Refusal::UnknownSession)) => return Ok(false),
-            Err(_) => return Ok(true),
+        let (sent, token) = loop {
+            let sent = now();
+            match self.acquire(secret, &name, mode, is_patient).await {
+                Ok(token) => break (sent, token),
+                Err(GatewayError::Refused(Refusal::UnknownSession)) => return Ok(false),
+                Err(_) if is_patient => pass(self.owners.hedge_delay).await,
+                Err(_) => return Ok(now() - sent < Duration::from_secs(1)),
+            }
         };
         self.context.note_owner_answer(self.number);
         let (model, until) = (self.context.model(), sent + self.owners.lease);
@@ -149,6 +145,32 @@ impl Client<'_> {
         self.hold(secret, &name, token, until).await?;
         model.given_up_over_http(&name, token);
         Ok(self.release(secret, &name, token).await)
+    }
+
+    /// Sends a few requests at once, and returns the first grant.
+    async fn acquire(
+        &mut self,
+        secret: Secret,
+        name: &LockName,
+        mode: LockMode,
+        is_patient: bool,
+    ) -> Result<Token, GatewayError> {
+        let copies = if is_patient { 1 } else { self.rng.within(1..5) };
+        let attempts = (0..copies).map(|_| {
+            let short = self.rng.pick(&[1, 50, 200, self.owners.lease_millis()]);
+            let wait = if is_patient {
+                Duration::from_hours(1)
+            } else {
+                self.rng.millis(0..short)
+            };
+            let name = name.clone();
+            let acquire = async move |client| {
+                let session = GatewaySession::new(&client, secret);
+                session.acquire(&name, mode, wait).await
+            };
+            self.send(acquire).boxed_local()
+        });
+        select_ok(attempts).map_ok(|(token, _)| token).await
     }
 
     /// Holds a lock for a while, and checks that renewals report it.
