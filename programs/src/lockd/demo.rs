@@ -47,7 +47,8 @@ fn failed(error: impl Into<clerk::Error>) -> DemoError {
     DemoError::Clerk(error.into())
 }
 
-/// Runs the demo. Its servers are gone when it returns, also after an error or a signal.
+/// Runs the demo. Its servers are gone when it returns, also after an error or a signal other than
+/// SIGKILL.
 pub(super) fn run() -> Exit {
     block_on("lockd", async {
         match run_until_signal().await {

@@ -119,7 +119,7 @@ pub(super) struct LimitOptions {
     ///
     /// It limits the room for locks and clients: new ones beyond it are refused, and held locks
     /// stay held. `auto` is the limit of the control group, `none` is no limit. With less than
-    /// 24MiB there is no room for locks. `lockd dev` divides it between its two servers.
+    /// 24MiB there is no room for locks. `lockd dev` divides it among its servers.
     #[arg(
         long,
         value_name = "SIZE",

@@ -216,7 +216,7 @@ async fn a_new_server_admits_only_the_hosts_of_its_list() {
         .start_with(0, &cluster.ca.server(HOSTS[0]), &options)
         .await;
     let covering = cluster.ca.issue("covering", |it| {
-        it.subject_alt_names = vec![san("*.lock.example")]
+        it.subject_alt_names = vec![san("*.lock.example")];
     });
     let certificates = certificates(&cluster.ca, "a.lock.example").into_iter();
     for (identity, is_listed) in certificates.chain([(covering, true)]) {
