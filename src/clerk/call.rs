@@ -31,17 +31,8 @@ use self::attempt_log::AttemptLog;
 use self::attempts::{Attempt, Attempts};
 use super::connection::Sent;
 use super::error::{AttemptError, AttemptReport, Unavailable};
-use super::server_list::ServerList;
+use super::server_list::{AttemptTimeouts, ServerList};
 use crate::service::{Answer, Refusal, Request, Resource};
-
-/// How long servers may take to answer.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct AttemptTimeouts {
-    /// How long a server may be silent before the next one is asked as well.
-    pub(super) hedge_delay: Duration,
-    /// How long it may be silent before it is asked again, on a new connection.
-    pub(super) attempt_timeout: Duration,
-}
 
 /// How long an operation may take.
 #[derive(Debug, Clone, Copy)]

@@ -13,13 +13,21 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::call::AttemptTimeouts;
 use super::clusters::Clusters;
 use super::connection::{Connection, Origin};
 use crate::config::{ATTEMPT_TIMEOUT, CALL_TIMEOUT, MAX_SERVERS};
 use crate::service::ServerStatus;
 use crate::transport::{Addr, Network, Servers};
 use crate::types::ClusterId;
+
+/// How long servers may take to answer.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct AttemptTimeouts {
+    /// How long a server may be silent before the next one is asked as well.
+    pub(super) hedge_delay: Duration,
+    /// How long it may be silent before it is asked again, on a new connection.
+    pub(super) attempt_timeout: Duration,
+}
 
 /// The servers of a clerk. Clones are the same list.
 #[derive(Debug, Clone)]

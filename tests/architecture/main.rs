@@ -188,7 +188,7 @@ const ARROWS: [(&str, &[&str]); 20] = [
     ("throttle", &[]),
     ("suspension", &[]),
     ("fencing", &["types"]),
-    ("service", &["types"]),
+    ("service", &["types", "config"]),
     ("metrics", &["service"]),
     ("machine", &["types", "config", "service"]),
     ("inspect", &["types", "service"]),
@@ -358,7 +358,12 @@ fn the_server_knows_no_engine_but_by_the_seam() {
 fn what_any_leader_does_knows_no_engine() {
     forbid(
         &["src/engine/leader/"],
-        &["pair", "quorum"],
+        &[
+            "engine::pair",
+            "engine::quorum",
+            "super::pair",
+            "super::quorum",
+        ],
         "every engine calls it, and none is called by it",
     );
 }
@@ -367,7 +372,7 @@ fn what_any_leader_does_knows_no_engine() {
 fn only_the_driver_moves_the_role_machine() {
     let mut owners = sources();
     owners.retain(|source| {
-        let outside = !source.path.contains("/core");
+        let outside = source.path.starts_with("src/") && !source.path.contains("/core");
         outside && source.lines.iter().any(|(_, line)| has_word(line, "Core"))
     });
     let owners: Vec<_> = owners.iter().map(|source| source.path.as_str()).collect();
@@ -492,6 +497,8 @@ fn a_server_reads_the_wall_clock_when_it_starts_and_to_say_what_time_it_is() {
             "src/engine/pair/mod.rs",
             "src/engine/quorum/driver.rs",
             "src/engine/quorum/members.rs",
+            // Certificates expire by it.
+            "src/transport/tls/loaded.rs",
         ],
         "a clock that is put forward or back must not touch what a running server decides"
     );

@@ -20,7 +20,7 @@ pub(in crate::lockc) struct CertOptions {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Create a CA, a server certificate for each host of --servers, and a client certificate
+    /// Create a CA, a certificate for each listed server, and a client certificate
     Init {
         /// Output directory
         dir: PathBuf,

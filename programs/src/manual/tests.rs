@@ -65,7 +65,7 @@ fn each_option_and_subcommand_of_the_help_is_in_the_man_page() {
 #[test]
 fn examples_keep_their_lines() {
     let page = &pages()["lockd.1"];
-    let example = "  lockd primary                        on 10.0.0.1";
+    let example = "  lockd demo                           show a failover, and exit";
     assert!(page.contains("\n.SH EXAMPLES\n.nf\n"), "{page}");
     assert!(page.contains(&format!("\n{example}\n")), "{page}");
 }

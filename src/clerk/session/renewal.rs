@@ -17,9 +17,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::LeasedSession;
 use super::life::Sent;
-use crate::clerk::call::{AskError, AttemptTimeouts};
+use crate::clerk::call::AskError;
 use crate::clerk::error::LossReason;
-use crate::clerk::server_list::ServerList;
+use crate::clerk::server_list::{AttemptTimeouts, ServerList};
 use crate::config::{MIN_RENEWAL_PAUSE, RENEWALS_IN_LEASE, WAITER_PROBE_INTERVAL};
 use crate::service::{Answer, InView, Notifications, Refusal, Request};
 

@@ -398,7 +398,7 @@ async fn a_server_that_cannot_bind_says_why_and_exits_with_69() {
         let line = second.line_with("cannot listen on").await;
         assert!(line.contains(&listen), "{line}");
         let is_taken = listen.ends_with("/a");
-        assert_eq!(line.contains("--listen names another"), is_taken, "{line}");
+        assert_eq!(line.contains("--listen sets another"), is_taken, "{line}");
         assert_eq!(second.exit_code().await, Some(69));
     }
 }
@@ -410,7 +410,7 @@ async fn a_server_of_a_pair_that_is_listed_with_other_than_two_says_so_and_exits
         for command in ["primary", "backup", "dev"] {
             let mut lockd = place.start(&[command, "--servers", listed]);
             let line = lockd.line_with("a pair must have two servers").await;
-            assert!(line.contains(&format!("names {count}: {listed}")), "{line}");
+            assert!(line.contains(&format!("has {count}: {listed}")), "{line}");
             assert_eq!(lockd.exit_code().await, Some(2));
         }
     }

@@ -53,7 +53,10 @@ pub(crate) enum DiskError {
         known: u32,
     },
     /// The directory has a file that is not of a server.
-    #[error("unexpected file in the data directory: {}; move it away, or use an empty directory", .path.display())]
+    #[error(
+        "unexpected file in the data directory: {}; move it away, or use an empty directory",
+        .path.display()
+    )]
     Foreign { path: PathBuf },
 }
 

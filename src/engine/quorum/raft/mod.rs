@@ -10,7 +10,6 @@ mod heartbeat;
 mod log_store;
 mod network;
 mod runtime;
-mod snapshot;
 mod state_machine;
 #[cfg(test)]
 mod tests;

@@ -1,5 +1,7 @@
 //! Sends the messages of openraft to other members.
 
+mod snapshot;
+
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::iter::once;
@@ -20,7 +22,6 @@ use tarpc::client::RpcError;
 use tokio::task::unconstrained;
 
 use super::acknowledged::Acknowledged;
-use super::snapshot;
 use super::types::{RaftVote, Types, body_of};
 use crate::config::MAX_PAYLOAD_BYTES;
 use crate::engine::quorum::disk::SnapshotFile;

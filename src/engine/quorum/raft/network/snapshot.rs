@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio::task::unconstrained;
 use tokio::time::timeout;
 
-use super::network::{RaftError, unreachable};
+use super::{RaftError, unreachable};
 use crate::engine::quorum::disk::{DiskError, SnapshotFile};
 use crate::engine::quorum::link::Link;
 use crate::engine::quorum::protocol::{Installed, SnapshotMeta, SnapshotPart, Vote};
