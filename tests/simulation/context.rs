@@ -255,9 +255,10 @@ impl Context {
         self.0.end.take()
     }
 
-    /// Waits until `holds` returns true. Errors after [`TIMEOUT`].
+    /// Waits until `holds` returns true. Errors after a few [`TIMEOUT`]s: between distant members,
+    /// one round through the queue of a lock can take half a minute.
     pub(crate) async fn wait(&self, what: &str, holds: impl Fn() -> bool) -> turmoil::Result {
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + 4 * TIMEOUT;
         while !holds() {
             if Instant::now() > deadline {
                 return Err(format!("waited in vain for {what}").into());
