@@ -81,7 +81,7 @@ def ask(method: str, path: str, session: str = "", timeout: float = 40, **parame
 def _seconds(duration: str | float) -> float:
     """Parses a duration such as 30, "500ms" or "1m 30s"."""
     units = {"ns|nanos": 1e-9, "[uµ]s": 1e-6, "ms|millis": 1e-3, "s|$": 1, "m": 60, "h": 3600}
-    ending = "(?:ec(?:ond)?|in(?:ute)?|(?:ou)?r)?s?"
+    ending = "(?:ec|econd|in(?:ute)?|(?:ou)?r)?s?"
     rest, total = str(duration).strip(), 0.0
     while True:
         for unit, factor in units.items():

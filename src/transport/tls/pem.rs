@@ -159,7 +159,10 @@ mod tests {
         ] {
             assert_eq!(count(format!("{odd}{ONE}{odd}")), Ok(3), "{odd:?}");
         }
-        assert_eq!(count([b"caf\xe9\n", ONE.as_bytes(), b"\0"].concat()), Ok(1));
+        assert_eq!(
+            count([b"entr\xe9\n", ONE.as_bytes(), b"\0"].concat()),
+            Ok(1)
+        );
     }
 
     #[test]

@@ -22,9 +22,9 @@ async fn the_configuration_and_the_policy_may_be_utf16() {
     for (name, text) in [
         (
             "lockd.toml",
-            "\u{feff}role = 'primary'\r\naccess = 'caf\u{e9}'\r\n",
+            "\u{feff}role = 'primary'\r\naccess = 'entr\u{e9}'\r\n",
         ),
-        ("caf\u{e9}", "\u{feff}[[identity]]\r\nname = 'a'\r\n"),
+        ("entr\u{e9}", "\u{feff}[[identity]]\r\nname = 'a'\r\n"),
     ] {
         let bytes: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         fs::write(place.path(name), bytes).expect("a file");
