@@ -136,7 +136,7 @@ impl Client<'_> {
                 Ok(token) => break (sent, token),
                 Err(GatewayError::Refused(Refusal::UnknownSession)) => return Ok(false),
                 Err(_) if is_patient => pass(self.owners.hedge_delay).await,
-                Err(_) => return Ok(now() - sent < Duration::from_secs(1)),
+                Err(_) => return Ok(now() < sent + Duration::from_secs(1)),
             }
         };
         self.context.note_owner_answer(self.number);
