@@ -1,5 +1,7 @@
 //! What happens to a command when `lockc run` or its watchdog dies.
 
+use std::time::Instant;
+
 use lockservice::testkit::wait_until;
 use rustix::process::{Signal, kill_process};
 
@@ -54,6 +56,35 @@ async fn when_lockc_is_killed_its_command_is_gone_before_the_lease_ends() {
                 "{name}"
             );
         }
+    }
+}
+
+#[tokio::test]
+async fn lockc_that_is_paused_beyond_its_lease_at_the_launch_starts_no_command() {
+    let fixture = Fixture::new().await;
+    let mut paused = Vec::new();
+    for round in 0..rounds(24, 200) {
+        let file = fixture.path(&round.to_string());
+        let script = format!(": > '{}'; sleep 1000", file.display());
+        let mut run = fixture.run(&format!("--lease 1s {round}"), &script);
+        // The moment lasts less than the pause of `wait_until`.
+        let start = Instant::now();
+        while children_of(run.pid()).len() < 2 && !run.has_ended() {
+            assert!(start.elapsed() < TIMEOUT, "no command is launched");
+            tokio::task::yield_now().await;
+        }
+        if !run.has_ended() {
+            run.send(Signal::STOP);
+            paused.push((round.to_string(), file, run));
+        }
+    }
+    assert!(!paused.is_empty());
+    for (name, file, mut run) in paused {
+        assert_eq!(fixture.code(&name, "true").await, Some(0));
+        let had_started = file.exists();
+        run.send(Signal::CONT);
+        wait_until("lockc exits", TIMEOUT, async || run.has_ended()).await;
+        assert_eq!(file.exists(), had_started, "it ran after the next holder");
     }
 }
 
