@@ -96,6 +96,10 @@ fn forbid(places: &[&str], words: &[&str], why: &str) {
         }
         checked += 1;
         for (number, line) in &source.lines {
+            // It names the feature, not the engine.
+            if line.trim() == r#"#[cfg(feature = "quorum")]"# {
+                continue;
+            }
             for word in words.iter().filter(|word| has_word(line, word)) {
                 let path = &source.path;
                 writeln!(found, "    {path}:{number}: `{word}`").expect("a string takes it");
@@ -358,12 +362,7 @@ fn the_server_knows_no_engine_but_by_the_seam() {
 fn what_any_leader_does_knows_no_engine() {
     forbid(
         &["src/engine/leader/"],
-        &[
-            "engine::pair",
-            "engine::quorum",
-            "super::pair",
-            "super::quorum",
-        ],
+        &["pair", "quorum"],
         "every engine calls it, and none is called by it",
     );
 }
