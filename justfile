@@ -86,14 +86,9 @@ book *ARGS:
 bench *FILTER:
     cargo bench --locked {{ FILTER }}
 
-# Measure the figures of docs/performance.md, and update its tables and pictures
-performance:
-    cargo bench --locked --features jemalloc --bench performance
-    cargo bench --locked --features jemalloc --bench performance -- publish
-
-# Compare a cluster with three members of etcd, and with the disk (see docs/performance.md)
-clusters:
-    cargo bench --locked --features jemalloc --bench performance -- clusters
+# Measure the figures of docs/performance.md, or one part such as `compare`
+performance *ARGS:
+    cargo bench --locked --features jemalloc --bench performance -- {{ ARGS }}
 
 # Upgrade servers of the last RELEASE to this build under load, and back (needs the git history)
 upgrade RELEASE="f754903":

@@ -1,7 +1,7 @@
-// Loads three members of etcd, and prints what was measured, as the clients of the references do.
-// Each client has a connection to the member that leads, and puts and deletes a key of its own.
+// Takes and frees locks in etcd, and prints what `lockc bench --json` would.
 //
-// Arguments: ADDRESS,ADDRESS,ADDRESS CLIENTS WARM_UP SECONDS
+// Arguments: ADDRESS,ADDRESS,ADDRESS CONNECTIONS TASKS WARM_UP SECONDS. Each connection goes to the
+// leader and has one lease, which its TASKS goroutines share. Each has a lock of its own.
 package main
 
 import (
@@ -18,44 +18,35 @@ import (
 	"go.etcd.io/etcd/clientv3"
 )
 
-type measurements struct {
-	Calls  int     `json:"calls_with_warm_up"`
-	Rate   float64 `json:"calls_per_second"`
-	P50us  float64 `json:"p50_us"`
-	P99us  float64 `json:"p99_us"`
-	P999us float64 `json:"p999_us"`
-}
-
-// What one client measured.
-type seen struct {
-	calls     int
-	latencies []time.Duration // without those of the warm-up
-}
-
 func main() {
-	addresses := strings.Split(os.Args[1], ",")
-	clients, err := strconv.Atoi(os.Args[2])
-	check(err)
-	leader := findLeader(addresses)
-	connections := make([]*clientv3.Client, clients)
-	for n := range connections {
-		connections[n] = connect(leader)
+	leader := findLeader(strings.Split(os.Args[1], ","))
+	connections, tasks := count(os.Args[2]), count(os.Args[3])
+	warmUp, span := seconds(os.Args[4]), seconds(os.Args[5])
+	results := make(chan []time.Duration)
+	begin := make(chan time.Time)
+	for n := 0; n < connections; n++ {
+		client := connect(leader)
+		// It needs no renewal, and does not expire during a later measurement.
+		lease, err := client.Grant(context.Background(), 24*60*60)
+		check(err)
+		for m := 0; m < tasks; m++ {
+			// As long as the names of `lockc bench`.
+			key := fmt.Sprintf("etcd-bench/%037d/%d/%d", os.Getpid(), n, m)
+			go func() {
+				from := <-begin
+				results <- call(client, lease.ID, key, from, from.Add(span))
+			}()
+		}
 	}
-	from := time.Now().Add(seconds(os.Args[3]))
-	until := from.Add(seconds(os.Args[4]))
-	results := make(chan seen)
-	for n, client := range connections {
-		go func(client *clientv3.Client, key string) {
-			results <- call(client, key, from, until)
-		}(client, fmt.Sprintf("etcd-bench/%d", n))
+	from := time.Now().Add(warmUp)
+	for n := 0; n < connections*tasks; n++ {
+		begin <- from
 	}
-	var all seen
-	for range connections {
-		one := <-results
-		all.calls += one.calls
-		all.latencies = append(all.latencies, one.latencies...)
+	var latencies []time.Duration
+	for n := 0; n < connections*tasks; n++ {
+		latencies = append(latencies, <-results...)
 	}
-	check(json.NewEncoder(os.Stdout).Encode(summary(all, until.Sub(from))))
+	report(latencies, span)
 }
 
 func findLeader(addresses []string) string {
@@ -81,39 +72,50 @@ func connect(address string) *clientv3.Client {
 	return client
 }
 
-func call(client *clientv3.Client, key string, from, until time.Time) seen {
-	var all seen
+// Returns the latencies of the calls that were answered between `from` and `until`.
+func call(
+	client *clientv3.Client, lease clientv3.LeaseID, key string, from, until time.Time,
+) (latencies []time.Duration) {
 	asked := time.Now()
-	for asked.Before(until) {
-		var err error
-		if all.calls%2 == 0 {
-			_, err = client.Put(context.Background(), key, "")
-		} else {
-			_, err = client.Delete(context.Background(), key)
-		}
+	ifCreatedAt := func(revision int64, then clientv3.Op) int64 {
+		created := clientv3.Compare(clientv3.CreateRevision(key), "=", revision)
+		reply, err := client.Txn(context.Background()).If(created).Then(then).Commit()
 		check(err)
+		if !reply.Succeeded {
+			log.Fatalf("%s has another holder", key)
+		}
 		answered := time.Now()
-		all.calls++
-		if !asked.Before(from) {
-			all.latencies = append(all.latencies, answered.Sub(asked))
+		if answered.After(from) && answered.Before(until) {
+			latencies = append(latencies, answered.Sub(asked))
 		}
 		asked = answered
+		return reply.Header.Revision
 	}
-	return all
+	for asked.Before(until) {
+		token := ifCreatedAt(0, clientv3.OpPut(key, "", clientv3.WithLease(lease)))
+		ifCreatedAt(token, clientv3.OpDelete(key))
+	}
+	return latencies
 }
 
-func summary(all seen, span time.Duration) measurements {
-	latencies := all.latencies
+func report(latencies []time.Duration, span time.Duration) {
 	sort.Slice(latencies, func(a, b int) bool { return latencies[a] < latencies[b] })
-	micros := func(quantile float64) float64 {
+	micros := func(percent int) int64 {
 		if len(latencies) == 0 {
 			return 0
 		}
-		at := int(quantile * float64(len(latencies)))
-		return float64(latencies[at].Nanoseconds()) / 1e3
+		return latencies[len(latencies)*percent/100].Microseconds()
 	}
-	rate := float64(len(latencies)) / span.Seconds()
-	return measurements{all.calls, rate, micros(0.5), micros(0.99), micros(0.999)}
+	check(json.NewEncoder(os.Stdout).Encode(map[string]any{
+		"calls_per_second": float64(len(latencies)) / span.Seconds(),
+		"latency_us":       map[string]int64{"p50": micros(50), "p99": micros(99)},
+	}))
+}
+
+func count(text string) int {
+	value, err := strconv.Atoi(text)
+	check(err)
+	return value
 }
 
 func seconds(text string) time.Duration {

@@ -1,241 +1,119 @@
-//! Measures, on real processes, the figures of `docs/performance.md`.
+//! Measures the figures of `docs/performance.md` on real processes. Linux only.
 //!
-//! `cargo bench --bench performance` measures everything but clusters, in about ten minutes; `--
-//! loads`, `-- clusters` and so on measure a part. The figures go to `target/performance/`, from
-//! which `-- publish` makes the tables and pictures of the documentation.
-
-#[path = "../../../benches/reference/mod.rs"]
-mod reference;
+//! `cargo bench --bench performance -- PART` measures one part, and prints each result as it comes.
+//! With `--test`, it only checks at a small scale that the part works.
 
 mod calls;
-mod certificates;
-mod child;
-mod clerks;
-mod clusters;
-mod comparison;
-mod etcd;
+mod compare;
+mod deployment;
 mod failover;
-mod handover;
-mod held;
-mod idle;
-mod load;
-mod loads;
-mod monitoring;
-mod owned;
-mod ownership;
-mod process_cluster;
-mod process_pair;
-mod publish;
-mod restart;
-mod results;
-mod tenants;
-mod tls;
-mod usage;
+mod fleet;
+mod process;
+mod state;
 
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use clap::{Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 
-use self::child::Child;
-use self::loads::LoadOptions;
-use self::results::Results;
+use self::deployment::Engine;
 
-/// Measures how quickly a pair answers, and what it costs.
+/// The longest wait for anything.
+const TIMEOUT: Duration = Duration::from_mins(2);
+
+/// What is measured if no part is named.
+const PARTS: &[&str] = &["compare", "failover", "state", "fleet"];
+
+/// Measures lockservice on real processes.
 #[derive(Debug, Parser)]
 struct Cli {
     #[command(subcommand)]
     part: Option<Part>,
-    /// How often to measure everything but failovers
-    #[arg(long, global = true, value_name = "N")]
-    runs: Option<usize>,
-    /// How long to measure each load, after a warm-up of half a second
-    #[arg(long, global = true, value_name = "S")]
-    seconds: Option<f64>,
-    /// Only check that everything works
-    #[arg(long, global = true)]
-    test: bool,
+    #[command(flatten)]
+    common: Common,
     // `cargo bench` passes this to every bench.
     #[arg(long, global = true, hide = true)]
     bench: bool,
 }
 
-#[derive(Debug, Clone, Subcommand)]
+#[derive(Debug, Args)]
+struct Common {
+    /// The engines to measure
+    #[arg(long, global = true, value_delimiter = ',')]
+    #[arg(default_value = "pair,cluster")]
+    engine: Vec<Engine>,
+    /// How often to repeat a comparison or a failover
+    #[arg(long, global = true, value_parser = clap::value_parser!(u32).range(1..))]
+    runs: Option<u32>,
+    /// Only check at a small scale that everything works
+    #[arg(long, global = true)]
+    test: bool,
+}
+
+impl Common {
+    const fn scale<T: Copy>(&self, full: T, small: T) -> T {
+        if self.test { small } else { full }
+    }
+
+    fn runs(&self, full: u32) -> u32 {
+        self.runs.unwrap_or_else(|| self.scale(full, 1))
+    }
+}
+
+#[derive(Debug, Subcommand)]
 enum Part {
-    /// Throughput, latency and CPU time, beside the references
-    Loads(LoadOptions),
-    /// What a million held locks cost
-    Held,
-    /// The memory of owned locks and of waiters
-    Owned,
-    /// Owned calls relative to unowned ones
-    Ownership,
-    /// Calls with TLS relative to those without
-    Tls,
-    /// What an identity costs another while it exceeds its quota
-    Tenants,
-    /// Calls to a pair whose metrics are read, relative to one without
-    Monitoring,
-    /// How a restarted server rejoins while a million locks are held
-    Restart,
-    /// What idle clerks cost
-    Clerks,
-    /// What an idle pair costs
-    Idle,
-    /// How long a released lock takes to reach the next waiter
-    Handover,
-    /// How long a failover takes
-    Failover,
-    /// A cluster beside etcd, and beside the disk
-    Clusters,
-    /// Make the tables and pictures of the documentation from what was measured
-    Publish,
-    #[command(subcommand, hide = true)]
-    Child(Child),
+    /// Throughput, latency and CPU time against Redis, etcd and another release
+    Compare(compare::Options),
+    /// How long one client waits when the leader fails
+    Failover(failover::Options),
+    /// Memory, disk writes and restart time with many locks
+    State(state::Options),
+    /// Thousands of holders through failovers, overload and mass expiry
+    Fleet(fleet::Options),
+    #[command(hide = true)]
+    Holders,
 }
 
-/// Everything that is measured by default.
-const ALL_PARTS: [Part; 12] = [
-    Part::Loads(LoadOptions::all()),
-    Part::Held,
-    Part::Owned,
-    Part::Ownership,
-    Part::Tls,
-    Part::Tenants,
-    Part::Monitoring,
-    Part::Restart,
-    Part::Clerks,
-    Part::Idle,
-    Part::Handover,
-    Part::Failover,
-];
-
-/// How much to measure, and where to keep it.
-#[derive(Clone)]
-struct Scale {
-    results: Results,
-    /// Where the documents are.
-    source: PathBuf,
-    /// Where the published documents go.
-    sink: PathBuf,
-    runs: usize,
-    warm_up: Duration,
-    seconds: f64,
-    locks: u64,
-    /// How much log a member misses.
-    missed_bytes: u64,
-    owned: u64,
-    waiters: u64,
-    clerks: usize,
-    /// How often the noisy identity makes ten calls.
-    noise: Duration,
-    idle: Duration,
-    kills: usize,
-    ends: usize,
-    stops: usize,
-}
-
-impl Scale {
-    fn whole() -> Self {
-        let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent();
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        Self {
-            results: Results::new(target.expect("a target folder").join("performance")),
-            sink: source.clone(),
-            source,
-            runs: 5,
-            warm_up: Duration::from_millis(500),
-            seconds: 1.0,
-            locks: 1_000_000,
-            missed_bytes: 1 << 30,
-            owned: 100_000,
-            waiters: 10_000,
-            clerks: 5_000,
-            noise: Duration::from_millis(2),
-            idle: Duration::from_secs(10),
-            kills: 40,
-            ends: 40,
-            stops: 5,
-        }
-    }
-
-    /// Enough to check that everything works.
-    fn small() -> Self {
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("performance");
-        Self {
-            results: Results::new(folder.clone()),
-            sink: folder,
-            runs: 1,
-            warm_up: Duration::from_millis(10),
-            seconds: 0.03,
-            locks: 5_000,
-            missed_bytes: 1 << 20,
-            owned: 1_000,
-            waiters: 300,
-            clerks: 50,
-            noise: Duration::from_millis(100),
-            idle: Duration::from_millis(200),
-            kills: 1,
-            ends: 1,
-            stops: 0,
-            ..Self::whole()
-        }
-    }
-
-    fn duration(&self) -> Duration {
-        Duration::from_secs_f64(self.seconds)
-    }
-}
-
-fn main() {
-    let cli = Cli::parse();
-    let usual = if cli.test {
-        Scale::small()
-    } else {
-        Scale::whole()
-    };
-    let scale = Scale {
-        runs: cli.runs.unwrap_or(usual.runs),
-        seconds: cli.seconds.unwrap_or(usual.seconds),
-        ..usual
-    };
-    match cli.part {
-        Some(Part::Child(child)) => child::run(child),
-        Some(part) => run_part(&scale, part),
+#[tokio::main(flavor = "current_thread")]
+async fn main() {
+    let Cli { part, common, .. } = Cli::parse();
+    match part {
+        Some(Part::Compare(options)) => compare::measure(&common, &options).await,
+        Some(Part::Failover(options)) => failover::measure(&common, &options).await,
+        Some(Part::State(options)) => state::measure(&common, &options).await,
+        Some(Part::Fleet(options)) => fleet::measure(&common, &options).await,
+        Some(Part::Holders) => fleet::holders::serve().await,
         None => {
-            for part in ALL_PARTS {
-                run_part(&scale, part);
-            }
-            if cli.test {
-                run_part(&scale, Part::Clusters);
-                run_part(&scale, Part::Publish);
+            for part in PARTS {
+                let mut command = process::command(process::this_program());
+                process::run(command.args(std::env::args_os().skip(1)).arg(part));
             }
         }
     }
 }
 
-fn run_part(scale: &Scale, part: Part) {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .expect("a runtime");
-    runtime.block_on(async {
-        match part {
-            Part::Loads(options) => loads::measure(scale, &options).await,
-            Part::Held => held::measure(scale).await,
-            Part::Owned => owned::measure(scale).await,
-            Part::Ownership => ownership::measure(scale).await,
-            Part::Tls => tls::measure(scale).await,
-            Part::Tenants => tenants::measure(scale).await,
-            Part::Monitoring => monitoring::measure(scale).await,
-            Part::Restart => restart::measure(scale).await,
-            Part::Clerks => clerks::measure(scale).await,
-            Part::Idle => idle::measure(scale).await,
-            Part::Handover => handover::measure(scale).await,
-            Part::Failover => failover::measure(scale).await,
-            Part::Clusters => clusters::measure(scale).await,
-            Part::Publish => publish::publish(&scale.results, &scale.source, &scale.sink),
-            Part::Child(_) => unreachable!("it was taken care of"),
+/// Waits until `find` returns something. It asks seldom, so that servers hardly notice.
+async fn wait_for<T>(what: &str, mut find: impl AsyncFnMut() -> Option<T>) -> T {
+    let begun = Instant::now();
+    loop {
+        if let Some(found) = find().await {
+            return found;
         }
-    });
+        assert!(begun.elapsed() < TIMEOUT, "timed out waiting for {what}");
+        tokio::time::sleep(Duration::from_millis(25)).await;
+    }
+}
+
+/// The minimum, median and maximum.
+fn spread(values: impl IntoIterator<Item = f64>) -> [f64; 3] {
+    let mut values: Vec<_> = values.into_iter().collect();
+    values.sort_by(f64::total_cmp);
+    let last = values.len() - 1;
+    let median = values[last / 2].midpoint(values[last.div_ceil(2)]);
+    [values[0], median, values[last]]
+}
+
+/// How a value is spelled on the command line.
+fn name(value: &impl clap::ValueEnum) -> String {
+    let value = value.to_possible_value().expect("none is skipped");
+    value.get_name().to_owned()
 }

@@ -1,0 +1,82 @@
+//! Runs a client program, and measures it and its servers in the same way for every system.
+
+use std::fmt;
+use std::process::{Command, Stdio};
+use std::str::FromStr;
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::time::{sleep, timeout};
+
+use crate::TIMEOUT;
+use crate::process::CpuMeter;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Load {
+    /// On each connection. A task has one call in flight.
+    pub(super) tasks: u32,
+    pub(super) connections: u32,
+}
+
+impl fmt::Display for Load {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} x {}", self.tasks, self.connections)
+    }
+}
+
+impl FromStr for Load {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.split_once('x').map(|(a, b)| (a.parse(), b.parse())) {
+            Some((Ok(tasks @ 1..), Ok(connections @ 1..))) => Ok(Self { tasks, connections }),
+            _ => Err("expected TASKSxCONNECTIONS, such as 64x1"),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Figures {
+    pub(super) calls_per_second: f64,
+    pub(super) p50_us: f64,
+    pub(super) p99_us: f64,
+    /// Per call, of all servers together.
+    pub(super) server_cpu_us: f64,
+    pub(super) client_cpu_us: f64,
+}
+
+/// How long a client calls.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Span {
+    pub(super) warm_up: Duration,
+    pub(super) measured: Duration,
+}
+
+impl Span {
+    /// Runs a client that calls for this span, and then prints what `lockc bench --json` does.
+    pub(super) async fn run(self, client: Command, servers: Vec<u32>) -> Figures {
+        let mut client = tokio::process::Command::from(client);
+        let client = client.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        let client = client.expect("the client starts");
+        // The client connects first, so its span begins and ends a little later than this one.
+        sleep(self.warm_up).await;
+        let meters = [CpuMeter::start(servers), CpuMeter::start(client.id())];
+        sleep(self.measured).await;
+        let [server_cores, client_cores] = meters.map(|it| it.cores());
+
+        let output = timeout(TIMEOUT, client.wait_with_output()).await;
+        let output = output.expect("the client ends").expect("its output");
+        let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        let failed = report["failed"].as_u64().unwrap_or(0);
+        assert!(report.is_object() && failed == 0, "{output:?}");
+        let number = |value: &Value| value.as_f64().expect("a number");
+        let calls_per_second = number(&report["calls_per_second"]);
+        Figures {
+            calls_per_second,
+            p50_us: number(&report["latency_us"]["p50"]),
+            p99_us: number(&report["latency_us"]["p99"]),
+            server_cpu_us: server_cores * 1e6 / calls_per_second,
+            client_cpu_us: client_cores * 1e6 / calls_per_second,
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Fails the leader of a fleet again and again, and counts lost locks and dials.
+
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+
+use super::hosts::Fleet;
+use super::{Setup, network, terms};
+use crate::deployment::{Fault, port};
+use crate::name;
+use crate::process::CpuMeter;
+
+/// Dials are counted until all holders have renewed, and then until there was none for this long,
+const QUIET: Duration = Duration::from_secs(1);
+
+/// or until this long after the fault.
+const DIAL_WINDOW: Duration = Duration::from_secs(13);
+
+pub(super) async fn measure(setup: &Setup, mut fleet: Fleet, faults: &[Fault], runs: u32) -> Fleet {
+    let (at_first, spare_at_first) = connections(&fleet).await;
+    let tolerance = setup.holders / 20;
+    let mut is_intact = true;
+    for fault in faults {
+        for run in 0..runs {
+            // Holders that stayed with a follower, or kept a connection to one, have it easier.
+            let (at_leader, spare) = connections(&fleet).await;
+            let is_easier = at_leader + tolerance < at_first || spare > spare_at_first + tolerance;
+            if is_easier || !is_intact {
+                println!("{setup}: starting anew, {at_leader} + {spare} connections");
+                drop(fleet);
+                fleet = Fleet::start(setup).await;
+            }
+            // Holders that connected together renew together. Each run hits another phase.
+            sleep(setup.renewal_period() * run / runs).await;
+            is_intact = fail_over(setup, &mut fleet, *fault).await;
+        }
+    }
+    fleet
+}
+
+/// The holders' connections to the leader, and to the other servers.
+async fn connections(fleet: &Fleet) -> (usize, usize) {
+    network::connections(port(&fleet.deployment.leader_first().await.addresses()[0]))
+}
+
+/// Returns whether all locks are still held.
+async fn fail_over(setup: &Setup, fleet: &mut Fleet, fault: Fault) -> bool {
+    let (at_leader, spare) = connections(fleet).await;
+    let (leader, before) = fleet.deployment.leader().await;
+    let mut survivors = fleet.deployment.pids();
+    survivors.remove(leader);
+    let meters = [CpuMeter::start(survivors), CpuMeter::start(fleet.pids())];
+    let (dials, failed) = (fleet.dials(), Instant::now());
+
+    let silent_since = fleet.deployment.fail(leader, fault).await;
+    let margin = fleet.wait_renewed(silent_since).await.margin;
+    let renewed_after = failed.elapsed();
+    let [server_cpu, clerk_cpu] = meters.map(|it| it.used());
+    wait_quiet(fleet, failed + DIAL_WINDOW).await;
+
+    let lost = fleet.wait_renewed(silent_since).await.lost;
+    let (_, after) = fleet.deployment.leader().await;
+    let missing = (setup.holders as u64).saturating_sub(after.locks);
+    println!(
+        "{setup}, {}: {lost} lost, {missing} by the servers' count; {:.2} dials per clerk; renewed \
+         within {renewed_after:.1?}, at least {:.1?} of a lease left; CPU {server_cpu:.1?} \
+         servers, {clerk_cpu:.1?} clerks; {at_leader} connections to the victim, {spare} to \
+         others; {}",
+        name(&fault),
+        (fleet.dials() - dials) / setup.holders as f64,
+        margin.unwrap_or_default(),
+        terms(&before, &after),
+    );
+    fleet.deployment.restart(leader).await;
+    lost == 0 && missing == 0
+}
+
+async fn wait_quiet(fleet: &Fleet, deadline: Instant) {
+    let mut dials = 0.0;
+    while fleet.dials() > dials && Instant::now() < deadline {
+        dials = fleet.dials();
+        sleep(QUIET).await;
+    }
+}

@@ -1,0 +1,198 @@
+//! Measures thousands of clerks that hold one lock each: what they cost, and whether they keep
+//! their locks when the leader fails or too many others arrive.
+
+mod failover;
+pub(crate) mod holders;
+mod hosts;
+mod network;
+mod sessions;
+
+use std::fmt;
+use std::time::{Duration, Instant, SystemTime};
+
+use lockservice::config::{LEASE, RENEWALS_IN_LEASE};
+use lockservice::service::ServerStatus;
+use tokio::time::sleep;
+
+use self::hosts::{CLERKS_PER_HOST, Fleet};
+use crate::calls::Bystander;
+use crate::deployment::{Fault, Plan};
+use crate::process::{CpuMeter, resident_bytes};
+use crate::{Common, name, wait_for};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// What to measure
+    #[arg(long, value_delimiter = ',')]
+    #[arg(default_value = "cost,failover,expiry,max-clients,max-connections,sessions")]
+    only: Vec<Scenario>,
+    /// What happens to the leader in `failover`
+    #[arg(long, value_delimiter = ',', default_value = "kill,hang,term")]
+    fault: Vec<Fault>,
+    /// How many clerks hold a lock [default: 10,000]
+    #[arg(long)]
+    holders: Option<usize>,
+    /// Use TLS
+    #[arg(long)]
+    tls: bool,
+    /// The lease of the holders [default: 10s, and 30s with TLS]
+    #[arg(long, value_parser = humantime::parse_duration)]
+    lease: Option<Duration>,
+    #[arg(long, hide = true)]
+    isolated: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Scenario {
+    /// Memory and CPU time per holder
+    Cost,
+    /// The leader fails
+    Failover,
+    /// All holders die at once
+    Expiry,
+    /// Twice as many clients as the limit of sessions admits
+    MaxClients,
+    /// Twice as many clients as the limit of a server's connections admits
+    MaxConnections,
+    /// A failover of as many sessions, and of ten times as many, over shared connections
+    Sessions,
+}
+
+#[derive(Clone)]
+struct Setup {
+    plan: Plan,
+    holders: usize,
+    lease: Duration,
+}
+
+impl Setup {
+    fn renewal_period(&self) -> Duration {
+        self.lease / RENEWALS_IN_LEASE
+    }
+}
+
+impl fmt::Display for Setup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (engine, holders, lease) = (name(&self.plan.engine), self.holders, self.lease);
+        let tls = if self.plan.has_tls { " with TLS" } else { "" };
+        write!(f, "{engine}{tls}, {holders} holders, lease {lease:?}")
+    }
+}
+
+pub(crate) async fn measure(common: &Common, options: &Options) {
+    if !options.isolated {
+        return network::run_isolated();
+    }
+    network::set_up();
+    let lease = if options.tls { LEASE * 3 } else { LEASE };
+    let (holders, lease) = common.scale((10_000, lease), (24, LEASE / 2));
+    for &engine in &common.engine {
+        let setup = Setup {
+            plan: Plan {
+                host: network::SERVERS,
+                has_tls: options.tls,
+                ..Plan::new(engine)
+            },
+            holders: options.holders.unwrap_or(holders),
+            lease: options.lease.unwrap_or(lease),
+        };
+        Box::pin(run_scenarios(&setup, options, common.runs(5))).await;
+    }
+}
+
+async fn run_scenarios(setup: &Setup, options: &Options, runs: u32) {
+    let wants = |scenario| options.only.contains(&scenario);
+    let sharing_a_fleet = [Scenario::Cost, Scenario::Failover, Scenario::Expiry];
+    if sharing_a_fleet.into_iter().any(wants) {
+        let mut fleet = Fleet::start(setup).await;
+        if wants(Scenario::Cost) {
+            cost(setup, &fleet).await;
+        }
+        if wants(Scenario::Failover) {
+            fleet = failover::measure(setup, fleet, &options.fault, runs).await;
+        }
+        if wants(Scenario::Expiry) {
+            expiry(setup, fleet).await;
+        }
+    }
+    if wants(Scenario::MaxClients) {
+        overload(setup, &format!("--max-clients={}", setup.holders)).await;
+    }
+    if wants(Scenario::MaxConnections) {
+        overload(setup, &format!("--max-connections={}", setup.holders)).await;
+    }
+    if wants(Scenario::Sessions) {
+        for factor in [1, 10] {
+            let mut setup = setup.clone();
+            setup.holders *= factor;
+            sessions::measure(setup).await;
+        }
+    }
+}
+
+async fn cost(setup: &Setup, fleet: &Fleet) {
+    let (leader, status) = fleet.deployment.leader().await;
+    let pid = fleet.deployment.pids()[leader];
+    let meters = [CpuMeter::start([pid]), CpuMeter::start(fleet.pids())];
+    sleep(setup.renewal_period()).await;
+    let holders = setup.holders as f64;
+    let [at_leader, at_clerk] = meters.map(|it| it.cores() * 1e6 / holders);
+    println!(
+        "{setup}, per holder: {:.1} sessions; {:.1} KiB at the leader; CPU per second \
+         {at_leader:.1} us at the leader, {at_clerk:.1} us at the clerk",
+        status.clients as f64 / holders,
+        (resident_bytes(pid) - fleet.empty_bytes[leader]) / 1024.0 / holders,
+    );
+}
+
+async fn expiry(setup: &Setup, mut fleet: Fleet) {
+    let (_, before) = fleet.deployment.leader().await;
+    let bystander = Bystander::start(fleet.deployment.clerk().await).await;
+    let killed = Instant::now();
+    fleet.kill_holders();
+    let after = wait_for("the expiry of all locks", async || {
+        let (_, status) = fleet.deployment.leader().await;
+        // The bystander may hold one.
+        (status.locks <= 1).then_some(status)
+    })
+    .await;
+    println!(
+        "{setup}, all die: {} locks freed after {:.1?}; {}; a bystander's slowest call took {:.1?}",
+        before.locks,
+        killed.elapsed(),
+        terms(&before, &after),
+        bystander.slowest_call().await,
+    );
+}
+
+/// Fills servers whose `limit` admits `setup.holders` to a third. Then the rest of twice that
+/// number arrives at once.
+async fn overload(setup: &Setup, limit: &str) {
+    let mut early = setup.clone();
+    early.holders /= 3;
+    early.plan.options.push(limit.to_owned());
+    let mut fleet = Fleet::start(&early).await;
+    let newcomers = 2 * setup.holders - early.holders;
+    let arrived = fleet.arrive(newcomers, CLERKS_PER_HOST).await;
+    let all = fleet.wait_renewed(SystemTime::now()).await;
+    // Makes room for the connection that asks. The locks outlive their holders.
+    fleet.kill_holders();
+    println!(
+        "{early}, {limit}: of {newcomers} newcomers {} were admitted, errors {:?}; {} locks lost, \
+         {} held, {} by the servers' count",
+        arrived.held + arrived.lost,
+        arrived.errors,
+        all.lost,
+        all.held,
+        fleet.deployment.leader().await.1.locks,
+    );
+}
+
+fn terms(before: &ServerStatus, after: &ServerStatus) -> String {
+    let [before, after] = [before, after].map(|status| match (status.member, status.view) {
+        (Some(member), _) => format!("term {}", member.term),
+        (None, Some(view)) => format!("view {view}"),
+        (None, None) => unreachable!("a leader has a term or a view"),
+    });
+    format!("{before} to {after}")
+}

@@ -1,0 +1,150 @@
+//! Takes more sessions through a failover than a process has descriptors, over shared connections.
+//!
+//! Each session makes the requests of a clerk: it acquires a lock and polls. At the new leader it
+//! renews, reads what it holds, and polls again.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use lockservice::config::MAX_FRAME_BYTES;
+use lockservice::rpc::{Purpose, client_transport, dial, unhurried};
+use lockservice::service::{
+    AcquireOptions, Acquired, CallId, HoldingState, LockMode, LockServiceClient, Refusal, Revision,
+    SessionTerms,
+};
+use lockservice::types::{ClientId, Lease, Seq, SessionId, View};
+use tarpc::client::{Config, RpcError};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::{Setup, terms};
+use crate::TIMEOUT;
+use crate::deployment::{Deployment, Fault};
+use crate::process::{CpuMeter, resident_bytes};
+
+/// Half of the calls that a connection may have in flight.
+const SESSIONS_PER_CONNECTION: usize = 500;
+
+pub(super) async fn measure(mut setup: Setup) {
+    let count = setup.holders;
+    let limit = format!("--max-clients={}", 2 * count);
+    setup.plan.options.push(limit);
+    let mut deployment = setup.plan.clone().start().await;
+    let (leader, before) = deployment.leader().await;
+    let mut survivors = deployment.pids();
+    let victim = survivors.remove(leader);
+    let empty = resident_bytes(victim);
+    let sessions = open_all(&deployment, &setup).await;
+    sleep(setup.renewal_period()).await;
+    let kib = (resident_bytes(victim) - empty) / 1024.0 / count as f64;
+
+    let (cpu, killed) = (CpuMeter::start(survivors), Instant::now());
+    deployment.fail(leader, Fault::Kill).await;
+    let connections = connect(&deployment, count).await;
+    let resuming: JoinSet<_> = (sessions.into_iter().zip(connections.iter().cycle()))
+        .map(|(session, server)| session.resume(server.clone()))
+        .collect();
+    let lost = count - resuming.join_all().await.into_iter().flatten().count();
+    let (elapsed, cpu) = (killed.elapsed(), cpu.used());
+    let (_, after) = deployment.leader().await;
+    println!(
+        "{setup}, shared connections: {lost} lost, {} by the servers' count; resumed within \
+         {elapsed:.1?}; per session {:.0} us of server CPU for that, and {kib:.1} KiB; {}",
+        (count as u64).saturating_sub(after.locks),
+        cpu.as_secs_f64() * 1e6 / count as f64,
+        terms(&before, &after),
+    );
+}
+
+async fn open_all(deployment: &Deployment, setup: &Setup) -> Vec<Session> {
+    let terms = SessionTerms::nameless(Lease::new(setup.lease).expect("a valid lease"));
+    let mut sessions = Vec::new();
+    let connections = connect(deployment, setup.holders).await;
+    // Each round waits behind the polls of all earlier sessions, so there must be few rounds.
+    for servers in connections.chunks(8) {
+        let numbers = (sessions.len()..setup.holders).take(servers.len() * SESSIONS_PER_CONNECTION);
+        let opening: JoinSet<_> = (numbers.zip(servers.iter().cycle()))
+            .map(|(number, server)| Session::open(server.clone(), terms.clone(), number))
+            .collect();
+        sessions.extend(opening.join_all().await);
+    }
+    sessions
+}
+
+/// Opens enough connections to the leader for `sessions`.
+async fn connect(deployment: &Deployment, sessions: usize) -> Vec<LockServiceClient> {
+    let leader = &deployment.servers.addresses()[deployment.leader().await.0];
+    let connect = async |_| {
+        let stream = dial(&*deployment.network, leader, Purpose::Client).await;
+        let transport = client_transport(stream.expect("a connection"), MAX_FRAME_BYTES);
+        LockServiceClient::new(Config::default(), transport).spawn()
+    };
+    join_all((0..sessions.div_ceil(SESSIONS_PER_CONNECTION)).map(connect)).await
+}
+
+#[derive(Clone, Copy)]
+struct Session {
+    client: ClientId,
+    id: SessionId,
+}
+
+impl Session {
+    async fn open(server: LockServiceClient, terms: Arc<SessionTerms>, number: usize) -> Self {
+        let client = ClientId::from_u128(fastrand::u128(..));
+        let opened = retry(|| server.open_session(unhurried(), client, Some(terms.clone()))).await;
+        let opened = opened.expect("a session");
+        let id = opened.session;
+        let call = CallId {
+            client,
+            session: id,
+            seq: Seq(0),
+            first_incomplete: Seq(0),
+        };
+        let acquired = retry(|| {
+            let options = AcquireOptions {
+                mode: LockMode::Exclusive,
+                waits: false,
+            };
+            server.acquire(unhurried(), call, format!("fleet/{number}"), options)
+        });
+        assert!(matches!(acquired.await, Some(Acquired::Granted(_))));
+        let session = Self { client, id };
+        tokio::spawn(session.poll(server, Revision::default(), opened.view));
+        session
+    }
+
+    /// Returns `None` if the lock is lost.
+    async fn resume(self, server: LockServiceClient) -> Option<()> {
+        retry(|| server.keep_alive(unhurried(), self.client, self.id)).await?;
+        let found = retry(|| server.holdings(unhurried(), self.client, self.id, Seq(0))).await?;
+        tokio::spawn(self.poll(server, found.answer.through, found.view));
+        let lock = found.answer.holdings.first()?;
+        matches!(lock.state, HoldingState::Held { .. }).then_some(())
+    }
+
+    /// Polls until the connection or the session ends.
+    async fn poll(self, server: LockServiceClient, mut since: Revision, mut view: View) {
+        let Self { client, id } = self;
+        while let Some(news) = retry(|| server.poll(unhurried(), client, id, since, view)).await {
+            (since, view) = (news.answer.through, news.view);
+        }
+    }
+}
+
+/// Repeats a request with backoff while the refusal is temporary.
+async fn retry<T, F>(request: impl Fn() -> F) -> Option<T>
+where
+    F: Future<Output = Result<Result<T, Refusal>, RpcError>>,
+{
+    let mut backoff = Duration::from_millis(100);
+    while backoff < TIMEOUT {
+        match request().await.ok()? {
+            Err(Refusal::NotReady | Refusal::Interrupted | Refusal::Overloaded(_)) => {}
+            answer => return answer.ok(),
+        }
+        sleep(backoff.mul_f64(0.5 + fastrand::f64())).await;
+        backoff *= 2;
+    }
+    None
+}

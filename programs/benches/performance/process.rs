@@ -1,0 +1,119 @@
+//! Starts child processes that end with this one, and reads from the kernel what they use.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use lockservice::testkit::Process;
+use tempfile::TempDir;
+
+/// A directory on the disk of the build: the usual temporary one may be in memory.
+pub(crate) const SCRATCH: &str = env!("CARGO_TARGET_TMPDIR");
+
+pub(crate) fn directory() -> TempDir {
+    TempDir::new_in(SCRATCH).expect("a directory")
+}
+
+pub(crate) fn this_program() -> PathBuf {
+    std::env::current_exe().expect("the path of this program")
+}
+
+/// A command that the kernel kills when this thread ends, however it ends.
+pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new("setpriv");
+    command.arg("--pdeathsig=KILL").arg(program);
+    command
+}
+
+/// Starts a server, whose log is shown after a panic.
+pub(crate) fn start(name: &str, command: &Command, directory: &Path) -> Process {
+    let (program, log) = (command.get_program(), directory.join(format!("{name}.log")));
+    Process::start(name, program.as_ref(), command.get_args(), log).expect("setpriv is installed")
+}
+
+/// Runs a command that must succeed.
+pub(crate) fn run(command: &mut Command) {
+    let status = command.status().expect("the program is installed");
+    assert!(status.success(), "{command:?}: {status}");
+}
+
+/// Returns what a command prints, or why it failed.
+pub(crate) fn output(command: &mut Command) -> Result<String, String> {
+    let output = command
+        .output()
+        .map_err(|it| format!("{command:?}: {it}"))?;
+    let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
+    if output.status.success() {
+        Ok(text(&output.stdout))
+    } else {
+        Err(text(&output.stderr))
+    }
+}
+
+/// Measures the CPU time of some processes from now on, with a resolution of 10 ms.
+pub(crate) struct CpuMeter {
+    pids: Vec<u32>,
+    before: Duration,
+    since: Instant,
+}
+
+impl CpuMeter {
+    pub(crate) fn start(pids: impl IntoIterator<Item = u32>) -> Self {
+        let pids: Vec<_> = pids.into_iter().collect();
+        Self {
+            before: pids.iter().copied().map(cpu_time).sum(),
+            since: Instant::now(),
+            pids,
+        }
+    }
+
+    pub(crate) fn used(&self) -> Duration {
+        let now: Duration = self.pids.iter().copied().map(cpu_time).sum();
+        now.saturating_sub(self.before)
+    }
+
+    /// How many cores they have kept busy, on average.
+    pub(crate) fn cores(&self) -> f64 {
+        self.used().div_duration_f64(self.since.elapsed())
+    }
+}
+
+fn cpu_time(pid: u32) -> Duration {
+    let stat = read(pid, "stat");
+    let (_, after_name) = stat.rsplit_once(") ").expect("a name in parentheses");
+    let user_and_system = after_name.split(' ').skip(11).take(2);
+    let ticks: f64 = user_and_system.map(number).sum();
+    Duration::from_secs_f64(ticks / rustix::param::clock_ticks_per_second() as f64)
+}
+
+pub(crate) fn resident_bytes(pid: u32) -> f64 {
+    field(&read(pid, "status"), "VmRSS:", 0) * 1024.0
+}
+
+/// How much the process has sent to the disk.
+pub(crate) fn written_bytes(pid: u32) -> f64 {
+    field(&read(pid, "io"), "write_bytes:", 0)
+}
+
+/// How many TCP connections were attempted in the network namespace of the process.
+pub(crate) fn dials(pid: u32) -> f64 {
+    const ACTIVE_OPENS: usize = 4;
+    field(&read(pid, "net/snmp"), "Tcp:", ACTIVE_OPENS)
+}
+
+pub(crate) fn read(pid: u32, file: &str) -> String {
+    fs::read_to_string(format!("/proc/{pid}/{file}")).expect("a running process on Linux")
+}
+
+/// A column of the last line that starts with `label`.
+fn field(text: &str, label: &str, column: usize) -> f64 {
+    let line = text.lines().rev().find_map(|it| it.strip_prefix(label));
+    let word = line.and_then(|it| it.split_whitespace().nth(column));
+    number(word.expect("a field that Linux reports"))
+}
+
+fn number(word: &str) -> f64 {
+    word.parse().expect("a number")
+}
