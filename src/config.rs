@@ -155,7 +155,8 @@ pub const LOOK_UP_AGAIN: Duration = Duration::from_secs(1);
 /// How long a dial may take before it is repeated. 2 s: one lost packet costs one second.
 pub const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a clerk waits for a reply before it repeats the request on a new connection.
+/// How long a clerk waits for a reply before it repeats the request: on a new connection, if the
+/// server has not answered a status request either.
 ///
 /// Too low: a clerk repeats attempts that a failover delays. Too high: a call through a connection
 /// that a router has forgotten takes that much longer. 3 s: a failover takes a `peer_timeout` or
@@ -168,6 +169,38 @@ pub const RETRY_DELAY_MIN: Duration = Duration::from_millis(5);
 /// The longest pause before a clerk asks the same server again. 250 ms: hardly noticeable, and a
 /// thousand clerks make only a few thousand attempts a second.
 pub const RETRY_DELAY_MAX: Duration = Duration::from_millis(250);
+
+/// The first pause before a clerk dials a server again. 100 ms: no process restarts sooner.
+pub const REDIAL_DELAY_MIN: Duration = Duration::from_millis(100);
+
+/// The longest pause before a clerk dials a server again. 1 s: it finds a restarted server well
+/// within a call's timeout.
+pub const REDIAL_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// The longest pause before a holder repeats a failed renewal; at most a 20th of its lease.
+///
+/// Too low: a fleet's retries starve the election that they wait for. Too high: less of the lease
+/// is left for it. 500 ms: about one attempt for each election timeout.
+pub const HOLDER_RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// The same for a session that waits for a lock. 100 ms: the next leader may have granted it.
+pub const WAITER_RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// From this round trip on, a session sends keepalives beside its polls. 80 ms: a failover takes
+/// ten round trips or more, and the keepalives triple the requests of an idle holder.
+pub const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(80);
+
+/// The longest time for which a clerk leaves a spare connection unused, or a lost one closed.
+/// 4 min: by default, a server closes a connection that is idle for ten.
+pub const SPARE_PROBE_INTERVAL: Duration = Duration::from_mins(4);
+
+/// How many calls a clerk has in flight; others wait. 512: enough for full batches, and the rest of
+/// [`CALLS_PER_CONNECTION`] is left for renewals and held requests.
+pub const CALLS_IN_FLIGHT: usize = 512;
+
+/// How long the end of a runtime waits for the locks of its clerks to be released. 500 ms: a
+/// handshake and a call, and hardly noticeable if no server answers.
+pub const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a clerk tries to close its session when it ends. 1 s: otherwise the session expires.
 pub const CLOSE_SESSION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -211,11 +244,14 @@ pub const LEASE_AT_RISK: u32 = 3;
 /// one of them. 1,024: some 100 KiB. There is no warning for more.
 pub const MAX_REMEMBERED_LOCKS: usize = 1_024;
 
-/// How much of a lease is left, in percent, when the standby thread renews it because the clerk's
-/// runtime does not run. 40: while renewals arrive in time, at least half is left, and 4 s of the
-/// default lease are enough to dial twice.
+/// How much of a lease is left, in percent, when the standby thread checks that the clerk's runtime
+/// runs. 47: while renewals arrive in time, half is left, less [`LEASE_MARGIN`].
+pub const LEASE_LEFT_TO_PING: u32 = 47;
+
+/// How much is left when that thread renews it, because the runtime has not responded. 40: 4 s of
+/// the default lease are enough to dial twice.
 pub const LEASE_LEFT_TO_STANDBY: u32 = 40;
 
-/// How many locks of dropped guards a session releases at a time. 64: enough to keep the servers
-/// busy, but too few to fill the connection.
-pub const RELEASES_IN_FLIGHT: usize = 64;
+/// How many locks of dropped guards a session releases at a time. Enough to keep the servers
+/// busy, and to leave room for other calls.
+pub const RELEASES_IN_FLIGHT: usize = CALLS_IN_FLIGHT * 3 / 4;

@@ -6,10 +6,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures::stream::{FuturesUnordered, StreamExt as _};
-
-use super::error::{AcquireError, LossReason};
-use super::guard::{LockGuard, LockGuards, TryAcquired};
+use super::error::AcquireError;
+use super::guard::{LockGuard, LockGuards, TryAcquired, any_lost};
 use super::request::{AcquireTerms, TimedRequest};
 use super::{Clerk, checked};
 use crate::service::LockMode;
@@ -168,15 +166,6 @@ async fn next(
         biased;
         reason = any_lost(held) => Err(reason.into()),
         guard = request.acquire(name) => guard,
-    }
-}
-
-/// Waits until one of `guards` is lost; for ever if there are none.
-async fn any_lost(guards: &[LockGuard]) -> LossReason {
-    let mut losses: FuturesUnordered<_> = guards.iter().map(LockGuard::lost).collect();
-    match losses.next().await {
-        Some(reason) => reason,
-        None => std::future::pending().await,
     }
 }
 

@@ -96,7 +96,8 @@ impl ClerkBuilder {
     }
 
     /// Limits how long connecting, and each call, may take before it fails. Default: 10 s. The wait
-    /// for a lock's turn has no such limit.
+    /// for a lock's turn has no such limit. A clerk has at most 512 calls in flight; the time of
+    /// a call that waits behind them counts from the last answer.
     ///
     /// Too low, and calls fail during a failover; too high, and a caller learns late that no server
     /// is there.

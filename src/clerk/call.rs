@@ -9,14 +9,11 @@
 //! retry begins so late that the deadline may find it unanswered: its caller would learn that the
 //! call may have happened, although every answer says that it has not.
 //!
-//! Only the caller's deadline ends a request. An overdue attempt is repeated, but the first such
-//! attempt at each server is still awaited: the server may just be slow.
-//!
-//! Nearly every request is answered by its first attempt, and soon. That path is short: one timer,
-//! and one allocation, which tells whether the attempt was sent.
+//! Nearly every request is answered by its first attempt, and soon. That path has one timer, and
+//! neither allocates nor reads the clock. All else is in [`attempts`].
 
-mod attempt_log;
 mod attempts;
+mod turns;
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -27,28 +24,75 @@ use std::time::Duration;
 use futures::future::{FutureExt, ready};
 use tokio::time::{Instant, timeout_at};
 
-use self::attempt_log::AttemptLog;
-use self::attempts::{Attempt, Attempts};
-use super::connection::Sent;
-use super::error::{AttemptError, AttemptReport, Unavailable};
-use super::server_list::{AttemptTimeouts, ServerList};
+pub(super) use self::attempts::Attempts;
+use super::error::{AttemptError, AttemptReport, ServerAttempts, Unavailable};
+use super::server_list::ServerList;
+use crate::config::ATTEMPT_TIMEOUT;
 use crate::service::{Answer, Refusal, Request, Resource};
+use crate::types::ServerId;
 
 /// How long an operation may take.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TimeLimit {
     pub(super) after: Duration,
     pub(super) deadline: Instant,
+    /// When it began, or resumed after a wait. It saves reading the clock.
+    pub(super) now: Instant,
+    /// The caller's own deadline, which no wait for a turn extends.
+    latest: Option<Instant>,
 }
 
 impl TimeLimit {
     /// Begins now.
     pub(super) fn new(after: Duration) -> Self {
+        let now = Instant::now();
         Self {
             after,
-            deadline: Instant::now() + clamp(after),
+            deadline: now + clamp(after),
+            now,
+            latest: None,
         }
     }
+
+    pub(super) fn between(now: Instant, deadline: Instant) -> Self {
+        Self {
+            after: deadline - now,
+            deadline,
+            now,
+            latest: None,
+        }
+    }
+
+    /// Ends with `outer` at the latest.
+    pub(super) fn within(mut self, outer: Self) -> Self {
+        self.latest = Some(outer.deadline);
+        if outer.deadline <= self.deadline {
+            (self.after, self.deadline) = (outer.after, outer.deadline);
+        }
+        self
+    }
+
+    /// Continues after a wait. The time counts anew from the last `progress` during it.
+    pub(super) fn resume(&mut self, progress: Option<Instant>) {
+        self.now = Instant::now();
+        if let Some(progress) = progress {
+            let extended = self.deadline.max(progress + clamp(self.after));
+            self.deadline = extended.min(self.latest.unwrap_or(extended));
+        }
+    }
+}
+
+/// How soon a request is hedged and repeated.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pace {
+    /// How long a server may hold it. Silence counts from then on.
+    pub(super) hold: Duration,
+    /// How long a server may be silent before the next one is asked as well.
+    pub(super) hedge_delay: Duration,
+    /// How long it may be silent before it is asked again.
+    pub(super) attempt_timeout: Duration,
+    /// The pause after a failed attempt, on top of the backoff. Zero if a caller waits.
+    pub(super) retry_pause: Duration,
 }
 
 /// Returns at most a year. The clock overflows if [`Duration::MAX`] is added to it.
@@ -143,116 +187,116 @@ impl AskError {
     }
 }
 
-impl FailedAttempts {
-    /// The attempts of a caller that waited for another one's request: none. `last` is the error to
-    /// report of each server.
-    pub(super) fn none(servers: &ServerList, last: Option<&AttemptError>) -> Self {
-        let mut log = AttemptLog::default();
-        for server in servers.all() {
-            log.add(&server);
-        }
-        for server in log.servers.iter_mut() {
-            server.last = last.cloned();
-        }
-        log.report()
-    }
-}
-
-/// How [`ServerList::ask_unless`] ends.
-#[derive(Debug)]
-pub(super) enum AskOutcome<E> {
-    Ended(Result<Answer, AskError>),
-    /// The event happened first.
-    Interrupted(E),
-}
-
 impl ServerList {
-    /// Asks until one of the servers answers, or until `deadline`. The request begins at `now`.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe; but the request may be executed, or may have been.
-    pub(super) fn ask(
-        &self,
-        request: &Request,
-        now: Instant,
-        deadline: Instant,
-    ) -> impl Future<Output = Result<Answer, AskError>> + Send {
-        self.ask_within(self.timeouts, request, now, deadline)
+    /// The error of a call that was never sent, because the requests before it had no answer.
+    pub(super) fn unanswered(&self) -> AskError {
+        let servers = self.all();
+        let reports = ServerId::first(servers.len())
+            .zip(servers)
+            .map(|(id, server)| {
+                ServerAttempts::none(id, server.addr.clone(), Some(AttemptError::NoAnswer))
+            });
+        AskError::Unanswered(FailedAttempts {
+            report: AttemptReport::new(reports),
+            may_have_happened: false,
+        })
     }
 
-    /// Asks, as [`ask`](Self::ask) does, with other timeouts.
+    /// Asks in its turn until a server answers, or until `deadline`. The request begins at `now`.
     ///
     /// # Cancel safety
     ///
-    /// Safe; but the request may be executed, or may have been.
-    pub(super) async fn ask_within(
-        &self,
-        timeouts: AttemptTimeouts,
+    /// Safe; but the request may be executed, or may have been. So are the methods below.
+    pub(super) async fn ask(
+        self: &Arc<Self>,
         request: &Request,
         now: Instant,
         deadline: Instant,
     ) -> Result<Answer, AskError> {
-        let never = pending::<Infallible>();
-        match self
-            .ask_unless(timeouts, request, now, deadline, never)
-            .await
-        {
-            AskOutcome::Ended(result) => result,
-            AskOutcome::Interrupted(never) => match never {},
+        let mut limit = TimeLimit::between(now, deadline);
+        let _turn = self.turn(&mut limit).await?;
+        self.send(request, &limit).await
+    }
+
+    /// Asks with a request that a server may `hold`. It follows when the clerk fails over.
+    pub(super) async fn ask_held(
+        self: &Arc<Self>,
+        request: &Request,
+        hold: Duration,
+        deadline: Instant,
+    ) -> Result<Answer, AskError> {
+        expect_runtime();
+        loop {
+            let limit = TimeLimit::between(Instant::now(), deadline);
+            let attempts = Attempts::new(self, request, self.pace(hold), limit);
+            tokio::select! {
+                biased;
+                result = attempts.run() => return result,
+                () = self.moved.notified() => {}
+            }
         }
     }
 
-    /// Asks, as [`ask_within`](Self::ask_within) does, and stops when `event` happens.
-    ///
-    /// It polls `event` only once the answer is late, by [`AttemptTimeouts::hedge_delay`]: nearly
-    /// every answer comes before that, and watching costs more than asking.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe; but the request may be executed, or may have been.
-    pub(super) async fn ask_unless<E>(
-        &self,
-        timeouts: AttemptTimeouts,
+    /// Asks for a caller that has its turn, or needs none.
+    pub(super) async fn send(
+        self: &Arc<Self>,
         request: &Request,
-        now: Instant,
-        deadline: Instant,
-        event: impl Future<Output = E> + Send,
-    ) -> AskOutcome<E> {
-        expect_runtime();
-        if let Err(clusters) = self.clusters.check_mix().await {
-            return AskOutcome::Ended(Err(AskError::Permanent {
-                reason: Unavailable::MixedClusters(clusters),
-                may_have_happened: false,
-            }));
+        limit: &TimeLimit,
+    ) -> Result<Answer, AskError> {
+        let Ok(result) = self
+            .send_unless(request, limit, pending::<Infallible>)
+            .await;
+        result
+    }
+
+    /// As [`send`](Self::send), but errors when `event` happens. It watches for that only once the
+    /// answer is late: nearly every answer comes before, and watching costs more than asking.
+    pub(super) async fn send_unless<F: Future + Send>(
+        self: &Arc<Self>,
+        request: &Request,
+        limit: &TimeLimit,
+        event: impl FnOnce() -> F + Send,
+    ) -> Result<Result<Answer, AskError>, F::Output> {
+        let route = self.route();
+        let first = pin!(
+            route
+                .as_ref()
+                .map(|it| it.live.ask(request, limit.deadline))
+        );
+        let mut reply = None;
+        if let Some(mut first) = first.as_pin_mut() {
+            let late = limit.now + self.hedge_delay.min(ATTEMPT_TIMEOUT / 2);
+            reply = Some(
+                match timeout_at(late.min(limit.deadline), first.as_mut()).await {
+                    Ok(Ok(answer)) => {
+                        self.note_answer();
+                        return Ok(Ok(answer));
+                    }
+                    Ok(Err(error)) => ready(Err(error)).boxed(),
+                    Err(_) => first.boxed(),
+                },
+            );
         }
-        let server = self.preferred();
-        let sent = Arc::<Sent>::default();
-        let mut first = pin!(server.ask(request, deadline, &sent));
-        let mut soon = timeouts.hedge_delay.min(timeouts.attempt_timeout);
-        // A server may hold a poll for long, but not the dial before it.
-        if soon > self.timeouts.hedge_delay && !server.is_open() {
-            soon = self.timeouts.hedge_delay;
-        }
-        let reply = match timeout_at(deadline.min(now + soon), first.as_mut()).await {
-            Ok(Ok(answer)) => return AskOutcome::Ended(Ok(answer)),
-            Ok(Err(error)) => ready(Err(error)).boxed(),
-            Err(_) => first.boxed(),
-        };
-        let mut attempts = Attempts::new(self, timeouts, request, (&server, now), deadline);
-        attempts.take_over(Attempt {
-            server: attempts.failover.first(),
-            begun: now,
-            sent: sent.clone(),
-            reply,
-        });
-        let late = async {
+        Box::pin(async {
+            let mut attempts = Attempts::new(self, request, self.pace(Duration::ZERO), *limit);
+            if let Some((route, reply)) = route.as_ref().zip(reply) {
+                attempts.take_over(route, reply);
+            }
             tokio::select! {
                 biased;
-                event = event => AskOutcome::Interrupted(event),
-                result = attempts.run() => AskOutcome::Ended(result),
+                event = event() => Err(event),
+                result = attempts.run() => Ok(result.inspect(|_| self.note_answer())),
             }
-        };
-        Box::pin(late).await
+        })
+        .await
+    }
+
+    const fn pace(&self, hold: Duration) -> Pace {
+        Pace {
+            hold,
+            hedge_delay: self.hedge_delay,
+            attempt_timeout: ATTEMPT_TIMEOUT,
+            retry_pause: Duration::ZERO,
+        }
     }
 }

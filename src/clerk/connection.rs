@@ -1,132 +1,129 @@
-//! The connection to one server, shared by all calls of a clerk.
+//! The one owner of a clerk's connection to a server, of its dials, and of its backoff.
 //!
-//! A server is dialled when the first call needs it, and again when its connection is broken. A
-//! connection to a machine that vanished, or through a router that forgot it, looks like any other:
-//! so once an attempt has had no answer for long, later calls use a new one.
+//! A dial runs in a task, so a handshake is not wasted when its caller gives up. After a dial has
+//! failed, callers get its error for a while, and nobody dials.
+//!
+//! A connection to a machine that vanished, or through a router that forgot it, looks like one to a
+//! slow server. So a late reply only prompts a status request, which a server answers by itself.
+//! The connection is replaced if that goes unanswered too.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 use futures::FutureExt;
 use tarpc::client::RpcError;
 use tarpc::client::stub::Stub as _;
 use tarpc::context;
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::clusters::Clusters;
+use super::backoff::Backoff;
 use super::error::AttemptError;
-use super::single_flight::SingleFlight;
-use crate::config::{CALLS_PER_CONNECTION, DEADLINE_SLACK, DIAL_TIMEOUT, LONGEST_WAIT};
-use crate::rpc::{self, Checked, DialError};
+use super::single_flight::{SingleFlight, locked};
+use crate::config::{
+    ATTEMPT_TIMEOUT, CALLS_PER_CONNECTION, DEADLINE_SLACK, DIAL_TIMEOUT, LONGEST_WAIT,
+    REDIAL_DELAY_MAX, REDIAL_DELAY_MIN, RETRY_DELAY_MAX, RETRY_DELAY_MIN, TCP_USER_TIMEOUT,
+};
+use crate::rpc::{self, Checked};
 use crate::service::{
     Answer, Extensible, LockServiceClient, LockServiceRequest, LockServiceResponse, Refusal,
     Request, ServerStatus,
 };
 use crate::transport::{Addr, Network, Stream};
-use crate::types::{ClusterId, ServerId};
+use crate::types::ClusterId;
 
-/// The maximum number of unanswered requests for the members. Two: the reply to the first may
-/// predate the change that prompts the second.
-const MAX_REFRESHES: usize = 2;
-
-/// What tarpc says for a server that takes no more calls on a connection. The server has not read
-/// the call.
+/// What tarpc says for a server that takes no more calls on a connection.
 const THROTTLED: &str = "server throttled the request.";
-
-type Client = Checked<LockServiceRequest, LockServiceResponse>;
 
 /// The connection to one server.
 #[derive(Debug)]
 pub(super) struct Connection {
     network: Arc<dyn Network>,
-    addr: Addr,
-    origin: Origin,
-    live: SingleFlight<Live, AttemptError>,
-    /// Whether a dial has ever succeeded.
-    was_reached: Arc<AtomicBool>,
-    /// Limits the requests for the members.
-    pub(super) refreshes: Arc<Semaphore>,
+    pub(super) addr: Addr,
+    /// The cluster that advertised the address, which from here may lead elsewhere, or nowhere.
+    /// None if the user gave it.
+    pub(super) advertised_by: Option<ClusterId>,
+    /// The cluster that the server named last, for [`clusters`](super::clusters).
+    pub(super) named: Mutex<Option<ClusterId>>,
+    state: Mutex<State>,
+    dial_ended: Notify,
 }
 
-/// Where an address comes from, which decides the cluster that its server must belong to.
-#[derive(Debug, Clone)]
-pub(super) enum Origin {
-    /// The server is only asked for its status.
-    Unlisted,
-    /// The user gave it, at this index of a list.
-    Given(Arc<Clusters>, ServerId),
-    /// A member of this cluster advertised it. From here it may lead elsewhere, or nowhere.
-    Advertised(ClusterId),
+#[derive(Debug, Default)]
+struct State {
+    /// The last connection, which may be broken.
+    live: Option<Arc<Live>>,
+    /// What came of the last dial, and until when no other begins. No error while it runs.
+    dial: Option<(Instant, Option<AttemptError>)>,
+    dials: JoinSet<()>,
+    redials: Backoff,
+    retries: Backoff,
+    /// When a late reply last came before that of any other server, and how long it took.
+    slow: Option<(Instant, Duration)>,
 }
 
 /// An established connection.
 #[derive(Debug)]
-struct Live {
-    client: Client,
-    since: Instant,
+pub(super) struct Live {
+    client: Checked<LockServiceRequest, LockServiceResponse>,
+    /// The server closes the connection when it joins another cluster than this one.
+    pub(super) cluster: Option<ClusterId>,
+    pub(super) dial_time: Duration,
     is_broken: AtomicBool,
+    status: SingleFlight<ServerStatus, AttemptError>,
 }
 
-/// Whether an attempt was sent, so that it may be executed; and on which connection.
-#[derive(Debug, Default)]
-pub(super) struct Sent(OnceLock<Arc<Live>>);
-
 impl Connection {
-    pub(super) fn new(network: Arc<dyn Network>, addr: Addr, origin: Origin) -> Self {
-        Self {
+    pub(super) fn new(
+        network: Arc<dyn Network>,
+        addr: Addr,
+        advertised_by: Option<ClusterId>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
             network,
             addr,
-            origin,
-            live: SingleFlight::default(),
-            was_reached: Arc::default(),
-            refreshes: Arc::new(Semaphore::new(MAX_REFRESHES)),
-        }
+            advertised_by,
+            named: Mutex::default(),
+            state: Mutex::default(),
+            dial_ended: Notify::new(),
+        })
     }
 
     /// A new connection to the same server.
-    pub(super) fn reconnected(&self) -> Self {
-        Self::new(self.network.clone(), self.addr.clone(), self.origin.clone())
+    pub(super) fn reconnected(self: &Arc<Self>) -> Arc<Self> {
+        let new = Self::new(self.network.clone(), self.addr.clone(), self.advertised_by);
+        *locked(&new.named) = *locked(&self.named);
+        new
     }
 
     /// Whether the address was only advertised, and has never led to the cluster.
     pub(super) fn is_unproven(&self) -> bool {
-        matches!(self.origin, Origin::Advertised(_)) && !self.was_reached.load(Ordering::Relaxed)
+        self.advertised_by.is_some() && locked(&self.state).live.is_none()
     }
 
-    /// Whether a request needs no dial.
-    pub(super) fn is_open(&self) -> bool {
-        self.live.peek().is_some_and(|live| !live.is_broken())
+    /// Returns the connection if it needs no dial.
+    pub(super) fn open(&self) -> Option<Arc<Live>> {
+        locked(&self.state).live.clone().filter(|it| it.is_open())
     }
 
-    pub(super) const fn addr(&self) -> &Addr {
-        &self.addr
+    /// Notes that an attempt has failed, and returns when to ask this server again.
+    pub(super) fn retry_at(&self, now: Instant) -> Instant {
+        let retries = &mut locked(&self.state).retries;
+        retries.failed(now, RETRY_DELAY_MIN, RETRY_DELAY_MAX)
     }
 
-    /// Looks up the server's name in the background. So an address is known if the resolver fails
-    /// when the server must be dialled.
-    pub(super) fn look_up(&self) {
-        let _ = self.network.locate(&self.addr).now_or_never();
+    /// Notes that a reply `took` long, and that no other server was faster.
+    pub(super) fn note_slow(&self, now: Instant, took: Duration) {
+        locked(&self.state).slow = Some((now, took));
     }
 
-    /// Makes one attempt at `request`. It has no time limit of its own: the caller drops it, and
-    /// tells `sent`. The server is told when it `ends`.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe: the server is told to drop its work on the request.
-    pub(super) async fn ask(
-        &self,
-        request: &Request,
-        ends: Instant,
-        sent: &Sent,
-    ) -> Result<Answer, AttemptError> {
-        let live = self.live().await?;
-        let live = sent.0.get_or_init(|| live);
-        // Not by a method of the client that tarpc generates: its future holds the request several
-        // times, and every caller would move all of them.
-        let response = live.client.call(until(ends), request.clone().into()).await;
-        Ok(live.judge(response)?.into_answer()?)
+    /// How long a late reply took recently; zero if there was none.
+    pub(super) fn slowness(&self, now: Instant) -> Duration {
+        let slow = locked(&self.state).slow;
+        let recent = slow.filter(|(at, _)| now < *at + ATTEMPT_TIMEOUT);
+        recent.map_or(Duration::ZERO, |(_, took)| took)
     }
 
     /// Asks the server how it sees itself, until `deadline`.
@@ -134,135 +131,174 @@ impl Connection {
     /// # Cancel safety
     ///
     /// Safe.
-    pub(super) async fn status(&self, deadline: Instant) -> Result<ServerStatus, AttemptError> {
+    pub(super) async fn status(
+        self: &Arc<Self>,
+        deadline: Instant,
+    ) -> Result<ServerStatus, AttemptError> {
         let asked = async {
-            let live = self.live().await?;
-            let client = LockServiceClient::from(live.client.clone());
-            let status = client.status(until(deadline));
-            live.judge(status.await).map(|Extensible(status)| *status)
+            loop {
+                match self.connect().await {
+                    Err(AttemptError::NoConnection) => {}
+                    live => return live?.status().await,
+                }
+            }
         };
         let status = timeout_at(deadline, asked).await;
         status.unwrap_or(Err(AttemptError::NoAnswer))
     }
 
-    async fn live(&self) -> Result<Arc<Live>, AttemptError> {
-        let dial = || {
-            let (network, addr) = (self.network.clone(), self.addr.clone());
-            dial(network, addr, self.origin.clone(), self.was_reached.clone()).boxed()
+    /// Returns the connection, and dials if that is due.
+    ///
+    /// A slow dial may have lost its packets, or have reached a hung server behind a load balancer.
+    /// So it is reported as `NoConnection`, and the next caller dials again. It may also just be
+    /// slow, so it continues meanwhile.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the dial continues.
+    pub(super) async fn connect(self: &Arc<Self>) -> Result<Arc<Live>, AttemptError> {
+        let ended = self.dial_ended.notified();
+        let overdue = {
+            let (mut state, now) = (locked(&self.state), Instant::now());
+            match (&state.live, &state.dial) {
+                (Some(live), _) if live.is_open() => return Ok(live.clone()),
+                (_, Some((until, error))) if now < *until => {
+                    error.clone().map_or(Ok(*until), Err)?
+                }
+                _ => self.begin_dial(&mut state, now),
+            }
         };
-        self.live.get(|live| !live.is_broken(), dial).await
+        let _ = timeout_at(overdue, ended).await;
+        let state = locked(&self.state);
+        match (&state.live, &state.dial) {
+            (Some(live), None) => Ok(live.clone()),
+            (_, Some((_, Some(error)))) => Err(error.clone()),
+            _ => Err(AttemptError::NoConnection),
+        }
+    }
+
+    /// Returns when the dial is overdue.
+    fn begin_dial(self: &Arc<Self>, state: &mut State, now: Instant) -> Instant {
+        let (network, addr) = (self.network.clone(), self.addr.clone());
+        let owner = Arc::downgrade(self);
+        while state.dials.try_join_next().is_some() {}
+        state.dials.spawn(async move {
+            let dialled = timeout(TCP_USER_TIMEOUT, rpc::dial_as_client(&*network, &addr)).await;
+            if let (Ok(dialled), Some(owner)) = (dialled, owner.upgrade()) {
+                owner.end_dial(match dialled {
+                    Ok((.., named)) if owner.advertised_by.is_some_and(|it| Some(it) != named) => {
+                        Err(AttemptError::NotAMember)
+                    }
+                    Ok((stream, named)) => Ok(Live::start(stream, named, now)),
+                    Err(error) => Err(AttemptError::Dial(Arc::new(error))),
+                });
+            }
+        });
+        // An advertised address has no load balancer, and a fleet may be queueing for handshakes.
+        let overdue = now
+            + self
+                .advertised_by
+                .map_or(DIAL_TIMEOUT, |_| 4 * DIAL_TIMEOUT);
+        state.dial = Some((overdue, None));
+        overdue
+    }
+
+    fn end_dial(&self, dialled: Result<Arc<Live>, AttemptError>) {
+        let (mut state, now) = (locked(&self.state), Instant::now());
+        match dialled {
+            Ok(live) => (state.live, state.dial, state.dials) = (Some(live), None, JoinSet::new()),
+            Err(error) => {
+                let until = state
+                    .redials
+                    .failed(now, REDIAL_DELAY_MIN, REDIAL_DELAY_MAX);
+                state.dial = Some((until, Some(error)));
+            }
+        }
+        drop(state);
+        self.dial_ended.notify_waiters();
     }
 }
 
 impl Live {
-    fn is_broken(&self) -> bool {
-        self.is_broken.load(Ordering::Relaxed)
+    fn start(stream: Stream, cluster: Option<ClusterId>, begun: Instant) -> Arc<Self> {
+        // A server refuses calls beyond its limit for one connection, so they wait here.
+        let (client, running) = Checked::over(stream, CALLS_PER_CONNECTION);
+        let live = Arc::new(Self {
+            client,
+            cluster,
+            dial_time: begun.elapsed().min(DIAL_TIMEOUT),
+            is_broken: AtomicBool::new(false),
+            status: SingleFlight::default(),
+        });
+        // The task ends when the client is dropped, so it must not hold the client.
+        let ending: Weak<Self> = Arc::downgrade(&live);
+        tokio::spawn(running.map(move |ended| {
+            if let Some(live) = ending.upgrade() {
+                live.break_off();
+            }
+            tracing::debug!(?ended, "a connection has ended");
+        }));
+        live
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        !self.is_broken.load(Ordering::Relaxed)
     }
 
     fn break_off(&self) {
         self.is_broken.store(true, Ordering::Relaxed);
     }
 
-    /// Converts an error of tarpc to what it says about the attempt, and notes what it says about
-    /// the connection.
-    fn judge<T>(&self, result: Result<T, RpcError>) -> Result<T, AttemptError> {
-        let error = match result {
-            Ok(answer) => return Ok(answer),
-            Err(RpcError::DeadlineExceeded) => AttemptError::NoAnswer,
-            Err(RpcError::Shutdown | RpcError::Channel(_)) => AttemptError::ConnectionLost,
-            Err(RpcError::Send(error)) => AttemptError::NotSent(error.to_string()),
-            Err(RpcError::Server(error)) if error.detail == THROTTLED => AttemptError::Busy,
-            Err(RpcError::Server(_)) => AttemptError::Refused(Refusal::Internal),
-        };
-        if matches!(error, AttemptError::NoAnswer | AttemptError::ConnectionLost) {
-            self.break_off();
-        }
-        Err(error)
-    }
-}
-
-impl Sent {
-    pub(super) fn is_sent(&self) -> bool {
-        self.0.get().is_some()
+    /// Sends `request` once. The caller limits the time; the server is told when it `ends`.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe; but the request may be executed.
+    pub(super) async fn ask(
+        &self,
+        request: &Request,
+        ends: Instant,
+    ) -> Result<Answer, AttemptError> {
+        let asked = self.client.call(until(ends), request.clone().into()).await;
+        Ok(asked
+            .map_err(|failure| self.judge(failure))?
+            .into_answer()?)
     }
 
-    /// When an attempt that has `begun` was sent, if it was.
-    pub(super) fn at(&self, begun: Instant) -> Option<Instant> {
-        self.0.get().map(|live| live.since.max(begun))
-    }
-
-    /// The error of an attempt that ends without an answer.
-    pub(super) fn without_answer(&self) -> AttemptError {
-        if self.is_sent() {
-            AttemptError::NoAnswer
-        } else {
-            AttemptError::NoConnection
+    async fn status(self: Arc<Self>) -> Result<ServerStatus, AttemptError> {
+        let client = LockServiceClient::from(self.client.clone());
+        match client.status(until(Instant::now() + LONGEST_WAIT)).await {
+            Ok(Extensible(status)) => Ok(*status),
+            Err(error) => Err(self.judge(error)),
         }
     }
 
-    /// Gives up an attempt that had no answer for long: later calls use another connection.
-    pub(super) fn give_up(&self) -> AttemptError {
-        if let Some(live) = self.0.get() {
-            live.break_off();
-        }
-        self.without_answer()
+    /// Asks for the status, once for all callers. Without a reply within `limit`, later requests
+    /// use another connection.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    pub(super) async fn probe(self: &Arc<Self>, limit: Duration) -> Option<Arc<ServerStatus>> {
+        let ask = || self.clone().status().map(|it| it.map(Arc::new)).boxed();
+        let asked = timeout(limit, self.status.get(|_| false, ask)).await;
+        self.status.take();
+        asked.inspect_err(|_| self.break_off()).ok()?.ok()
     }
-}
 
-async fn dial(
-    network: Arc<dyn Network>,
-    addr: Addr,
-    origin: Origin,
-    was_reached: Arc<AtomicBool>,
-) -> Result<Arc<Live>, AttemptError> {
-    let begun = Instant::now();
-    let opened = open(&*network, &addr).await;
-    let (stream, cluster) = opened.map_err(|error| AttemptError::Dial(Arc::new(error)))?;
-    match origin {
-        Origin::Given(clusters, server) => clusters.admit(server, cluster, begun.elapsed()).await?,
-        Origin::Advertised(ours) if cluster != Some(ours) => return Err(AttemptError::NotAMember),
-        Origin::Advertised(_) | Origin::Unlisted => {}
-    }
-    was_reached.store(true, Ordering::Relaxed);
-    // A server refuses calls beyond its limit for one connection, so they wait here.
-    let (client, dispatch) = Checked::over(stream, CALLS_PER_CONNECTION);
-    let live = Arc::new(Live {
-        client,
-        since: Instant::now(),
-        is_broken: AtomicBool::new(false),
-    });
-    // The dispatch ends when the client is dropped, so it must not hold the client.
-    let ending = Arc::downgrade(&live);
-    tokio::spawn(async move {
-        let ended = dispatch.await;
-        if let Some(live) = ending.upgrade() {
-            live.break_off();
-        }
-        tracing::debug!(%addr, ?ended, "the connection has ended");
-    });
-    Ok(live)
-}
-
-/// Dials for as long as a caller waits.
-///
-/// A slow dial may have lost its packets, or have reached a hung server behind a load balancer, so
-/// it is repeated. It may also just be slow, so the first one continues meanwhile.
-async fn open(
-    network: &dyn Network,
-    addr: &Addr,
-) -> Result<(Stream, Option<ClusterId>), DialError> {
-    let repeated = async {
-        sleep(DIAL_TIMEOUT).await;
-        loop {
-            if let Ok(opened) = timeout(DIAL_TIMEOUT, rpc::dial_as_client(network, addr)).await {
-                return opened;
+    /// Converts a failure to what it says about the attempt, and notes what it says about the
+    /// connection.
+    fn judge(&self, failure: RpcError) -> AttemptError {
+        match failure {
+            RpcError::DeadlineExceeded => AttemptError::NoAnswer,
+            RpcError::Send(error) => AttemptError::NotSent(error.to_string()),
+            RpcError::Server(error) if error.detail == THROTTLED => AttemptError::Busy,
+            RpcError::Server(_) => AttemptError::Refused(Refusal::Internal),
+            RpcError::Shutdown | RpcError::Channel(_) => {
+                self.break_off();
+                AttemptError::ConnectionLost
             }
         }
-    };
-    tokio::select! {
-        biased;
-        opened = rpc::dial_as_client(network, addr) => opened,
-        opened = repeated => opened,
     }
 }
 

@@ -1,13 +1,16 @@
 //! What can go wrong, and whether the operation may have happened in spite of it.
 
 mod attempt;
+mod mixed;
 mod owned;
 mod unavailable;
 
 pub use self::attempt::{AttemptError, AttemptReport, ServerAttempts};
+pub use self::mixed::MixedClusters;
 pub use self::owned::{AcquireError, LossReason, ReleaseError, WithLockError};
 pub use self::unavailable::Unavailable;
 
+use crate::transport::AddrError;
 use crate::types::{LeaseError, NameError, SessionNameError};
 
 /// Any error of a clerk, for a function that does several things with one: `?` converts each error
@@ -45,6 +48,12 @@ pub enum Error {
     /// Work under a lock has no output.
     #[error(transparent)]
     WithLock(#[from] WithLockError),
+    /// An address or a list of servers is invalid.
+    #[error(transparent)]
+    Addr(#[from] AddrError),
+    /// A guard was lost.
+    #[error(transparent)]
+    Lost(#[from] LossReason),
 }
 
 impl Error {
@@ -56,7 +65,8 @@ impl Error {
             Self::Call(error) => error.may_have_happened(),
             Self::Release(error) => error.may_have_happened(),
             Self::WithLock(error) => error.was_begun(),
-            Self::Connect(_) | Self::Acquire(_) | Self::Inspect(_) => false,
+            Self::Lost(_) => true,
+            Self::Connect(_) | Self::Acquire(_) | Self::Inspect(_) | Self::Addr(_) => false,
         }
     }
 

@@ -8,15 +8,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt as _};
 
 use super::error::{LossReason, ReleaseError};
 use super::session::{GuardState, GuardView, PendingAcquisition};
-use crate::service::LockMode;
-use crate::types::{LockName, Retention, SessionId, Token};
+use crate::service::{CallId, LockMode, Request};
+use crate::types::{LockName, Retention, Seq, SessionId, Token};
 
 /// An owned lock. It is held until the guard is released, dropped or lost.
 ///
 /// Dropping the guard releases the lock in the background; [`release`](Self::release) confirms it.
+/// The clerk's later requests for it wait for the release. If the runtime ends first, as when
+/// `main` returns, it waits for up to half a second.
+///
 /// The guard keeps the clerk's session alive, even if the clerk is dropped.
 ///
 /// A guard is lost
@@ -151,11 +155,21 @@ impl LockGuard {
     /// # }
     /// ```
     pub async fn retain(&self, time: Duration) -> Result<(), ReleaseError> {
-        if self.acquisition.retain(Retention::new(time)?).await? {
-            Ok(())
-        } else {
-            Err(ReleaseError::NotHeld)
-        }
+        let retention = Retention::new(time)?;
+        self.change(|id, acquired| Request::Retain {
+            id,
+            acquired,
+            retention,
+        })
+        .await
+    }
+
+    async fn change(
+        &self,
+        request: impl FnOnce(CallId, Seq) -> Request,
+    ) -> Result<(), ReleaseError> {
+        let is_held = self.acquisition.change(request).await?;
+        is_held.then_some(()).ok_or(ReleaseError::NotHeld)
     }
 
     /// Releases the lock `time` from now, at most a day. The servers do so, whatever happens to
@@ -214,6 +228,19 @@ impl LockGuards {
         Self(guards)
     }
 
+    /// Waits until any of the guards is [lost](LockGuard::lost); for ever if there are none.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    pub async fn lost(&self) -> LossReason {
+        any_lost(self).await
+    }
+
     /// Releases all of the locks, and confirms that they were held until then.
     ///
     /// # Errors
@@ -231,6 +258,15 @@ impl LockGuards {
     pub async fn release(self) -> Result<(), ReleaseError> {
         let released = join_all(self.0.into_iter().map(LockGuard::release)).await;
         released.into_iter().collect()
+    }
+}
+
+/// Waits until one of `guards` is lost; for ever if there are none.
+pub(super) async fn any_lost(guards: &[LockGuard]) -> LossReason {
+    let mut losses: FuturesUnordered<_> = guards.iter().map(LockGuard::lost).collect();
+    match losses.next().await {
+        Some(reason) => reason,
+        None => std::future::pending().await,
     }
 }
 

@@ -29,11 +29,11 @@ mod inspect;
 mod status;
 mod watch;
 
+mod backoff;
 mod call;
 mod clusters;
 mod connection;
 mod error;
-mod failover;
 mod guard;
 mod open_session;
 mod own;
@@ -52,10 +52,9 @@ use tokio::sync::mpsc;
 
 pub use self::all::AllRequest;
 pub use self::builder::ClerkBuilder;
-pub use self::clusters::MixedClusters;
 pub use self::error::{
     AcquireError, AttemptError, AttemptReport, CallError, ConnectError, Error, InspectError,
-    LossReason, ReleaseError, ServerAttempts, Unavailable, WithLockError,
+    LossReason, MixedClusters, ReleaseError, ServerAttempts, Unavailable, WithLockError,
 };
 pub use self::guard::{GuardWatcher, LockGuard, LockGuards, TryAcquired};
 pub use self::inspect::BreakOutcome;
@@ -119,7 +118,7 @@ impl Clerk {
         &self,
         name: impl TryInto<LockName, Error: Into<NameError>>,
     ) -> Result<bool, CallError> {
-        self.shared.call(Verb::Lock, checked(name)?).await
+        self.call(Verb::Lock, checked(name)?).await
     }
 
     /// Unlocks `name` if it is held, and returns whether it did.
@@ -142,7 +141,13 @@ impl Clerk {
         &self,
         name: impl TryInto<LockName, Error: Into<NameError>>,
     ) -> Result<bool, CallError> {
-        self.shared.call(Verb::Unlock, checked(name)?).await
+        self.call(Verb::Unlock, checked(name)?).await
+    }
+
+    async fn call(&self, verb: Verb, name: LockName) -> Result<bool, CallError> {
+        let released = self.sessions.released(&name).await;
+        released.map_err(|error| self.shared.failed(error))?;
+        self.shared.call(verb, name).await
     }
 
     /// The beginning of the id by which the servers know this client. [`show`](Self::show) reports
@@ -163,7 +168,8 @@ impl Clerk {
     ///
     /// Safe: the clerk is closed in the background.
     pub async fn close(self) {
-        let session = self.sessions.close();
+        self.shared.close();
+        let session = self.sessions.take();
         let close_session = async {
             if let Some(session) = session {
                 session.close().await;
@@ -187,7 +193,20 @@ impl fmt::Debug for Clerk {
     }
 }
 
+/// What a clerk takes as the name of a lock: a `&str`, a `String` or a [`LockName`], or a reference
+/// to one. It is short for the bound of the clerk's methods, for functions that pass a name on.
+///
+/// ```no_run
+/// # use lockservice::clerk::{AcquireError, Clerk, IntoLockName, LockGuard};
+/// async fn read(clerk: &Clerk, name: impl IntoLockName) -> Result<LockGuard, AcquireError> {
+///     clerk.request(name).shared().acquire().await
+/// }
+/// ```
+pub trait IntoLockName: TryInto<LockName, Error: Into<NameError>> {}
+
+impl<T: TryInto<LockName, Error: Into<NameError>>> IntoLockName for T {}
+
 /// Checks a name as a caller gives it.
-fn checked(name: impl TryInto<LockName, Error: Into<NameError>>) -> Result<LockName, NameError> {
+fn checked(name: impl IntoLockName) -> Result<LockName, NameError> {
     name.try_into().map_err(Into::into)
 }

@@ -6,14 +6,14 @@
 //! retried. The window limits how far calls may run ahead, and so what the servers remember.
 
 use std::collections::VecDeque;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
-use super::call::{AskError, TimeLimit};
-use super::error::Unavailable;
+use super::call::{AskError, Overload, TimeLimit};
 use crate::config::CALL_WINDOW;
 use crate::service::{CallId, Opened, Resource};
 use crate::types::{ClientId, Seq, SessionId};
@@ -23,10 +23,8 @@ use crate::types::{ClientId, Seq, SessionId};
 pub(super) struct OpenSession {
     pub(super) id: SessionId,
     pub(super) time_to_live: Duration,
-    /// Notified when a server does not know the session.
-    pub(super) lost: Notify,
-    /// Set when the servers refuse to open another session instead.
-    pub(super) refused: watch::Sender<Option<AskError>>,
+    /// Set when a server does not know it, if it has no lease.
+    pub(super) is_lost: AtomicBool,
     calls: Mutex<CallNumbers>,
     /// A permit for each number that may be issued before `first_incomplete` must advance.
     window: Semaphore,
@@ -38,25 +36,24 @@ impl OpenSession {
         Self {
             id: opened.session,
             time_to_live: opened.time_to_live,
-            lost: Notify::new(),
-            refused: watch::Sender::new(None),
+            is_lost: AtomicBool::new(false),
             calls: Mutex::default(),
             window: Semaphore::new(window),
         }
     }
 
-    /// Numbers a call. Errors if the window has no room until `deadline`.
+    /// Numbers a call. Errors if the window has no room in time.
     pub(super) async fn number_by(
-        self: Arc<Self>,
-        limit: TimeLimit,
-    ) -> Result<NumberedCall, Unavailable> {
+        self: &Arc<Self>,
+        limit: &mut TimeLimit,
+    ) -> Result<NumberedCall, AskError> {
         if let Some(call) = self.clone().try_number() {
             return Ok(call);
         }
-        let TimeLimit { after, deadline } = limit;
-        let resource = Resource::Calls;
-        let numbered = timeout_at(deadline, self.number()).await;
-        numbered.map_err(|_| Unavailable::Overloaded { after, resource })
+        let numbered = Box::pin(timeout_at(limit.deadline, self.clone().number())).await;
+        limit.resume(None);
+        let (resource, after) = (Resource::Calls, limit.after);
+        numbered.map_err(|_| AskError::Overloaded(Overload { resource, after }))
     }
 
     /// Numbers a call as soon as the window has room.

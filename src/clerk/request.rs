@@ -3,13 +3,15 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use tokio::time::timeout_at;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::backoff::jittered;
 use super::call::{TimeLimit, expect_runtime};
 use super::error::{AcquireError, LossReason};
 use super::guard::{LockGuard, TryAcquired};
 use super::session::{AcquireAnswer, PendingAcquisition};
 use super::{Clerk, checked};
+use crate::config::REDIAL_DELAY_MAX;
 use crate::service::{AcquireOptions, LockMode};
 use crate::types::{LockName, NameError, Token};
 
@@ -98,9 +100,12 @@ impl Clerk {
     /// [`release`](LockGuard::release), and learns by [`contended`](LockGuard::contended) that
     /// there is another candidate.
     ///
+    /// It waits through outages and overload of any length. If the servers may be down when the
+    /// program starts, create the clerk with [`connect_lazily`](super::ClerkBuilder::connect_lazily).
+    ///
     /// # Errors
     ///
-    /// [`AcquireError`], but neither `SessionLost` nor `Ended`; nothing stays behind.
+    /// [`AcquireError`] if waiting cannot help, or a time limit has passed; nothing stays behind.
     ///
     /// # Panics
     ///
@@ -219,12 +224,12 @@ impl LockRequest {
     }
 
     /// Campaigns until it holds the lock: like [`acquire`](Self::acquire), but if the queue entry
-    /// is lost with its session, it queues again, within the same time limit. See
-    /// [`Clerk::campaign`].
+    /// is lost with its session, or the servers are unavailable, it queues again, within the same
+    /// time limit. See [`Clerk::campaign`].
     ///
     /// # Errors
     ///
-    /// [`AcquireError`], but neither `SessionLost` nor `Ended`; nothing stays behind.
+    /// [`AcquireError`] if waiting cannot help, or a time limit has passed; nothing stays behind.
     ///
     /// # Panics
     ///
@@ -239,6 +244,14 @@ impl LockRequest {
         loop {
             match request.acquire(&name).await {
                 Err(AcquireError::SessionLost | AcquireError::Ended) => {}
+                Err(AcquireError::Unavailable(reason)) if !reason.is_permanent() => {
+                    let retry_at = Instant::now() + jittered(REDIAL_DELAY_MAX);
+                    if request.limit.is_some_and(|it| it.deadline <= retry_at) {
+                        return Err(reason.into());
+                    }
+                    tracing::warn!("still campaigning for {name:?}: {reason}");
+                    sleep_until(retry_at).await;
+                }
                 elected => return elected,
             }
         }
@@ -309,7 +322,7 @@ impl TimedRequest<'_> {
                 // Servers do not answer a request that waits like this.
                 AcquireAnswer::Held => return Err(AcquireError::Ended),
             };
-            match self.granted(name, &pending).await? {
+            match Box::pin(self.granted(name, &pending)).await? {
                 Ok(token) => return Ok(LockGuard::new(pending, token, self.mode)),
                 // The servers kept a state without the queue entry: it queues again.
                 Err(LossReason::Diverged) => {}
@@ -326,7 +339,10 @@ impl TimedRequest<'_> {
     ) -> Result<Result<Token, LossReason>, AcquireError> {
         let own = &self.clerk.shared.own;
         own.warn_if_excluded(name, self.mode);
-        let Some(TimeLimit { after, deadline }) = self.limit else {
+        let Some(TimeLimit {
+            after, deadline, ..
+        }) = self.limit
+        else {
             return Ok(pending.granted().await);
         };
         let granted = timeout_at(deadline, pending.granted()).await;
@@ -355,25 +371,25 @@ impl TimedRequest<'_> {
     async fn ask(&self, name: &LockName, waits: bool) -> Result<AcquireAnswer, AcquireError> {
         expect_runtime();
         let shared = &self.clerk.shared;
-        let limit = self.answer_limit();
+        let mut limit = self.answer_limit();
         let options = AcquireOptions {
             mode: self.mode,
             waits,
         };
         loop {
-            let session = self.clerk.sessions.current(shared, limit).await?;
-            let asked = PendingAcquisition::request(session, name, options, limit);
+            let session = self.clerk.sessions.current(shared, &mut limit).await?;
+            let asked = PendingAcquisition::request(session, name, options, &mut limit);
             if let Some(answer) = asked.await? {
                 return Ok(answer);
             }
+            limit.resume(None);
         }
     }
 
     /// How long the servers' answer may take.
     fn answer_limit(&self) -> TimeLimit {
         let call = TimeLimit::new(self.clerk.shared.timeout);
-        self.limit
-            .filter(|limit| self.limits_reply && limit.deadline < call.deadline)
-            .unwrap_or(call)
+        let outer = self.limit.filter(|_| self.limits_reply);
+        outer.map_or(call, |outer| call.within(outer))
     }
 }

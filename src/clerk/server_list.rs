@@ -1,63 +1,67 @@
 //! The servers that a clerk knows, and which of them it asks first.
 //!
-//! The addresses that the user gave always stay. Beside them, the clerk keeps those that the
-//! servers advertise in their status, and dials one only to reach the leader or to fail over.
+//! The addresses that the user gave always stay. The clerk must dial each of them to check its
+//! cluster, and keeps these connections: when a leader fails, a fleet needs no handshakes. Beside
+//! them, it learns the advertised addresses, and dials one only to reach the leader or fail over.
 //!
-//! It reads a status whenever it looks for the leader, and when the members may have changed: a
-//! call had to fail over, or a poll reported a new view. A leader begins a new view with each
-//! change of the members, so a holder learns of it at once, without asking periodically.
+//! Any server relays, so requests go to the one that answered last. Afterwards the clerk reads its
+//! status, which names the leader and the members. It also does so when a poll reports a new view,
+//! as a leader begins one with each change of the members.
 
 use std::mem::discriminant;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
-use tokio::time::Instant;
+use futures::future::{FutureExt as _, join_all};
+use tokio::sync::{Notify, Semaphore};
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
 
-use super::clusters::Clusters;
-use super::connection::{Connection, Origin};
-use crate::config::{ATTEMPT_TIMEOUT, CALL_TIMEOUT, MAX_SERVERS};
+use super::backoff::jittered;
+use super::connection::{Connection, Live};
+use super::single_flight::locked;
+use crate::config::{ATTEMPT_TIMEOUT, CALLS_IN_FLIGHT, MAX_SERVERS, SPARE_PROBE_INTERVAL};
 use crate::service::ServerStatus;
 use crate::transport::{Addr, Network, Servers};
 use crate::types::ClusterId;
 
-/// How long servers may take to answer.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct AttemptTimeouts {
-    /// How long a server may be silent before the next one is asked as well.
-    pub(super) hedge_delay: Duration,
-    /// How long it may be silent before it is asked again, on a new connection.
-    pub(super) attempt_timeout: Duration,
-}
-
-/// The servers of a clerk. Clones are the same list.
-#[derive(Debug, Clone)]
+/// The servers of a clerk.
+#[derive(Debug)]
 pub(super) struct ServerList {
     pub(super) network: Arc<dyn Network>,
     /// In the user's order.
-    pub(super) given: Arc<[Arc<Connection>]>,
-    pub(super) clusters: Arc<Clusters>,
-    /// For requests that are answered at once.
-    pub(super) timeouts: AttemptTimeouts,
+    pub(super) given: Vec<Arc<Connection>>,
+    pub(super) hedge_delay: Duration,
+    /// A permit for each call in flight.
+    pub(super) turns: Semaphore,
+    /// When a call was last answered while others may have waited.
+    pub(super) progress: Mutex<Option<Instant>>,
+    /// Notified when requests go to another connection, so that held ones follow.
+    pub(super) moved: Notify,
     discovers: bool,
-    state: Arc<Mutex<State>>,
+    state: Mutex<State>,
+    spares: OnceLock<AbortOnDropHandle<()>>,
 }
 
+/// The connection on which requests are sent first.
 #[derive(Debug)]
+pub(super) struct Route {
+    pub(super) server: Arc<Connection>,
+    pub(super) live: Arc<Live>,
+}
+
+#[derive(Debug, Default)]
 struct State {
-    preferred: Arc<Connection>,
+    route: Option<Arc<Route>>,
+    /// Whether the last check found several clusters. Then each request checks again.
+    is_mixed: bool,
     /// The advertised addresses that were not given.
     learned: Vec<Arc<Connection>>,
-    source: Source,
-}
-
-/// The newest status that the clerk has read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Source {
-    Unread,
-    /// It had no addresses to learn.
-    Empty,
-    /// Its server belongs to this cluster, and had applied the log up to this entry.
-    Member(ClusterId, Option<u64>),
+    /// The cluster that advertised them, and how much of its log the server had applied.
+    source: Option<(ClusterId, Option<u64>)>,
+    /// The search for the leader.
+    refresh: Option<AbortHandle>,
 }
 
 impl ServerList {
@@ -66,168 +70,171 @@ impl ServerList {
         servers: &Servers,
         hedge_delay: Duration,
         discovers: bool,
-    ) -> Self {
-        let clusters = Arc::new(Clusters::new(network.clone(), servers.clone(), hedge_delay));
-        let connect = |server| {
-            let address = servers.address(server).clone();
-            let origin = Origin::Given(clusters.clone(), server);
-            Arc::new(Connection::new(network.clone(), address, origin))
-        };
-        let given: Arc<[_]> = servers.ids().map(connect).collect();
-        let state = State {
-            preferred: given[0].clone(),
-            learned: Vec::new(),
-            source: Source::Unread,
-        };
-        Self {
+    ) -> Arc<Self> {
+        let connect = |addr: &Addr| Connection::new(network.clone(), addr.clone(), None);
+        Arc::new(Self {
+            given: servers.addresses().iter().map(connect).collect(),
             network,
-            given,
-            clusters,
-            timeouts: AttemptTimeouts {
-                hedge_delay,
-                attempt_timeout: ATTEMPT_TIMEOUT,
-            },
+            hedge_delay,
+            turns: Semaphore::new(CALLS_IN_FLIGHT),
+            progress: Mutex::default(),
+            moved: Notify::new(),
             discovers,
-            state: Arc::new(Mutex::new(state)),
-        }
+            state: Mutex::default(),
+            spares: OnceLock::new(),
+        })
     }
 
-    /// The same servers over new connections, for another runtime.
-    pub(super) fn reconnected(&self) -> Self {
-        let state = self.state();
-        let preferred = Arc::new(state.preferred.reconnected());
-        let reconnect = |old: &Arc<Connection>| {
-            if Arc::ptr_eq(old, &state.preferred) {
-                preferred.clone()
-            } else {
-                Arc::new(old.reconnected())
-            }
-        };
-        Self {
-            given: self.given.iter().map(reconnect).collect(),
-            state: Arc::new(Mutex::new(State {
-                learned: state.learned.iter().map(reconnect).collect(),
-                source: state.source,
-                preferred,
-            })),
-            ..self.clone()
-        }
+    /// The same servers over new connections, for another runtime. The preferred one is first.
+    pub(super) fn reconnected(&self) -> Arc<Self> {
+        let (mut all, preferred) = (self.all(), self.preferred());
+        all.sort_by_key(|server| !Arc::ptr_eq(server, &preferred));
+        Arc::new(Self {
+            network: self.network.clone(),
+            given: all.iter().map(Connection::reconnected).collect(),
+            turns: Semaphore::new(CALLS_IN_FLIGHT),
+            progress: Mutex::default(),
+            moved: Notify::new(),
+            state: Mutex::default(),
+            spares: OnceLock::new(),
+            ..*self
+        })
     }
 
     /// The given servers, followed by the learned ones.
     pub(super) fn all(&self) -> Vec<Arc<Connection>> {
-        [&self.given[..], &self.state().learned].concat()
+        [&self.given[..], &locked(&self.state).learned].concat()
     }
 
-    /// The server that is asked first: the one that leads, as far as the clerk knows. In the
-    /// beginning it is the first of the list.
+    /// The server that answered last, or leads. In the beginning it is the first of the list.
     pub(super) fn preferred(&self) -> Arc<Connection> {
-        self.state().preferred.clone()
+        let route = locked(&self.state).route.clone();
+        route
+            .as_ref()
+            .map_or(&self.given[0], |it| &it.server)
+            .clone()
     }
 
-    /// Prefers `server` from now on, unless another one than `former` is preferred by now.
-    pub(super) fn prefer(&self, former: &Arc<Connection>, server: &Arc<Connection>) {
-        let mut state = self.state();
-        if Arc::ptr_eq(&state.preferred, former) && !Arc::ptr_eq(former, server) {
-            state.preferred = server.clone();
-            drop(state);
-            tracing::debug!(addr = %server.addr(), "switched to another server");
+    /// The connection to that server, if it is usable.
+    pub(super) fn route(&self) -> Option<Arc<Route>> {
+        let state = locked(&self.state);
+        state
+            .route
+            .clone()
+            .filter(|it| it.live.is_open() && !state.is_mixed)
+    }
+
+    pub(super) fn set_mixed(&self, is_mixed: bool) {
+        locked(&self.state).is_mixed = is_mixed;
+    }
+
+    /// Sends requests on this connection from now on. Returns whether that is a change.
+    pub(super) fn prefer(&self, server: &Arc<Connection>, live: Arc<Live>) -> bool {
+        let mut state = locked(&self.state);
+        let is_same = |route: &Arc<Route>| Arc::ptr_eq(&route.live, &live);
+        if state.route.as_ref().is_some_and(is_same) {
+            return false;
+        }
+        state.route = Some(Arc::new(Route {
+            server: server.clone(),
+            live,
+        }));
+        drop(state);
+        tracing::debug!(addr = %server.addr, "switched to another server");
+        self.moved.notify_waiters();
+        true
+    }
+
+    /// Dials all given servers, and keeps their connections open from now on.
+    pub(super) fn dial_given(self: &Arc<Self>) {
+        for server in &self.given {
+            let _ = server.connect().now_or_never();
+        }
+        let keep = || AbortOnDropHandle::new(tokio::spawn(keep_spares(Arc::downgrade(self))));
+        self.spares.get_or_init(keep);
+        if let [only] = &self.given[..] {
+            // It may fail right after it has opened the session.
+            self.learn_from(only);
         }
     }
 
-    /// Prefers the server that leads, if it says so soon. The others relay each request to it.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe.
-    pub(super) async fn prefer_leader(&self) {
-        let (preferred, limit) = (self.preferred(), self.clusters.time_limit());
-        let hint = match self.read_status(&preferred, limit).await {
-            Some(status) if status.role.leads() => return,
-            Some(status) => status.leader.and_then(|it| it.parse::<Addr>().ok()),
-            None => {
-                self.refresh_from(&preferred);
-                None
-            }
-        };
-        let is_hint = |server: &Arc<Connection>| Some(server.addr()) == hint.as_ref();
+    /// Learns the members and moves to the leader, in the background.
+    pub(super) fn refresh(self: &Arc<Self>) {
+        let search = tokio::spawn(self.clone().prefer_leader()).abort_handle();
+        let outdated = locked(&self.state).refresh.replace(search);
+        outdated.inspect(AbortHandle::abort);
+    }
+
+    async fn prefer_leader(self: Arc<Self>) -> Option<()> {
+        let asked = self.preferred();
+        let (_, status) = self
+            .read_status(&asked)
+            .await
+            .filter(|(_, it)| !it.role.leads())?;
+        let hint = status.leader.as_ref().and_then(|it| it.parse().ok());
+        let is_hint = |server: &Arc<Connection>| Some(&server.addr) == hint.as_ref();
         let mut candidates = self.all();
-        candidates.retain(is_hint);
         // The user may know the leader by another address than the one that it advertises.
-        candidates.extend(self.given.iter().filter(|it| !is_hint(it)).cloned());
-        candidates.retain(|server| !Arc::ptr_eq(server, &preferred));
-        for server in candidates {
-            let status = self.read_status(&server, limit).await;
-            if status.is_some_and(|status| status.role.leads()) {
-                return self.prefer(&preferred, &server);
+        let is_given = self.given.iter().any(is_hint);
+        candidates.retain(|it| is_hint(it) || (!is_given && it.open().is_some()));
+        for server in candidates.iter().filter(|it| !Arc::ptr_eq(it, &asked)) {
+            if let Some((live, status)) = self.read_status(server).await
+                && status.role.leads()
+            {
+                return self.prefer(server, live).then_some(());
             }
         }
-    }
-
-    /// Asks the preferred server for the members, in the background.
-    pub(super) fn refresh(&self) {
-        self.refresh_from(&self.preferred());
+        None
     }
 
     /// Asks `server` for the members, in the background.
-    pub(super) fn refresh_from(&self, server: &Arc<Connection>) {
-        if !self.discovers || self.state().source == Source::Empty {
-            return;
-        }
-        if let Ok(permit) = server.refreshes.clone().try_acquire_owned() {
-            let (list, server) = (self.clone(), server.clone());
-            tokio::spawn(async move {
-                list.read_status(&server, CALL_TIMEOUT).await;
-                drop(permit);
-            });
+    pub(super) fn learn_from(self: &Arc<Self>, server: &Arc<Connection>) {
+        let (list, server) = (self.clone(), server.clone());
+        if self.discovers {
+            tokio::spawn(async move { list.read_status(&server).await });
         }
     }
 
-    async fn read_status(&self, server: &Connection, limit: Duration) -> Option<ServerStatus> {
-        let status = server.status(Instant::now() + limit).await.ok()?;
-        if self.discovers {
-            self.learn(&status, server.addr());
+    async fn read_status(
+        &self,
+        server: &Arc<Connection>,
+    ) -> Option<(Arc<Live>, Arc<ServerStatus>)> {
+        let live = self.connect(server).await.ok()?;
+        let status = live.probe(ATTEMPT_TIMEOUT).await?;
+        if let Some(cluster) = status.cluster.filter(|_| self.discovers) {
+            self.learn(cluster, &status, &server.addr);
         }
-        Some(status)
+        Some((live, status))
     }
 
     /// Replaces the learned servers by those of a status, unless a newer one is known: a member
     /// that lags, or was removed, advertises former members.
-    fn learn(&self, status: &ServerStatus, from: &Addr) {
-        let Some(cluster) = status.cluster else {
-            return;
-        };
+    fn learn(&self, cluster: ClusterId, status: &ServerStatus, from: &Addr) {
         let applied = status.member.and_then(|member| member.applied);
         let mut addresses = advertised(status, from, self.given.len());
-        let mut state = self.state();
-        match state.source {
-            Source::Member(known, newest) if known == cluster => {
-                if applied < newest || addresses.is_empty() {
-                    return;
-                }
-            }
-            _ => state.learned.clear(),
+        let mut state = locked(&self.state);
+        match state.source.filter(|(known, _)| *known == cluster) {
+            Some((_, newest)) if applied < newest || addresses.is_empty() => return,
+            Some(_) => {}
+            None => state.learned.clear(),
         }
-        state.source = if addresses.is_empty() {
-            Source::Empty
-        } else {
-            Source::Member(cluster, applied)
+        addresses.retain(|addr| self.given.iter().all(|given| given.addr != *addr));
+        let connect = |addr: Addr| {
+            let known = state.learned.iter().find(|it| it.addr == addr).cloned();
+            known.unwrap_or_else(|| Connection::new(self.network.clone(), addr, Some(cluster)))
         };
-        addresses.retain(|addr| self.given.iter().all(|given| given.addr() != addr));
-        let connect = |addr: &Addr| {
-            let known = state.learned.iter().find(|known| known.addr() == addr);
-            known.cloned().unwrap_or_else(|| {
-                let origin = Origin::Advertised(cluster);
-                Arc::new(Connection::new(self.network.clone(), addr.clone(), origin))
-            })
-        };
-        state.learned = addresses.iter().map(connect).collect();
-        self.clusters.note_learned(cluster, addresses);
+        state.learned = addresses.into_iter().map(connect).collect();
+        state.source = Some((cluster, applied));
     }
+}
 
-    /// The state is usable after every step, so a poisoned lock is sound.
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+/// Keeps the servers from closing unused connections, and reopens those that were lost.
+async fn keep_spares(list: Weak<ServerList>) {
+    loop {
+        sleep(jittered(SPARE_PROBE_INTERVAL)).await;
+        let Some(list) = list.upgrade() else { return };
+        join_all(list.given.iter().map(|server| list.read_status(server))).await;
+        list.refresh();
     }
 }
 

@@ -1,169 +1,204 @@
 //! What the clones of a clerk share: the servers, and the session in which their calls are
 //! numbered.
 //!
-//! That session has no lease. The first call opens it; a task keeps it alive, and closes it when
-//! the clerk is gone.
+//! That session has no lease. `connect` or the first unowned call opens it; a task keeps it alive,
+//! and closes it when the clerk is gone. A clerk that only owns locks trades it for one with a
+//! lease.
 //!
 //! The servers can lose it: it expired while the clerk was cut off, or the pair lost its state. A
 //! call that was certainly not executed in the lost session continues in a new one. A call that may
-//! have been executed fails, or it could be executed twice. The task opens the new session, once
-//! for all calls.
+//! have been executed fails, or it could be executed twice.
 
-use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::join;
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio::time::{Instant, sleep, timeout_at};
 
-use super::call::{AskError, FailedAttempts, TimeLimit, expect_runtime};
+use super::call::{AskError, TimeLimit, expect_runtime};
 use super::error::{CallError, Unavailable};
-use super::open_session::{NumberedCall, OpenSession};
+use super::open_session::OpenSession;
 use super::own::OwnLocks;
 use super::server_list::ServerList;
-use super::single_flight::SingleFlight;
-use crate::config::{CLOSE_SESSION_TIMEOUT, MIN_RENEWAL_PAUSE};
+use super::single_flight::{SingleFlight, Work};
+use crate::config::{
+    CALLS_IN_FLIGHT, CALLS_PER_CONNECTION, CLOSE_SESSION_TIMEOUT, MIN_RENEWAL_PAUSE,
+};
 use crate::service::{Answer, CallId, Opened, Refusal, Request, SessionTerms, Verb};
-use crate::types::{ClientId, LockName, ServerId, SessionId, Token};
+use crate::types::{ClientId, LockName, SessionId, Token};
 
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) client: ClientId,
-    pub(super) servers: ServerList,
+    pub(super) servers: Arc<ServerList>,
     /// How long a call may take.
     pub(super) timeout: Duration,
     /// The terms of its sessions with a lease.
     pub(super) terms: Arc<SessionTerms>,
     pub(super) own: OwnLocks,
-    session: watch::Sender<Current>,
-    /// Opens the first session.
-    opening: SingleFlight<OpenSession, AskError>,
-}
-
-/// The session in which calls are numbered.
-#[derive(Debug, Clone)]
-enum Current {
-    /// No call has needed one yet.
-    Unopened,
-    Open(Arc<OpenSession>),
-    /// The clerk is closed.
-    Closed,
+    /// Limits the held requests of watches and observers, so that renewals have room.
+    pub(super) watches: Semaphore,
+    session: SingleFlight<OpenSession, AskError>,
+    /// Notified when that session is opened, or the clerk is closed.
+    changed: Notify,
+    /// Whether a call has needed that session.
+    has_called: AtomicBool,
+    /// Whether any session was opened, and the list of servers checked.
+    is_connected: AtomicBool,
+    is_closed: AtomicBool,
 }
 
 impl Shared {
-    pub(super) fn new(servers: ServerList, timeout: Duration, terms: SessionTerms) -> Self {
+    pub(super) fn new(servers: Arc<ServerList>, timeout: Duration, terms: SessionTerms) -> Self {
         Self {
             client: ClientId::random(),
             servers,
             timeout,
             terms: Arc::new(terms),
             own: OwnLocks::default(),
-            session: watch::Sender::new(Current::Unopened),
-            opening: SingleFlight::default(),
+            watches: Semaphore::new((CALLS_PER_CONNECTION - CALLS_IN_FLIGHT) * 7 / 8),
+            session: SingleFlight::default(),
+            changed: Notify::new(),
+            has_called: AtomicBool::new(false),
+            is_connected: AtomicBool::new(false),
+            is_closed: AtomicBool::new(false),
         }
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        matches!(*self.session.borrow(), Current::Closed)
+        self.is_closed.load(SeqCst)
     }
 
-    /// Returns the current session, and opens the first one. None if the clerk is closed.
+    /// Waits until the clerk is closed.
+    pub(super) async fn closed(&self) {
+        loop {
+            let changed = self.changed.notified();
+            if self.is_closed() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// From now on, calls fail.
+    pub(super) fn close(&self) {
+        self.is_closed.store(true, SeqCst);
+        self.changed.notify_waiters();
+    }
+
+    /// Opens a session, unless the clerk has had one of either kind. None if the clerk is closed.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    pub(super) async fn session(
+        self: &Arc<Self>,
+        deadline: Instant,
+    ) -> Result<Option<()>, AskError> {
+        if !self.is_connected.load(SeqCst) {
+            self.unleased(&mut TimeLimit::between(Instant::now(), deadline))
+                .await?;
+        }
+        Ok((!self.is_closed()).then_some(()))
+    }
+
+    /// Returns the session without a lease, which it opens if needed. None if the clerk is closed.
+    async fn unleased(
+        self: &Arc<Self>,
+        limit: &mut TimeLimit,
+    ) -> Result<Option<Arc<OpenSession>>, AskError> {
+        if self.is_closed() {
+            return Ok(None);
+        }
+        let is_usable = |session: &OpenSession| !session.is_lost.load(SeqCst);
+        if let Some(session) = self.session.peek().filter(|it| is_usable(it)) {
+            return Ok(Some(session));
+        }
+        let open = |limit| {
+            let opened = self.clone().open(None, limit);
+            opened
+                .map(|it| Ok(Arc::new(OpenSession::new(&it?))))
+                .boxed()
+        };
+        let session = Box::pin(self.open_once(&self.session, is_usable, open, limit)).await?;
+        self.changed.notify_waiters();
+        if self.is_closed() {
+            Box::pin(self.close_current()).await;
+            return Ok(None);
+        }
+        Ok(Some(session))
+    }
+
+    /// Opens a session once for all calls that need it. Each waits for its own time.
     ///
     /// # Cancel safety
     ///
     /// Safe: a session that nobody waits for any more expires.
-    pub(super) async fn session(
-        self: &Arc<Self>,
-        deadline: Instant,
-    ) -> Result<Option<Arc<OpenSession>>, AskError> {
+    pub(super) async fn open_once<T>(
+        &self,
+        current: &SingleFlight<T, AskError>,
+        is_usable: fn(&T) -> bool,
+        open: impl Fn(TimeLimit) -> Work<T, AskError>,
+        limit: &mut TimeLimit,
+    ) -> Result<Arc<T>, AskError> {
         loop {
-            match &*self.session.borrow() {
-                Current::Open(session) => return Ok(Some(session.clone())),
-                Current::Closed => return Ok(None),
-                Current::Unopened => {}
-            }
-            let mut is_own = false;
-            let open = || {
-                is_own = true;
-                self.clone().open_first(deadline).boxed()
-            };
-            let opened = timeout_at(deadline, self.opening.get(|_| true, open)).await;
+            let opened = timeout_at(limit.deadline, current.get(is_usable, || open(*limit))).await;
+            limit.resume(None);
             match opened {
                 // Another call opened it, with an earlier deadline.
-                Ok(Err(AskError::Unanswered(_))) if !is_own && Instant::now() < deadline => {}
-                Ok(Err(error)) => return Err(error),
-                Ok(Ok(_)) => {}
-                Err(_) => {
-                    let attempts = FailedAttempts::none(&self.servers, None);
-                    return Err(AskError::Unanswered(attempts));
-                }
+                Ok(Err(AskError::Unanswered(_))) if limit.now < limit.deadline => {}
+                Ok(opened) => return opened.map_err(AskError::before_the_call),
+                Err(_) => return Err(self.servers.unanswered()),
             }
         }
     }
 
-    /// Opens the first session, if the servers are members of one cluster.
-    async fn open_first(self: Arc<Self>, deadline: Instant) -> Result<Arc<OpenSession>, AskError> {
-        if self.servers.given.len() == 1 {
-            // The only known server may fail right after it has opened the session.
-            self.servers.refresh();
-        }
-        // The server that is asked for the session names its cluster when it is dialled.
-        let others = self.servers.clusters.check_others(ServerId::A);
-        let opened = join(self.open(None, Instant::now(), deadline), others).await;
-        let opened = match opened {
-            (Ok(opened), Ok(())) => opened,
-            (Ok(opened), Err(clusters)) => {
-                self.close_session(opened.session).await;
-                let may_have_happened = false;
-                return Err(AskError::Permanent {
-                    reason: Unavailable::MixedClusters(clusters),
-                    may_have_happened,
-                });
-            }
-            (Err(error), _) => return Err(error.before_the_call()),
-        };
-        let session = Arc::new(OpenSession::new(&opened));
-        if !self.publish(&session) {
-            self.close_session(session.id).await;
-        }
-        Ok(session)
-    }
-
-    /// Opens a session at the servers: with `terms` it has a lease. The request begins at `now`.
+    /// Opens a session, with a lease if there are `terms`, unless the list mixes clusters.
     pub(super) async fn open(
-        &self,
+        self: Arc<Self>,
         terms: Option<Arc<SessionTerms>>,
-        now: Instant,
-        deadline: Instant,
+        limit: TimeLimit,
     ) -> Result<Opened, AskError> {
-        let client = self.client;
+        let (client, is_first) = (self.client, !self.is_connected.load(SeqCst));
+        if is_first {
+            self.servers.dial_given();
+        }
         let request = Request::OpenSession { client, terms };
-        match self.servers.ask(&request, now, deadline).await? {
-            Answer::Opened(opened) => Ok(opened),
+        let opened = match self.servers.send(&request, &limit).await? {
+            Answer::Opened(opened) => opened,
             answer => unreachable!("open was answered with {answer:?}"),
+        };
+        if is_first && let Err(mix) = self.servers.check_given(limit.now).await {
+            return Err(AskError::Permanent {
+                reason: Unavailable::MixedClusters(mix),
+                may_have_happened: false,
+            });
+        }
+        self.is_connected.store(true, SeqCst);
+        Ok(opened)
+    }
+
+    /// Closes the session without a lease, in the background, if only `connect` has needed it.
+    pub(super) fn close_unused(self: &Arc<Self>) {
+        if let Some(session) = self.session.take_if(|| !self.has_called.load(SeqCst)) {
+            let shared = self.clone();
+            tokio::spawn(async move { shared.close_session(&shared.servers, session.id).await });
         }
     }
 
-    /// Makes `session` the current one. Returns false if the clerk is closed.
-    fn publish(&self, session: &Arc<OpenSession>) -> bool {
-        self.session.send_if_modified(|current| {
-            let is_closed = matches!(current, Current::Closed);
-            if !is_closed {
-                *current = Current::Open(session.clone());
-            }
-            !is_closed
-        })
+    async fn close_current(&self) {
+        if let Some(session) = self.session.take() {
+            self.close_session(&self.servers, session.id).await;
+        }
     }
 
-    /// Closes a session at the servers. If none of them answers, it expires.
-    pub(super) async fn close_session(&self, session: SessionId) {
-        let client = self.client;
+    /// Closes a session at the `servers`. If none of them answers, it expires.
+    pub(super) async fn close_session(&self, servers: &Arc<ServerList>, session: SessionId) {
+        let (client, limit) = (self.client, TimeLimit::new(CLOSE_SESSION_TIMEOUT));
         let request = Request::CloseSession { client, session };
-        let now = Instant::now();
-        let asked = self.servers.ask(&request, now, now + CLOSE_SESSION_TIMEOUT);
-        if let Err(error) = asked.await {
+        if let Err(error) = Box::pin(servers.send(&request, &limit)).await {
             tracing::debug!(%session, ?error, "could not close the session; it will expire");
         }
     }
@@ -221,70 +256,61 @@ impl Shared {
         request: impl Fn(CallId) -> Request,
     ) -> Result<bool, CallError> {
         expect_runtime();
-        let mut now = Instant::now();
-        let deadline = now + self.timeout;
+        if !self.has_called.load(SeqCst) {
+            self.has_called.store(true, SeqCst);
+        }
+        let failed = |error| self.failed(error);
+        let mut limit = TimeLimit::new(self.timeout);
+        let _turn = self.servers.turn(&mut limit).await.map_err(failed)?;
         loop {
-            let call = self.number(deadline).await?;
-            let request = request(call.id(self.client));
-            match self.servers.ask(&request, now, deadline).await {
+            let session = self.unleased(&mut limit).await.map_err(failed)?;
+            let session = session.ok_or(CallError::Closed)?;
+            let call = session.number_by(&mut limit).await.map_err(failed)?;
+            match self
+                .servers
+                .send(&request(call.id(self.client)), &limit)
+                .await
+            {
                 Ok(Answer::Call(done)) => return Ok(done),
                 Ok(answer) => unreachable!("a call was answered with {answer:?}"),
                 Err(AskError::Refused(Refusal::UnknownSession, attempts)) => {
-                    let refused = call.session.refused.subscribe();
-                    call.session.lost.notify_one();
+                    session.is_lost.store(true, SeqCst);
                     if attempts.may_have_happened {
                         return Err(CallError::SessionLost);
                     }
-                    self.reopened(&call, refused, attempts, deadline).await?;
-                    now = Instant::now();
+                    limit.resume(None);
                 }
-                Err(error) => return Err(self.failed(error)),
+                Err(error) => return Err(failed(error)),
             }
         }
     }
 
-    /// Numbers a call in the current session.
-    async fn number(self: &Arc<Self>, deadline: Instant) -> Result<NumberedCall, CallError> {
-        let session = self.session(deadline).await;
-        let session = session.map_err(|error| self.failed(error))?;
-        let session = session.ok_or(CallError::Closed)?;
-        let after = self.timeout;
-        let numbered = session.number_by(TimeLimit { after, deadline }).await;
-        numbered.map_err(|reason| CallError::Unavailable {
-            reason,
-            may_have_happened: false,
-        })
-    }
-
-    /// Waits until the session of `call` is replaced, or the clerk is closed. Errors if the servers
-    /// have `refused` to open another one.
-    async fn reopened(
-        &self,
-        call: &NumberedCall,
-        mut refused: watch::Receiver<Option<AskError>>,
-        attempts: FailedAttempts,
-        deadline: Instant,
-    ) -> Result<(), CallError> {
-        let mut current = self.session.subscribe();
-        let lost = call.session.id;
-        let is_other = |it: &Current| !matches!(it, Current::Open(session) if session.id == lost);
-        let other = current.wait_for(is_other);
-        let decided = async {
-            tokio::select! {
-                biased;
-                _ = other => None,
-                // Its sender is in the session.
-                _ = refused.changed() => refused.borrow().clone(),
-            }
+    /// Waits until the session needs a keepalive, and sends it.
+    async fn keep_alive(self: &Arc<Self>) {
+        let opened = self.changed.notified();
+        let Some(session) = self.session.peek() else {
+            return opened.await;
         };
-        match timeout_at(deadline, decided).await {
-            Ok(None) => Ok(()),
-            Ok(Some(error)) => Err(self.failed(error)),
-            Err(_) => Err(self.failed(AskError::Unanswered(attempts))),
+        sleep((session.time_to_live / 4).max(MIN_RENEWAL_PAUSE)).await;
+        let Some(session) = self.session.peek() else {
+            return;
+        };
+        self.servers.refresh();
+        let request = Request::KeepAlive {
+            client: self.client,
+            session: session.id,
+        };
+        let mut limit = TimeLimit::new(self.timeout);
+        let asked = Box::pin(self.servers.send(&request, &limit)).await;
+        if let Err(AskError::Refused(Refusal::UnknownSession, _)) = asked {
+            tracing::info!(session = %session.id, "the servers have lost the session");
+            session.is_lost.store(true, SeqCst);
+            // If this fails, the next call opens one.
+            let _ = self.unleased(&mut limit).await;
         }
     }
 
-    fn failed(&self, error: AskError) -> CallError {
+    pub(super) fn failed(&self, error: AskError) -> CallError {
         match error {
             AskError::Refused(Refusal::InvalidName(error), _) => CallError::InvalidName(error),
             AskError::Refused(Refusal::Owned, attempts) => CallError::Owned {
@@ -321,84 +347,13 @@ pub(super) async fn keep_session(shared: Arc<Shared>, mut clerk: mpsc::Receiver<
         tokio::select! {
             biased;
             close = clerk.recv() => break close,
-            () = shared.tend_session() => {}
+            () = shared.keep_alive() => {}
         }
     };
-    if let Current::Open(session) = shared.session.send_replace(Current::Closed) {
-        shared.close_session(session.id).await;
-    }
+    shared.close();
+    shared.close_current().await;
     if let Some(done) = close {
         // The caller may have gone.
         let _ = done.send(());
-    }
-}
-
-impl Shared {
-    /// Waits until the session needs a keepalive or a successor, and sends or opens it.
-    async fn tend_session(&self) {
-        let session = &*self.opened().await;
-        for connection in self.servers.given.iter() {
-            connection.look_up();
-        }
-        let pause = (session.time_to_live / 4).max(MIN_RENEWAL_PAUSE);
-        let mut lost = pin!(timeout(pause, session.lost.notified()));
-        // Calls wait for the successor of a lost session, so a silent server must not delay it.
-        let lost = tokio::select! {
-            biased;
-            lost = &mut lost => lost,
-            () = self.servers.prefer_leader() => lost.await,
-        };
-        let is_lost = lost.is_ok();
-        if !is_lost {
-            // No call may have dialled some of them yet. The next call reports a mix.
-            for server in ServerId::first(self.servers.given.len()) {
-                let _ = self.servers.clusters.check_server(server).await;
-            }
-        }
-        if is_lost || self.is_unknown(session).await {
-            self.replace(session).await;
-        }
-    }
-
-    /// Waits for the first session; for ever if the clerk is closed.
-    async fn opened(&self) -> Arc<OpenSession> {
-        let mut changes = self.session.subscribe();
-        loop {
-            if let Current::Open(session) = &*changes.borrow_and_update() {
-                return session.clone();
-            }
-            // Its sender is `self`.
-            let _ = changes.changed().await;
-        }
-    }
-
-    /// Sends a keepalive. Returns whether the servers do not know the session.
-    async fn is_unknown(&self, session: &OpenSession) -> bool {
-        let request = Request::KeepAlive {
-            client: self.client,
-            session: session.id,
-        };
-        let now = Instant::now();
-        let asked = self.servers.ask(&request, now, now + self.timeout).await;
-        matches!(asked, Err(AskError::Refused(Refusal::UnknownSession, _)))
-    }
-
-    /// Opens a session instead of the `lost` one. It tries for as long as a call would. If it
-    /// fails, the next call or keepalive leads here again.
-    async fn replace(&self, lost: &OpenSession) {
-        let now = Instant::now();
-        match self.open(None, now, now + self.timeout).await {
-            Ok(opened) => {
-                let session = opened.session;
-                tracing::info!(%session, "the servers had lost the session; opened another");
-                self.publish(&Arc::new(OpenSession::new(&opened)));
-            }
-            Err(error) => {
-                tracing::debug!(?error, "no session could be opened");
-                if matches!(error, AskError::Overloaded(_) | AskError::Permanent { .. }) {
-                    lost.refused.send_replace(Some(error.before_the_call()));
-                }
-            }
-        }
     }
 }

@@ -53,18 +53,26 @@ impl<T, E: Clone> SingleFlight<T, E> {
 
     /// Returns the value if there is one.
     pub(super) fn peek(&self) -> Option<Arc<T>> {
-        match &*self.state() {
+        match &*locked(&self.state) {
             State::Ready(ready) => Some(ready.clone()),
             State::Underway(_) | State::Empty => None,
         }
     }
 
-    /// Removes the value, and returns it. One that is being made is not kept.
+    /// Removes the value if there is one, and returns it.
     pub(super) fn take(&self) -> Option<Arc<T>> {
-        match std::mem::replace(&mut *self.state(), State::Empty) {
-            State::Ready(ready) => Some(ready),
-            State::Underway(_) | State::Empty => None,
-        }
+        self.take_if(|| true)
+    }
+
+    /// The same on a `condition`. Nobody gets the value while it is checked.
+    pub(super) fn take_if(&self, condition: impl FnOnce() -> bool) -> Option<Arc<T>> {
+        let mut state = locked(&self.state);
+        let taken = match &*state {
+            State::Ready(ready) if condition() => ready.clone(),
+            _ => return None,
+        };
+        *state = State::Empty;
+        Some(taken)
     }
 
     fn ready_or_work(
@@ -72,7 +80,7 @@ impl<T, E: Clone> SingleFlight<T, E> {
         is_usable: impl FnOnce(&T) -> bool,
         make: impl FnOnce() -> Work<T, E>,
     ) -> Result<Arc<T>, Shared<Work<T, E>>> {
-        let mut state = self.state();
+        let mut state = locked(&self.state);
         match &*state {
             State::Ready(ready) if is_usable(ready) => return Ok(ready.clone()),
             State::Underway(work) => {
@@ -91,7 +99,7 @@ impl<T, E: Clone> SingleFlight<T, E> {
 
     /// Keeps the value, unless other work has begun since.
     fn store_result(&self, work: &Shared<Work<T, E>>, outcome: &Result<Arc<T>, E>) {
-        let mut state = self.state();
+        let mut state = locked(&self.state);
         let current = match &*state {
             State::Underway(weak) => weak.upgrade(),
             State::Ready(_) | State::Empty => None,
@@ -100,9 +108,9 @@ impl<T, E: Clone> SingleFlight<T, E> {
             *state = outcome.clone().map_or(State::Empty, State::Ready);
         }
     }
+}
 
-    /// Each state is replaced as a whole, so a poisoned lock is sound.
-    fn state(&self) -> MutexGuard<'_, State<T, E>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+/// Locks state that is consistent after every step, so that a poisoned lock is sound.
+pub(super) fn locked<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -8,9 +8,8 @@ use tokio::time::Instant;
 
 use super::Clerk;
 use super::call::{clamp, expect_runtime};
-use super::clusters::MixedClusters;
-use super::connection::{Connection, Origin};
-use super::error::AttemptError;
+use super::connection::Connection;
+use super::error::{AttemptError, MixedClusters};
 use crate::service::{RoleName, ServerStatus};
 use crate::transport::{Addr, Network, Servers};
 use crate::types::ServerId;
@@ -84,7 +83,7 @@ impl Clerk {
             let connection = &self.shared.servers.given[server.index()];
             ServerReport {
                 server,
-                address: connection.addr().clone(),
+                address: connection.addr.clone(),
                 status: connection.status(deadline).await,
             }
         };
@@ -136,7 +135,7 @@ pub async fn status_at(
 ) -> Result<ServerStatus, AttemptError> {
     expect_runtime();
     let deadline = Instant::now() + clamp(timeout);
-    let connection = Connection::new(network.clone(), address.clone(), Origin::Unlisted);
+    let connection = Connection::new(network.clone(), address.clone(), None);
     connection.status(deadline).await
 }
 

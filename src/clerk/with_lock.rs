@@ -1,9 +1,12 @@
 //! Work that runs only while a lock is held.
 
-use super::Clerk;
-use super::error::{ReleaseError, WithLockError};
-use super::guard::LockGuard;
+use futures::future::join_all;
+
+use super::all::AllRequest;
+use super::error::{LossReason, ReleaseError, WithLockError};
+use super::guard::{LockGuard, LockGuards};
 use super::request::LockRequest;
+use super::{Clerk, IntoLockName};
 use crate::types::{LockName, NameError};
 
 impl Clerk {
@@ -14,8 +17,8 @@ impl Clerk {
     /// its current await.
     ///
     /// The loss does not stop tasks that `work` has spawned, a computation without an await, or a
-    /// process that is suspended. If a late write does harm, acquire a guard and send its
-    /// [`token`](LockGuard::token) with each write: see [`fencing`](crate::fencing).
+    /// process that is suspended. If a late write does harm, use [`with_guard`](Self::with_guard)
+    /// and send the [`token`](LockGuard::token) with each write: see [`fencing`](crate::fencing).
     ///
     /// # Errors
     ///
@@ -50,6 +53,38 @@ impl Clerk {
     ) -> Result<T, WithLockError> {
         self.request(name).with_lock(work).await
     }
+
+    /// Like [`with_lock`](Self::with_lock), for work that needs the guard, as for its token.
+    ///
+    /// # Errors
+    ///
+    /// [`WithLockError`].
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `work` panics.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`Clerk::with_lock`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use lockservice::{Clerk, Token};
+    /// # async fn write(token: Token) {}
+    /// # async fn example(clerk: Clerk) -> Result<(), lockservice::Error> {
+    /// clerk.with_guard("report", async |guard| write(guard.token()).await).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn with_guard<T>(
+        &self,
+        name: impl IntoLockName,
+        work: impl AsyncFnOnce(&LockGuard) -> T,
+    ) -> Result<T, WithLockError> {
+        self.request(name).with_guard(work).await
+    }
 }
 
 impl LockRequest {
@@ -72,13 +107,74 @@ impl LockRequest {
     /// the background.
     pub async fn with_lock<T>(self, work: impl Future<Output = T>) -> Result<T, WithLockError> {
         let guard = self.acquire().await?;
-        let output = tokio::select! {
-            biased;
-            reason = guard.lost() => return Err(WithLockError::Lost(reason)),
-            output = work => output,
-        };
-        guard.release_after_work().await?;
-        Ok(output)
+        let output = unless(guard.lost(), work).await?;
+        guard.release_after_work().await.map(|()| output)
+    }
+
+    /// Like [`with_lock`](Self::with_lock), for work that needs the guard, as for its token.
+    ///
+    /// # Errors
+    ///
+    /// [`WithLockError`].
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `work` panics.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`Clerk::with_lock`].
+    pub async fn with_guard<T>(
+        self,
+        work: impl AsyncFnOnce(&LockGuard) -> T,
+    ) -> Result<T, WithLockError> {
+        let guard = self.acquire().await?;
+        let output = unless(guard.lost(), work(&guard)).await?;
+        guard.release_after_work().await.map(|()| output)
+    }
+}
+
+impl AllRequest {
+    /// Acquires all of the locks, runs `work` while all are held, and releases them. See
+    /// [`Clerk::with_lock`].
+    ///
+    /// # Errors
+    ///
+    /// [`WithLockError`].
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `work` panics.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`Clerk::with_lock`].
+    pub async fn with_guards<T>(
+        self,
+        work: impl AsyncFnOnce(&LockGuards) -> T,
+    ) -> Result<T, WithLockError> {
+        let guards = self.acquire().await?;
+        let output = unless(guards.lost(), work(&guards)).await?;
+        guards.release_after_work().await.map(|()| output)
+    }
+}
+
+async fn unless<T>(
+    lost: impl Future<Output = LossReason>,
+    work: impl Future<Output = T>,
+) -> Result<T, WithLockError> {
+    tokio::select! {
+        biased;
+        reason = lost => Err(WithLockError::Lost(reason)),
+        output = work => Ok(output),
+    }
+}
+
+impl LockGuards {
+    /// Releases the locks. Errors if one of them may not have been held until now.
+    pub(crate) async fn release_after_work(self) -> Result<(), WithLockError> {
+        let released = join_all(self.into_iter().map(LockGuard::release_after_work)).await;
+        released.into_iter().collect()
     }
 }
 

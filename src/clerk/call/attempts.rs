@@ -1,4 +1,12 @@
 //! The slow path of a request: hedging, retries and failover.
+//!
+//! - A server that has failed is asked again when its backoff, which all requests share, allows.
+//!   Meanwhile the next one is asked, unless the cause was overload: all relay to the same leader.
+//! - A silent server is not given up: after the hedge delay the next one is asked as well. The
+//!   delay grows while hedges are in vain.
+//! - Connected servers come before those that need a dial. An unproven address, which was
+//!   advertised and never reached, delays only others of its kind.
+//! - An overdue attempt is repeated, but the first such attempt at each server is still awaited.
 
 use std::future::pending;
 use std::mem;
@@ -7,254 +15,340 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until};
 
-use super::attempt_log::AttemptLog;
-use super::{AskError, AttemptTimeouts, Overload};
-use crate::clerk::connection::{Connection, Sent};
-use crate::clerk::error::{AttemptError, Unavailable};
-use crate::clerk::failover::{Failover, Step};
-use crate::clerk::server_list::ServerList;
-use crate::config::DIAL_TIMEOUT;
-use crate::service::{Answer, Refusal, Request};
+use super::{AskError, FailedAttempts, Overload, Pace, TimeLimit};
+use crate::clerk::backoff::jittered;
+use crate::clerk::connection::{Connection, Live};
+use crate::clerk::error::{AttemptError, AttemptReport, ServerAttempts};
+use crate::clerk::server_list::{Route, ServerList};
+use crate::service::{Answer, Refusal, Request, Resource};
 use crate::types::ServerId;
 
-/// How an attempt ends.
-type Ended = Result<Answer, AttemptError>;
+type Reply<'a> = BoxFuture<'a, Result<Answer, AttemptError>>;
 
-/// The attempts of a request whose first one was not answered soon.
-pub(super) struct Attempts<'a> {
-    servers: &'a ServerList,
-    timeouts: AttemptTimeouts,
+/// The attempts of one request.
+pub(in crate::clerk) struct Attempts<'a> {
+    servers: &'a Arc<ServerList>,
     request: &'a Request,
-    begun: Instant,
-    deadline: Instant,
-    /// When the last attempt may begin if servers are overloaded.
-    last_retry: Instant,
-    pub(super) failover: Failover,
-    log: AttemptLog,
-    running: FuturesUnordered<BoxFuture<'a, (Attempt<'a>, Option<Ended>)>>,
+    pace: Pace,
+    limit: TimeLimit,
+    tracks: Vec<Track>,
+    /// Each with the index of its track.
+    running: FuturesUnordered<BoxFuture<'a, (usize, Event<'a>)>>,
+    /// No attempt begins earlier, at any server.
+    paused_until: Instant,
+    /// Whether an attempt that has ended may have been executed.
+    may_have_happened: bool,
 }
 
-/// One attempt at one server.
-pub(super) struct Attempt<'a> {
-    pub(super) server: ServerId,
-    pub(super) begun: Instant,
-    pub(super) sent: Arc<Sent>,
-    pub(super) reply: BoxFuture<'a, Ended>,
+/// The attempts at one server.
+struct Track {
+    server: Arc<Connection>,
+    state: State,
+    /// Until when its running attempt delays those at other servers.
+    hedge_at: Option<Instant>,
+    was_overdue: bool,
+    report: ServerAttempts,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// The next attempt may begin at this instant.
+    Idle(Instant),
+    Connecting,
+    Sent,
+}
+
+enum Event<'a> {
+    Connected(Result<Arc<Live>, AttemptError>),
+    Replied(Arc<Live>, Result<Answer, AttemptError>),
+    Overdue(Arc<Live>, Reply<'a>),
 }
 
 impl<'a> Attempts<'a> {
-    /// `first`: where and when the first attempt was made. Another server may be preferred by now.
-    pub(super) fn new(
-        servers: &'a ServerList,
-        timeouts: AttemptTimeouts,
+    pub(in crate::clerk) fn new(
+        servers: &'a Arc<ServerList>,
         request: &'a Request,
-        first: (&Arc<Connection>, Instant),
-        deadline: Instant,
+        pace: Pace,
+        limit: TimeLimit,
     ) -> Self {
-        let (first, begun) = first;
-        let mut log = AttemptLog::default();
-        // The first one may no longer be a member.
-        for server in servers.all().iter().chain([first]) {
-            log.add(server);
-        }
-        let server = log.id_of(first).expect("there are more ids than servers");
-        let mut failover = Failover::new(server, timeouts.hedge_delay);
-        for server in log.servers.iter() {
-            failover.add(server.connection.is_unproven(), begun);
-        }
-        let step = failover.next(begun);
-        debug_assert_eq!(step, Step::Try(server));
-        Self {
+        let mut attempts = Self {
             servers,
-            timeouts,
             request,
-            begun,
-            deadline,
-            last_retry: deadline - timeouts.hedge_delay.min((deadline - begun) / 4),
-            failover,
-            log,
+            pace,
+            limit,
+            tracks: Vec::new(),
             running: FuturesUnordered::new(),
-        }
+            paused_until: limit.now,
+            may_have_happened: false,
+        };
+        attempts.track_all();
+        attempts
     }
 
-    pub(super) async fn run(mut self) -> Result<Answer, AskError> {
+    /// Continues the first attempt, which the fast path has sent.
+    pub(super) fn take_over(&mut self, route: &Route, reply: Reply<'a>) {
+        let index = self.track(&route.server).expect("more ids than servers");
+        self.tracks[index].report.attempts += 1;
+        self.await_reply(index, route.live.clone(), reply, self.limit.now);
+    }
+
+    /// Begins with the others, if a server has just `failed` another request.
+    pub(in crate::clerk) fn avoiding(mut self, failed: Option<&Arc<Connection>>) -> Self {
+        if let Some(index) = failed.and_then(|server| self.position(server)) {
+            self.tracks[index].state = State::Idle(self.limit.now + self.pace.retry_pause);
+        }
+        self
+    }
+
+    /// # Cancel safety
+    ///
+    /// Safe; but the request may be executed, or may have been.
+    pub(in crate::clerk) async fn run(mut self) -> Result<Answer, AskError> {
+        let deadline = self.limit.deadline;
+        let last_retry = deadline - self.pace.hedge_delay.min(self.limit.after / 4);
         loop {
             let now = Instant::now();
-            let is_refused = self.is_refused(now);
-            if now >= self.deadline || (is_refused && self.log.is_certain()) {
+            let is_final = |resource: Resource| resource.is_lasting() || now >= last_retry;
+            let is_refused = self.overload().is_some_and(is_final);
+            if now >= deadline || (is_refused && !self.is_uncertain()) {
                 return Err(self.failed(now));
             }
-            self.add_discovered(now);
-            let step = if is_refused {
-                Step::Wait
-            } else {
-                self.failover.next(now)
-            };
-            let wake = match step {
-                Step::Try(server) => {
-                    self.begin(server, now);
+            self.track_all();
+            let wake = match self.next(now).filter(|_| !is_refused) {
+                Some((at, index)) if at <= now => {
+                    self.begin(index, now);
                     continue;
                 }
-                Step::WaitUntil(at) => at.min(self.deadline),
-                Step::Wait => self.deadline,
+                Some((at, _)) => at.min(deadline),
+                None => deadline,
             };
-            let Some((server, ended)) = self.next_ended(wake).await else {
-                continue;
-            };
-            let log = &self.log.servers[server];
-            match ended {
-                Ok(answer) => {
-                    self.answered_by(server);
-                    return Ok(answer);
-                }
-                // Whoever rejects the client at an unproven address may be a stranger.
-                Err(error)
-                    if !log.connection.is_unproven()
-                        && let Some(reason) = error.permanent() =>
-                {
-                    return Err(self.given_up(server, reason));
-                }
-                Err(AttemptError::Refused(refusal)) if is_final(refusal) => {
-                    self.answered_by(server);
-                    self.log.end(server, refusal.into());
-                    self.log.end_outstanding();
-                    return Err(AskError::Refused(refusal, self.log.report()));
-                }
-                Err(error) => {
-                    // It may have been removed, and know who the members are now.
-                    if error == Refusal::NotReady.into() && log.refused.is_none() {
-                        self.servers.refresh_from(&log.connection);
+            tokio::select! {
+                biased;
+                Some((index, event)) = self.running.next() => {
+                    if let Some(answer) = self.handle(index, event)? {
+                        return Ok(answer);
                     }
-                    self.failover.failed(server, Instant::now());
-                    self.log.end(server, error);
                 }
+                () = sleep_until(wake) => {}
             }
         }
     }
 
-    /// Adds the servers that the clerk has discovered since the request began.
-    fn add_discovered(&mut self, now: Instant) {
+    /// The clerk may have discovered servers since the request began.
+    fn track_all(&mut self) {
         for server in self.servers.all() {
-            if self.log.add(&server) {
-                self.failover.add(server.is_unproven(), now);
-            }
+            self.track(&server);
         }
     }
 
-    fn answered_by(&self, server: ServerId) {
-        let first = &self.log.servers[self.failover.first()];
-        let connection = &self.log.servers[server].connection;
-        self.servers.prefer(&first.connection, connection);
-        let has_failed = first
-            .last
-            .as_ref()
-            .is_some_and(|it| it.overload().is_none());
-        if has_failed || server != self.failover.first() {
-            self.servers.refresh_from(connection);
-        }
+    fn position(&self, server: &Arc<Connection>) -> Option<usize> {
+        let is_it = |track: &Track| Arc::ptr_eq(&track.server, server);
+        self.tracks.iter().position(is_it)
     }
 
-    /// Whether servers are overloaded and no further attempt is made.
-    fn is_refused(&self, now: Instant) -> bool {
-        let resource = self.log.overload();
-        resource.is_some_and(|resource| resource.is_lasting() || now >= self.last_retry)
+    /// Returns the index of a server's track, which it adds if needed. None if no id is left.
+    fn track(&mut self, server: &Arc<Connection>) -> Option<usize> {
+        self.position(server).or_else(|| {
+            let id = ServerId::at(self.tracks.len()).ok()?;
+            self.tracks.push(Track {
+                server: server.clone(),
+                state: State::Idle(self.limit.now),
+                hedge_at: None,
+                was_overdue: false,
+                report: ServerAttempts::none(id, server.addr.clone(), None),
+            });
+            Some(id.index())
+        })
     }
 
-    fn failed(mut self, now: Instant) -> AskError {
-        self.log.end_outstanding();
-        match self.log.overload() {
-            Some(resource) => AskError::Overloaded(Overload {
-                resource,
-                after: whole_millis(now - self.begun),
-            }),
-            None => AskError::Unanswered(self.log.report()),
-        }
-    }
-
-    /// Ends after `server` has said why the request can have no answer.
-    fn given_up(mut self, server: ServerId, reason: Unavailable) -> AskError {
-        self.log.servers[server].outstanding = None;
-        self.log.end_outstanding();
-        AskError::Permanent {
-            reason,
-            may_have_happened: self.log.may_have_happened,
-        }
-    }
-
-    fn begin(&mut self, server: ServerId, now: Instant) {
-        let connection = self.log.servers[server].connection.clone();
-        let (request, deadline, sent) = (self.request, self.deadline, Arc::<Sent>::default());
-        self.take_over(Attempt {
-            server,
-            begun: now,
-            sent: sent.clone(),
-            reply: async move { connection.ask(request, deadline, &sent).await }.boxed(),
-        });
-    }
-
-    pub(super) fn take_over(&mut self, attempt: Attempt<'a>) {
-        self.log.begin(attempt.server, attempt.sent.clone());
-        let dial = self.servers.timeouts.hedge_delay;
-        let until = attempt.begun + dial.min(self.timeouts.attempt_timeout);
-        self.run_until(attempt, until);
-    }
-
-    fn run_until(&self, mut attempt: Attempt<'a>, until: Instant) {
-        let until = until.min(self.deadline);
-        let running = async move {
-            let ended = timeout_at(until, &mut attempt.reply).await;
-            (attempt, ended.ok())
-        };
-        self.running.push(running.boxed());
-    }
-
-    /// Waits until something happens to an attempt, or until `wake`. Returns it if it has ended.
-    async fn next_ended(&mut self, wake: Instant) -> Option<(ServerId, Ended)> {
-        if self.running.is_empty() {
-            sleep_until(wake).await;
-            return None;
-        }
-        let (attempt, ended) = timeout_at(wake, self.running.next()).await.ok()??;
-        let server = attempt.server;
-        Some((server, ended.or_else(|| self.check_on(attempt).map(Err))?))
-    }
-
-    /// Lets an unanswered attempt run on, or returns its error if it is time to repeat it.
-    fn check_on(&mut self, mut attempt: Attempt<'a>) -> Option<AttemptError> {
-        let (now, limit) = (Instant::now(), self.timeouts.attempt_timeout);
-        let log = &mut self.log.servers[attempt.server];
-        let Some(sent_at) = attempt.sent.at(attempt.begun) else {
-            // The connection repeats its dial by itself.
-            if now >= attempt.begun + DIAL_TIMEOUT {
-                log.last = Some(AttemptError::NoConnection);
-            }
-            self.failover.stalled(attempt.server);
-            self.run_until(attempt, now + limit);
-            return None;
-        };
-        if now < self.deadline.min(sent_at + limit) {
-            self.run_until(attempt, sent_at + limit);
-            return None;
-        }
-        let error = attempt.sent.give_up();
-        if !mem::replace(&mut log.was_overdue, true) {
-            let late = async move {
-                match (&mut attempt.reply).await {
-                    Ok(answer) => (attempt, Some(Ok(answer))),
-                    Err(_) => pending().await,
-                }
+    /// Returns when to ask which server; none while attempts run at all of them.
+    fn next(&self, now: Instant) -> Option<(Instant, usize)> {
+        let first = self.position(&self.servers.preferred()).unwrap_or(0);
+        let ranks = self.tracks.iter().enumerate().filter_map(|(index, track)| {
+            let State::Idle(ready) = track.state else {
+                return None;
             };
-            self.running.push(late.boxed());
+            let delays = |other: &&Track| track.server.is_unproven() || !other.server.is_unproven();
+            let hedges = self
+                .tracks
+                .iter()
+                .filter(delays)
+                .filter_map(|it| it.hedge_at);
+            let at = hedges.fold(ready.max(self.paused_until).max(now), Instant::max);
+            let needs_dial = track.server.open().is_none();
+            Some((at, track.report.attempts, needs_dial, index < first, index))
+        });
+        ranks.min().map(|(at, .., index)| (at, index))
+    }
+
+    fn begin(&mut self, index: usize, now: Instant) {
+        let track = &mut self.tracks[index];
+        track.report.attempts += 1;
+        track.enter(State::Connecting, now + self.pace.hedge_delay);
+        let (servers, server) = (self.servers, track.server.clone());
+        let connected = async move { (index, Event::Connected(servers.connect(&server).await)) };
+        self.running.push(connected.boxed());
+    }
+
+    fn await_reply(&mut self, index: usize, live: Arc<Live>, mut reply: Reply<'a>, sent: Instant) {
+        let (track, pace) = (&mut self.tracks[index], self.pace);
+        let (due, half) = (sent + pace.hold, pace.attempt_timeout / 2);
+        let slowness = track.server.slowness(sent).min(half);
+        track.enter(State::Sent, due + pace.hedge_delay.max(2 * slowness));
+        let replied = async move {
+            let overdue = async {
+                sleep_until(due + half).await;
+                live.probe(half).await;
+                sleep_until(due + 2 * half).await;
+            };
+            tokio::select! {
+                biased;
+                reply = &mut reply => (index, Event::Replied(live, reply)),
+                () = overdue => (index, Event::Overdue(live, reply)),
+            }
+        };
+        self.running.push(replied.boxed());
+    }
+
+    /// Returns the answer or the error if the event ends the request.
+    fn handle(&mut self, index: usize, event: Event<'a>) -> Result<Option<Answer>, AskError> {
+        let now = Instant::now();
+        match event {
+            Event::Connected(Ok(live)) => {
+                let (request, ends, sender) = (self.request, self.limit.deadline, live.clone());
+                let reply = async move { sender.ask(request, ends).await };
+                self.await_reply(index, live, reply.boxed(), now);
+            }
+            Event::Replied(live, Ok(answer)) => {
+                self.answered(index, live, now);
+                return Ok(Some(answer));
+            }
+            Event::Replied(live, Err(AttemptError::Refused(refusal))) if is_final(refusal) => {
+                self.answered(index, live, now);
+                self.end(index, refusal.into(), now);
+                return Err(AskError::Refused(refusal, self.report()));
+            }
+            Event::Connected(Err(error)) | Event::Replied(_, Err(error)) => {
+                self.retry(index, error, now)?;
+            }
+            Event::Overdue(live, reply) => {
+                self.end(index, AttemptError::NoAnswer, now);
+                if !mem::replace(&mut self.tracks[index].was_overdue, true) {
+                    let late = reply.then(async move |reply| match reply {
+                        Ok(_) => (index, Event::Replied(live, reply)),
+                        Err(_) => pending().await,
+                    });
+                    self.running.push(late.boxed());
+                }
+            }
         }
-        Some(error)
+        Ok(None)
+    }
+
+    fn answered(&self, index: usize, live: Arc<Live>, now: Instant) {
+        let Track { server, report, .. } = &self.tracks[index];
+        let has_moved = self.servers.prefer(server, live);
+        // After a refusal, another server may lead.
+        if has_moved
+            || report
+                .last
+                .as_ref()
+                .is_some_and(|it| it.overload().is_none())
+        {
+            self.servers.refresh();
+        } else if self.pace.hold.is_zero() {
+            server.note_slow(now, now - self.limit.now);
+        }
+    }
+
+    /// Schedules the retry of a failed attempt. Errors if a retry is no use.
+    fn retry(&mut self, index: usize, error: AttemptError, now: Instant) -> Result<(), AskError> {
+        let Track { server, report, .. } = &self.tracks[index];
+        // Whoever rejects the client at an unproven address may be a stranger.
+        let permanent = error.permanent().filter(|_| !server.is_unproven());
+        let (mut retry_at, pause) = (server.retry_at(now), jittered(self.pace.retry_pause));
+        match error {
+            AttemptError::NoConnection => retry_at = now,
+            // A dial costs as much as several requests.
+            AttemptError::Dial(_) => retry_at += 6 * pause,
+            _ if error.overload().is_some() => self.paused_until = retry_at + pause,
+            _ => self.paused_until = now + pause,
+        }
+        // Longer than a brief election: it may have been removed, and know the members.
+        if error == Refusal::NotReady.into() && report.attempts % 8 == 2 {
+            self.servers.learn_from(server);
+        }
+        self.end(index, error, retry_at);
+        permanent.map_or(Ok(()), |reason| {
+            Err(AskError::Permanent {
+                reason,
+                may_have_happened: self.is_uncertain(),
+            })
+        })
+    }
+
+    fn end(&mut self, index: usize, error: AttemptError, retry_at: Instant) {
+        self.may_have_happened |= error.may_have_executed();
+        let track = &mut self.tracks[index];
+        (track.state, track.hedge_at) = (State::Idle(retry_at), None);
+        if matches!(error, AttemptError::Refused(_) | AttemptError::Busy) {
+            track.report.refused = Some(error.clone());
+        }
+        track.report.last = Some(error);
+    }
+
+    /// Whether an attempt may have been executed, or may still be.
+    fn is_uncertain(&self) -> bool {
+        self.may_have_happened || self.tracks.iter().any(|it| it.state == State::Sent)
+    }
+
+    /// What the servers have too many of, if that is why the request was not executed.
+    fn overload(&self) -> Option<Resource> {
+        let last = || self.tracks.iter().map(|it| it.report.last.as_ref());
+        // Each server has its own limit of connections.
+        let is_shut_out = last().flatten().any(AttemptError::is_connection_limit)
+            && last()
+                .all(|it| matches!(it, Some(AttemptError::Dial(_) | AttemptError::NoConnection)));
+        let refused = last().flatten().find_map(AttemptError::overload);
+        let resource = refused.or_else(|| is_shut_out.then_some(Resource::Clients));
+        resource.filter(|_| !self.may_have_happened)
+    }
+
+    fn failed(&self, now: Instant) -> AskError {
+        let millis = u64::try_from((now - self.limit.now).as_millis());
+        let after = Duration::from_millis(millis.unwrap_or(u64::MAX));
+        match self.overload().filter(|_| !self.is_uncertain()) {
+            Some(resource) => AskError::Overloaded(Overload { resource, after }),
+            None => AskError::Unanswered(self.report()),
+        }
+    }
+
+    fn report(&self) -> FailedAttempts {
+        let reports = self.tracks.iter().map(|track| {
+            let mut report = track.report.clone();
+            report.last = match track.state {
+                State::Idle(_) => report.last,
+                // The attempt before says more.
+                State::Connecting => report.last.or(Some(AttemptError::NoConnection)),
+                State::Sent => Some(AttemptError::NoAnswer),
+            };
+            report
+        });
+        FailedAttempts {
+            report: AttemptReport::new(reports),
+            may_have_happened: self.is_uncertain(),
+        }
     }
 }
 
-/// Drops the digits that nobody reads.
-fn whole_millis(duration: Duration) -> Duration {
-    Duration::from_millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
+impl Track {
+    fn enter(&mut self, state: State, hedge_at: Instant) {
+        use AttemptError::{NoAnswer, NoConnection};
+        let was_silent = matches!(self.report.last, Some(NoAnswer | NoConnection));
+        (self.state, self.hedge_at) = (state, (!was_silent).then_some(hedge_at));
+    }
 }
 
 /// Whether another attempt cannot help.

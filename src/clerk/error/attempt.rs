@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::Unavailable;
-use crate::clerk::clusters::MixedClusters;
+use super::mixed::MixedClusters;
 use crate::rpc::{DialError, Rejection};
 use crate::service::{Denial, Refusal, Resource};
 use crate::transport::Addr;
@@ -42,6 +42,9 @@ pub enum AttemptError {
     /// discovered.
     #[error("not a member of this cluster")]
     NotAMember,
+    /// The server at this address runs a release that does not know the request.
+    #[error("the server at {0} is too old for this request: upgrade it")]
+    Outdated(Addr),
 }
 
 impl AttemptError {
@@ -53,6 +56,7 @@ impl AttemptError {
             | Self::NoConnection
             | Self::MixedClusters(_)
             | Self::NotAMember
+            | Self::Outdated(_)
             | Self::NotSent(_)
             | Self::Busy => false,
             Self::Refused(refusal) => refusal.may_have_executed(),
@@ -64,12 +68,17 @@ impl AttemptError {
     pub(in crate::clerk) fn permanent(&self) -> Option<Unavailable> {
         match self {
             Self::MixedClusters(clusters) => Some(Unavailable::MixedClusters(clusters.clone())),
+            Self::Outdated(_) => Some(Unavailable::Outdated(self.clone())),
             Self::Refused(Refusal::Denied(denial)) => Some(Unavailable::Denied(*denial)),
             Self::Dial(error) if **error == DialError::Rejected(Rejection::UnknownToken) => {
                 Some(Unavailable::Denied(Denial::Unknown))
             }
             _ => None,
         }
+    }
+
+    pub(in crate::clerk) fn is_connection_limit(&self) -> bool {
+        matches!(self, Self::Dial(error) if **error == DialError::Rejected(Rejection::Busy))
     }
 
     /// What the server has too many of, if that is the reason.
@@ -100,6 +109,22 @@ pub struct ServerAttempts {
     pub last: Option<AttemptError>,
     /// The last attempt that the server refused.
     pub refused: Option<AttemptError>,
+}
+
+impl ServerAttempts {
+    pub(in crate::clerk) const fn none(
+        server: ServerId,
+        address: Addr,
+        last: Option<AttemptError>,
+    ) -> Self {
+        Self {
+            server,
+            address,
+            attempts: 0,
+            last,
+            refused: None,
+        }
+    }
 }
 
 impl AttemptReport {

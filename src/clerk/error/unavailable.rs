@@ -3,8 +3,8 @@
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
-use super::AttemptReport;
-use crate::clerk::clusters::MixedClusters;
+use super::mixed::MixedClusters;
+use super::{AttemptError, AttemptReport};
 use crate::service::{Denial, Resource};
 
 /// Why the servers are of no use at the moment. The same request may succeed later, unless the
@@ -33,6 +33,8 @@ pub enum Unavailable {
     MixedClusters(MixedClusters),
     /// The access policy of a server denies the request to this client.
     Denied(Denial),
+    /// The request needs a newer release on the server that this error names.
+    Outdated(AttemptError),
 }
 
 impl Display for Unavailable {
@@ -43,10 +45,13 @@ impl Display for Unavailable {
 
 impl Unavailable {
     /// Whether the same request can only succeed after somebody has changed the list of servers or
-    /// the access policy.
+    /// the access policy, or has upgraded a server.
     #[must_use]
     pub const fn is_permanent(&self) -> bool {
-        matches!(self, Self::MixedClusters(_) | Self::Denied(_))
+        matches!(
+            self,
+            Self::MixedClusters(_) | Self::Denied(_) | Self::Outdated(_)
+        )
     }
 
     /// Adds what this means for the operation.
@@ -69,6 +74,7 @@ impl Unavailable {
                 )
             }
             Self::MixedClusters(clusters) => write!(f, "{clusters}{meaning}"),
+            Self::Outdated(error) => write!(f, "{error}{meaning}"),
             Self::Denied(denial) => write!(f, "access denied: {denial}{meaning}"),
         }
     }

@@ -36,6 +36,8 @@ struct AcquisitionState {
     lost: Option<LossReason>,
     /// Whether its guard was released or dropped.
     is_over: bool,
+    /// Whether it was dropped, and later calls need not wait for its release any more.
+    is_released: bool,
 }
 
 /// The last known state of an acquisition at the servers.
@@ -71,6 +73,11 @@ impl Acquisition {
         let over = |state: &AcquisitionState| state.is_over.then_some(None);
         let outcome = |state: &AcquisitionState| state.lost.map(Some).or_else(|| over(state));
         self.wait_for(outcome).await
+    }
+
+    /// Waits for the release of a dropped acquisition.
+    pub(super) async fn released(&self) {
+        self.wait_for(|state| state.is_released.then_some(())).await;
     }
 
     pub(super) fn is_over(&self) -> bool {
@@ -127,13 +134,17 @@ pub(super) struct Acquisitions {
     released: Notify,
     /// Notified when a reconciliation becomes due.
     due: Notify,
+    /// Notified when a request is queued.
+    queued: Notify,
 }
 
 #[derive(Debug)]
 struct AcquisitionTable {
     acquisitions: BTreeMap<Seq, Entry>,
-    /// The calls whose locks or queue entries must be released.
-    to_release: VecDeque<Seq>,
+    /// The calls whose locks or queue entries must be released, with the name if dropped.
+    to_release: VecDeque<(Seq, Option<LockName>)>,
+    /// The acquisitions that were dropped, until they are released.
+    dropped: BTreeMap<(LockName, Seq), Arc<Acquisition>>,
     /// The last revision whose notifications are known.
     revision: Revision,
     /// The last known view of the servers.
@@ -163,6 +174,7 @@ impl Acquisitions {
             table: Mutex::new(AcquisitionTable {
                 acquisitions: BTreeMap::new(),
                 to_release: VecDeque::new(),
+                dropped: BTreeMap::new(),
                 revision: Revision::default(),
                 view,
                 times_due: 0,
@@ -171,6 +183,7 @@ impl Acquisitions {
             }),
             released: Notify::new(),
             due: Notify::new(),
+            queued: Notify::new(),
         }
     }
 
@@ -209,6 +222,9 @@ impl Acquisitions {
         if is_late {
             self.require_reconciliation(table);
         }
+        if known == Known::Queued {
+            self.queued.notify_waiters();
+        }
         known
     }
 
@@ -226,6 +242,20 @@ impl Acquisitions {
     pub(super) fn is_waiting(&self) -> bool {
         let is_queued = |entry: &Entry| entry.known == Some(Known::Queued);
         self.table().acquisitions.values().any(is_queued)
+    }
+
+    /// Returns once the session waits in a queue.
+    pub(super) async fn waiting(&self) {
+        let queued = self.queued.notified();
+        if !self.is_waiting() {
+            queued.await;
+        }
+    }
+
+    /// Whether the servers may have a lock or a queue entry of the session.
+    pub(super) fn has_any(&self) -> bool {
+        let table = self.table();
+        !table.acquisitions.is_empty() || !table.dropped.is_empty()
     }
 
     /// The last known view.
@@ -253,10 +283,29 @@ impl Acquisitions {
     /// Removes an acquisition, and leaves its release to the session's task.
     pub(super) fn release(&self, acquired: Seq) {
         let mut table = self.table();
-        table.acquisitions.remove(&acquired);
-        table.to_release.push_back(acquired);
+        if let Some(Entry { acquisition, .. }) = table.acquisitions.remove(&acquired) {
+            let name = acquisition.name.clone();
+            table.to_release.push_back((acquired, Some(name.clone())));
+            table.dropped.insert((name, acquired), acquisition);
+        }
         drop(table);
         self.released.notify_one();
+    }
+
+    /// The dropped acquisitions of the lock `name` that are not released yet.
+    pub(super) fn dropped(&self, name: &LockName) -> Vec<Arc<Acquisition>> {
+        let dropped = &self.table().dropped;
+        if dropped.is_empty() {
+            return Vec::new();
+        }
+        let of_name = dropped.range((name.clone(), Seq(0))..=(name.clone(), Seq(u64::MAX)));
+        of_name.map(|(_, it)| it.clone()).collect()
+    }
+
+    /// Lets the calls continue that wait for the release of a dropped acquisition.
+    pub(super) fn note_released(&self, name: LockName, acquired: Seq) {
+        let dropped = self.table().dropped.remove(&(name, acquired));
+        dropped.inspect(|it| it.change(|state| state.is_released = true));
     }
 
     /// Waits for a call whose lock or queue entry must be released.
@@ -264,7 +313,7 @@ impl Acquisitions {
     /// # Cancel safety
     ///
     /// Safe: no call is lost.
-    pub(super) async fn next_to_release(&self) -> Seq {
+    pub(super) async fn next_to_release(&self) -> (Seq, Option<LockName>) {
         loop {
             if let Some(acquired) = self.table().to_release.pop_front() {
                 return acquired;

@@ -3,36 +3,33 @@
 //! The first request opens the session. After it was lost, the next request opens another one.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
-use tokio::sync::{mpsc, watch};
-use tokio::time::{sleep, timeout_at};
+use tokio::sync::mpsc;
+use tokio::time::sleep;
 
 use super::acquisitions::Acquisitions;
 use super::life::{Life, Sent};
-use super::renewal::{PollTiming, renew};
+use super::renewal::Renewal;
+use super::standby::CloseOnExit;
 use super::{LeasedSession, standby};
-use crate::clerk::call::{AskError, FailedAttempts, TimeLimit};
-use crate::clerk::error::{AcquireError, AttemptError, LossReason, ReleaseError};
+use crate::clerk::call::{AskError, TimeLimit, expect_runtime};
+use crate::clerk::error::{AcquireError, LossReason, ReleaseError, Unavailable};
 use crate::clerk::open_session::OpenSession;
 use crate::clerk::shared::{self, Close, Shared};
 use crate::clerk::single_flight::SingleFlight;
-use crate::config::RELEASES_IN_FLIGHT;
-use crate::service::Opened;
-use crate::types::{Seq, SessionId};
+use crate::config::{DISTANT_ROUND_TRIP, RELEASES_IN_FLIGHT, RENEWALS_IN_LEASE, RETRY_DELAY_MAX};
+use crate::types::{LockName, Seq, SessionId};
 
 /// The clerk's current session.
 #[derive(Debug, Default)]
 pub(in crate::clerk) struct CurrentSession {
-    current: SingleFlight<SessionHandle, AcquireError>,
-    is_closed: AtomicBool,
+    current: SingleFlight<SessionHandle, AskError>,
 }
 
 impl CurrentSession {
-    /// Returns the current session. Opens one if needed, after the clerk's session without a lease.
+    /// Returns the current session. Opens one if needed.
     ///
     /// # Cancel safety
     ///
@@ -40,21 +37,31 @@ impl CurrentSession {
     pub(in crate::clerk) async fn current(
         &self,
         shared: &Arc<Shared>,
-        limit: TimeLimit,
+        limit: &mut TimeLimit,
     ) -> Result<Arc<SessionHandle>, AcquireError> {
-        self.check()?;
-        let TimeLimit { after, deadline } = limit;
-        let session = shared.session(deadline).await;
-        let session = session.map_err(|error| error.unavailable(after))?;
-        session.ok_or(AcquireError::Closed)?;
-        let open = || SessionHandle::open(shared.clone());
-        let current = self.current.get(SessionHandle::is_usable, open);
-        let handle = timeout_at(deadline, current).await.unwrap_or_else(|_| {
-            let attempts = FailedAttempts::none(&shared.servers, Some(&AttemptError::NoAnswer));
-            Err(AskError::Unanswered(attempts).unavailable(after).into())
-        })?;
-        self.check().inspect_err(|_| drop(self.current.take()))?;
-        Ok(handle)
+        while !shared.is_closed() {
+            if let Some(handle) = self.current.peek().filter(|it| it.is_usable()) {
+                return Ok(handle);
+            }
+            let open = |limit| SessionHandle::open(shared.clone(), limit).boxed();
+            let opened = shared.open_once(&self.current, SessionHandle::is_usable, open, limit);
+            let opened = Box::pin(opened).await;
+            opened.map_err(|error| error.unavailable(limit.after))?;
+            if shared.is_closed() {
+                self.take();
+            }
+        }
+        Err(AcquireError::Closed)
+    }
+
+    /// Waits until the dropped guards and requests of the lock `name` are released.
+    pub(in crate::clerk) async fn released(&self, name: &LockName) -> Result<(), AskError> {
+        let Some(handle) = self.current.peek() else {
+            return Ok(());
+        };
+        expect_runtime();
+        let mut limit = TimeLimit::new(handle.session.shared.timeout);
+        handle.session.released(name, &mut limit).await
     }
 
     /// The sessions that the current one runs inside, the nearest first; none if there is no
@@ -64,18 +71,9 @@ impl CurrentSession {
         Some(handle.session.inside.clone())
     }
 
-    /// Opens no more sessions, and returns the current one. A session that is being opened is not
-    /// kept, and a call that waits for it fails.
-    pub(in crate::clerk) fn close(&self) -> Option<Arc<SessionHandle>> {
-        self.is_closed.store(true, Ordering::SeqCst);
+    /// Removes the current session, for a clerk that is closed.
+    pub(in crate::clerk) fn take(&self) -> Option<Arc<SessionHandle>> {
         self.current.take()
-    }
-
-    fn check(&self) -> Result<(), AcquireError> {
-        if self.is_closed.load(Ordering::SeqCst) {
-            return Err(AcquireError::Closed);
-        }
-        Ok(())
     }
 }
 
@@ -84,23 +82,15 @@ impl CurrentSession {
 pub(in crate::clerk) struct SessionHandle {
     pub(super) session: Arc<LeasedSession>,
     task: mpsc::Sender<Close>,
+    _exit: Arc<CloseOnExit>,
 }
 
 impl SessionHandle {
     /// Opens a session at the servers.
-    fn open(shared: Arc<Shared>) -> BoxFuture<'static, Result<Arc<Self>, AcquireError>> {
-        let opening = async move {
-            let (begun, after) = (Sent::now(), shared.timeout);
-            let terms = Some(shared.terms.clone());
-            match shared.open(terms, begun.at, begun.at + after).await {
-                Ok(opened) => Ok(Self::new(shared, opened, begun)),
-                Err(error) => Err(error.unavailable(after).into()),
-            }
-        };
-        opening.boxed()
-    }
-
-    fn new(shared: Arc<Shared>, opened: Opened, begun: Sent) -> Arc<Self> {
+    async fn open(shared: Arc<Shared>, limit: TimeLimit) -> Result<Arc<Self>, AskError> {
+        let (begun, terms) = (Sent::now(), Some(shared.terms.clone()));
+        let opened = shared.clone().open(terms, limit).await?;
+        shared.close_unused();
         // Polls report only the membership changes after this view.
         shared.servers.refresh();
         let lease = shared.terms.lease.duration().min(opened.time_to_live);
@@ -109,12 +99,17 @@ impl SessionHandle {
             opened: Arc::new(OpenSession::new(&opened)),
             life: Life::new(lease, begun),
             acquisitions: Acquisitions::new(opened.view),
-            polls: watch::Sender::default(),
+            is_distant: (begun.at.elapsed() >= DISTANT_ROUND_TRIP).into(),
             inside: opened.inside,
         });
         let (task, handles) = mpsc::channel(1);
-        tokio::spawn(run(session.clone(), handles));
-        Arc::new(Self { session, task })
+        let exit = CloseOnExit::new(session.clone());
+        tokio::spawn(run(session.clone(), handles, exit.clone()));
+        Ok(Arc::new(Self {
+            session,
+            task,
+            _exit: exit,
+        }))
     }
 
     /// Closes the session. Waits until the servers know, for at most a second.
@@ -123,24 +118,36 @@ impl SessionHandle {
     }
 
     fn is_usable(&self) -> bool {
-        self.session.life.loss().is_none() && !self.task.is_closed()
+        !self.session.life.has_ended() && !self.task.is_closed()
     }
 }
 
 /// The task of a session: renews it, releases what was dropped, and closes it.
-async fn run(session: Arc<LeasedSession>, mut handles: mpsc::Receiver<Close>) {
-    let standby = standby::begin(&session);
+async fn run(
+    session: Arc<LeasedSession>,
+    mut handles: mpsc::Receiver<Close>,
+    exit: Arc<CloseOnExit>,
+) {
+    let servers = &session.shared.servers;
+    let renewal = Renewal {
+        session: &session,
+        servers,
+    };
     let close = tokio::select! {
         biased;
         close = handles.recv() => close,
-        () = renew(&session) => None,
+        _ = renewal.run() => None,
+        () = standby::watched(&session) => None,
         () = release_dropped(&session) => None,
     };
-    drop(standby);
     // Also if its lease has ended here: the servers release its locks a little sooner.
     if session.life.end(LossReason::Closed) != LossReason::SessionLost {
-        session.shared.close_session(session.opened.id).await;
+        session
+            .shared
+            .close_session(servers, session.opened.id)
+            .await;
     }
+    exit.disarm();
     if let Some(done) = close {
         // The caller may have gone.
         let _ = done.send(());
@@ -150,27 +157,36 @@ async fn run(session: Arc<LeasedSession>, mut handles: mpsc::Receiver<Close>) {
 /// Releases the locks and queue entries that were dropped, while the session lives.
 async fn release_dropped(session: &LeasedSession) {
     let next = async |()| Some((session.acquisitions.next_to_release().await, ()));
-    let each = |acquired| release(session, acquired);
+    let each = |(acquired, name)| Box::pin(release(session, acquired, name));
     stream::unfold((), next)
         .for_each_concurrent(RELEASES_IN_FLIGHT, each)
         .await;
 }
 
 /// Retries until a server has executed the release.
-async fn release(session: &LeasedSession, acquired: Seq) {
+async fn release(session: &LeasedSession, acquired: Seq, mut name: Option<LockName>) {
+    let acquisitions = &session.acquisitions;
+    let mut unblock = || {
+        name.take()
+            .map(|it| acquisitions.note_released(it, acquired))
+    };
     loop {
-        let limit = TimeLimit::new(session.shared.timeout);
-        let asked_in = session.acquisitions.view();
-        match session.release(acquired, limit).await {
+        let asked_in = acquisitions.view();
+        match session.release(acquired).await {
             Err(ReleaseError::Unavailable { reason, .. }) => {
                 tracing::debug!(error = %reason, "a dropped lock is not released yet");
                 if reason.is_permanent() {
-                    sleep(PollTiming::of(session).hold).await;
+                    // Later calls should report the cause, not a timeout.
+                    unblock();
+                    sleep(session.life.lease / RENEWALS_IN_LEASE).await;
+                } else if matches!(reason, Unavailable::Overloaded { .. }) {
+                    sleep(RETRY_DELAY_MAX).await;
                 }
             }
             // The servers may have kept the state of another one than that which answered.
-            Ok(_) if session.acquisitions.view() != asked_in => {}
-            Ok(_) | Err(_) => return,
+            Ok(_) if acquisitions.view() != asked_in => {}
+            Ok(_) | Err(_) => break,
         }
     }
+    unblock();
 }

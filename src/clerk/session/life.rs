@@ -122,6 +122,16 @@ impl Life {
         self.state.borrow().safe_until()
     }
 
+    /// When the last confirmed renewal was sent.
+    pub(super) fn renewed_at(&self) -> Instant {
+        self.state.borrow().renewed.at
+    }
+
+    /// Whether the session is known to have ended. It reads no clock, so only `true` is certain.
+    pub(super) fn has_ended(&self) -> bool {
+        self.state.borrow().ended.is_some()
+    }
+
     /// Why the session has ended, if it has.
     pub(super) fn loss(&self) -> Option<LossReason> {
         self.state.borrow().loss(Instant::now())

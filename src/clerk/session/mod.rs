@@ -13,9 +13,9 @@ mod renewal;
 mod standby;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
-use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::sync::SemaphorePermit;
 
 pub use self::life::GuardState;
 
@@ -24,12 +24,12 @@ pub(super) use self::pending_acquisition::{AcquireAnswer, GuardView, PendingAcqu
 
 use self::acquisitions::Acquisitions;
 use self::life::Life;
-use super::call::{AskError, AskOutcome, TimeLimit};
+use super::call::{AskError, TimeLimit, expect_runtime};
 use super::error::{LossReason, ReleaseError};
-use super::open_session::OpenSession;
+use super::open_session::{NumberedCall, OpenSession};
 use super::shared::Shared;
 use crate::service::{Answer, CallId, Request};
-use crate::types::{Retention, Seq, SessionId};
+use crate::types::{LockName, Seq, SessionId};
 
 /// A session with a lease, shared by its task and its acquisitions.
 #[derive(Debug)]
@@ -38,8 +38,8 @@ struct LeasedSession {
     opened: Arc<OpenSession>,
     life: Life,
     acquisitions: Acquisitions,
-    /// The number of polls that the clerk's own runtime has begun.
-    polls: watch::Sender<u64>,
+    /// Whether every round trip so far was slow.
+    is_distant: AtomicBool,
     /// The sessions that it runs inside, the nearest first.
     inside: Vec<SessionId>,
 }
@@ -51,61 +51,56 @@ impl LeasedSession {
     /// # Cancel safety
     ///
     /// Safe, but it may or may not be executed. It can be repeated.
-    async fn release(&self, acquired: Seq, limit: TimeLimit) -> Result<bool, ReleaseError> {
-        let request = |id| Request::Release { id, acquired };
-        self.change(request, limit).await
+    fn release(&self, acquired: Seq) -> impl Future<Output = Result<bool, ReleaseError>> {
+        self.change(move |id| Request::Release { id, acquired })
     }
 
-    /// Keeps the lock that the call `acquired` holds held for a time. Returns whether it is held.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe, but it may or may not be executed. It can be repeated.
-    async fn retain(
+    /// Waits until the dropped guards and requests of the lock `name` are released.
+    async fn released(&self, name: &LockName, limit: &mut TimeLimit) -> Result<(), AskError> {
+        for dropped in self.acquisitions.dropped(name) {
+            let released = async {
+                tokio::select! {
+                    biased;
+                    () = dropped.released() => {}
+                    _ = self.life.lost() => {}
+                }
+            };
+            self.shared.servers.behind_calls(released, limit).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for a call's turn, and numbers it.
+    async fn begin_call(
         &self,
-        acquired: Seq,
-        retention: Retention,
-        limit: TimeLimit,
-    ) -> Result<bool, ReleaseError> {
-        let request = |id| Request::Retain {
-            id,
-            acquired,
-            retention,
-        };
-        self.change(request, limit).await
+        limit: &mut TimeLimit,
+    ) -> Result<(NumberedCall, SemaphorePermit<'_>), AskError> {
+        let turn = self.shared.servers.turn(limit).await?;
+        Ok((self.opened.number_by(limit).await?, turn))
     }
 
     /// Changes the state of a lock that may be held. Returns whether it was.
-    async fn change(
-        &self,
-        request: impl FnOnce(CallId) -> Request,
-        limit: TimeLimit,
-    ) -> Result<bool, ReleaseError> {
-        let numbered = self.opened.clone().number_by(limit).await;
-        let call = numbered.map_err(|reason| ReleaseError::Unavailable {
-            reason,
-            may_have_happened: false,
-        })?;
-        let TimeLimit { after, deadline } = limit;
+    async fn change(&self, request: impl FnOnce(CallId) -> Request) -> Result<bool, ReleaseError> {
+        expect_runtime();
+        let failed = |error: AskError| ReleaseError::Unavailable {
+            may_have_happened: error.may_have_happened(),
+            reason: error.unavailable(self.shared.timeout),
+        };
+        let mut limit = TimeLimit::new(self.shared.timeout);
+        let (call, _turn) = self.begin_call(&mut limit).await.map_err(failed)?;
         let request = request(call.id(self.shared.client));
         let servers = &self.shared.servers;
-        let (now, lost) = (Instant::now(), self.life.lost());
-        let asked = servers.ask_unless(servers.timeouts, &request, now, deadline, lost);
-        let answer = match asked.await {
-            AskOutcome::Ended(answer) => answer,
-            AskOutcome::Interrupted(reason) => return Err(ReleaseError::Lost(reason)),
-        };
-        match answer {
+        let asked = servers
+            .send_unless(&request, &limit, || self.life.lost())
+            .await;
+        match asked.map_err(ReleaseError::Lost)? {
             Ok(Answer::Call(is_held)) => Ok(is_held),
             Ok(answer) => unreachable!("a session's call was answered with {answer:?}"),
             // The server will refuse all calls of this session: it does not know it.
             Err(AskError::Refused(..)) => {
                 Err(ReleaseError::Lost(self.life.end(LossReason::SessionLost)))
             }
-            Err(error) => Err(ReleaseError::Unavailable {
-                may_have_happened: error.may_have_happened(),
-                reason: error.unavailable(after),
-            }),
+            Err(error) => Err(failed(error)),
         }
     }
 }

@@ -7,11 +7,11 @@ use tokio::time::Instant;
 use super::acquisitions::{Acquisition, Known};
 use super::current::SessionHandle;
 use super::{GuardState, LeasedSession};
-use crate::clerk::call::{AskError, AskOutcome, TimeLimit};
+use crate::clerk::call::{AskError, TimeLimit};
 use crate::clerk::error::{AcquireError, LossReason, ReleaseError};
 use crate::clerk::open_session::NumberedCall;
-use crate::service::{AcquireOptions, Acquired, Answer, LockMode, Request};
-use crate::types::{LockName, Retention, SessionId, Token, View};
+use crate::service::{AcquireOptions, Acquired, Answer, CallId, LockMode, Request};
+use crate::types::{LockName, Seq, SessionId, Token, View};
 
 /// A queue entry, from before it is requested until it is dropped.
 #[derive(Debug)]
@@ -46,27 +46,31 @@ impl PendingAcquisition {
         handle: Arc<SessionHandle>,
         name: &LockName,
         options: AcquireOptions,
-        limit: TimeLimit,
+        limit: &mut TimeLimit,
     ) -> Result<Option<AcquireAnswer>, AcquireError> {
-        let session = handle.session.clone();
-        let call = session.opened.clone().number_by(limit).await?;
-        let pending = Self::new(handle, &call, name);
+        let (session, after) = (&*handle.session, limit.after);
+        let failed = |error: AskError| error.unavailable(after);
+        session.released(name, limit).await.map_err(failed)?;
+        let (call, _turn) = session.begin_call(limit).await.map_err(failed)?;
+        let pending = Self::new(handle.clone(), &call, name);
         let request = Request::Acquire {
             id: call.id(session.shared.client),
             name: name.clone(),
             options,
         };
         let servers = &session.shared.servers;
-        let (now, granted) = (Instant::now(), pending.granted());
-        let asked = servers.ask_unless(servers.timeouts, &request, now, limit.deadline, granted);
-        let asked = asked.await;
-        let is_lost = session.life.loss().is_some();
+        let asked = servers
+            .send_unless(&request, limit, || pending.granted())
+            .await;
+        if let Some(reason) = session.life.loss() {
+            session.life.end(reason);
+            return Ok(None);
+        }
         match asked {
-            AskOutcome::Ended(_) | AskOutcome::Interrupted(Err(_)) if is_lost => Ok(None),
-            AskOutcome::Ended(answer) => pending.judge(answer, limit),
-            AskOutcome::Interrupted(Ok(token)) => Ok(Some(AcquireAnswer::Granted(pending, token))),
-            AskOutcome::Interrupted(Err(LossReason::Diverged)) => Ok(None),
-            AskOutcome::Interrupted(Err(reason)) => Err(reason.into()),
+            Ok(answer) => pending.judge(answer, limit),
+            Err(Ok(token)) => Ok(Some(AcquireAnswer::Granted(pending, token))),
+            Err(Err(LossReason::Diverged)) => Ok(None),
+            Err(Err(reason)) => Err(reason.into()),
         }
     }
 
@@ -83,7 +87,7 @@ impl PendingAcquisition {
     fn judge(
         mut self,
         answer: Result<Answer, AskError>,
-        limit: TimeLimit,
+        limit: &TimeLimit,
     ) -> Result<Option<AcquireAnswer>, AcquireError> {
         match answer {
             Ok(Answer::Acquired(Acquired::Granted(token))) => {
@@ -196,30 +200,26 @@ impl PendingAcquisition {
             return Err(ReleaseError::Lost(reason));
         }
         let (session, acquired) = (self.session(), self.acquisition.acquired);
-        let limit = TimeLimit::new(session.shared.timeout);
         let asked_in = session.acquisitions.begin_release(acquired);
-        let was_held = session.release(acquired, limit).await?;
+        let was_held = session.release(acquired).await?;
         self.released_in = Some(asked_in);
         Ok(was_held)
     }
 
-    /// Keeps the lock held for a time, even if the session ends. Returns whether it is held.
+    /// Sends a `request` about the call that acquired the lock. Returns whether it is held.
     ///
     /// # Cancel safety
     ///
     /// Safe, but it may or may not be executed.
-    pub(in crate::clerk) async fn retain(
+    pub(in crate::clerk) async fn change(
         &self,
-        retention: Retention,
+        request: impl FnOnce(CallId, Seq) -> Request,
     ) -> Result<bool, ReleaseError> {
         if let Some(reason) = self.loss() {
             return Err(ReleaseError::Lost(reason));
         }
-        let session = self.session();
-        let limit = TimeLimit::new(session.shared.timeout);
-        session
-            .retain(self.acquisition.acquired, retention, limit)
-            .await
+        let acquired = self.acquisition.acquired;
+        self.session().change(|id| request(id, acquired)).await
     }
 
     /// Notes that a guard has it.

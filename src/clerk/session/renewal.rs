@@ -1,237 +1,243 @@
 //! Renews a session's lease, and learns what happens to its locks, by one poll after another.
 //!
+//! A server holds a poll until it has notifications, or for a quarter of the lease. So a poll is no
+//! use for finding a server, and is only sent to one that has answered. Keepalives, which are
+//! answered at once, do the failover. A session sends one
+//!
+//! - when a poll has failed, before anything else, or is overdue;
+//! - every [`WAITER_PROBE_INTERVAL`] while it waits for a lock: a held poll does not show that its
+//!   server hangs or is cut off, and the next leader may grant the lock;
+//! - all the time if the servers are distant. A renewal counts from when it was sent, so polls
+//!   alone leave only half of the lease for a failover, which takes many round trips.
+//!
 //! If the servers' view has changed, the session reconciles before it polls again: see
-//! [`acquisitions`](super::acquisitions). A poll within one view needs no further request.
-//!
-//! A server holds a poll until it has notifications, or for a quarter of the lease. If a poll takes
-//! longer, something hangs. Then the next server is polled as well, but it may hold the poll for as
-//! long again. So meanwhile keepalives, which are answered at once, renew the lease.
-//!
-//! That is soon enough for a holder, but a waiter would learn late of a grant by the next leader:
-//! a held poll does not show that its server hangs or is cut off. So a waiter sends a keepalive
-//! every [`WAITER_PROBE_INTERVAL`], and then polls anew at the server that answered it.
+//! [`acquisitions`](super::acquisitions).
 
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::LeasedSession;
 use super::life::Sent;
-use crate::clerk::call::AskError;
-use crate::clerk::error::LossReason;
-use crate::clerk::server_list::{AttemptTimeouts, ServerList};
-use crate::config::{MIN_RENEWAL_PAUSE, RENEWALS_IN_LEASE, WAITER_PROBE_INTERVAL};
-use crate::service::{Answer, InView, Notifications, Refusal, Request};
+use crate::clerk::backoff::jittered;
+use crate::clerk::call::{AskError, Attempts, Pace, TimeLimit};
+use crate::clerk::connection::Connection;
+use crate::clerk::error::{AttemptError, LossReason};
+use crate::clerk::server_list::{Route, ServerList};
+use crate::config::{
+    ATTEMPT_TIMEOUT, DISTANT_ROUND_TRIP, HOLDER_RETRY_PAUSE, MIN_RENEWAL_PAUSE, RENEWALS_IN_LEASE,
+    WAITER_PROBE_INTERVAL, WAITER_RETRY_PAUSE,
+};
+use crate::service::{Answer, Refusal, Request};
 
-/// Renews until the session ends.
-pub(super) async fn renew(session: &LeasedSession) {
-    let PollTiming { hold, hedge_delay } = PollTiming::of(session);
-    let mut probe_due = Instant::now() + WAITER_PROBE_INTERVAL;
-    while session.life.loss().is_none() {
-        session.polls.send_modify(|polls| *polls += 1);
-        let begun = Sent::now();
-        let overdue = begun.at + hold + hedge_delay;
-        renew_once(
-            session,
-            &session.shared.servers,
-            begun,
-            overdue,
-            &mut probe_due,
-        )
-        .await;
-    }
+/// The renewal of a session, over the clerk's connections or those of the standby thread.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Renewal<'a> {
+    pub(super) session: &'a LeasedSession,
+    pub(super) servers: &'a Arc<ServerList>,
 }
 
-/// Renews until the session ends, over new connections, with keepalives from the beginning.
-pub(super) async fn renew_from_standby(session: &LeasedSession) {
-    let servers = session.shared.servers.reconnected();
-    let mut probe_due = Instant::now() + WAITER_PROBE_INTERVAL;
-    while session.life.loss().is_none() {
-        let begun = Sent::now();
-        renew_once(session, &servers, begun, begun.at, &mut probe_due).await;
-    }
-}
-
-/// Polls once, or reconciles. From `overdue` on, keepalives renew the lease meanwhile.
-async fn renew_once(
-    session: &LeasedSession,
-    servers: &ServerList,
-    begun: Sent,
-    overdue: Instant,
-    probe_due: &mut Instant,
-) {
-    let exchange = async {
-        tokio::select! {
-            biased;
-            () = session.acquisitions.reconciliation_due() => reconcile(session, servers).await,
-            polled = poll(session, servers, begun) => polled,
-            probed = probe(session, servers, probe_due) => probed,
+impl Renewal<'_> {
+    /// Renews until the session ends.
+    pub(super) async fn run(self) -> Result<Infallible, LossReason> {
+        loop {
+            let failed = tokio::select! {
+                biased;
+                failed = self.polls() => failed?,
+                ended = self.keepalives() => return ended,
+            };
+            if failed.is_some() {
+                // A whole fleet learns of it at once, and the servers have an election to hold.
+                let most = self.pace().retry_pause;
+                sleep(jittered(2 * most).saturating_sub(most)).await;
+            }
+            self.keep_alive(failed.as_ref()).await?;
         }
-    };
-    let refusal = tokio::select! {
-        biased;
-        exchanged = exchange => exchanged.err(),
-        refusal = keep_alive(session, servers, overdue) => Some(refusal),
-    };
-    if let Some(refusal) = refusal {
-        tracing::info!(session = %session.opened.id, %refusal, "the session is lost");
-        session.life.end(LossReason::SessionLost);
     }
-}
 
-/// Polls, and applies the notifications to the session's acquisitions.
-async fn poll(session: &LeasedSession, servers: &ServerList, begun: Sent) -> Result<(), Refusal> {
-    let Some(notifications) = notifications(session, servers, begun).await? else {
-        return Ok(());
-    };
-    session.life.renewed(begun);
-    if session.life.loss().is_some() {
-        return Ok(());
+    /// Polls and reconciles until there is no connection, or a server fails: returns that one.
+    async fn polls(self) -> Result<Option<Arc<Connection>>, LossReason> {
+        loop {
+            self.check()?;
+            let moved = self.servers.moved.notified();
+            let Some(route) = self.servers.route() else {
+                return Ok(None);
+            };
+            tokio::select! {
+                biased;
+                () = self.session.acquisitions.reconciliation_due() => self.reconcile().await?,
+                polled = self.poll(&route) => match polled {
+                    Ok(()) => {}
+                    Err(AttemptError::Refused(it @ Refusal::UnknownSession)) => self.lose(it),
+                    Err(error) if error.permanent().is_some() => sleep(self.hold()).await,
+                    Err(_) => return Ok(Some(route.server.clone())),
+                },
+                () = moved => {}
+            }
+        }
     }
-    session.acquisitions.apply_notifications(&notifications);
-    if notifications.answer.changes.is_empty() && notifications.answer.broken.is_empty() {
-        sleep_until(begun.at + MIN_RENEWAL_PAUSE).await;
-    }
-    Ok(())
-}
 
-/// Compares the session's acquisitions with its holdings at the servers, page by page.
-async fn reconcile(session: &LeasedSession, servers: &ServerList) -> Result<(), Refusal> {
-    let timing = PollTiming::of(session);
-    let timeouts = timing.at_once(servers);
-    servers.refresh();
-    let mut reconciliation = session.acquisitions.reconcile();
-    loop {
-        let begun = Sent::now();
-        let request = Request::Holdings {
+    /// Polls, and applies the notifications to the session's acquisitions.
+    async fn poll(self, route: &Route) -> Result<(), AttemptError> {
+        let (session, begun) = (self.session, Sent::now());
+        let (since, view) = session.acquisitions.revision();
+        let request = Request::Poll {
             client: session.shared.client,
             session: session.opened.id,
-            from: session.acquisitions.begin_page(&mut reconciliation),
+            since,
+            view,
         };
-        let deadline = session.life.safe_until();
-        let asked = servers.ask_within(timeouts, &request, begun.at, deadline);
-        let holdings = match asked.await {
-            Ok(Answer::Holdings(holdings)) => *holdings,
-            Ok(answer) => unreachable!("holdings was answered with {answer:?}"),
-            Err(AskError::Refused(refusal, _)) => return Err(refusal),
-            Err(error) => {
-                sleep(timing.pause_after(&error)).await;
-                return Ok(());
-            }
+        let ends = begun.at + session.life.lease;
+        let Ok(answer) = timeout_at(ends, route.live.ask(&request, ends)).await else {
+            return Ok(());
+        };
+        let notifications = match answer? {
+            Answer::Notifications(notifications) => notifications,
+            answer => unreachable!("a poll was answered with {answer:?}"),
         };
         session.life.renewed(begun);
-        if session.life.loss().is_some()
-            || !session.acquisitions.compare(&mut reconciliation, holdings)
-        {
-            return Ok(());
+        if self.check().is_ok() {
+            session.acquisitions.apply_notifications(&notifications);
+        }
+        if notifications.answer.changes.is_empty() && notifications.answer.broken.is_empty() {
+            sleep_until(begun.at + MIN_RENEWAL_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// Compares the session's acquisitions with its holdings at the servers, page by page.
+    async fn reconcile(self) -> Result<(), LossReason> {
+        self.servers.refresh();
+        let acquisitions = &self.session.acquisitions;
+        let mut reconciliation = acquisitions.reconcile();
+        loop {
+            let request = Request::Holdings {
+                client: self.session.shared.client,
+                session: self.session.opened.id,
+                from: acquisitions.begin_page(&mut reconciliation),
+            };
+            let has_more = match self.renew_by(&request, None).await? {
+                Answer::Holdings(page) => acquisitions.compare(&mut reconciliation, *page),
+                answer => unreachable!("holdings was answered with {answer:?}"),
+            };
+            if !has_more {
+                return Ok(());
+            }
         }
     }
-}
 
-/// Waits for a poll's answer; none if it does not come while the session lives.
-async fn notifications(
-    session: &LeasedSession,
-    servers: &ServerList,
-    begun: Sent,
-) -> Result<Option<InView<Notifications>>, Refusal> {
-    let timing @ PollTiming { hold, hedge_delay } = PollTiming::of(session);
-    let (since, view) = session.acquisitions.revision();
-    let request = Request::Poll {
-        client: session.shared.client,
-        session: session.opened.id,
-        since,
-        view,
-    };
-    let timeouts = AttemptTimeouts {
-        hedge_delay: hold + hedge_delay,
-        attempt_timeout: hold + servers.timeouts.attempt_timeout.min(hold),
-    };
-    let deadline = session.life.safe_until();
-    let asked = servers.ask_within(timeouts, &request, begun.at, deadline);
-    match asked.await {
-        Ok(Answer::Notifications(notifications)) => Ok(Some(*notifications)),
-        Ok(answer) => unreachable!("a poll was answered with {answer:?}"),
-        Err(AskError::Refused(refusal, _)) => Err(refusal),
-        Err(error) => {
-            sleep(timing.pause_after(&error)).await;
-            Ok(None)
+    /// Sends a keepalive whenever polls are not enough.
+    async fn keepalives(self) -> Result<Infallible, LossReason> {
+        let acquisitions = &self.session.acquisitions;
+        loop {
+            let has_waited = async {
+                acquisitions.waiting().await;
+                sleep(WAITER_PROBE_INTERVAL).await;
+            };
+            tokio::select! {
+                biased;
+                () = self.renewal_due() => {}
+                () = has_waited => if !acquisitions.is_waiting() {
+                    continue;
+                },
+            }
+            self.keep_alive(None).await?;
         }
     }
-}
 
-/// Sends keepalives from `start` on, until a server refuses one.
-async fn keep_alive(session: &LeasedSession, servers: &ServerList, start: Instant) -> Refusal {
-    sleep_until(start).await;
-    loop {
-        if let Err(refusal) = keep_alive_once(session, servers).await {
-            return refusal;
+    /// Waits until the last renewal is too old. The polls run in the same task, so each answer
+    /// moves the timer, and it never wakes an idle holder.
+    async fn renewal_due(self) {
+        let age = if self.session.is_distant.load(Relaxed) {
+            self.hold() / 2
+        } else {
+            2 * self.hold() + self.hedge_delay()
+        };
+        let mut timer = pin!(sleep(age));
+        poll_fn(|context| {
+            let due = self.session.life.renewed_at() + age;
+            if timer.deadline() != due {
+                timer.as_mut().reset(due);
+            }
+            timer.as_mut().poll(context)
+        })
+        .await;
+    }
+
+    async fn keep_alive(self, failed: Option<&Arc<Connection>>) -> Result<(), LossReason> {
+        let request = Request::KeepAlive {
+            client: self.session.shared.client,
+            session: self.session.opened.id,
+        };
+        let begun = Instant::now();
+        self.renew_by(&request, failed).await?;
+        // Never the other way: overload must not add keepalives.
+        if begun.elapsed() < DISTANT_ROUND_TRIP {
+            self.session.is_distant.store(false, Relaxed);
         }
-        sleep(PollTiming::of(session).hold).await;
+        Ok(())
     }
-}
 
-/// Returns after a keepalive, which it sends when it is `due` and the session waits for a lock.
-async fn probe(
-    session: &LeasedSession,
-    servers: &ServerList,
-    due: &mut Instant,
-) -> Result<(), Refusal> {
-    loop {
-        sleep_until(*due).await;
-        if session.acquisitions.is_waiting() {
-            let probed = Box::pin(keep_alive_once(session, servers)).await;
-            *due = Instant::now() + WAITER_PROBE_INTERVAL;
-            return probed;
+    /// Asks until a server answers, which renews the lease, or until the session ends.
+    async fn renew_by(
+        self,
+        request: &Request,
+        failed: Option<&Arc<Connection>>,
+    ) -> Result<Answer, LossReason> {
+        let life = &self.session.life;
+        loop {
+            self.check()?;
+            let begun = Sent::now();
+            let limit = TimeLimit::between(begun.at, life.safe_until());
+            let attempts = Attempts::new(self.servers, request, self.pace(), limit);
+            match Box::pin(attempts.avoiding(failed).run()).await {
+                Ok(answer) => {
+                    life.renewed(begun);
+                    return self.check().map(|()| answer);
+                }
+                Err(AskError::Refused(refusal, _)) => self.lose(refusal),
+                Err(AskError::Unanswered(_)) => {}
+                Err(AskError::Overloaded(_) | AskError::Permanent { .. }) => {
+                    sleep(self.hold() / 4).await;
+                }
+            }
         }
-        *due = Instant::now() + WAITER_PROBE_INTERVAL;
     }
-}
 
-async fn keep_alive_once(session: &LeasedSession, servers: &ServerList) -> Result<(), Refusal> {
-    let request = Request::KeepAlive {
-        client: session.shared.client,
-        session: session.opened.id,
-    };
-    let timeouts = PollTiming::of(session).at_once(servers);
-    let (begun, deadline) = (Sent::now(), session.life.safe_until());
-    let asked = servers.ask_within(timeouts, &request, begun.at, deadline);
-    match asked.await {
-        Ok(_) => session.life.renewed(begun),
-        Err(AskError::Refused(refusal, _)) => return Err(refusal),
-        Err(AskError::Unanswered(_) | AskError::Overloaded(_) | AskError::Permanent { .. }) => {}
+    fn check(self) -> Result<(), LossReason> {
+        self.session.life.loss().map_or(Ok(()), Err)
     }
-    Ok(())
-}
 
-/// How long polls take.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct PollTiming {
+    fn lose(self, refusal: Refusal) {
+        tracing::info!(session = %self.session.opened.id, %refusal, "the session is lost");
+        self.session.life.end(LossReason::SessionLost);
+    }
+
     /// How long a server holds a poll.
-    pub(super) hold: Duration,
-    /// How much longer its answer may take.
-    hedge_delay: Duration,
-}
-
-impl PollTiming {
-    pub(super) fn of(session: &LeasedSession) -> Self {
-        let hold = session.life.lease / RENEWALS_IN_LEASE;
-        let hedge_delay = session.shared.servers.timeouts.hedge_delay.min(hold / 2);
-        Self { hold, hedge_delay }
+    fn hold(self) -> Duration {
+        self.session.life.lease / RENEWALS_IN_LEASE
     }
 
-    /// How long to wait after an error. If somebody must change something first, that takes time.
-    const fn pause_after(self, error: &AskError) -> Duration {
-        match error {
-            AskError::Permanent { .. } => self.hold,
-            _ => MIN_RENEWAL_PAUSE,
-        }
+    fn hedge_delay(self) -> Duration {
+        self.servers.hedge_delay.min(self.hold() / 2)
     }
 
-    /// The timeouts of a request that the servers answer at once.
-    fn at_once(self, servers: &ServerList) -> AttemptTimeouts {
-        AttemptTimeouts {
-            hedge_delay: self.hedge_delay,
-            attempt_timeout: servers.timeouts.attempt_timeout.min(self.hold),
+    fn pace(self) -> Pace {
+        let retry_pause = if self.session.acquisitions.is_waiting() {
+            WAITER_RETRY_PAUSE
+        } else {
+            HOLDER_RETRY_PAUSE
+        };
+        Pace {
+            hold: Duration::ZERO,
+            hedge_delay: self.hedge_delay(),
+            attempt_timeout: ATTEMPT_TIMEOUT.min(self.hold()),
+            retry_pause: retry_pause.min(self.hold() / 5),
         }
     }
 }

@@ -311,8 +311,8 @@ async fn a_grant_that_was_broken_before_it_was_heard_of_is_told() {
     let is_broken = async {
         pair.a.was_asked_to(Kind::Acquire, 2).await;
         sleep(SOON).await;
-        pair.a.tell(1, 7, false);
-        pair.a.break_lock(1);
+        pair.a.tell(2, 7, false);
+        pair.a.break_lock(2);
     };
     let (request, ()) = tokio::join!(clerk.acquire("x"), is_broken);
     assert!(matches!(request, Err(AcquireError::Ended)), "{request:?}");

@@ -181,6 +181,7 @@ async fn a_connection_that_leads_nowhere_is_replaced() {
     let pair = Pair::up().await;
     let clerk = pair.clerk().await;
     pair.a.on_calls([Reply::Never]);
+    pair.a.set_role(None);
     pair.b.on_every_call(Reply::Never);
     let (done, elapsed) = timed(clerk.lock("x")).await;
     assert!(done.expect("answered"));

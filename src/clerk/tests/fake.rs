@@ -67,6 +67,7 @@ pub(super) struct Fake(Arc<State>);
 struct State {
     script: Mutex<Script>,
     changed: Notify,
+    hang_up: Notify,
 }
 
 struct Script {
@@ -171,6 +172,7 @@ impl Fake {
         Self(Arc::new(State {
             script: Mutex::new(script),
             changed: Notify::new(),
+            hang_up: Notify::new(),
         }))
     }
 
@@ -355,6 +357,11 @@ impl Fake {
         };
         let asked = timeout(Duration::from_hours(24), asked).await;
         asked.unwrap_or_else(|_| panic!("it was never asked to {kind:?} {times} times"));
+    }
+
+    /// Closes all connections.
+    pub(super) fn hang_up(&self) {
+        self.0.hang_up.notify_waiters();
     }
 
     pub(super) fn connections(&self) -> usize {
@@ -571,7 +578,7 @@ async fn serve_connection(fake: Fake, mut stream: Stream) {
     fake.script().connections += 1;
     let hang_up = Arc::new(Notify::new());
     let handler = Handler {
-        fake,
+        fake: fake.clone(),
         hang_up: hang_up.clone(),
     };
     let calls = BaseChannel::with_defaults(rpc::server_transport(stream, MAX_FRAME_BYTES))
@@ -582,6 +589,7 @@ async fn serve_connection(fake: Fake, mut stream: Stream) {
     tokio::select! {
         () = serving => {}
         () = hang_up.notified() => {}
+        () = fake.0.hang_up.notified() => {}
     }
 }
 

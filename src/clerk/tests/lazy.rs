@@ -53,7 +53,7 @@ async fn whichever_call_is_first_connects() {
     let pair = Pair::up().await;
     let clerk = pair.builder().connect_lazily().expect("described well");
     let guard = clerk.acquire("x").await.expect("it is free");
-    assert_eq!(opens(&pair.a.asked()), 2, "the record, and the session");
+    assert_eq!(opens(&pair.a.asked()), 1, "only the session with a lease");
     drop(guard);
 }
 

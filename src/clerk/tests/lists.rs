@@ -154,3 +154,37 @@ async fn a_session_lives_on_at_the_third_server_when_two_are_lost() {
     );
     guard.release().await.expect("answered");
 }
+
+#[tokio::test(start_paused = true)]
+async fn servers_of_two_clusters_are_named_until_they_are_of_one() {
+    let three = Three::start(&[0, 1, 2]).await;
+    three.fakes[0].advertise(1, 0, &[]);
+    three.fakes[2].advertise(2, 0, &[]);
+    let clerk = three.builder().connect_lazily().expect("valid options");
+    for _ in 0..2 {
+        assert_eq!(
+            reason(clerk.lock("x").await.expect_err("a mix")).to_string(),
+            "the list of servers mixes two clusters: memory:a belongs to 0000000000000001 and \
+             memory:c to 0000000000000002"
+        );
+    }
+    assert_eq!(three.calls(), [0; 3]);
+    three.fakes[2].advertise(1, 0, &[]);
+    three.fakes[2].hang_up();
+    sleep(HEDGE_DELAY).await;
+    assert_eq!(clerk.lock("x").await, Ok(true));
+}
+
+/// The machine of the second one vanished, so its connection looks open.
+#[tokio::test(start_paused = true)]
+async fn a_pair_that_was_lost_and_formed_anew_is_no_mix() {
+    let pair = Pair::up().await;
+    pair.a.advertise(1, 0, &[]);
+    pair.b.advertise(1, 0, &[]);
+    let clerk = pair.clerk().await;
+    pair.b.set_role(None);
+    pair.b.on_every_call(Reply::Never);
+    pair.a.advertise(2, 0, &[]);
+    pair.a.hang_up();
+    assert_eq!(clerk.lock("x").await, Ok(true));
+}

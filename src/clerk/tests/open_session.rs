@@ -119,10 +119,7 @@ async fn a_session_that_cannot_be_opened_anew_is_waited_for_until_the_deadline()
     let error = done.expect_err("no session");
     assert!(is_about(elapsed, TIMEOUT), "{elapsed:?}");
     assert!(!error.may_have_happened());
-    assert!(
-        error.to_string().contains("session is not known"),
-        "{error}"
-    );
+    assert!(error.to_string().contains("is not ready"), "{error}");
     pair.a.on_others(Reply::Yes);
     assert!(clerk.lock("x").await.expect("the clerk goes on"));
 }

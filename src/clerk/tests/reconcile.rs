@@ -89,7 +89,7 @@ async fn a_request_whose_place_in_the_queue_is_lost_queues_again() {
         sleep(SOON).await;
         pair.a.enters(view(1), &[]);
         pair.a.was_asked_to(Kind::Acquire, 2).await;
-        pair.a.tell(1, 7, false);
+        pair.a.tell(2, 7, false);
     };
     let (guard, ()) = tokio::join!(clerk.acquire("x"), its_place_is_lost);
     assert_eq!(guard.expect("its turn has come").token(), Token(7));

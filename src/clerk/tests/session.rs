@@ -137,7 +137,7 @@ async fn a_session_that_expired_without_an_answer_is_closed() {
     assert_eq!(guard.lost().await, LossReason::Expired);
     sleep(SOON).await;
     let said = [closed_sessions(&pair.a), closed_sessions(&pair.b)].concat();
-    assert_eq!(said, [101]);
+    assert_eq!(said, [1, 101]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -150,3 +150,31 @@ async fn a_lock_is_given_back_when_its_work_is_dropped_or_panics() {
     pair.a.was_asked_to(Kind::Release, 2).await;
     assert!(clerk.lock("y").await.expect("answered"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn spawned_work_sees_its_token() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    let work = async move { clerk.with_guard("x", async |guard| guard.token()).await };
+    let token = tokio::spawn(work).await.expect("no panic").expect("held");
+    assert_eq!(i64::try_from(token.0), Ok(1));
+    assert_eq!(pair.a.released(), [0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_under_several_locks_ends_when_one_is_lost() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    let names = ["x", "y"];
+    let counted = clerk.request_all(names).with_guards(async |all| all.len());
+    assert_eq!(tokio::spawn(counted).await.expect("no panic"), Ok(2));
+    assert_eq!(pair.a.released(), [0, 1]);
+    let ended = clerk.request_all(names).with_guards(async |_| {
+        pair.a.break_lock(5);
+        pending::<()>().await;
+    });
+    assert_eq!(
+        timed(ended).await.0,
+        Err(WithLockError::Lost(LossReason::Broken))
+    );
+}

@@ -70,6 +70,7 @@ async fn case_44_quotas_hold_across_a_failover() {
     let clerks = [clerk(&pair, &noisy).await, clerk(&pair, &noisy).await];
     let [one, other] = &clerks;
     assert_eq!(one.lock("a").await, Ok(true));
+    assert_eq!(other.lock("a").await, Ok(false));
     let guard = other.acquire("b").await.expect("it is free");
     for _ in ["at the first primary", "at the second"] {
         // This first: it is retried if it reaches a server just as that one stops.

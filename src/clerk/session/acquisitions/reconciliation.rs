@@ -84,7 +84,9 @@ impl Acquisitions {
         } = page.answer;
         let unexpected = table.compare(reconciliation, &holdings, next);
         if !unexpected.is_empty() {
-            table.to_release.extend(unexpected);
+            table
+                .to_release
+                .extend(unexpected.into_iter().map(|it| (it, None)));
             self.released.notify_one();
         }
         let through = *reconciliation.through.get_or_insert(through);

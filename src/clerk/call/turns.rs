@@ -1,0 +1,54 @@
+//! Limits the calls that a clerk has in flight, so that a burst of them neither times out at the
+//! servers nor delays a renewal.
+
+use std::pin::pin;
+
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, timeout_at};
+
+use super::{AskError, TimeLimit};
+use crate::clerk::server_list::ServerList;
+use crate::clerk::single_flight::locked;
+use crate::config::{CALLS_IN_FLIGHT, RELEASES_IN_FLIGHT};
+
+impl ServerList {
+    pub(super) fn note_answer(&self) {
+        if self.turns.available_permits() <= CALLS_IN_FLIGHT - RELEASES_IN_FLIGHT {
+            *locked(&self.progress) = Some(Instant::now());
+        }
+    }
+
+    /// Waits for a call's turn, first come, first served.
+    pub(in crate::clerk) async fn turn(
+        &self,
+        limit: &mut TimeLimit,
+    ) -> Result<SemaphorePermit<'_>, AskError> {
+        if let Ok(permit) = self.turns.try_acquire() {
+            return Ok(permit);
+        }
+        let permit = self.behind_calls(self.turns.acquire(), limit).await?;
+        Ok(permit.expect("the semaphore is never closed"))
+    }
+
+    /// Waits for an `event` that follows earlier calls. Each answer to them restarts the `limit`,
+    /// so it fails only if the servers do. It is rare, and boxed to keep its callers small.
+    pub(in crate::clerk) fn behind_calls<T>(
+        &self,
+        event: impl Future<Output = T>,
+        limit: &mut TimeLimit,
+    ) -> impl Future<Output = Result<T, AskError>> {
+        Box::pin(async move {
+            let mut event = pin!(event);
+            loop {
+                let happened = timeout_at(limit.deadline, &mut event).await;
+                limit.resume(*locked(&self.progress));
+                if limit.now >= limit.deadline {
+                    return Err(self.unanswered());
+                }
+                if let Ok(output) = happened {
+                    return Ok(output);
+                }
+            }
+        })
+    }
+}
