@@ -10,6 +10,7 @@ compile_error!("lockd and lockc need Linux or macOS; on Windows, use WSL");
 pub mod access;
 mod certificates;
 mod cluster;
+mod contention;
 mod death;
 mod environment;
 mod escape;

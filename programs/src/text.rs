@@ -29,6 +29,18 @@ pub(super) fn abridged(text: &str, width: usize) -> String {
     format!("{head}{ELLIPSIS}{rest}")
 }
 
+/// Breaks `text` at blanks into lines of at most `width` columns. A longer word is abridged.
+pub(super) fn wrapped(text: &str, width: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.width() + word.width() < width => line.extend([" ", word]),
+            _ => lines.push(abridged(word, width)),
+        }
+    }
+    lines
+}
+
 /// Returns the first characters that fit into `room` columns.
 fn fitting(chars: impl Iterator<Item = char>, mut room: usize) -> String {
     chars

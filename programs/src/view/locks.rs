@@ -189,6 +189,9 @@ pub(crate) struct CycleEdgeView {
     waits_for: LockName,
     /// The session of the next waiter, or the one that it runs inside.
     held_by: u64,
+    held_by_client: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    held_by_name: Option<SessionName>,
     token: Option<u64>,
 }
 
@@ -201,6 +204,8 @@ impl CycleEdgeView {
             inside: edge.who.inside.iter().map(|session| session.0).collect(),
             waits_for: edge.waits_for.clone(),
             held_by: edge.held_by.session.0,
+            held_by_client: edge.held_by.client.to_string(),
+            held_by_name: edge.held_by.name.clone(),
             token: edge.held_by.token.map(Token::get),
         }
     }

@@ -1,5 +1,6 @@
 //! The status of the servers: a table for people, or JSON.
 
+mod summary;
 #[cfg(test)]
 pub(crate) mod tests;
 mod timing;
@@ -29,7 +30,7 @@ const DAY: u64 = 24 * 60 * 60;
 const WARNING_DAYS: u64 = 21;
 
 /// The servers of the list, as each sees itself. Field names are a contract.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 pub(crate) struct ClusterStatus {
     whole: bool,
     /// Whether a majority of the members answers requests; only for a cluster that has members.
@@ -49,7 +50,7 @@ pub(crate) struct ClusterStatus {
     nobody_listens: bool,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 struct ServerLine {
     server: String,
     address: String,
@@ -61,7 +62,7 @@ struct ServerLine {
     state: Option<Known>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 struct Known {
     /// None while it is starting.
     cluster: Option<String>,
@@ -107,7 +108,7 @@ struct Known {
 }
 
 /// What a member of a cluster of three or five says beside the rest.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 struct Member {
     id: String,
     term: u64,

@@ -13,8 +13,7 @@ pub(super) use self::options::{
     BreakOptions, ElectOptions, LsOptions, Reason, ReasonError, ShowOptions, WatchOptions,
     WhyOptions,
 };
-pub(super) use self::view::HolderName;
-pub(super) use self::view::listing_table;
+pub(super) use self::view::{HolderName, listing_table, overview_table};
 pub(super) use self::watch::watch;
 
 use std::time::SystemTime;

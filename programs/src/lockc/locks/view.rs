@@ -18,12 +18,13 @@ pub(in crate::lockc) fn listing_table(locks: &[LockInfo], width: Option<usize>) 
         let name = escaped(lock.name.as_str()).to_string();
         let waiters = lock.waiters.to_string();
         if lock.is_unowned {
-            let [nobody, none] = ["nobody", "-"].map(str::to_owned);
-            rows.push([name.clone(), nobody, none.clone(), none, waiters.clone()]);
+            rows.push([&name, "nobody", "-", "-", &waiters].map(str::to_owned));
         }
+        let mode = lock_mode(lock);
         for holder in lock.holders() {
-            let [who, mode, token] = cells(holder);
-            rows.push([name.clone(), who, mode, token, waiters.clone()]);
+            let (name, mode, waiters) = (name.clone(), mode.clone(), waiters.clone());
+            let who = HolderName(holder).to_string();
+            rows.push([name, who, mode, token(holder), waiters]);
         }
     }
     let columns = [
@@ -36,6 +37,31 @@ pub(in crate::lockc) fn listing_table(locks: &[LockInfo], width: Option<usize>) 
     table(&columns, rows, width)
 }
 
+/// Returns a table with a row for each lock, which names its first holder.
+pub(in crate::lockc) fn overview_table(locks: &[LockInfo], width: Option<usize>) -> String {
+    let row = |lock: &LockInfo| {
+        let first = lock.holders().next();
+        let mut who = first.map_or_else(|| "nobody".to_owned(), |it| HolderName(it).to_string());
+        if let others @ 1.. = lock.holders().skip(1).count() {
+            let more = if lock.may_omit_holders() {
+                " or more"
+            } else {
+                ""
+            };
+            who = format!("{who} +{others}{more}");
+        }
+        let name = escaped(lock.name.as_str()).to_string();
+        [name, who, lock_mode(lock), lock.waiters.to_string()]
+    };
+    let columns = [
+        Column::Shrinks("NAME"),
+        Column::Shrinks("HOLDER"),
+        Column::Whole("MODE"),
+        Column::Whole("WAITERS"),
+    ];
+    table(&columns, locks.iter().map(row).collect(), width)
+}
+
 /// Describes a lock, with a table of its holders and waiters, for a terminal with `width` columns.
 /// `now` is the time here.
 pub(super) fn show_text(lock: &LockInfo, now: SystemTime, width: Option<usize>) -> String {
@@ -43,18 +69,22 @@ pub(super) fn show_text(lock: &LockInfo, now: SystemTime, width: Option<usize>) 
     if lock.entries.is_empty() {
         return text;
     }
-    let mut rows: Vec<[String; 6]> = Vec::new();
-    for holder in lock.holders() {
-        let [who, mode, token] = cells(holder);
-        let since = holder.since.map_or_else(String::new, |it| since(it, now));
-        let address = address(holder);
-        rows.push(["holds".to_owned(), who, address, mode, token, since]);
+    // The table has no room for these. The headline has those of a sole holder.
+    let has_more = |it: &&QueueEntryInfo| it.retained_for.is_some();
+    for entry in unnamed_holders(lock).filter(has_more) {
+        // A string takes what is written to it.
+        let _ = write!(text, "\n  {}", holder(entry, now));
     }
-    for (at, waiter) in (1..).zip(lock.queue()) {
-        let [who, mode, token] = cells(waiter);
-        let (at, address) = (format!("waits, {at}"), address(waiter));
-        rows.push([at, who, address, mode, token, "-".to_owned()]);
-    }
+    let holders = lock.holders().map(|it| ("holds".to_owned(), it));
+    let waiters = (1..).map(|at| format!("waits, {at}")).zip(lock.queue());
+    let row = |(place, entry): (String, &QueueEntryInfo)| {
+        let who = HolderName(entry).to_string();
+        let since = entry
+            .since
+            .map_or_else(|| "-".to_owned(), |it| since(it, now));
+        [place, who, address(entry), mode(entry), token(entry), since]
+    };
+    let rows = holders.chain(waiters).map(row).collect();
     text.push_str("\n\n");
     let columns = [
         Column::Whole("PLACE"),
@@ -67,7 +97,6 @@ pub(super) fn show_text(lock: &LockInfo, now: SystemTime, width: Option<usize>) 
     text.push_str(&table(&columns, rows, width));
     let unseen = lock.omitted_waiters();
     if unseen > 0 {
-        // A string takes what is written to it.
         let _ = write!(text, "\nand {unseen} more wait");
     }
     text
@@ -81,14 +110,49 @@ pub(super) fn headline(lock: &LockInfo, now: SystemTime) -> String {
         1 => "1 waits".to_owned(),
         count => format!("{count} wait"),
     };
-    let mut holders: Vec<_> = lock.holders().map(|it| holder(it, now)).collect();
-    if lock.may_omit_holders() {
-        holders.push("possibly more".to_owned());
-    }
-    match &holders[..] {
+    let at_least = if lock.may_omit_holders() {
+        "at least "
+    } else {
+        ""
+    };
+    let usage = usage(lock).map_or_else(String::new, |(used, limit)| {
+        format!("{at_least}{used} of {limit} permits in use; ")
+    });
+    match &lock.holders().collect::<Vec<_>>()[..] {
         _ if lock.is_unowned => format!("{name} is held, but by nobody; {waiters}"),
         [] => format!("{name} is free"),
-        holders => format!("{name} is held by {}; {waiters}", holders.join("; by ")),
+        [sole] => format!("{name} is held by {}; {usage}{waiters}", holder(sole, now)),
+        all => format!(
+            "{name} is held by {at_least}{} holders; {usage}{waiters}",
+            all.len()
+        ),
+    }
+}
+
+/// The holders that [`headline`] only counts.
+pub(super) fn unnamed_holders(lock: &LockInfo) -> impl Iterator<Item = &QueueEntryInfo> {
+    let are_several = lock.holders().nth(1).is_some();
+    lock.holders().filter(move |_| are_several)
+}
+
+/// How many permits of a pool the listed holders have, and how many there are.
+fn usage(lock: &LockInfo) -> Option<(u64, u32)> {
+    let limits = lock.holders().filter_map(|holder| match holder.mode {
+        LockMode::Permits(limit) => Some(limit.get()),
+        LockMode::Exclusive | LockMode::Shared => None,
+    });
+    let used = lock.holders().map(|_| 1_u64);
+    Some((used.sum(), limits.min()?))
+}
+
+/// `exclusive`, `shared`, or for a pool `2/5 used`.
+fn lock_mode(lock: &LockInfo) -> String {
+    match (usage(lock), lock.holders().next().map(|it| it.mode)) {
+        (Some((used, limit)), _) if lock.may_omit_holders() => format!("{used}+/{limit} used"),
+        (Some((used, limit)), _) => format!("{used}/{limit} used"),
+        (None, Some(LockMode::Shared)) => "shared".to_owned(),
+        (None, Some(_)) => "exclusive".to_owned(),
+        (None, None) => "-".to_owned(),
     }
 }
 
@@ -101,15 +165,17 @@ pub(super) fn not_broken(lock: &LockInfo, token: Token, now: SystemTime) -> Stri
     );
     if lock.is_unowned {
         text.push_str("; `lockc unlock` frees it");
+    } else if unnamed_holders(lock).next().is_some() {
+        text.push_str("; `lockc show` lists their tokens");
     }
     text
 }
 
 /// ``deploy@web-3, pid 4711, `./nightly`, for 12 minutes, token 17``.
-fn holder(entry: &QueueEntryInfo, now: SystemTime) -> String {
+pub(super) fn holder(entry: &QueueEntryInfo, now: SystemTime) -> String {
     let mut text = HolderName(entry).to_string();
     if entry.mode != LockMode::Exclusive {
-        text = format!("{text}, {}", mode(entry.mode));
+        text = format!("{text}, {}", mode(entry));
     }
     if let Some(since) = entry.since {
         let held = now.duration_since(since.time()).unwrap_or_default();
@@ -124,8 +190,7 @@ fn holder(entry: &QueueEntryInfo, now: SystemTime) -> String {
             format!("{text}, at least until about {until} (for {left})")
         };
     }
-    let [.., token] = cells(entry);
-    format!("{text}, token {token}")
+    format!("{text}, token {}", token(entry))
 }
 
 /// Formats a span in the largest unit that fits into it twice.
@@ -146,11 +211,10 @@ fn address(entry: &QueueEntryInfo) -> String {
     escaped(address.unwrap_or("-")).to_string()
 }
 
-fn cells(entry: &QueueEntryInfo) -> [String; 3] {
-    let token = entry
+pub(super) fn token(entry: &QueueEntryInfo) -> String {
+    entry
         .token
-        .map_or_else(|| "-".to_owned(), |token| token.to_string());
-    [HolderName(entry).to_string(), mode(entry.mode), token]
+        .map_or_else(|| "-".to_owned(), |it| it.to_string())
 }
 
 /// Formats how long ago a moment was, which a narrow terminal keeps, and the moment. The clocks of
@@ -181,11 +245,11 @@ impl fmt::Display for HolderName<'_> {
     }
 }
 
-/// Describes a mode to people.
-pub(super) fn mode(mode: LockMode) -> String {
-    match mode {
+/// Describes what a holder or waiter has asked for.
+pub(super) fn mode(entry: &QueueEntryInfo) -> String {
+    match entry.mode {
         LockMode::Exclusive => "exclusive".to_owned(),
         LockMode::Shared => "shared".to_owned(),
-        LockMode::Permits(most) => format!("1 of {most}"),
+        LockMode::Permits(limit) => format!("pool of {limit}"),
     }
 }

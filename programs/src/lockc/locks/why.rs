@@ -3,8 +3,9 @@
 use std::fmt::Write as _;
 use std::time::SystemTime;
 
-use super::view::{HolderName, headline};
+use super::view::{HolderName, headline, holder, unnamed_holders};
 use crate::escape::escaped;
+use crate::text::counted;
 use lockservice::inspect::WaitGraph;
 use lockservice::service::QueueEntryInfo;
 
@@ -14,6 +15,9 @@ pub(super) fn why_text(graph: &WaitGraph, now: SystemTime) -> String {
     for lock in graph.locks() {
         text.push_str(&headline(lock, now));
         text.push('\n');
+        for entry in unnamed_holders(lock) {
+            text.extend(["  ", &holder(entry, now), "\n"]);
+        }
         let waits = graph.waits().iter().filter(|wait| wait.holds == lock.name);
         for wait in waits {
             let mut holders = lock.holders();
@@ -38,16 +42,22 @@ fn verdict(graph: &WaitGraph) -> String {
     }
     // Each waiter is the holder that the one before it waits for, or runs inside that holder.
     let before = graph.cycle().iter().cycle().skip(graph.cycle().len() - 1);
-    let links = graph.cycle().iter().zip(before).map(|(link, before)| {
-        let (name, holder) = (escaped(link.waits_for.as_str()), HolderName(&link.held_by));
-        if link.who.session == link.held_by.session {
-            return format!("{holder} waits to have {name} alone, which it shares");
+    let locks = counted(graph.cycle().len() as u64, "lock");
+    let mut lines = vec![format!("POSSIBLE DEADLOCK: a cycle of {locks}")];
+    for (link, before) in graph.cycle().iter().zip(before) {
+        let (held, holder) = (escaped(before.waits_for.as_str()), &before.held_by);
+        lines.push(format!("  {held} is held by {},", HolderName(holder)));
+        if link.who.session != holder.session {
+            lines.push(format!("    which runs {},", HolderName(&link.who)));
         }
-        let who = waiter(&link.who, Some(&before.held_by));
-        format!("{who} waits for {name}, which {holder} holds")
-    });
-    let links: Vec<_> = links.collect();
-    format!("POSSIBLE DEADLOCK: {}.", links.join("; "))
+        let name = escaped(link.waits_for.as_str());
+        lines.push(if link.who.session == link.held_by.session {
+            format!("    which shares {name} and waits to have it alone")
+        } else {
+            format!("    which waits for {name}")
+        });
+    }
+    lines.join("\n")
 }
 
 /// Names a waiter, and the holder that it runs inside unless it is that holder itself.
@@ -96,13 +106,14 @@ mod tests {
     }
 
     #[test]
-    fn a_deadlock_is_told_as_a_sentence() {
+    fn each_step_of_a_cycle_has_its_own_line() {
         let locks = [lock("a", &[(1, 10)], &[2]), lock("b", &[(2, 11)], &[1])];
         let text = text(&locks, "a");
         assert!(
             text.ends_with(
-                "\n\nPOSSIBLE DEADLOCK: 00000001/1 waits for b, which 00000002/2 holds; \
-                 00000002/2 waits for a, which 00000001/1 holds."
+                "\n\nPOSSIBLE DEADLOCK: a cycle of 2 locks\n  \
+                 a is held by 00000001/1,\n    which waits for b\n  \
+                 b is held by 00000002/2,\n    which waits for a"
             ),
             "{text}"
         );
@@ -116,9 +127,8 @@ mod tests {
         let shown = text(&locks, "a");
         assert!(
             shown.ends_with(
-                "\n\nPOSSIBLE DEADLOCK: 00000003/3, inside 00000001/1, waits for b, \
-                 which 00000002/2 holds; \
-                 00000004/4, inside 00000002/2, waits for a, which 00000001/1 holds."
+                "a is held by 00000001/1,\n    which runs 00000003/3,\n    which waits for b\n  \
+                 b is held by 00000002/2,\n    which runs 00000004/4,\n    which waits for a"
             ),
             "{shown}"
         );
@@ -130,14 +140,14 @@ mod tests {
         inside(&mut itself, 3, &[1]);
         assert!(
             text(&itself, "a").ends_with(
-                "DEADLOCK: 00000003/3, inside 00000001/1, waits for a, which 00000001/1 holds."
+                "a is held by 00000001/1,\n    which runs 00000003/3,\n    which waits for a"
             ),
             "{}",
             text(&itself, "a")
         );
         let upgrade = text(&[shared("a", &[(1, 10)], &[1])], "a");
         assert!(
-            upgrade.ends_with("DEADLOCK: 00000001/1 waits to have a alone, which it shares."),
+            upgrade.ends_with("00000001/1,\n    which shares a and waits to have it alone"),
             "{upgrade}"
         );
     }
@@ -157,7 +167,8 @@ mod tests {
         );
         assert_eq!(
             shown["cycle"][0],
-            json!({ "client": client, "session": 1, "waits_for": "b", "held_by": 2, "token": 11 })
+            json!({ "client": client, "session": 1, "waits_for": "b", "held_by": 2,
+                "held_by_client": "00000002", "token": 11 })
         );
     }
 }

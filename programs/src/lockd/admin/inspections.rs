@@ -8,17 +8,16 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::try_join_all;
 use hyper::StatusCode;
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
+use crate::contention::Contention;
 use crate::lockd::http::answer::{self, Answer, MAX_LOCKS, json, text};
 use crate::view::locks::{CycleEdgeView, prefix};
 use crate::view::status::ClusterStatus;
 use lockservice::clerk::{ServerReport, status};
-use lockservice::inspect::deadlocks;
 use lockservice::server::{Observer, SomeLocks};
 use lockservice::service::{LockInfo, Refusal};
 use lockservice::transport::{Network, Servers};
@@ -36,9 +35,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Among how many locks to look for deadlocks, and for those that most wait for.
 const MAX_LOCKS_SEARCHED: usize = 20_000;
-
-/// How many long queues to fetch for that search. Each takes a request, and up to 32 KiB.
-const MAX_QUEUES_SEARCHED: usize = 64;
 
 /// How many questions may wait.
 const MAX_WAITING: usize = 100;
@@ -160,7 +156,7 @@ impl Inspector {
             }
             Question::Status => {
                 let status = self.status().await;
-                let messages = status.sentences();
+                let messages = status.by_member_id().sentences();
                 json(StatusCode::OK, &StatusView { status, messages })
             }
             Question::Locks { prefix: begin } => match prefix(begin) {
@@ -247,30 +243,13 @@ impl Inspector {
         answer
     }
 
-    /// The cycles that are in two listings: a listing is not atomic.
     async fn deadlocks(&self) -> Result<DeadlocksView, Refusal> {
-        let mut found = self.cycles().await?;
-        if !found.deadlocks.is_empty() {
-            let later = self.cycles().await?;
-            found.deadlocks.retain(|it| later.deadlocks.contains(it));
-            found.truncated |= later.truncated;
-        }
-        Ok(found)
-    }
-
-    async fn cycles(&self) -> Result<DeadlocksView, Refusal> {
-        let mut found = self.list("", MAX_LOCKS_SEARCHED).await?;
-        // A listing has only the first few entries of each lock.
-        let is_partial = |lock: &LockInfo| lock.omitted_waiters() > 0;
-        let partial = found.locks.iter_mut().filter(|lock| is_partial(lock));
-        let completed = partial
-            .take(MAX_QUEUES_SEARCHED)
-            .map(|lock| async move { self.show(&lock.name).await.map(|shown| *lock = shown) });
-        try_join_all(completed).await?;
+        let list = || self.list("", MAX_LOCKS_SEARCHED);
+        let found = Contention::search(list, |name| async move { self.show(&name).await }).await?;
         let view = |cycle: &Vec<_>| cycle.iter().map(CycleEdgeView::new).collect();
         Ok(DeadlocksView {
-            deadlocks: deadlocks(&found.locks).iter().map(view).collect(),
-            truncated: found.is_truncated || found.locks.iter().any(is_partial),
+            deadlocks: found.cycles.iter().map(view).collect(),
+            truncated: found.is_truncated,
         })
     }
 }

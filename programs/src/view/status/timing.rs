@@ -10,7 +10,7 @@ use lockservice::service::MemberTiming;
 pub(super) const ROWS: [&str; 2] = ["round trips", "disk sync"];
 
 /// Field names are a contract.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 pub(super) struct Timing {
     election_timeout_seconds: f64,
     /// By the id of each other member; none while it does not reply.

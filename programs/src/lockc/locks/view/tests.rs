@@ -54,12 +54,18 @@ fn the_json_of_a_permit_tells_how_many_there_are() {
             "token": 10, "since": 10
         }])
     );
-    let both = permits("a", 3, &[(1, 10), (2, 11)], &[]);
+}
+
+#[test]
+fn a_pool_is_shown_with_the_permits_in_use() {
+    let pool = permits("a", 2, &[(1, 10), (2, 11)], &[3]);
     assert_eq!(
-        headline(&both, UnixTime(130).time()),
-        "a is held by 00000001/1, 1 of 3, for 2 minutes, token 10; \
-         by 00000002/2, 1 of 3, for 119 seconds, token 11; nobody waits"
+        headline(&pool, UnixTime(130).time()),
+        "a is held by 2 holders; 2 of 2 permits in use; 1 waits"
     );
+    let table = listing_table(&[pool], None);
+    let rows: Vec<_> = table.lines().map(words).collect();
+    assert_eq!(rows[2], ["a", "00000002/2", "2/2", "used", "11", "1"]);
 }
 
 #[test]

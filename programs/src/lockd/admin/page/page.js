@@ -1,10 +1,13 @@
 // Shows what the API says, every 2 s while the page is visible. All text goes through textContent,
-// as names of locks and sessions come from clients.
+// as names and values come from clients.
 "use strict";
 
 const PERIOD = 2000;
+const LISTED_HOLDERS = 4; // a listing has at most this many holders of a lock
+const LISTED_VALUE = 60; // characters of a value in the listing; the lock's own table has all
 const byId = (id) => document.getElementById(id);
 let chosen = null; // the lock whose queue is shown
+let search = { deadlocks: [], truncated: false }; // the last search for deadlocks
 
 const ask = async (path) => {
   const answer = await fetch(path, { signal: AbortSignal.timeout(10000) });
@@ -12,11 +15,23 @@ const ask = async (path) => {
   return answer.json();
 };
 
+// As `lockc` does: invisible characters could hide or reorder the text around them.
+const ESCAPES = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
+const escaped = (text) => String(text).replace(
+  /[\p{C}\p{Zl}\p{Zp}]/gu,
+  (it) => ESCAPES[it] ?? `\\u{${it.codePointAt(0).toString(16)}}`,
+);
+
+const abridged = (text) => {
+  const characters = [...text];
+  return characters.length > LISTED_VALUE ? `${characters.slice(0, LISTED_VALUE).join("")}…` : text;
+};
+
 const cell = (content, header) => {
   const made = document.createElement(header ? "th" : "td");
   if (header) made.scope = "row";
   if (content instanceof Node) made.append(content);
-  else made.textContent = content ?? "-";
+  else made.textContent = escaped(content ?? "-");
   return made;
 };
 
@@ -44,13 +59,46 @@ const span = (seconds) => {
 const since = (moment) => (moment == null ? "-" : span(Date.now() / 1000 - moment));
 const micros = (us) => (us < 1000 ? `${us.toFixed(0)} us` : `${(us / 1000).toFixed(1)} ms`);
 const who = (entry) => entry.session_name ?? `${entry.client}/${entry.session}`;
-const mode = (entry) => (entry.mode === "permits" ? `1 of ${entry.permits}` : entry.mode);
+const mode = (entry) => {
+  if (entry.mode !== "permits") return entry.mode;
+  return `pool of ${entry.permits}${entry.weight ? `, weight ${entry.weight}` : ""}`;
+};
+
+// How full a pool is. Undefined for other locks.
+const usage = (holders, isPartial) => {
+  const limit = Math.min(...holders.map((it) => it.permits ?? Infinity));
+  if (limit === Infinity) return undefined;
+  const used = holders.reduce((sum, it) => sum + (it.weight ?? 1), 0);
+  return `${isPartial && used < limit ? "at least " : ""}${used} of ${limit} permits in use`;
+};
+
+const edgesAt = (name) => search.deadlocks.flat().filter((it) => it.waits_for === name);
+
+// A row that is marked if it is part of a deadlock, and not by colour alone.
+const lockRow = (cells, isDeadlocked) => {
+  if (!isDeadlocked) return row(cells);
+  const made = row(cells, "degraded");
+  const badge = document.createElement("span");
+  badge.className = "badge";
+  badge.textContent = "deadlock";
+  made.cells[0].append(badge);
+  return made;
+};
+
+// Screen readers announce each change, so only changes are made.
+const announce = (id, text) => {
+  if (byId(id).textContent !== text) byId(id).textContent = text;
+};
 
 const showBanner = (state, verdict, messages) => {
-  byId("banner").dataset.state = state;
-  // Screen readers announce each change, so only changes are made.
-  if (byId("verdict").textContent !== verdict) byId("verdict").textContent = verdict;
-  byId("messages").replaceChildren(...items(messages));
+  const count = search.deadlocks.length;
+  byId("banner").dataset.state = count && state === "whole" ? "degraded" : state;
+  announce("alarm", count ? `${count} possible deadlock${count > 1 ? "s" : ""}.` : "");
+  announce("verdict", verdict);
+  const incomplete = "The search for deadlocks was incomplete: too many locks or waiters.";
+  byId("messages").replaceChildren(...items(messages.concat(search.truncated ? incomplete : [])));
+  const health = state === "whole" ? "whole" : "NOT whole";
+  document.title = `${count ? "possible deadlock - " : ""}${health} - lockd`;
 };
 
 const showStatus = (status) => {
@@ -59,72 +107,91 @@ const showStatus = (status) => {
   const answers = status.servers.some((it) => ["primary", "leader"].includes(it.role));
   const state = status.whole ? "whole" : answers ? "degraded" : "broken";
   showBanner(state, verdict, messages);
-  document.title = `${status.whole ? "whole" : "NOT whole"} - lockd`;
+  const isCluster = status.servers.some((it) => it.member);
+  byId("server-title").textContent = isCluster ? "Member" : "Server";
+  byId("view-title").textContent = isCluster ? "Term" : "View";
   const lastOp = Math.max(...status.servers.map((it) => it.op ?? 0));
   const columns = byId("servers").tHead.rows[0].cells.length;
   byId("servers").tBodies[0].replaceChildren(...status.servers.map((it) => {
-    const name = `${it.server} ${it.address}`;
+    const name = isCluster ? it.member?.id : it.server;
     if (!it.reachable) {
-      const unknown = Array(columns - 2).fill("-");
-      return row([name, "unreachable", ...unknown], "broken");
+      const unknown = Array(columns - 3).fill("-");
+      return row([name, it.address, "unreachable", ...unknown], "broken");
     }
     const days = it.certificate_seconds == null ? "-" : `${span(it.certificate_seconds)} left`;
+    const view = it.view == null ? it.member?.term : `${it.view}${it.view_primary}`;
     return row([
-      name, it.role + (it.alone ? " (alone)" : ""), it.in_sync ? "yes" : "no",
-      it.view ?? it.member?.term, lastOp - it.op, it.clients, it.locks, it.waiters,
+      name, it.address, it.role + (it.alone ? " (alone)" : ""), it.in_sync ? "yes" : "no",
+      view, lastOp - it.op, it.clients, it.locks, it.waiters,
       `${(it.state_bytes / 1048576).toFixed(1)} MiB`, span(it.uptime_seconds), it.version, days,
     ], it.in_sync ? "" : "degraded");
   }));
 };
 
 const showLocks = ({ locks, truncated }) => {
-  locks.sort((one, other) => other.waiters - one.waiters);
+  const deadlocked = new Set(search.deadlocks.flat().map((it) => it.waits_for));
+  const isDeadlocked = (lock) => deadlocked.has(lock.name);
+  locks.sort((a, b) => isDeadlocked(b) - isDeadlocked(a) || b.waiters - a.waiters);
   byId("count").textContent = truncated
     ? `The ${locks.length} most contended. Enter a name prefix to see others.`
-    : `${locks.length}`;
+    : `${locks.length} held`;
   byId("locks").tBodies[0].replaceChildren(...locks.map((lock) => {
     const open = document.createElement("button");
     open.type = "button";
-    open.textContent = lock.name;
+    open.textContent = escaped(lock.name);
     open.dataset.name = lock.name;
     const [first, ...others] = lock.holders;
-    // A listing has at most four holders of a lock.
-    const count = others.length < 3 ? others.length : `at least ${others.length}`;
+    const isPartial = lock.holders.length >= LISTED_HOLDERS;
+    const count = isPartial ? `at least ${others.length}` : others.length;
     const more = others.length ? ` and ${count} more` : "";
     const holder = first ? who(first) + more : "nobody, by `lock`";
-    return row([open, lock.waiters, holder, since(first?.since), first?.token]);
+    return lockRow([
+      open, lock.waiters, holder, first?.value && abridged(first.value),
+      usage(lock.holders, isPartial) ?? first?.mode, since(first?.since), first?.token,
+    ], isDeadlocked(lock));
   }));
 };
 
 const showLock = (lock) => {
   byId("lock").hidden = !lock;
   if (!lock) return;
-  const held = lock.state === "free" ? "free" : `held, ${lock.waiters} waiting`;
-  byId("lock-title").textContent = `${lock.name} is ${held}`;
-  const entry = (place) => (it, index) => row([
-    place ?? `waits, ${index + 1}`, who(it), it.address, mode(it), since(it.since), it.token,
-  ]);
+  const used = usage(lock.holders, lock.truncated && !lock.queue.length);
+  const held = ["held", used, `${lock.waiters} waiting`].filter(Boolean).join(", ");
+  const state = lock.state === "free" ? "free" : held;
+  byId("lock-title").textContent = `${escaped(lock.name)} is ${state}`;
+  const edges = edgesAt(lock.name);
+  const entry = (place) => (it, index) => lockRow([
+    place ?? `waits, ${index + 1}`, who(it), it.address, it.value, mode(it), since(it.since),
+    it.token,
+  ], edges.some((edge) => (place ? edge.token === it.token : edge.session === it.session)));
   const rows = [...lock.holders.map(entry("holds")), ...lock.queue.map(entry())];
   byId("lock").querySelector("tbody").replaceChildren(...rows);
 };
 
-const showDeadlocks = ({ deadlocks, truncated }) => {
-  byId("deadlocks").hidden = !deadlocks.length && !truncated;
-  const edge = (it) => `${who(it)} waits for ${it.waits_for}`;
-  const texts = deadlocks.map((cycle) => cycle.map(edge).join("; "));
-  if (truncated) texts.push("The search was incomplete: there are too many locks or waiters.");
-  byId("deadlocks").querySelector("ul").replaceChildren(...items(texts));
+// Names the holders, as the table of locks does: a waiter may be a process inside the holder.
+const showDeadlocks = () => {
+  byId("deadlocks").hidden = !search.deadlocks.length;
+  const rows = search.deadlocks.flatMap((cycle, number) => cycle.map((edge, index) => {
+    const held = cycle.at(index - 1);
+    const holder = held.held_by_name ?? `${held.held_by_client}/${held.held_by}`;
+    return row([number + 1, held.waits_for, holder, edge.waits_for], "degraded");
+  }));
+  byId("deadlocks").querySelector("tbody").replaceChildren(...rows);
 };
 
 const showLatency = (periods) => {
   const busy = periods.filter((it) => it.calls);
-  if (!busy.length) return;
-  byId("chart").toggleAttribute("hidden", busy.length < 2);
+  const hasChart = busy.length > 1;
+  byId("chart").toggleAttribute("hidden", !hasChart);
+  if (!busy.length) {
+    byId("latency").textContent = "No calls.";
+    return;
+  }
   const top = Math.max(...busy.map((it) => it.p99_us));
   const last = busy.at(-1);
+  const legend = ` Solid line: median. Dashed line: 99th percentile, at most ${micros(top)}.`;
   byId("latency").textContent = `Median ${micros(last.median_us)}, 99 % within ` +
-    `${micros(last.p99_us)}, ${Math.round(last.calls / 10)} calls/s. ` +
-    `The dashed line is the 99 %, at most ${micros(top)}.`;
+    `${micros(last.p99_us)}, ${(last.calls / 10).toFixed(1)} calls/s.${hasChart ? legend : ""}`;
   const point = (value) => (it) => {
     const x = 900 - 10 * (periods.length - 1 - periods.indexOf(it));
     return `${x},${118 - (115 * it[value]) / top}`;
@@ -159,16 +226,21 @@ const refreshLock = async () => {
 };
 
 const refresh = async () => {
+  let status;
   try {
-    showStatus(await ask("/api/v1/status"));
+    status = await ask("/api/v1/status");
   } catch (error) {
     showBanner("broken", "This server does not answer. What follows is old.", [error.message]);
     return;
   }
+  // The search may be slow, or fail, just when the status matters most.
+  showStatus(status);
+  search = await ask("/api/v1/deadlocks").catch(() => search);
+  showStatus(status);
+  showDeadlocks();
   const prefix = encodeURIComponent(byId("prefix").value);
   await Promise.allSettled([
     ask(`/api/v1/locks?prefix=${prefix}`).then((locks) => keepFocus(() => showLocks(locks))),
-    ask("/api/v1/deadlocks").then(showDeadlocks),
     ask("/api/v1/latency").then(showLatency),
     ask("/api/v1/events").then(showEvents),
     refreshLock(),

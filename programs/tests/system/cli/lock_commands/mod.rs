@@ -7,6 +7,8 @@ mod inspect;
 mod one_address;
 mod shell;
 mod slow;
+#[cfg(target_os = "linux")]
+mod top;
 mod truncated;
 mod watch;
 

@@ -1,6 +1,7 @@
 //! `lockc top`: a live view of servers and contended locks.
 
-use std::cmp::Reverse;
+mod screen;
+
 use std::future::pending;
 use std::io::{self, IsTerminal as _, Read as _};
 use std::time::Duration;
@@ -10,21 +11,19 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcgetwins
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use super::lazy_client::{Failure, LazyClient};
-use super::locks::listing_table;
+use self::screen::{Size, report, screen};
+use super::lazy_client::LazyClient;
 use super::reports;
+use crate::contention::Contention;
 use crate::exit::{Exit, complain};
 use crate::options;
 use crate::output::answer::{self, Unwritten};
 use crate::signals::StopSignals;
 use crate::view::status::ClusterStatus;
-use crate::view::table::terminal_width;
+use lockservice::server::SomeLocks;
 
 /// Among how many locks to look for the busiest.
 const MAX_LOCKS: usize = 10_000;
-
-/// How many locks to show if the terminal does not say how many fit.
-const USUAL_LOCKS: usize = 20;
 
 /// The options of `lockc top`.
 #[derive(Debug, Args)]
@@ -67,7 +66,7 @@ pub(super) async fn top(mut client: LazyClient, options: &TopOptions) -> Exit {
 
 async fn show(client: &mut LazyClient, every: Duration, terminal: &Terminal) -> Unwritten {
     loop {
-        let text = describe(client, terminal.rows()).await;
+        let text = describe(client, terminal.size()).await;
         if let Err(unwritten) = terminal.draw(&text).await {
             return unwritten;
         }
@@ -75,39 +74,30 @@ async fn show(client: &mut LazyClient, every: Duration, terminal: &Terminal) -> 
     }
 }
 
-/// Describes the servers and their busiest locks, in as many lines as there are `rows`.
-async fn describe(client: &mut LazyClient, rows: Option<usize>) -> String {
-    let width = terminal_width();
+/// Describes the servers and their busiest locks, for a terminal of this size if there is one.
+async fn describe(client: &mut LazyClient, size: Option<Size>) -> String {
     let status = ClusterStatus::new(&reports(&client.cluster, client.timeout).await);
-    let servers = status.table(width);
-    if !status.is_answered() {
-        return servers;
-    }
-    let found = client.inspect(async |clerk| {
-        let mut found = Vec::new();
-        clerk.find_locks("", MAX_LOCKS, &mut found).await?;
-        Ok(found)
+    let search = client.inspect(async |clerk| {
+        let list = || async {
+            let mut locks = Vec::new();
+            clerk.find_locks("", MAX_LOCKS, &mut locks).await?;
+            let is_truncated = locks.len() >= MAX_LOCKS;
+            Ok(SomeLocks {
+                locks,
+                is_truncated,
+            })
+        };
+        Contention::search(list, |name| clerk.show(name)).await
     });
-    let locks = match found.await {
-        Ok(mut locks) => {
-            let note = if locks.len() >= MAX_LOCKS {
-                format!("Only the first {} locks were searched.", locks.len())
-            } else {
-                String::new()
-            };
-            locks.sort_by_key(|lock| Reverse(lock.waiters));
-            // The table has a title, and so has the screen.
-            let room = rows.map(|rows| rows.saturating_sub(servers.lines().count() + 3));
-            locks.truncate(room.unwrap_or(USUAL_LOCKS));
-            format!("{note}\n{}", listing_table(&locks, width))
-        }
-        Err(failure) => explain(&failure),
+    let found = if status.is_answered() {
+        search.await.map_err(|failure| failure.to_string())
+    } else {
+        Err("no server answers".to_owned())
     };
-    format!("{servers}\n{locks}")
-}
-
-fn explain(failure: &Failure) -> String {
-    format!("\nThe locks are not shown: {failure}")
+    match size {
+        Some(size) => screen(&status, found, size),
+        None => report(&status, found),
+    }
 }
 
 /// The terminal of this program, if it has one. Otherwise each text follows the last.
@@ -145,13 +135,14 @@ impl Terminal {
         }
     }
 
-    /// How many lines fit.
-    fn rows(&self) -> Option<usize> {
-        let size = self
-            .is_screen
-            .then(|| tcgetwinsize(io::stdout()).ok())
-            .flatten();
-        size.map(|size| size.ws_row.into()).filter(|rows| *rows > 0)
+    fn size(&self) -> Option<Size> {
+        self.is_screen.then(|| match tcgetwinsize(io::stdout()) {
+            Ok(size) if size.ws_row > 0 && size.ws_col > 0 => Size {
+                rows: size.ws_row.into(),
+                columns: size.ws_col.into(),
+            },
+            _ => Size::USUAL,
+        })
     }
 
     /// Shows `text` in place of the last one.
@@ -159,9 +150,9 @@ impl Terminal {
         if !self.is_screen {
             return answer::write(format!("{text}\n\n")).await;
         }
-        // The other screen of the terminal, without a cursor; what was below the text goes.
-        let lines = text.replace('\n', "\x1b[K\n");
-        answer::write(format!("\x1b[?1049h\x1b[?25l\x1b[H{lines}\x1b[K\x1b[J")).await
+        // The alternate screen, without a cursor. Erasing after a full line would take its last
+        // character, so it comes first.
+        answer::write(format!("\x1b[?1049h\x1b[?25l\x1b[H\x1b[J{text}")).await
     }
 
     /// Leaves the terminal as it was.

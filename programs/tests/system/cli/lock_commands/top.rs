@@ -1,0 +1,38 @@
+//! `lockc top` at a terminal.
+
+use futures::future::try_join_all;
+use tokio::process::Command;
+
+use super::fixture::queue;
+use crate::support::group::Group;
+use crate::support::terminal::Terminal;
+
+#[tokio::test]
+async fn a_small_terminal_shows_the_deadlock_a_full_pool_and_how_many_locks_are_hidden() {
+    for mut group in [Group::pair(), Group::cluster()] {
+        group.start_all().await;
+        let (one, other) = (group.clerk().await, group.clerk().await);
+        let idle = (0..40).map(|number| one.lock(format!("idle/{number}")));
+        try_join_all(idle).await.expect("they are free");
+        let permits = (0..6).map(|_| one.request("a-pool").permits(6).acquire());
+        let _permits = try_join_all(permits).await.expect("there are six");
+        let _x = one.acquire("x").await.expect("it is free");
+        let _y = other.acquire("y").await.expect("it is free");
+        let _waits = (queue(&one, "y", 0).await, queue(&other, "x", 0).await);
+
+        let mut script = Command::new("script");
+        script.env("LOCKC", env!("CARGO_BIN_EXE_lockc"));
+        script.env("LOCK_SERVERS", group.servers().to_string());
+        let top = r#"stty rows 24 cols 80; "$LOCKC" top --every 100ms"#;
+        let mut terminal = Terminal::start(script, top);
+        terminal.shows("SERVER").await;
+        let frame = terminal.shows("\x1b[H").await;
+        assert_eq!(frame.lines().count(), 24, "{frame}");
+        let idle = frame.matches("\nidle/").count();
+        assert!(idle >= 8, "{frame}");
+        let hidden = format!("... and {} more locks", 40 - idle);
+        for expected in ["POSSIBLE DEADLOCK: x -> y -> x", "6/6 used", &hidden] {
+            assert!(frame.contains(expected), "no `{expected}` in {frame}");
+        }
+    }
+}
