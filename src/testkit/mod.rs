@@ -2,18 +2,27 @@
 //!
 //! - [`Pair`] runs two servers, as processes or threads. It can kill, pause and restart them, lose
 //!   their replies, and cut the connections between them. It uses [`Proxy`] and [`Process`].
+//! - [`Faults`] has what a pair and a cluster have in common. An [`Uplink`] cuts off one client.
 //! - [`Recorder`] records the calls of clients and their answers as a [`History`].
 //! - [`linearizability`] and the [`invariants`] check a history. A [`HistoryChecker`] checks one
 //!   that is too long to keep. [`holders`] checks owned locks.
+//!
+//! The servers run in real time, so the kit panics if Tokio's clock is paused.
 
 #[cfg(feature = "quorum")]
 mod cluster;
+mod faults;
 mod final_state;
+mod host;
+mod node;
 mod pair;
 mod process;
 mod proxy;
 mod reserved;
 mod task;
+#[cfg(all(test, feature = "quorum"))]
+mod tests;
+mod uplink;
 mod wait;
 
 pub use crate::checker::history::{
@@ -25,8 +34,10 @@ pub use crate::checker::{holders, invariants, linearizability};
 pub use crate::service::Verb;
 #[cfg(feature = "quorum")]
 pub use cluster::Cluster;
+pub use faults::Faults;
 pub use pair::{Pair, PairOptions};
 pub use process::Process;
 pub use proxy::{Direction, Flow, Proxy, Traffic};
 pub use reserved::Reserved;
+pub use uplink::Uplink;
 pub use wait::wait_until;

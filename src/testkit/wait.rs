@@ -48,6 +48,19 @@ where
     }
 }
 
+/// Panics with an explanation if Tokio's clock is paused, which Tokio has no function to tell.
+pub(super) fn expect_running_clock() {
+    let (by_tokio, by_system) = (tokio::time::Instant::now(), Instant::now());
+    while by_system.elapsed().is_zero() {
+        std::hint::spin_loop();
+    }
+    assert!(
+        !by_tokio.elapsed().is_zero(),
+        "Tokio's clock is paused, but the test kit's servers run in real time, so every timeout \
+         would expire before they reply: remove `start_paused` or `pause()`, and use short leases"
+    );
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

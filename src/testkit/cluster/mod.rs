@@ -15,7 +15,8 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::invariants::FinalState;
-use super::task::Task;
+use super::node::Node;
+use super::wait::expect_running_clock;
 use super::{History, Proxy, Reserved, final_state, wait_until};
 use crate::administration;
 use crate::clerk::{Clerk, ServerReport, is_whole, status};
@@ -55,20 +56,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 #[must_use = "the servers are killed once this is dropped"]
 pub struct Cluster {
     servers: Servers,
-    members: Vec<Member>,
+    nodes: Vec<Node>,
     directory: TempDir,
-}
-
-#[derive(Debug)]
-struct Member {
-    task: Option<Task>,
-    listen: Reserved,
-    /// The proxy for clients.
-    front: Proxy,
-    /// The proxies for the other servers, by index.
-    links: BTreeMap<ServerId, Proxy>,
-    /// Whether its replies to clients are lost.
-    is_deaf: bool,
 }
 
 impl Cluster {
@@ -76,7 +65,7 @@ impl Cluster {
     ///
     /// # Panics
     ///
-    /// If it cannot be started, or this takes more than a minute.
+    /// If Tokio's clock is paused, or the cluster cannot be started within a minute.
     ///
     /// # Cancel safety
     ///
@@ -87,26 +76,15 @@ impl Cluster {
             "a cluster has three or five servers"
         );
         let directory = tempfile::tempdir().expect("a directory for data");
-        let mut members = Vec::new();
+        let mut nodes = Vec::new();
         for server in ServerId::first(count) {
             let listen = Reserved::tcp().expect("an address for the server");
-            let proxy = async || Proxy::start(listen.addr().clone()).await.expect("a proxy");
-            let mut links = BTreeMap::new();
-            for other in ServerId::first(count).filter(|other| *other != server) {
-                links.insert(other, proxy().await);
-            }
-            members.push(Member {
-                task: None,
-                front: proxy().await,
-                links,
-                is_deaf: false,
-                listen,
-            });
+            nodes.push(Node::new(server, count, listen).await);
         }
-        let fronts = members.iter().map(|member| member.front.addr().clone());
+        let fronts = nodes.iter().map(|member| member.front.addr().clone());
         let mut cluster = Self {
             servers: Servers::of(fronts).expect("each has an address of its own"),
-            members,
+            nodes,
             directory,
         };
         cluster.servers.ids().for_each(|server| cluster.run(server));
@@ -136,6 +114,7 @@ impl Cluster {
     ///
     /// Safe.
     pub async fn clerk(&self) -> Clerk {
+        expect_running_clock();
         let clerk = Clerk::connect(self.servers.clone()).await;
         clerk.expect("a server of the cluster answers")
     }
@@ -146,6 +125,7 @@ impl Cluster {
     ///
     /// Safe.
     pub async fn reports(&self) -> Vec<ServerReport> {
+        expect_running_clock();
         let network: Arc<dyn Network> = Arc::new(SystemNetwork::default());
         status(&network, &self.servers, STATUS_TIMEOUT).await
     }
@@ -206,21 +186,21 @@ impl Cluster {
     /// The proxy between clients and a server.
     #[must_use]
     pub fn front(&self, server: ServerId) -> &Proxy {
-        &self.members[server.index()].front
+        &self.nodes[server.index()].front
     }
 
     /// The proxies between two servers, for the connections of each.
     #[must_use]
     pub fn between(&self, one: ServerId, other: ServerId) -> [&Proxy; 2] {
-        [(one, other), (other, one)].map(|(from, to)| &self.members[to.index()].links[&from])
+        [(one, other), (other, one)].map(|(from, to)| &self.nodes[to.index()].links[&from])
     }
 
     fn options(&self, server: ServerId) -> MemberOptions {
-        let member = &self.members[server.index()];
+        let member = &self.nodes[server.index()];
         let data_dir: PathBuf = self.directory.path().join(server.to_string());
         let mut options = MemberOptions::new(data_dir, member.listen.addr().clone());
         options.advertise = Some(member.front.addr().clone());
-        let others = self.members.iter().filter_map(|other| {
+        let others = self.nodes.iter().filter_map(|other| {
             let link = other.links.get(&server)?;
             Some((other.front.addr().clone(), link.addr().clone()))
         });

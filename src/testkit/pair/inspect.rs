@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::host::log_file;
 use super::{Pair, SOON};
 use crate::clerk::{ServerReport, is_whole, status, status_of};
 use crate::service::{RoleName, ServerStatus};
+use crate::testkit::host::log_file;
 use crate::testkit::invariants::FinalState;
+use crate::testkit::wait::expect_running_clock;
 use crate::testkit::{History, final_state, wait_until};
 use crate::transport::{Network, SystemNetwork};
 use crate::types::ServerId;
@@ -23,6 +24,7 @@ impl Pair {
     ///
     /// Safe.
     pub async fn reports(&self) -> Vec<ServerReport> {
+        expect_running_clock();
         let network: Arc<dyn Network> = Arc::new(SystemNetwork::default());
         status(&network, &self.behind, STATUS_TIMEOUT).await
     }
@@ -33,6 +35,7 @@ impl Pair {
     ///
     /// Safe.
     pub async fn status(&self, server: ServerId) -> Option<ServerStatus> {
+        expect_running_clock();
         let network: Arc<dyn Network> = Arc::new(SystemNetwork::default());
         let report = status_of(&network, &self.behind, server, STATUS_TIMEOUT).await;
         report.status.ok()
@@ -58,6 +61,25 @@ impl Pair {
             .filter(|status| status.role.leads())
             .max_by_key(|status| status.view)
             .and_then(|status| status.server)
+    }
+
+    /// Waits until a server is the primary, and returns it.
+    ///
+    /// # Panics
+    ///
+    /// If none is within half a minute.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    pub async fn leader(&self) -> ServerId {
+        let mut primary = None;
+        wait_until("a primary", SOON, async || {
+            primary = self.primary().await;
+            primary.is_some()
+        })
+        .await;
+        primary.expect("it was waited for")
     }
 
     /// Waits until the pair is whole: a primary and its backup, both confirmed.

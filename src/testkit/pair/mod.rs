@@ -9,7 +9,6 @@
 //! means the same on both.
 
 mod faults;
-mod host;
 mod inspect;
 mod options;
 
@@ -20,9 +19,11 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use self::host::{Host, Hosting};
 pub use self::options::PairOptions;
-use super::{Proxy, Reserved};
+use super::Proxy;
+use super::host::Hosting;
+use super::node::Node;
+use super::wait::expect_running_clock;
 use crate::clerk::Clerk;
 use crate::transport::{Addr, Servers};
 use crate::types::ServerId;
@@ -57,32 +58,8 @@ pub struct Pair {
     /// The servers' own addresses, behind the fronts.
     behind: Servers,
     /// In the order of the servers.
-    sides: Vec<Side>,
+    nodes: Vec<Node>,
     directory: TempDir,
-}
-
-/// A server, and the proxies for its connections.
-#[derive(Debug)]
-struct Side {
-    host: Option<Host>,
-    listen: Reserved,
-    /// The proxy for clients.
-    front: Proxy,
-    /// The proxy for the other server.
-    link: Proxy,
-    deaf: bool,
-}
-
-impl Side {
-    async fn new(listen: Reserved) -> std::io::Result<Self> {
-        Ok(Self {
-            host: None,
-            front: Proxy::start(listen.addr().clone()).await?,
-            link: Proxy::start(listen.addr().clone()).await?,
-            listen,
-            deaf: false,
-        })
-    }
 }
 
 impl Pair {
@@ -90,7 +67,8 @@ impl Pair {
     ///
     /// # Panics
     ///
-    /// If it cannot be started, or is not whole within half a minute.
+    /// If Tokio's clock is paused, or the pair cannot be started, or is not whole within half a
+    /// minute.
     ///
     /// # Cancel safety
     ///
@@ -115,17 +93,17 @@ impl Pair {
     /// Safe.
     pub async fn prepare(options: PairOptions) -> Self {
         let directory = tempfile::tempdir().expect("a directory for sockets and logs");
-        let mut sides = Vec::new();
+        let mut nodes = Vec::new();
         for server in ServerId::BOTH {
             let listen = options.listen(server, directory.path());
             let listen = listen.expect("an address for the server");
-            sides.push(Side::new(listen).await.expect("addresses for its proxies"));
+            nodes.push(Node::new(server, 2, listen).await);
         }
         Self {
-            servers: list(sides.iter().map(|side| side.front.addr())),
-            behind: list(sides.iter().map(|side| side.listen.addr())),
+            servers: list(nodes.iter().map(|node| node.front.addr())),
+            behind: list(nodes.iter().map(|node| node.listen.addr())),
             options,
-            sides,
+            nodes,
             directory,
         }
     }
@@ -146,6 +124,7 @@ impl Pair {
     ///
     /// Safe.
     pub async fn clerk(&self) -> Clerk {
+        expect_running_clock();
         Clerk::connect(self.servers.clone())
             .await
             .expect("a server of the pair answers")
@@ -154,21 +133,13 @@ impl Pair {
     /// The proxy between clients and a server.
     #[must_use]
     pub fn front(&self, server: ServerId) -> &Proxy {
-        &self.side(server).front
+        &self.nodes[server.index()].front
     }
 
     /// The proxy between the other server and this one.
     #[must_use]
     pub fn link_to(&self, server: ServerId) -> &Proxy {
-        &self.side(server).link
-    }
-
-    fn side(&self, server: ServerId) -> &Side {
-        &self.sides[server.index()]
-    }
-
-    fn side_mut(&mut self, server: ServerId) -> &mut Side {
-        &mut self.sides[server.index()]
+        &self.nodes[server.index()].links[&server.peer()]
     }
 }
 

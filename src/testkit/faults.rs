@@ -1,0 +1,118 @@
+//! The faults that a pair and a cluster have in common.
+
+use crate::transport::Servers;
+use crate::types::ServerId;
+
+/// What a [`Pair`](super::Pair) and a `Cluster` can both do, so that one test runs on either.
+///
+/// A fault is active when its method returns. Wait for its consequences.
+///
+/// # Panics
+///
+/// `kill`, `stop`, `wake` and `terminate` panic if the server does not run, and `run` if it does.
+/// The async methods panic instead of waiting for more than a minute.
+///
+/// # Cancel safety
+///
+/// Safe, except that after a cancelled `terminate` the server ends but still counts as running.
+pub trait Faults {
+    /// The list of servers for clients.
+    fn servers(&self) -> &Servers;
+
+    /// Waits until a server is the primary or leader, and returns it.
+    fn leader(&self) -> impl Future<Output = ServerId>;
+
+    /// Waits until any one server can be lost.
+    fn wait_whole(&self) -> impl Future<Output = ()>;
+
+    /// Starts a server, without waiting until it is ready. Ends [`Self::deafen`].
+    fn run(&mut self, server: ServerId);
+
+    /// Kills a server, like `kill -9`. A member of a cluster keeps its data.
+    fn kill(&mut self, server: ServerId);
+
+    /// Kills a server, if it runs, and starts it again.
+    fn restart(&mut self, server: ServerId);
+
+    /// Pauses a server, like `kill -STOP`. Its connections stay open.
+    fn stop(&mut self, server: ServerId);
+
+    /// Continues a paused server.
+    fn wake(&mut self, server: ServerId);
+
+    /// Asks a server to stop, like `kill -TERM`, and waits until it has ended. Panics if it fails.
+    fn terminate(&mut self, server: ServerId) -> impl Future<Output = ()>;
+
+    /// Makes a server execute requests and lose its replies to clients. It refuses new connections
+    /// of clients, and in a pair also of its peer. Existing ones between servers still work.
+    fn deafen(&mut self, server: ServerId);
+
+    /// Ends [`Self::deafen`]. Client connections that have lost replies are reset.
+    fn undeafen(&mut self, server: ServerId);
+
+    /// Cuts all clients off from one server, until [`Self::mend_client`]. An
+    /// [`Uplink`](super::Uplink) cuts one client off from all servers.
+    fn cut_client(&self, server: ServerId);
+
+    /// Ends [`Self::cut_client`].
+    fn mend_client(&self, server: ServerId);
+}
+
+/// Implements [`Faults`] for a type with the field `nodes` and the method `spawn`. The faults are
+/// inherent methods too, so that callers need not import the trait.
+macro_rules! impl_faults {
+    ($kit:ty) => {
+        impl_faults!($kit, kill stop wake deafen undeafen, cut_client mend_client);
+    };
+    ($kit:ty, $($of_server:ident)*, $($of_front:ident)*) => {
+        /// The methods of [`Faults`].
+        impl $kit {
+            $(#[doc = concat!("See [`Faults::", stringify!($of_server), "`].")]
+            pub fn $of_server(&mut self, server: ServerId) {
+                self.nodes[server.index()].$of_server();
+            })*
+
+            $(#[doc = concat!("See [`Faults::", stringify!($of_front), "`].")]
+            pub fn $of_front(&self, server: ServerId) {
+                self.nodes[server.index()].$of_front();
+            })*
+
+            /// See [`Faults::run`].
+            pub fn run(&mut self, server: ServerId) {
+                self.nodes[server.index()].prepare_to_run();
+                self.nodes[server.index()].host = Some(self.spawn(server));
+            }
+
+            /// See [`Faults::restart`].
+            pub fn restart(&mut self, server: ServerId) {
+                if self.nodes[server.index()].host.is_some() {
+                    self.kill(server);
+                }
+                self.run(server);
+            }
+
+            /// See [`Faults::terminate`].
+            ///
+            /// # Cancel safety
+            ///
+            /// The server still ends, but counts as running here.
+            pub async fn terminate(&mut self, server: ServerId) {
+                self.nodes[server.index()].terminate();
+                self.nodes[server.index()].wait_ended().await;
+            }
+        }
+
+        impl Faults for $kit {
+            $(fn $of_server(&mut self, server: ServerId) { self.$of_server(server) })*
+            $(fn $of_front(&self, server: ServerId) { self.$of_front(server) })*
+            fn run(&mut self, server: ServerId) { self.run(server) }
+            fn restart(&mut self, server: ServerId) { self.restart(server) }
+            async fn terminate(&mut self, server: ServerId) { self.terminate(server).await }
+            fn servers(&self) -> &crate::transport::Servers { self.servers() }
+            async fn leader(&self) -> ServerId { self.leader().await }
+            async fn wait_whole(&self) { self.wait_whole().await }
+        }
+    };
+}
+
+pub(super) use impl_faults;

@@ -1,0 +1,73 @@
+//! Cuts one client off, while the servers and all other clients continue.
+
+use super::Proxy;
+use crate::clerk::{Clerk, ClerkBuilder};
+use crate::transport::Servers;
+
+/// A separate path to the servers, which a test can cut.
+///
+/// Give one to each replica of an application, to test what it does when it loses its lock.
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+/// use lockservice::testkit::{Pair, PairOptions, Uplink};
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), lockservice::Error> {
+/// let pair = Pair::start(PairOptions::threads()).await;
+/// let uplink = Uplink::to(pair.servers()).await;
+/// let clerk = uplink.builder().lease(Duration::from_secs(2)).connect().await?;
+/// let guard = clerk.acquire("leader").await?;
+/// uplink.cut();
+/// guard.lost().await;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug)]
+#[must_use = "its clerks reach no server once this is dropped"]
+pub struct Uplink {
+    proxies: Vec<Proxy>,
+    addresses: Servers,
+}
+
+impl Uplink {
+    /// Starts a proxy for each of `servers`.
+    ///
+    /// # Panics
+    ///
+    /// If this machine has no ports left, or the servers are on a memory network.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    pub async fn to(servers: &Servers) -> Self {
+        let mut proxies = Vec::new();
+        for server in servers.addresses() {
+            let proxy = Proxy::start(server.clone()).await;
+            proxies.push(proxy.expect("an address for a proxy"));
+        }
+        let addresses = Servers::of(proxies.iter().map(|proxy| proxy.addr().clone()));
+        Self {
+            addresses: addresses.expect("each has an address of its own"),
+            proxies,
+        }
+    }
+
+    /// Returns a builder for a clerk that uses only this path. Its
+    /// [`discovery`](ClerkBuilder::discovery) must stay off, or it finds a way around the cut.
+    pub fn builder(&self) -> ClerkBuilder {
+        Clerk::builder(self.addresses.clone()).discovery(false)
+    }
+
+    /// Passes nothing until [`Self::mend`]. As in a network partition, neither side is told.
+    pub fn cut(&self) {
+        self.proxies.iter().for_each(Proxy::blackhole);
+    }
+
+    /// Ends [`Self::cut`]. What was sent meanwhile arrives late.
+    pub fn mend(&self) {
+        self.proxies.iter().for_each(Proxy::pass);
+    }
+}
