@@ -1,4 +1,4 @@
-//! Compares the pair with the references in one process, so that threads are woken, not processes.
+//! Measures a pair in one process, so that threads are woken, not processes.
 //!
 //! Over memory, everything shares one runtime and no thread is woken. Over sockets, each server has
 //! a runtime, and so have the clients. The bench `performance` measures a pair whose servers are
@@ -6,22 +6,16 @@
 //!
 //! `cargo bench --bench pair`
 
-mod reference;
-
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use criterion::measurement::WallTime;
-use criterion::{
-    BenchmarkGroup, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main,
-};
+use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use lockservice::testkit::Reserved;
 use lockservice::transport::{Addr, MemoryNetwork, Network, SystemNetwork};
 use lockservice::{Clerk, Server, ServerConfig, ServerId, Servers};
-use reference::Flavour;
 use tempfile::TempDir;
-use tokio::runtime::Handle;
+use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
@@ -35,8 +29,9 @@ struct Host {
 }
 
 impl Host {
-    fn new(flavour: Flavour) -> Self {
-        let runtime = flavour.runtime();
+    fn new() -> Self {
+        let runtime = Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.expect("a runtime");
         let handle = runtime.handle().clone();
         let end = CancellationToken::new();
         let ended = end.clone();
@@ -55,61 +50,6 @@ impl Host {
         let (result, done) = std::sync::mpsc::sync_channel(1);
         self.handle.spawn(async move { result.send(work.await) });
         done.recv().expect("the work does not panic")
-    }
-}
-
-/// What is measured.
-#[derive(Debug, Clone, Copy)]
-enum Subject {
-    Reference(Flavour),
-    Pair,
-}
-
-impl Subject {
-    fn all() -> impl Iterator<Item = Self> {
-        let references = Flavour::BOTH.into_iter().map(Self::Reference);
-        references.chain([Self::Pair])
-    }
-
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Reference(flavour) => flavour.name(),
-            Self::Pair => "pair",
-        }
-    }
-
-    const fn servers(self) -> &'static [ServerId] {
-        match self {
-            Self::Reference(_) => &[ServerId::A],
-            Self::Pair => &ServerId::BOTH,
-        }
-    }
-
-    /// The pair runs on the runtime that its programs use.
-    const fn flavour(self) -> Flavour {
-        match self {
-            Self::Reference(flavour) => flavour,
-            Self::Pair => Flavour::Tuned,
-        }
-    }
-}
-
-#[derive(Debug, Clone)]
-enum Client {
-    Reference(reference::Client),
-    Clerk(Clerk),
-}
-
-impl Client {
-    async fn call_twice(&self, name: &str) {
-        let answers = match self {
-            Self::Reference(client) => [client.call(name).await, client.call(name).await],
-            Self::Clerk(clerk) => {
-                let [locked, unlocked] = [clerk.lock(name).await, clerk.unlock(name).await];
-                [locked, unlocked].map(|answer| answer.expect("a pair that answers"))
-            }
-        };
-        assert_eq!(answers, [true, true], "nobody else uses the lock");
     }
 }
 
@@ -141,7 +81,6 @@ impl Transport {
 
 /// Running servers, and the runtime of their clients.
 struct Running {
-    subject: Subject,
     network: Arc<dyn Network>,
     addresses: Servers,
     clients: Host,
@@ -150,25 +89,24 @@ struct Running {
 }
 
 impl Running {
-    fn start(subject: Subject, transport: Transport) -> Self {
+    fn start(transport: Transport) -> Self {
         let directory = TempDir::new().expect("a directory");
         let [a, b] = ["a", "b"].map(|name| transport.address(&directory, name));
         let addresses = Servers::new(a, b).expect("two addresses");
         let network = transport.network();
-        let clients = Host::new(subject.flavour());
+        let clients = Host::new();
         let mut hosts = Vec::new();
-        for server in subject.servers() {
-            let serving = serve(subject, network.clone(), addresses.clone(), *server);
+        for server in ServerId::BOTH {
+            let serving = serve(network.clone(), addresses.clone(), server);
             if matches!(transport, Transport::Memory) {
                 clients.run(serving);
             } else {
-                let host = Host::new(subject.flavour());
+                let host = Host::new();
                 host.run(serving);
                 hosts.push(host);
             }
         }
         Self {
-            subject,
             network,
             addresses,
             clients,
@@ -177,85 +115,46 @@ impl Running {
         }
     }
 
-    fn connect(&self, clients: usize) -> Vec<Client> {
-        let (subject, network) = (self.subject, self.network.clone());
-        let addresses = self.addresses.clone();
+    fn connect(&self, clients: usize) -> Vec<Clerk> {
+        let builder = Clerk::builder(self.addresses.clone()).network(self.network.clone());
         self.clients.run(async move {
             let mut connected = Vec::new();
             for _ in 0..clients {
-                connected.push(connect(subject, &network, &addresses).await);
+                connected.push(builder.clone().connect().await.expect("a pair"));
             }
             connected
         })
     }
 }
 
-async fn serve(subject: Subject, network: Arc<dyn Network>, addresses: Servers, me: ServerId) {
-    match subject {
-        Subject::Reference(flavour) => {
-            let address = addresses.address(me).clone();
-            tokio::spawn(async move { flavour.serve(&*network, &address).await });
-        }
-        Subject::Pair => {
-            let mut config = ServerConfig::new(addresses, me);
-            config.network = network;
-            let server = Server::bind(config).await.expect("a free address");
-            tokio::spawn(server.run(std::future::pending()));
-        }
-    }
-}
-
-async fn connect(subject: Subject, network: &Arc<dyn Network>, addresses: &Servers) -> Client {
-    match subject {
-        Subject::Reference(flavour) => loop {
-            let address = addresses.address(ServerId::A);
-            // The server may not listen yet.
-            match flavour.connect(&**network, address).await {
-                Ok(client) => return Client::Reference(client),
-                Err(_) => tokio::task::yield_now().await,
-            }
-        },
-        Subject::Pair => {
-            let builder = Clerk::builder(addresses.clone()).network(network.clone());
-            Client::Clerk(builder.connect().await.expect("a pair"))
-        }
-    }
+async fn serve(network: Arc<dyn Network>, addresses: Servers, me: ServerId) {
+    let mut config = ServerConfig::new(addresses, me);
+    config.network = network;
+    let server = Server::bind(config).await.expect("a free address");
+    tokio::spawn(server.run(std::future::pending()));
 }
 
 fn loads(c: &mut Criterion) {
     for transport in [Transport::Memory, Transport::Unix, Transport::Tcp] {
-        let start = |subject| Running::start(subject, transport);
-        let running: Vec<_> = Subject::all().map(start).collect();
+        let running = Running::start(transport);
         for (in_flight, clients) in LOADS {
             let name = format!("{transport:?}/{in_flight}x{clients}").to_lowercase();
+            let clients = running.connect(clients);
             let mut group = c.benchmark_group(name);
             group.throughput(Throughput::Elements(2));
-            for running in &running {
-                bench(&mut group, running, in_flight, clients);
-            }
+            group.bench_function("pair", |b| {
+                b.iter_custom(|iterations| {
+                    let calls = call_together(clients.clone(), in_flight, iterations);
+                    running.clients.run(calls)
+                });
+            });
             group.finish();
         }
     }
 }
 
-fn bench(
-    group: &mut BenchmarkGroup<'_, WallTime>,
-    running: &Running,
-    in_flight: usize,
-    clients: usize,
-) {
-    let clients = running.connect(clients);
-    let id = BenchmarkId::from_parameter(running.subject.name());
-    group.bench_function(id, |b| {
-        b.iter_custom(|iterations| {
-            let calls = call_together(clients.clone(), in_flight, iterations);
-            running.clients.run(calls)
-        });
-    });
-}
-
 /// Makes `iterations` pairs of calls, and returns how long they took.
-async fn call_together(clients: Vec<Client>, in_flight: usize, iterations: u64) -> Duration {
+async fn call_together(clients: Vec<Clerk>, in_flight: usize, iterations: u64) -> Duration {
     let callers = (clients.len() * in_flight) as u64;
     let mut tasks = JoinSet::new();
     let begun = Instant::now();
@@ -266,7 +165,8 @@ async fn call_together(clients: Vec<Client>, in_flight: usize, iterations: u64) 
         tasks.spawn(async move {
             let name = format!("bench/{caller}");
             for _ in 0..share {
-                client.call_twice(&name).await;
+                assert!(client.lock(&name).await.expect("an answer"));
+                assert!(client.unlock(&name).await.expect("an answer"));
             }
         });
     }
