@@ -20,6 +20,7 @@ mod quotas;
 mod raw;
 mod reload;
 mod revocation;
+mod routing;
 mod secrets;
 mod tokens;
 mod torture;
