@@ -5,6 +5,7 @@
 //! [`rpc::preface`](crate::rpc::preface)).
 
 mod access;
+mod batch;
 mod dispatch;
 mod extensible;
 mod limits;
@@ -27,6 +28,10 @@ use crate::types::{
 };
 
 pub use self::access::{AccessStatus, Denial, Right};
+#[cfg(feature = "server")]
+pub(crate) use self::batch::relays;
+pub use self::batch::{Answers, Envelope, MAX_BATCH_REQUESTS};
+pub(crate) use self::batch::{BATCHES_SINCE, Class, Fits, sole_answer};
 #[cfg(test)]
 pub(crate) use self::dispatch::tests::exchanges;
 pub use self::dispatch::{Dispatch, RequestHandler};
@@ -123,6 +128,10 @@ pub trait LockService {
         session: SessionId,
         name: String,
     ) -> Result<Box<InView<FoundEntry>>, Refusal>;
+    /// Executes requests in their order, and answers them together. A batch is no transaction: each
+    /// request is authorized, counted and refused by itself. A request that the server may hold, or
+    /// whose answer may be large, must be alone in its batch.
+    async fn batch(requests: Vec<Request>) -> Answers;
 }
 
 /// A request or a response that names its method.
@@ -158,7 +167,7 @@ pub(crate) use kinds;
 kinds!(
     LockServiceRequest, LockServiceResponse:
     OpenSession, Lock, Unlock, Acquire, Release, Retain, BreakLock, Show, List, Poll, Holdings,
-    KeepAlive, CloseSession, Status, FindEntry
+    KeepAlive, CloseSession, Status, FindEntry, Batch
 );
 
 /// Identifies a call, so that a repeated one is recognised (RIFL, Lee et al. 2015).
@@ -183,7 +192,7 @@ pub enum Verb {
     Unlock,
 }
 
-/// A client's request, as a backup relays it.
+/// A client's request, as it is batched and relayed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Request {
     /// See [`LockService::open_session`].

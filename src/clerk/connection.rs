@@ -12,8 +12,6 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
-use tarpc::client::RpcError;
-use tarpc::client::stub::Stub as _;
 use tarpc::context;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -26,16 +24,12 @@ use crate::config::{
     ATTEMPT_TIMEOUT, CALLS_PER_CONNECTION, DEADLINE_SLACK, DIAL_TIMEOUT, LONGEST_WAIT,
     REDIAL_DELAY_MAX, REDIAL_DELAY_MIN, RETRY_DELAY_MAX, RETRY_DELAY_MIN, TCP_USER_TIMEOUT,
 };
-use crate::rpc::{self, Checked};
+use crate::rpc::{self, Batcher, Failure};
 use crate::service::{
-    Answer, Extensible, LockServiceClient, LockServiceRequest, LockServiceResponse, Refusal,
-    Request, ServerStatus,
+    Answer, Extensible, LockServiceClient, LockServiceRequest, Refusal, Request, ServerStatus,
 };
 use crate::transport::{Addr, Network, Stream};
 use crate::types::ClusterId;
-
-/// What tarpc says for a server that takes no more calls on a connection.
-const THROTTLED: &str = "server throttled the request.";
 
 /// The connection to one server.
 #[derive(Debug)]
@@ -67,7 +61,7 @@ struct State {
 /// An established connection.
 #[derive(Debug)]
 pub(super) struct Live {
-    client: Checked<LockServiceRequest, LockServiceResponse>,
+    batcher: Batcher<LockServiceRequest>,
     /// The server closes the connection when it joins another cluster than this one.
     pub(super) cluster: Option<ClusterId>,
     pub(super) dial_time: Duration,
@@ -189,7 +183,7 @@ impl Connection {
                     Ok((.., named)) if owner.advertised_by.is_some_and(|it| Some(it) != named) => {
                         Err(AttemptError::NotAMember)
                     }
-                    Ok((stream, named)) => Ok(Live::start(stream, named, now)),
+                    Ok((stream, version, named)) => Ok(Live::start(stream, version, named, now)),
                     Err(error) => Err(AttemptError::Dial(Arc::new(error))),
                 });
             }
@@ -220,17 +214,22 @@ impl Connection {
 }
 
 impl Live {
-    fn start(stream: Stream, cluster: Option<ClusterId>, begun: Instant) -> Arc<Self> {
+    fn start(
+        stream: Stream,
+        version: u16,
+        cluster: Option<ClusterId>,
+        begun: Instant,
+    ) -> Arc<Self> {
         // A server refuses calls beyond its limit for one connection, so they wait here.
-        let (client, running) = Checked::over(stream, CALLS_PER_CONNECTION);
+        let (batcher, running) = Batcher::over(stream, version, CALLS_PER_CONNECTION);
         let live = Arc::new(Self {
-            client,
+            batcher,
             cluster,
             dial_time: begun.elapsed().min(DIAL_TIMEOUT),
             is_broken: AtomicBool::new(false),
             status: SingleFlight::default(),
         });
-        // The task ends when the client is dropped, so it must not hold the client.
+        // The task ends when the batcher is dropped, so it must not hold the batcher.
         let ending: Weak<Self> = Arc::downgrade(&live);
         tokio::spawn(running.map(move |ended| {
             if let Some(live) = ending.upgrade() {
@@ -259,17 +258,15 @@ impl Live {
         request: &Request,
         ends: Instant,
     ) -> Result<Answer, AttemptError> {
-        let asked = self.client.call(until(ends), request.clone().into()).await;
-        Ok(asked
-            .map_err(|failure| self.judge(failure))?
-            .into_answer()?)
+        let asked = self.batcher.ask(request.clone(), || until(ends)).await;
+        Ok(asked.map_err(|failure| self.judge(failure))??)
     }
 
     async fn status(self: Arc<Self>) -> Result<ServerStatus, AttemptError> {
-        let client = LockServiceClient::from(self.client.clone());
+        let client = LockServiceClient::from(self.batcher.stub());
         match client.status(until(Instant::now() + LONGEST_WAIT)).await {
             Ok(Extensible(status)) => Ok(*status),
-            Err(error) => Err(self.judge(error)),
+            Err(error) => Err(self.judge(error.into())),
         }
     }
 
@@ -288,13 +285,13 @@ impl Live {
 
     /// Converts a failure to what it says about the attempt, and notes what it says about the
     /// connection.
-    fn judge(&self, failure: RpcError) -> AttemptError {
+    fn judge(&self, failure: Failure) -> AttemptError {
         match failure {
-            RpcError::DeadlineExceeded => AttemptError::NoAnswer,
-            RpcError::Send(error) => AttemptError::NotSent(error.to_string()),
-            RpcError::Server(error) if error.detail == THROTTLED => AttemptError::Busy,
-            RpcError::Server(_) => AttemptError::Refused(Refusal::Internal),
-            RpcError::Shutdown | RpcError::Channel(_) => {
+            Failure::Late => AttemptError::NoAnswer,
+            Failure::NotSent(error) => AttemptError::NotSent(error),
+            Failure::Throttled => AttemptError::Busy,
+            Failure::Panicked => AttemptError::Refused(Refusal::Internal),
+            Failure::Disconnected => {
                 self.break_off();
                 AttemptError::ConnectionLost
             }

@@ -18,8 +18,9 @@ mod trace;
 
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 #[cfg(feature = "quorum")]
-use futures::{FutureExt as _, future::Either};
+use futures::future::Either;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -33,13 +34,13 @@ use self::pair::PairHandle;
 pub use self::quorum::simulated;
 #[cfg(feature = "quorum")]
 pub(crate) use self::quorum::{MemberConfig, QuorumHandle, Storage};
-pub(crate) use self::requests::Requests;
+pub(crate) use self::requests::{Batch, Requests};
 pub use self::status::EngineStatus;
 pub(crate) use self::trace::RequestTrace;
 use crate::config::{Limits, Timing};
 use crate::metrics::Metrics;
 use crate::rpc::{Purpose, Rejection, RunId};
-use crate::service::{Answer, MemberTiming, Refusal, Request};
+use crate::service::{Answer, Answers, MemberTiming, Refusal, Request, sole_answer};
 use crate::throttle::Warnings;
 use crate::transport::{Addr, Network, Servers, Stream};
 use crate::types::{ClusterId, IdentityHash, ServerId};
@@ -150,13 +151,24 @@ impl Engine {
         request: Request,
         trace: RequestTrace,
     ) -> impl Future<Output = Result<Answer, Refusal>> + Send {
+        self.submit_batch(vec![Ok(request)], trace).map(sole_answer)
+    }
+
+    /// Submits several requests in the same way, in their order.
+    pub(crate) fn submit_batch(
+        &self,
+        batch: Batch,
+        trace: RequestTrace,
+    ) -> impl Future<Output = Answers> + Send {
         #[cfg(not(feature = "quorum"))]
-        return self.requests().submit(Via::Client, request, trace);
+        return self.requests().submit(Via::Client, batch, trace);
         #[cfg(feature = "quorum")]
         match self {
-            Self::Pair(pair) => Either::Left(pair.requests().submit(Via::Client, request, trace)),
-            // Boxed, so that each waiting call of a pair stays small.
-            Self::Quorum(quorum) => Either::Right(quorum.submit(request, trace).boxed()),
+            // Boxed, so that each waiting request at a leader stays small.
+            Self::Quorum(quorum) if !quorum.leads() => {
+                Either::Left(quorum.relay(batch, trace).boxed())
+            }
+            _ => Either::Right(self.requests().submit(Via::Client, batch, trace)),
         }
     }
 

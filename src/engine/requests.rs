@@ -1,43 +1,97 @@
 //! Sends requests to the task that owns an engine's state.
 
-use std::sync::Arc;
+use std::mem::take;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
-use tokio::sync::mpsc::error::{SendError, TrySendError};
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
 
 use super::{EngineStatus, QuotaTable, RequestTrace, Usage, Via};
 use crate::machine::Machine;
-use crate::service::{Answer, Refusal, Request, Resource};
+use crate::service::{Answer, Answers, Class, Refusal, Request, Resource};
 use crate::types::IdentityHash;
 
 /// The capacity of each of the driver's inboxes: a few rounds of its work. Senders wait when it is
 /// full.
 pub(super) const INBOX: usize = 1_024;
 
-/// Where the answer to a request goes.
+/// Requests that are answered together. One that has been refused already keeps its place.
+pub(crate) type Batch = Vec<Result<Request, Refusal>>;
+
+/// Where the answer to a request goes. Dropping it answers [`Refusal::Interrupted`].
 #[derive(Debug)]
 pub(super) struct ReplyTo {
-    to: oneshot::Sender<Result<Answer, Refusal>>,
-    pub(super) trace: RequestTrace,
+    replies: Arc<Replies>,
+    index: usize,
 }
 
 impl ReplyTo {
-    /// Answers, unless the client went away or its deadline has passed.
     pub(super) fn send(self, answer: Result<Answer, Refusal>) {
-        let _ = self.to.send(answer);
+        let answers = self.replies.answers.lock();
+        answers.unwrap_or_else(PoisonError::into_inner)[self.index] = answer;
     }
+
+    pub(super) fn trace(&self) -> &RequestTrace {
+        &self.replies.trace
+    }
+}
+
+/// The answers to a batch, which are sent when its last [`ReplyTo`] is gone.
+#[derive(Debug)]
+struct Replies {
+    answers: Mutex<Answers>,
+    to: Option<oneshot::Sender<Answers>>,
+    trace: RequestTrace,
+}
+
+impl Drop for Replies {
+    fn drop(&mut self) {
+        let answers = self
+            .answers
+            .get_mut()
+            .unwrap_or_else(PoisonError::into_inner);
+        // The client may have gone.
+        let _ = self.to.take().map(|to| to.send(take(answers)));
+    }
+}
+
+/// A batch on its way to the driver.
+#[derive(Debug)]
+pub(super) struct Submitted {
+    pub(super) via: Via,
+    batch: Batch,
+    to: oneshot::Sender<Answers>,
+    trace: RequestTrace,
+}
+
+impl Submitted {
+    /// Returns the requests to execute, each with where its answer goes.
+    pub(super) fn into_requests(self) -> impl Iterator<Item = (Request, ReplyTo)> {
+        self.trace.taken();
+        let replies = Arc::new(Replies {
+            answers: Mutex::new(refuse_all(&self.batch, Refusal::Interrupted)),
+            to: Some(self.to),
+            trace: self.trace,
+        });
+        let batch = self.batch.into_iter().enumerate();
+        batch.filter_map(move |(index, request)| {
+            let replies = replies.clone();
+            Some((request.ok()?, ReplyTo { replies, index }))
+        })
+    }
+}
+
+/// Refuses the requests of a batch that are not refused yet.
+pub(super) fn refuse_all(batch: &Batch, why: Refusal) -> Answers {
+    let refusals = batch.iter().map(|it| *it.as_ref().err().unwrap_or(&why));
+    refusals.map(Err).collect()
 }
 
 /// A message from a client, or from the peer on a client's behalf.
 #[derive(Debug)]
 pub(super) enum FromClient {
-    Request {
-        via: Via,
-        request: Request,
-        to: ReplyTo,
-    },
+    Requests(Submitted),
     Status {
         to: oneshot::Sender<EngineStatus>,
     },
@@ -48,6 +102,16 @@ pub(super) enum FromClient {
     End {
         handed_over: oneshot::Sender<()>,
     },
+}
+
+impl FromClient {
+    /// How many requests it counts as.
+    pub(super) fn weight(&self) -> usize {
+        match self {
+            Self::Requests(submitted) => submitted.batch.len().max(1),
+            _ => 1,
+        }
+    }
 }
 
 /// Asks what the clients of some identities have.
@@ -72,14 +136,6 @@ pub(crate) struct Requests {
     max_calls: usize,
 }
 
-/// A request that was sent to the driver.
-struct Submitted<'a> {
-    answer: oneshot::Receiver<Result<Answer, Refusal>>,
-    /// Set if the driver's inbox was full.
-    late: Option<BoxFuture<'a, Result<(), SendError<FromClient>>>>,
-    permit: Option<SemaphorePermit<'a>>,
-}
-
 impl Requests {
     /// Accepts up to `calls` unanswered requests.
     pub(super) fn new(calls: usize) -> (Self, mpsc::Receiver<FromClient>) {
@@ -94,58 +150,61 @@ impl Requests {
         (requests, inbox)
     }
 
-    /// Submits a request immediately; the future waits until its answer is safe.
+    /// Submits a batch immediately; the future waits until all its answers are safe.
     ///
     /// # Cancel safety
     ///
-    /// Safe: the request is executed entirely or not at all, and a retry finds out which.
+    /// Safe: each request is executed entirely or not at all, and a retry finds out which.
     pub(super) fn submit(
         &self,
         via: Via,
-        request: Request,
+        mut batch: Batch,
         trace: RequestTrace,
-    ) -> impl Future<Output = Result<Answer, Refusal>> + Send {
-        // Not an async function, because its future would keep the request until the answer
-        // arrives.
-        let submitted = self.send(via, request, trace);
-        async {
-            let Submitted {
-                answer,
-                late,
-                permit: _permit,
-            } = submitted?;
+    ) -> impl Future<Output = Answers> + Send {
+        let (count, permits) = (batch.len(), self.admit(&mut batch));
+        let (to, answers) = oneshot::channel();
+        let message = FromClient::Requests(Submitted {
+            via,
+            batch,
+            to,
+            trace,
+        });
+        // `send` uses up Tokio's budget of the connection's task, and would make rounds smaller.
+        let late = match self.driver.try_send(message) {
+            Err(TrySendError::Full(message)) => Some(self.driver.send(message).map(drop).boxed()),
+            Ok(()) | Err(TrySendError::Closed(_)) => None,
+        };
+        async move {
+            let _permits = permits;
             if let Some(late) = late {
-                late.await.map_err(|_| Refusal::NotReady)?;
+                late.await;
             }
-            // The driver is gone, so the server is stopping.
-            answer.await.unwrap_or(Err(Refusal::Interrupted))
+            // The driver has stopped before it took the batch.
+            let unexecuted = |_| vec![Err(Refusal::NotReady); count];
+            answers.await.unwrap_or_else(unexecuted)
         }
     }
 
-    fn send(
-        &self,
-        via: Via,
-        request: Request,
-        trace: RequestTrace,
-    ) -> Result<Submitted<'_>, Refusal> {
-        // A session has at most one poll, and a poll mostly waits, so it needs no permit.
-        let counts = !matches!(request, Request::Poll { .. });
-        let permit = counts.then(|| self.calls.try_acquire()).transpose();
-        let permit = permit.map_err(|_| Refusal::Overloaded(Resource::Calls))?;
-        let (to, answer) = oneshot::channel();
-        let to = ReplyTo { to, trace };
-        let message = FromClient::Request { via, request, to };
-        // `send` uses up Tokio's budget of the connection's task, and would make batches smaller.
-        let late = match self.driver.try_send(message) {
-            Ok(()) => None,
-            Err(TrySendError::Full(message)) => Some(self.driver.send(message).boxed()),
-            Err(TrySendError::Closed(_)) => return Err(Refusal::NotReady),
-        };
-        Ok(Submitted {
-            answer,
-            late,
-            permit,
-        })
+    /// Submits requests that another server has authorized.
+    pub(super) fn relayed(&self, requests: Vec<Request>) -> impl Future<Output = Answers> + Send {
+        let batch = requests.into_iter().map(Ok).collect();
+        self.submit(Via::Peer, batch, RequestTrace::default())
+    }
+
+    /// Takes a permit for each call, and refuses those that get none. A renewal needs none, so that
+    /// new work cannot cost a holder its locks; nor does a request that mostly waits.
+    fn admit(&self, batch: &mut Batch) -> Option<SemaphorePermit<'_>> {
+        let counts = |it: &Request| !it.is_renewal() && it.class() != Class::Held;
+        let wanted = batch.iter().flatten().filter(|it| counts(it)).count();
+        let available = u32::try_from(wanted.min(self.calls.available_permits()));
+        let permits = available
+            .ok()
+            .and_then(|it| self.calls.try_acquire_many(it).ok());
+        let calls = batch.iter_mut().filter(|it| it.as_ref().is_ok_and(counts));
+        for call in calls.skip(permits.as_ref().map_or(0, SemaphorePermit::num_permits)) {
+            *call = Err(Refusal::Overloaded(Resource::Calls));
+        }
+        permits
     }
 
     /// Returns the server's status. A stopping server reports that it is starting.
@@ -180,5 +239,38 @@ impl Requests {
         let end = FromClient::End { handed_over };
         let _ = self.driver.send(end).boxed().await;
         let _ = done.await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::Denial;
+    use crate::types::{ClientId, SessionId};
+
+    #[tokio::test]
+    async fn calls_above_the_limit_are_refused_one_by_one_and_renewals_never() {
+        let (requests, mut inbox) = Requests::new(2);
+        let (client, session) = (ClientId::from_u128(1), SessionId(1));
+        let call = || Ok(Request::CloseSession { client, session });
+        let renewal = Ok(Request::KeepAlive { client, session });
+        let denied = Refusal::Denied(Denial::Unknown);
+        let batch = vec![Err(denied), call(), call(), call(), renewal];
+        let answers = requests.submit(Via::Client, batch, RequestTrace::default());
+        let Some(FromClient::Requests(submitted)) = inbox.recv().await else {
+            panic!("no batch");
+        };
+        for (_, to) in submitted.into_requests().skip(1) {
+            to.send(Ok(Answer::Done));
+        }
+        let expected = [
+            Err(denied),
+            Err(Refusal::Interrupted),
+            Ok(Answer::Done),
+            Err(Refusal::Overloaded(Resource::Calls)),
+            Ok(Answer::Done),
+        ];
+        assert_eq!(answers.await, expected);
+        assert_eq!(requests.calls.available_permits(), 2);
     }
 }

@@ -4,12 +4,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use tarpc::context::Context;
+use futures::FutureExt as _;
 use tarpc::trace::{self, TraceId};
 use tracing::Span;
-use tracing::instrument::{Instrument as _, Instrumented};
+use tracing::instrument::Instrument as _;
 
-use crate::rpc::unhurried;
+use crate::rpc::{Batcher, Failure, unhurried};
+use crate::service::{Answer, Envelope, Refusal, Request};
 
 /// The trace that a request is part of, and where its time goes. Empty if nobody wants to know.
 /// Cheap to clone.
@@ -61,15 +62,26 @@ impl RequestTrace {
     }
 
     /// Relays the request to another server, within the trace.
-    pub(super) fn relay<F: Future>(&self, send: impl FnOnce(Context) -> F) -> Instrumented<F> {
-        let mut context = unhurried();
-        let Some(followed) = &self.0 else {
-            return send(context).instrument(Span::none());
-        };
-        self.taken();
-        followed.is_relayed.store(true, Ordering::Relaxed);
-        context.trace_context = followed.context;
-        send(context).instrument(followed.span.clone())
+    pub(super) async fn relay<E: Envelope>(
+        &self,
+        to: &Batcher<E>,
+        request: Request,
+    ) -> Result<Result<Answer, Refusal>, Failure> {
+        // That server would close the connection, which also carries the requests of others.
+        if request.since() > to.version() {
+            return Ok(Err(Refusal::NotReady));
+        }
+        if let Some(followed) = &self.0 {
+            self.taken();
+            followed.is_relayed.store(true, Ordering::Relaxed);
+            if !followed.context.trace_id.is_none() {
+                let mut context = unhurried();
+                context.trace_context = followed.context;
+                let relayed = to.ask_alone(request, context).boxed();
+                return relayed.instrument(followed.span.clone()).await;
+            }
+        }
+        to.ask(request, unhurried).await
     }
 
     /// Where the time of the request has gone until now.

@@ -4,8 +4,7 @@
 //! that is after nearly every message, and each flush is a system call, the most expensive part of
 //! a message. So a flush is deferred once: the connection's task is woken immediately, and one
 //! write sends everything that is ready by then. A task with nothing else to do is polled
-//! immediately, so a single call loses little. A server that has answered all requests does not
-//! defer.
+//! immediately, so a single call loses little. A server does not defer.
 //!
 //! But one write does not send hundreds of messages. Otherwise the calls of a busy connection move
 //! as one batch, and each side waits while the other one works.

@@ -1,8 +1,9 @@
 //! The protocol of a connection: its preface, and how messages are framed and encoded.
 //!
 //! The [`preface`] names the purpose of a stream, [`framing`] turns it into a transport for tarpc,
-//! and `serve` answers its requests.
+//! [`Batcher`] sends requests on it, and `serve` answers them.
 
+mod batcher;
 mod codec;
 pub mod framing;
 pub mod preface;
@@ -10,6 +11,7 @@ pub mod preface;
 pub(crate) mod serve;
 mod stub;
 
+pub use batcher::Batcher;
 pub use framing::{
     ClientTransport, ServerTransport, Transport, client_transport, server_transport,
 };
@@ -17,6 +19,4 @@ pub use preface::{
     DialError, GreetError, Purpose, Rejection, RunId, accept, dial, dial_as_client, dial_for_relay,
     greet, reject, welcome,
 };
-pub use stub::Checked;
-#[cfg(feature = "server")]
-pub use stub::unhurried;
+pub use stub::{Checked, Failure, unhurried};

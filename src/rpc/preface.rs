@@ -209,7 +209,8 @@ pub async fn dial_for_relay(
     Ok((stream, version))
 }
 
-/// Connects a client to the lock server at `addr`. Returns the server's cluster too, if it has one.
+/// Connects a client to the lock server at `addr`. Returns the version of the connection too, and
+/// the server's cluster if it has one.
 ///
 /// # Errors
 ///
@@ -218,12 +219,8 @@ pub async fn dial_for_relay(
 /// # Cancel safety
 ///
 /// Safe: the connection is closed.
-pub async fn dial_as_client(
-    network: &dyn Network,
-    addr: &Addr,
-) -> Result<(Stream, Option<ClusterId>), DialError> {
-    let (stream, _, cluster) = open(network, addr, Purpose::Client).await?;
-    Ok((stream, cluster))
+pub async fn dial_as_client(network: &dyn Network, addr: &Addr) -> Result<Opened, DialError> {
+    open(network, addr, Purpose::Client).await
 }
 
 /// An open connection, its version, and the cluster of the server.

@@ -9,165 +9,227 @@ mod idle;
 #[cfg(test)]
 mod tests;
 
+use std::collections::VecDeque;
+use std::io;
 use std::panic::AssertUnwindSafe;
-use std::pin::{Pin, pin};
-use std::task::{self, Poll};
+use std::pin::pin;
+use std::task::{Context, Poll};
 
-use futures::future::Either;
-use futures::future::poll_fn;
+use futures::future::{Abortable, poll_fn};
 use futures::stream::FuturesUnordered;
-use futures::{FutureExt as _, Sink as _, Stream as _, StreamExt as _};
+use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
 use serde::Serialize;
-use tarpc::context::Context;
-use tarpc::server::{BaseChannel, Channel, Config, Requests, Serve};
-use tarpc::{ClientMessage, RequestName, ServerError};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tarpc::server::{BaseChannel, Serve, TrackedRequest};
+use tarpc::{ChannelError, ClientMessage, RequestName, Response, ServerError};
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 
 use self::admission::Gated;
 pub(crate) use self::admission::{AdmissionControl, PendingRequests};
 pub(crate) use self::idle::Idle;
 use super::ServerTransport;
 use super::framing::Incoming;
+use super::stub::THROTTLED;
 
-/// How many answers are queued until the connection takes them. Further handlers wait.
-const READY_ANSWERS: usize = 64;
+/// What a message costs its server until it is answered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cost {
+    /// It has this many requests.
+    Requests(usize),
+    /// It has one request, whose answer may be large. A connection executes one such at a time.
+    Large,
+}
 
-/// Whether a request may have a large answer. A connection executes one such request at a time,
-/// until its answer has been taken.
-pub(crate) type IsLarge<Req> = fn(&Req) -> bool;
+impl Cost {
+    /// The cost of every message of a service that needs no distinction.
+    pub(crate) const fn uniform<Req>(_: &Req) -> Self {
+        Self::Requests(1)
+    }
+
+    fn requests(self) -> usize {
+        match self {
+            Self::Requests(count) => count.max(1),
+            Self::Large => 1,
+        }
+    }
+}
 
 /// Answers requests until the connection ends, its `idle` timer expires, or the server stops and
 /// has answered all requests in flight. Later requests are not answered; their clients ask another
-/// server.
-pub(crate) async fn answer_requests<S>(
+/// server. A message is refused while `most` requests are unanswered.
+pub(crate) fn answer_requests<S>(
     transport: ServerTransport<S::Req, S::Resp>,
     serve: S,
-    is_large: IsLarge<S::Req>,
+    cost: fn(&S::Req) -> Cost,
     most: usize,
     pending: PendingRequests,
-    mut idle: Idle,
+    idle: Idle,
     stopping: &CancellationToken,
-) where
+) -> impl Future<Output = ()>
+where
     S: Serve + Clone,
-    S::Req: RequestName,
     S::Resp: Serialize,
     ClientMessage<S::Req>: Incoming,
 {
-    let config = Config {
-        pending_response_buffer: most.min(READY_ANSWERS),
+    // Not an async function, which would hold the transport twice, for each of many connections.
+    let mut connection = Connection {
+        channel: BaseChannel::with_defaults(Gated { transport, pending }),
+        cost,
+        most,
+        idle,
+        handlers: FuturesUnordered::new(),
+        large: None,
+        answered: VecDeque::new(),
     };
-    let gated = Gated {
-        transport,
-        pending: pending.clone(),
-    };
-    let channel = BaseChannel::new(config, gated).max_concurrent_requests(most);
-    let mut requests = pin!(channel.requests());
-    let serve = CatchPanic(serve);
-    let large_permit = Semaphore::new(1);
-    let mut large_ended = false;
-    let mut handlers = FuturesUnordered::new();
-    let mut stopping = pin!(stopping.cancelled());
-    loop {
-        tokio::select! {
-            biased;
-            Some(was_large) = handlers.next() => {
-                pending.remove();
-                idle.note();
-                large_ended |= was_large;
+    async move {
+        let mut stopping = pin!(stopping.cancelled());
+        let mut is_stopping = false;
+        // Boxed, because an empty `FuturesUnordered` already takes the memory of one future.
+        let start = move |request, cost| Box::pin(execute(serve.clone(), request, cost));
+        let served = poll_fn(|cx| {
+            is_stopping = is_stopping || stopping.poll_unpin(cx).is_ready();
+            connection.poll(cx, &start, is_stopping)
+        });
+        match served.await {
+            Ok(()) if is_stopping => drop(connection.channel.close().await),
+            Ok(()) => {}
+            Err(error) => tracing::debug!("a connection ended: {error}"),
+        }
+    }
+}
+
+/// The response to a message, unless it was cancelled.
+type Answered<Resp> = (Cost, Option<Response<Resp>>);
+
+struct Connection<Req, Resp, Handler> {
+    channel: BaseChannel<Req, Resp, Gated<ClientMessage<Req>, Response<Resp>>>,
+    cost: fn(&Req) -> Cost,
+    most: usize,
+    idle: Idle,
+    handlers: FuturesUnordered<Handler>,
+    /// Until the answer to a large request is written: the large ones that wait for that.
+    large: Option<VecDeque<Handler>>,
+    /// What the transport has not taken yet.
+    answered: VecDeque<Answered<Resp>>,
+}
+
+impl<Req, Resp: Serialize, Handler> Connection<Req, Resp, Handler>
+where
+    ClientMessage<Req>: Incoming,
+    Handler: Future<Output = Answered<Resp>>,
+{
+    fn pending(&self) -> &PendingRequests {
+        &self.channel.get_ref().pending
+    }
+
+    fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        start: &impl Fn(TrackedRequest<Req>, Cost) -> Handler,
+        is_stopping: bool,
+    ) -> Poll<Result<(), ChannelError<io::Error>>> {
+        loop {
+            self.write(cx)?;
+            match self.channel.poll_next_unpin(cx)? {
+                Poll::Ready(Some(_late)) if is_stopping => {}
+                Poll::Ready(Some(request)) => self.accept(request, start),
+                Poll::Ready(None) => return self.channel.poll_flush_unpin(cx),
+                Poll::Pending => break,
             }
-            request = poll_fn(|cx| {
-                let polled = requests.as_mut().poll_next(cx);
-                if large_ended && requests.pending_responses_mut().is_empty() {
-                    large_ended = false;
-                    large_permit.add_permits(1);
+        }
+        let _ = self.channel.poll_flush_unpin(cx)?;
+        if is_stopping && self.pending().count() == 0 {
+            return Poll::Ready(Ok(()));
+        }
+        if self.handlers.is_empty() && pin!(self.idle.is_over()).poll(cx).is_ready() {
+            tracing::debug!("closing a connection that was idle for too long");
+            return Poll::Ready(Ok(()));
+        }
+        Poll::Pending
+    }
+
+    fn accept(
+        &mut self,
+        request: TrackedRequest<Req>,
+        start: &impl Fn(TrackedRequest<Req>, Cost) -> Handler,
+    ) {
+        if self.pending().count() >= self.most {
+            let refusal = Response {
+                request_id: request.request.id,
+                message: Err(ServerError::new(
+                    io::ErrorKind::WouldBlock,
+                    THROTTLED.into(),
+                )),
+            };
+            self.pending().add(1);
+            return self.answered.push_back((Cost::Requests(1), Some(refusal)));
+        }
+        let cost = (self.cost)(&request.request.message);
+        self.pending().add(cost.requests());
+        let handler = start(request, cost);
+        match (cost, &mut self.large) {
+            (Cost::Large, Some(waiting)) => return waiting.push_back(handler),
+            (Cost::Large, None) => self.large = Some(VecDeque::new()),
+            (Cost::Requests(_), _) => {}
+        }
+        self.handlers.push(handler);
+    }
+
+    /// Polls the handlers, and passes their responses to the transport while it has room.
+    fn write(&mut self, cx: &mut Context<'_>) -> Result<(), ChannelError<io::Error>> {
+        loop {
+            // Also without room: a client that does not read must not keep permits of the engine.
+            while let Poll::Ready(Some(answered)) = self.handlers.poll_next_unpin(cx) {
+                self.idle.note();
+                self.answered.push_back(answered);
+            }
+            let has_room =
+                !self.answered.is_empty() && self.channel.poll_ready_unpin(cx)?.is_ready();
+            let Some((cost, response)) = self.answered.pop_front_if(|_| has_room) else {
+                return Ok(());
+            };
+            self.pending().remove(cost.requests());
+            if let Some(response) = response {
+                self.channel.start_send_unpin(response)?;
+            }
+            if cost == Cost::Large {
+                match self.large.as_mut().and_then(VecDeque::pop_front) {
+                    Some(next) => self.handlers.push(next),
+                    None => self.large = None,
                 }
-                polled
-            }) => match request {
-                Some(Ok(request)) => {
-                    pending.add();
-                    idle.note();
-                    let is_large = is_large(&request.get().message);
-                    let handler = request.execute(serve.clone());
-                    handlers.push(if is_large {
-                        Either::Right(in_turn(&large_permit, handler).map(|()| true))
-                    } else {
-                        Either::Left(handler.map(|()| false))
-                    });
-                }
-                Some(Err(error)) => return tracing::debug!("a connection ended: {error}"),
-                None => return,
-            },
-            () = &mut stopping => break,
-            () = idle.is_over(), if handlers.is_empty() => {
-                return tracing::debug!("closing a connection that was idle for too long");
             }
         }
     }
-    large_permit.close();
-    poll_fn(|cx| poll_drained(cx, requests.as_mut(), &mut handlers)).await;
-    let _ = poll_fn(|cx| requests.channel_pin_mut().poll_close(cx)).await;
 }
 
-/// Executes a handler once it gets a permit. The permit is not returned, because the answer must
-/// still be taken.
-fn in_turn<'a>(
-    turns: &'a Semaphore,
-    handler: impl Future<Output = ()> + 'a,
-) -> impl Future<Output = ()> + 'a {
-    // Not an async function, because that would store the handler, 2 KiB, twice.
-    turns.acquire().then(|turn| {
-        // When the semaphore is closed, all handlers run.
-        let _ = turn.map(SemaphorePermit::forget);
-        handler
+/// Runs the handler of a message until tarpc aborts it: when its client cancels it, or its deadline
+/// passes. A panic is answered at once; with tarpc alone, the caller would wait for the deadline.
+fn execute<S: Serve>(
+    serve: S,
+    tracked: TrackedRequest<S::Req>,
+    cost: Cost,
+) -> impl Future<Output = Answered<S::Resp>> {
+    let (request, span) = (tracked.request, tracked.span);
+    span.record("otel.name", request.message.name());
+    let request_id = request.id;
+    let handler = AssertUnwindSafe(serve.serve(request.context, request.message)).catch_unwind();
+    let handler = Abortable::new(handler, tracked.abort_registration).instrument(span);
+    handler.map(move |served| {
+        let message = served
+            .ok()
+            .map(|served| served.unwrap_or_else(|_| Err(panicked())));
+        (
+            cost,
+            message.map(|message| Response {
+                request_id,
+                message,
+            }),
+        )
     })
 }
 
-/// Completes when all requests in flight are answered, or the connection has ended. Drops later
-/// requests. tarpc counts these as in flight until it is polled again, and does not signal when
-/// that changes.
-fn poll_drained<C: Channel>(
-    cx: &mut task::Context<'_>,
-    mut requests: Pin<&mut Requests<C>>,
-    handlers: &mut FuturesUnordered<impl Future>,
-) -> Poll<()> {
-    loop {
-        while matches!(handlers.poll_next_unpin(cx), Poll::Ready(Some(_))) {}
-        match requests.as_mut().poll_next(cx) {
-            Poll::Ready(Some(Ok(late))) => drop(late),
-            Poll::Ready(Some(Err(_)) | None) => return Poll::Ready(()),
-            Poll::Pending => break,
-        }
-    }
-    if handlers.is_empty() && requests.channel().in_flight_requests() == 0 {
-        Poll::Ready(())
-    } else {
-        Poll::Pending
-    }
-}
-
-/// Answers immediately if a handler panics. With tarpc alone, its caller would wait for the
-/// deadline.
-#[derive(Clone)]
-struct CatchPanic<S>(S);
-
-impl<S: Serve> Serve for CatchPanic<S> {
-    type Req = S::Req;
-    type Resp = S::Resp;
-
-    // Not an async function, because that would store the request twice.
-    fn serve(
-        self,
-        context: Context,
-        request: S::Req,
-    ) -> impl Future<Output = Result<S::Resp, ServerError>> {
-        let handler = AssertUnwindSafe(self.0.serve(context, request));
-        handler.catch_unwind().map(|served| {
-            served.unwrap_or_else(|_| {
-                tracing::error!("a handler panicked; its caller gets an error");
-                let detail = "the handler of this request panicked".to_owned();
-                Err(ServerError::new(std::io::ErrorKind::Other, detail))
-            })
-        })
-    }
+fn panicked() -> ServerError {
+    tracing::error!("a handler panicked; its caller gets an error");
+    let detail = "the handler of this request panicked".to_owned();
+    ServerError::new(io::ErrorKind::Other, detail)
 }

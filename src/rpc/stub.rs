@@ -76,8 +76,37 @@ impl<Req: RequestName + Kind, Resp: Kind> Stub for Checked<Req, Resp> {
     }
 }
 
-/// The context of a call between servers. tarpc wants a deadline; the caller decides what is late.
-#[cfg(feature = "server")]
+/// tarpc's text for a request above the limit of its connection.
+pub(super) const THROTTLED: &str = "server throttled the request.";
+
+/// Why a request has no reply.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Failure {
+    /// Its deadline has passed. It may have been executed.
+    Late,
+    /// The connection has ended, or the server violated the protocol. It may have been executed.
+    Disconnected,
+    /// It could not be encoded.
+    NotSent(String),
+    /// The connection has too many unanswered requests. It was not executed.
+    Throttled,
+    /// Its handler panicked. It may have been executed.
+    Panicked,
+}
+
+impl From<RpcError> for Failure {
+    fn from(error: RpcError) -> Self {
+        match error {
+            RpcError::DeadlineExceeded => Self::Late,
+            RpcError::Shutdown | RpcError::Channel(_) => Self::Disconnected,
+            RpcError::Send(error) => Self::NotSent(error.to_string()),
+            RpcError::Server(error) if error.detail == THROTTLED => Self::Throttled,
+            RpcError::Server(_) => Self::Panicked,
+        }
+    }
+}
+
+/// The context of a call whose caller decides what is late. tarpc wants a deadline.
 #[must_use]
 pub fn unhurried() -> Context {
     let mut context = tarpc::context::current();

@@ -13,9 +13,9 @@ use super::permits::ConnectionPermit;
 use super::rpc::ClientHandler;
 use crate::config::{MAX_FRAME_BYTES, MAX_REQUEST_BYTES};
 use crate::engine::ConnectionNumber;
-use crate::rpc::serve::{Idle, answer_requests};
+use crate::rpc::serve::{Cost, Idle, answer_requests};
 use crate::rpc::{GreetError, Purpose, Rejection, greet, reject, server_transport, welcome};
-use crate::service::{Dispatch, LockService as _, LockServiceRequest, Versions};
+use crate::service::{Class, Dispatch, LockService as _, LockServiceRequest, Versions};
 use crate::transport::{Security, Stream};
 use crate::types::{ClientAddress, ClusterId};
 
@@ -70,7 +70,13 @@ pub(super) async fn serve(
                 Err(why) => turn_away(&shared, &mut stream, &who, why).await,
             }
         }
-        purpose => serve_peer(&shared, purpose, number, stream, &who, &stopping).await,
+        // Boxed, so that the task of each client stays small.
+        purpose => {
+            Box::pin(serve_peer(
+                &shared, purpose, number, stream, &who, &stopping,
+            ))
+            .await;
+        }
     }
 }
 
@@ -184,12 +190,6 @@ async fn serve_client(
     let most = shared.limits.calls_per_connection;
     let transport = server_transport(stream, MAX_REQUEST_BYTES).writing_up_to(MAX_FRAME_BYTES);
     let pending = shared.admission.connection();
-    let is_large = |request: &LockServiceRequest| {
-        matches!(
-            request,
-            LockServiceRequest::Show { .. } | LockServiceRequest::List { .. }
-        )
-    };
     let idle = Idle::new(shared.timing.session_time_to_live);
     // Clients rely on the cluster id in the preface, so their connections end when it changes. A
     // server without a cluster answers no call, and may join the same cluster again.
@@ -198,6 +198,17 @@ async fn serve_client(
         biased;
         Ok(_) = cluster.wait_for(is_another) => {}
         why = ends => tracing::info!("closed the connection of a client: {why}"),
-        () = answer_requests(transport, rpc, is_large, most, pending, idle, &shared.stopping) => {}
+        () = answer_requests(transport, rpc, cost, most, pending, idle, &shared.stopping) => {}
+    }
+}
+
+fn cost(message: &LockServiceRequest) -> Cost {
+    match message {
+        LockServiceRequest::Show { .. } | LockServiceRequest::List { .. } => Cost::Large,
+        LockServiceRequest::Batch { requests } => match &requests[..] {
+            [request] if request.class() == Class::Large => Cost::Large,
+            requests => Cost::Requests(requests.len()),
+        },
+        _ => Cost::Requests(1),
     }
 }

@@ -1,10 +1,9 @@
-//! Answers clients' requests: submits each to the engine, and waits for the answer.
+//! Answers clients' requests: authorizes them, submits them to the engine, and waits.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::{Either, ready};
 use rustix::time::{ClockId, clock_gettime};
 use tarpc::trace;
 
@@ -14,7 +13,10 @@ use super::policy::needed;
 use super::request_timer::RequestTimer;
 use super::{Shared, audit};
 use crate::engine::RequestTrace;
-use crate::service::{AccessStatus, Answer, Refusal, Request, RequestHandler, ServerStatus};
+use crate::service::{
+    AccessStatus, Answer, Answers, Class, MAX_BATCH_REQUESTS, Refusal, Request, RequestHandler,
+    Resource, ServerStatus, sole_answer,
+};
 use crate::types::{ClientAddress, ProcessId};
 
 /// Answers the requests of one client.
@@ -42,6 +44,21 @@ impl ClientHandler {
         }
     }
 
+    /// Applies the access policy, and logs a denial.
+    pub(super) fn authorize(&self, request: &mut Request) -> Result<(), Refusal> {
+        let Some(caller) = &self.caller else {
+            return Ok(());
+        };
+        caller.check(request).inspect_err(|refusal| {
+            self.shared.metrics.count_denial(*refusal);
+            // An exceeded quota is logged with the answer, as the leader enforces some.
+            if let Refusal::Denied(_) = refusal {
+                let lock = needed(request).map(|(_, name)| name);
+                audit::denied(caller, &self.address, lock, *refusal);
+            }
+        })
+    }
+
     /// Adds who the client is, and its address to the requests that tell it to others.
     fn sign(&self, request: &mut Request) {
         if let Some(client) = request.client_mut() {
@@ -63,12 +80,43 @@ impl RequestHandler for ClientHandler {
         trace: trace::Context,
         request: Request,
     ) -> impl Future<Output = Result<Answer, Refusal>> + Send {
+        self.handle_batch(trace, vec![request]).map(sole_answer)
+    }
+
+    fn handle_batch(
+        &self,
+        trace: trace::Context,
+        requests: Vec<Request>,
+    ) -> impl Future<Output = Answers> + Send {
         let is_timed = self.shared.timing.slow_request.is_some();
         let trace = RequestTrace::begin(trace, is_timed);
-        let timer = RequestTimer::begin(&self.shared, &request, &trace);
-        self.answer(request, trace).inspect(move |answer| {
-            if let Some(timer) = timer {
-                timer.end(answer, &self.address, &self.owned_times);
+        let is_alone = requests.len() == 1;
+        let (mut timers, mut breaks) = (Vec::new(), Vec::new());
+        let admit = |(index, mut request): (usize, Request)| {
+            // Otherwise the answers might not fit into a frame.
+            if index >= MAX_BATCH_REQUESTS || !(is_alone || request.class() == Class::Small) {
+                return Err(Refusal::Overloaded(Resource::Calls));
+            }
+            let timer = RequestTimer::begin(&self.shared, &request, &trace);
+            timers.extend(timer.map(|timer| (index, timer)));
+            self.authorize(&mut request)?;
+            self.sign(&mut request);
+            breaks.extend(audit::Break::of(&request).map(|broken| (index, broken)));
+            Ok(request)
+        };
+        let batch = requests.into_iter().enumerate().map(admit).collect();
+        let answers = self.shared.engine.submit_batch(batch, trace);
+        answers.inspect(move |answers| {
+            let (caller, address) = (self.caller.as_deref(), &self.address);
+            for (index, timer) in timers {
+                timer.end(&answers[index], address, &self.owned_times);
+            }
+            for (index, broken) in breaks {
+                broken.answered(caller, address, &answers[index]);
+            }
+            if let Some(caller) = caller {
+                let refusals = answers.iter().filter_map(|answer| answer.as_ref().err());
+                refusals.for_each(|why| audit::exceeded(caller, address, *why));
             }
         })
     }
@@ -76,44 +124,6 @@ impl RequestHandler for ClientHandler {
     async fn status(&self) -> Box<ServerStatus> {
         let access = self.caller.as_deref().map(Caller::status);
         Box::new(self.shared.status(access).await)
-    }
-}
-
-impl ClientHandler {
-    fn answer(
-        &self,
-        mut request: Request,
-        trace: RequestTrace,
-    ) -> impl Future<Output = Result<Answer, Refusal>> + Send {
-        let Self {
-            shared,
-            address,
-            caller,
-            ..
-        } = self;
-        if let Some(caller) = caller
-            && let Err(refusal) = caller.check(&mut request)
-        {
-            shared.metrics.count_denial(refusal);
-            let lock = needed(&request).map(|(_, name)| name);
-            audit::denied(caller, address, lock, refusal);
-            return Either::Left(ready(Err(refusal)).boxed());
-        }
-        self.sign(&mut request);
-        let broken = audit::Break::of(&request);
-        let answer = shared.engine.submit(request, trace);
-        match broken {
-            None => Either::Right(answer.inspect(move |answer| {
-                if let (Some(caller), Err(why)) = (caller, answer) {
-                    audit::exceeded(caller, address, *why);
-                }
-            })),
-            Some(broken) => Either::Left(
-                answer
-                    .inspect(move |answer| broken.answered(caller.as_deref(), address, answer))
-                    .boxed(),
-            ),
-        }
     }
 }
 

@@ -6,13 +6,14 @@
 use std::sync::Arc;
 
 use futures::FutureExt as _;
+use futures::future::join_all;
 use tarpc::context::Context;
 use tarpc::trace;
 
 use super::{
-    AcquireOptions, Acquired, Answer, CallId, Cursor, Extensible, FoundEntry, Holdings, InView,
-    LockInfo, LockService, LockServiceRequest, LockServiceResponse, Notifications, Opened, Page,
-    Refusal, Request, Revision, ServerStatus, SessionTerms, Verb,
+    AcquireOptions, Acquired, Answer, Answers, CallId, Cursor, Extensible, FoundEntry, Holdings,
+    InView, LockInfo, LockService, LockServiceRequest, LockServiceResponse, Notifications, Opened,
+    Page, Refusal, Request, Revision, ServerStatus, SessionTerms, Verb, sole_answer,
 };
 use crate::types::{ClientId, LockName, Retention, Seq, SessionId, Token, View};
 
@@ -24,6 +25,15 @@ pub trait RequestHandler: Clone + Send + Sync {
         trace: trace::Context,
         request: Request,
     ) -> impl Future<Output = Result<Answer, Refusal>> + Send;
+
+    /// Answers the requests of a batch.
+    fn handle_batch(
+        &self,
+        trace: trace::Context,
+        requests: Vec<Request>,
+    ) -> impl Future<Output = Answers> + Send {
+        join_all(requests.into_iter().map(move |it| self.handle(trace, it)))
+    }
 
     /// Returns how this server sees itself and its peer.
     fn status(&self) -> impl Future<Output = Box<ServerStatus>> + Send;
@@ -201,6 +211,10 @@ impl<H: RequestHandler> LockService for Dispatch<H> {
         self.ask(context, request).await
     }
 
+    async fn batch(self, context: Context, requests: Vec<Request>) -> Answers {
+        self.0.handle_batch(context.trace_context, requests).await
+    }
+
     async fn status(self, _: Context) -> Extensible<ServerStatus> {
         Extensible(self.0.status().await)
     }
@@ -293,6 +307,11 @@ impl From<Request> for LockServiceRequest {
             },
             Request::KeepAlive { client, session } => Self::KeepAlive { client, session },
             Request::CloseSession { client, session } => Self::CloseSession { client, session },
+            // Later requests have no method of their own.
+            #[allow(unreachable_patterns)]
+            request => Self::Batch {
+                requests: vec![request],
+            },
         }
     }
 }
@@ -318,6 +337,7 @@ impl LockServiceResponse {
             Self::Holdings(holdings) => holdings.map(Answer::Holdings),
             Self::FindEntry(entry) => entry.map(Answer::Entry),
             Self::KeepAlive(done) | Self::CloseSession(done) => done.map(|()| Answer::Done),
+            Self::Batch(answers) => sole_answer(answers),
             Self::Status(_) => unreachable!("no `Request` asks for the status"),
         }
     }

@@ -43,7 +43,7 @@ impl Versions {
     /// range.
     pub const OURS: Self = Self {
         oldest: 11,
-        newest: 12,
+        newest: 13,
     };
 
     /// Returns the newest version that both sides speak, if there is one.

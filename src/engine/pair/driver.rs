@@ -14,7 +14,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use futures::FutureExt as _;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, yield_now};
 use tokio::time::{Instant, sleep_until};
@@ -50,8 +49,8 @@ pub(super) struct Driver {
     effects: Vec<Effect<ReplyTo>>,
     clock: Clock,
     clients: mpsc::Receiver<FromClient>,
-    /// Messages taken from `clients` but not processed yet.
-    arrived: Vec<FromClient>,
+    /// A message taken from `clients` but not processed yet.
+    arrived: Option<FromClient>,
     peers: mpsc::Receiver<FromPeer>,
     inbox: PeerInbox,
     load: Arc<LoadCounter>,
@@ -87,7 +86,7 @@ impl Driver {
             effects: Vec::new(),
             clock: Clock::start(),
             clients,
-            arrived: Vec::new(),
+            arrived: None,
             peers,
             inbox,
             load,
@@ -116,7 +115,7 @@ impl Driver {
             tokio::select! {
                 biased;
                 Some(message) = self.peers.recv() => self.take_from_peer(message),
-                1.. = self.clients.recv_many(&mut self.arrived, MAX_ROUND) => {}
+                Some(message) = self.clients.recv() => self.arrived = Some(message),
                 () = &mut timer => {}
             }
             self.clock.notice_suspension();
@@ -164,22 +163,23 @@ impl Driver {
             };
             self.take_from_peer(message);
         }
-        let room = MAX_ROUND.saturating_sub(self.arrived.len());
-        let more = self.clients.recv_many(&mut self.arrived, room);
-        let _ = more.now_or_never();
-        let mut arrived = std::mem::take(&mut self.arrived);
-        self.load.add(arrived.len());
-        for message in arrived.drain(..) {
+        let mut taken = 0;
+        while taken < MAX_ROUND
+            && let Some(message) = self.arrived.take().or_else(|| self.clients.try_recv().ok())
+        {
+            taken += message.weight();
             self.take_from_client(message);
         }
-        self.arrived = arrived;
+        self.load.add(taken);
     }
 
     fn take_from_client(&mut self, message: FromClient) {
         match message {
-            FromClient::Request { via, request, to } => {
-                to.trace.taken();
-                self.step(Input::Request { to, via, request });
+            FromClient::Requests(submitted) => {
+                let (now, via) = (self.now(), submitted.via);
+                for (request, to) in submitted.into_requests() {
+                    self.step_at(now, Input::Request { to, via, request }, Some);
+                }
             }
             FromClient::Status { to } => {
                 let _ = to.send(self.core.status(self.now()));
@@ -402,7 +402,7 @@ impl Driver {
 
     fn relay(&mut self, relay: RelayId, request: &Request) {
         let to = self.core.relayed_for(relay);
-        let trace = to.map(|to| to.trace.clone()).unwrap_or_default();
+        let trace = to.map(|to| to.trace().clone()).unwrap_or_default();
         let relays = self.relays.as_ref();
         if relays.is_some_and(|relays| relays.send(relay, request, trace.clone())) {
             return;

@@ -12,7 +12,7 @@ use crate::config::{LOOK_UP_AGAIN, LOOK_UP_EVERY};
 use crate::engine::PairConfig;
 use crate::engine::pair::protocol::{ReplicationClient, ReplicationRequest, ReplicationResponse};
 use crate::metrics::Metrics;
-use crate::rpc::{Checked, DialError, Purpose, RunId, dial_for_relay};
+use crate::rpc::{Batcher, Checked, DialError, Purpose, RunId, dial_for_relay};
 use crate::throttle::Warnings;
 use crate::transport::{Addr, Fingerprint, Network, Redial, SmallSegments};
 use crate::types::ServerId;
@@ -40,8 +40,7 @@ type Client = ReplicationClient<Checked<ReplicationRequest, ReplicationResponse>
 /// both.
 pub(super) struct Connection {
     pub(super) client: Client,
-    /// The version of the protocol that the peer understands on it.
-    pub(super) version: u16,
+    pub(super) batcher: Batcher<ReplicationRequest>,
     pub(super) running: BoxFuture<'static, ()>,
 }
 
@@ -107,14 +106,14 @@ impl Peer {
             &*self.network
         };
         let (stream, version) = dial_for_relay(network, &self.address, purpose).await?;
-        let (client, dispatch) = Checked::over(stream, max_in_flight);
+        let (batcher, dispatch) = Batcher::over(stream, version, max_in_flight);
         let peer = self.clone();
         let running = dispatch
             .map(move |ended| peer.warn_of_end(what, ended))
             .boxed();
         Ok(Connection {
-            client: client.into(),
-            version,
+            client: batcher.stub().into(),
+            batcher,
             running,
         })
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::Limits;
 use crate::machine::{Chunk, Command};
-use crate::service::{Answer, Refusal, Request, StateLimits, kinds};
+use crate::service::{Answer, Answers, Refusal, Request, StateLimits, kinds, relays};
 use crate::types::{ClusterId, Digest, OpNumber, View};
 
 /// The requests between the two servers of a pair. `docs/protocol.md` describes the protocol.
@@ -23,9 +23,15 @@ pub trait Replication {
     async fn relay(request: Request) -> Result<Answer, Refusal>;
     /// Asks the backup of `view`, which acknowledges nothing, to step down. Answered like `probe`.
     async fn dismiss(view: View) -> Introduction;
+    /// Relays several requests, and answers them together.
+    async fn relay_batch(requests: Vec<Request>) -> Answers;
 }
 
-kinds!(ReplicationRequest, ReplicationResponse: Probe, Append, AnnounceView, Relay, Dismiss);
+kinds!(
+    ReplicationRequest, ReplicationResponse:
+    Probe, Append, AnnounceView, Relay, Dismiss, RelayBatch
+);
+relays!(ReplicationRequest, ReplicationResponse);
 
 /// A server's description of itself: the request and the answer of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]

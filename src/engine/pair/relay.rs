@@ -18,7 +18,7 @@ use super::core::RelayId;
 use super::inbox::{FromPeer, PeerInbox};
 use super::peer::{Connection, Peer};
 use crate::engine::RequestTrace;
-use crate::service::{Refusal, Request};
+use crate::service::{Class, Request};
 
 /// The driver's handle to the relay connection. Dropping it closes the connection.
 #[derive(Debug)]
@@ -106,9 +106,9 @@ impl Relaying {
             connection = peer.connect("relayed requests", capacity) => connection.ok(),
         };
         if let Some(Connection {
-            client,
-            version,
+            batcher,
             mut running,
+            ..
         }) = connection
         {
             loop {
@@ -125,19 +125,14 @@ impl Relaying {
                     // All at once: the connection is polled in between, and writes what it has.
                     1.. = queue.recv_many(&mut arrived, capacity) => {
                         for (relay, request, trace) in arrived.drain(..) {
-                            if request.since() > version {
-                                let result = Some(Err(Refusal::NotReady));
-                                inbox.send(FromPeer::Relayed { relay, result }).await;
-                                continue;
-                            }
-                            let client = client.clone();
-                            let is_call = !matches!(request, Request::Poll { .. });
+                            let batcher = batcher.clone();
+                            let is_call = request.class() != Class::Held;
                             if is_call && self.calls == 0 {
                                 self.last_seen = Instant::now();
                             }
                             self.calls += usize::from(is_call);
                             answers.push(async move {
-                                let answer = trace.relay(|context| client.relay(context, request));
+                                let answer = trace.relay(&batcher, request);
                                 (relay, is_call, answer.await.ok())
                             });
                         }
@@ -167,6 +162,7 @@ mod tests {
 
     use super::*;
     use crate::rpc::RunId;
+    use crate::service::Refusal;
     use crate::transport::{MemoryNetwork, Network as _, Servers};
     use crate::types::{ClientId, ServerId, SessionId};
 

@@ -9,10 +9,9 @@ use super::core::InStream;
 use super::inbox::FromPeer;
 use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES};
 use crate::engine::pair::protocol::{Frame, FrameAnswer, Introduction, Replication};
-use crate::engine::{RequestTrace, Via};
-use crate::rpc::serve::{AdmissionControl, Idle, answer_requests};
+use crate::rpc::serve::{AdmissionControl, Cost, Idle, answer_requests};
 use crate::rpc::{accept, server_transport};
-use crate::service::{Answer, Refusal, Request};
+use crate::service::{Answer, Answers, Refusal, Request, sole_answer};
 use crate::transport::Stream;
 use crate::types::View;
 
@@ -49,7 +48,7 @@ pub(super) async fn serve(
             () = answer_requests(
                 transport,
                 rpc,
-                |_| false,
+                Cost::uniform,
                 PEER_REQUESTS,
                 pending,
                 idle,
@@ -104,11 +103,12 @@ impl Replication for ReplicationRpc {
         self.pair.peers.send(announced).await;
     }
 
-    async fn relay(self, _: Context, request: Request) -> Result<Answer, Refusal> {
-        self.pair
-            .requests()
-            .submit(Via::Peer, request, RequestTrace::default())
-            .await
+    async fn relay(self, context: Context, request: Request) -> Result<Answer, Refusal> {
+        sole_answer(self.relay_batch(context, vec![request]).await)
+    }
+
+    async fn relay_batch(self, _: Context, requests: Vec<Request>) -> Answers {
+        self.pair.requests().relayed(requests).await
     }
 
     async fn dismiss(self, _: Context, view: View) -> Introduction {

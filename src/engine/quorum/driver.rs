@@ -9,7 +9,6 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use futures::FutureExt as _;
 use tokio::sync::{SetOnce, mpsc, oneshot, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
@@ -52,8 +51,8 @@ pub(super) struct Driver {
     /// The results of proposals and confirmations.
     told: mpsc::Receiver<Input<ReplyTo>>,
     tell: mpsc::Sender<Input<ReplyTo>>,
-    /// Requests that have been received, and are about to be processed.
-    arrived: Vec<FromClient>,
+    /// A message that has been received, and is about to be processed.
+    arrived: Option<FromClient>,
     load: Arc<LoadCounter>,
     metrics: Arc<Metrics>,
     /// Notified when another member leads.
@@ -84,7 +83,7 @@ impl Driver {
             sources,
             told,
             tell,
-            arrived: Vec::new(),
+            arrived: None,
             load,
             metrics,
             handing_over: None,
@@ -114,7 +113,7 @@ impl Driver {
             Some(message) = self.sources.log.recv() => self.take_from_log(message)?,
             Ok(()) = self.sources.raft_state.changed() => self.take_raft_state()?,
             Some(input) = self.told.recv() => self.step(input)?,
-            1.. = self.sources.requests.recv_many(&mut self.arrived, ROUND) => {}
+            Some(message) = self.sources.requests.recv() => self.arrived = Some(message),
             () = wake => {}
         }
         self.core.tell_time(SystemTime::now().into());
@@ -151,15 +150,17 @@ impl Driver {
         while let Ok(message) = self.sources.log.try_recv() {
             self.take_from_log(message)?;
         }
-        let room = ROUND.saturating_sub(self.arrived.len());
-        let more = self.sources.requests.recv_many(&mut self.arrived, room);
-        let _ = more.now_or_never();
-        let mut arrived = std::mem::take(&mut self.arrived);
-        self.load.add(arrived.len());
-        for message in arrived.drain(..) {
+        let mut taken = 0;
+        while taken < ROUND
+            && let Some(message) = self
+                .arrived
+                .take()
+                .or_else(|| self.sources.requests.try_recv().ok())
+        {
+            taken += message.weight();
             self.take_from_client(message)?;
         }
-        self.arrived = arrived;
+        self.load.add(taken);
         Ok(())
     }
 
@@ -194,9 +195,12 @@ impl Driver {
 
     fn take_from_client(&mut self, message: FromClient) -> Result<(), DriverError> {
         match message {
-            FromClient::Request { request, to, .. } => {
-                to.trace.taken();
-                self.step(Input::Request { to, request })?;
+            FromClient::Requests(submitted) => {
+                let now = self.now();
+                for (request, to) in submitted.into_requests() {
+                    self.core
+                        .step(now, Input::Request { to, request }, &mut self.effects)?;
+                }
             }
             FromClient::Status { to } => drop(to.send(self.status())),
             FromClient::Quotas(quotas) => self.core.set_quotas(quotas),

@@ -17,7 +17,7 @@ use super::core::Timeouts;
 use super::latency::Latency;
 use super::protocol::{Candidacy, ConsensusClient, ConsensusRequest, ConsensusResponse};
 use crate::config::RETRY_DELAY_MIN;
-use crate::rpc::{Checked, DialError, Purpose, dial_for_relay, unhurried};
+use crate::rpc::{Batcher, Checked, DialError, Purpose, dial_for_relay, unhurried};
 use crate::transport::{Addr, Network, Stream};
 use crate::types::{ClusterId, MemberId};
 
@@ -127,15 +127,15 @@ pub(super) struct Disconnected;
 impl Link {
     /// Returns the connection's client. Waits for a dial that is under way.
     pub(super) async fn client(&self) -> Result<Client, Disconnected> {
-        Ok(self.client_and_version().await?.0)
+        Ok(self.batcher().await?.stub().into())
     }
 
-    /// The same, with the version of the protocol on the connection.
-    pub(super) async fn client_and_version(&self) -> Result<(Client, u16), Disconnected> {
+    /// The same for relayed requests.
+    pub(super) async fn batcher(&self) -> Result<Batcher<ConsensusRequest>, Disconnected> {
         let mut state = self.0.peer.state.subscribe();
         loop {
             match &*state.borrow_and_update() {
-                State::Connected(client, version) => return Ok((client.clone(), *version)),
+                State::Connected(batcher) => return Ok(batcher.clone()),
                 State::Down => return Err(Disconnected),
                 State::Dialling => {}
             }
@@ -184,7 +184,7 @@ struct Peer {
 #[derive(Debug)]
 enum State {
     Dialling,
-    Connected(Client, u16),
+    Connected(Batcher<ConsensusRequest>),
     Down,
 }
 
@@ -244,10 +244,9 @@ impl Peer {
     /// Runs a connection until it breaks or is silent. Calls in flight fail then.
     async fn run(&self, stream: Stream, version: u16) {
         let capacity = self.dialler.relays.max(CONSENSUS_REQUESTS);
-        let (stub, dispatch) = Checked::over(stream, capacity);
-        let client = Client::from(stub);
-        self.state
-            .send_replace(State::Connected(client.clone(), version));
+        let (batcher, dispatch) = Batcher::over(stream, version, capacity);
+        let client = Client::from(batcher.stub());
+        self.state.send_replace(State::Connected(batcher));
         tokio::select! {
             biased;
             () = self.probe(&client) => {}

@@ -23,7 +23,7 @@ use crate::administration::{
 };
 use crate::config::{CALLS_PER_CONNECTION, LONGEST_WAIT, MAX_FRAME_BYTES};
 use crate::engine::Dialer;
-use crate::rpc::serve::{AdmissionControl, Idle, answer_requests};
+use crate::rpc::serve::{AdmissionControl, Cost, Idle, answer_requests};
 use crate::rpc::{DialError, Rejection, server_transport, unhurried, welcome};
 use crate::transport::{Addr, Stream};
 use crate::types::{ClusterId, MemberId, OpNumber};
@@ -73,7 +73,7 @@ pub(super) async fn serve(
     let mut serving = pin!(answer_requests(
         transport,
         serve,
-        |_| false,
+        Cost::uniform,
         most,
         pending,
         idle,

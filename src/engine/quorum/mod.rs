@@ -59,11 +59,10 @@ use self::raft_state::RaftState;
 use self::storage::Compaction;
 pub(crate) use self::storage::Storage;
 use super::requests::Requests;
-use super::{Dialer, EngineFailure, LoadCounter, QuotaTable, RequestTrace, Via};
+use super::{Dialer, EngineFailure, LoadCounter, QuotaTable};
 use crate::config::{Limits, Timing};
 use crate::metrics::Metrics;
 use crate::rpc::{Purpose, Rejection};
-use crate::service::{Answer, Refusal, Request};
 use crate::throttle::Warnings;
 use crate::transport::{Addr, Network, Stream};
 use crate::types::{ClusterId, MemberId};
@@ -231,25 +230,6 @@ impl QuorumHandle {
             }
         });
         (handle, tasks)
-    }
-
-    /// Submits a request, to the leader if that is another member.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe: the request is executed entirely or not at all, and a retry finds out which.
-    pub(crate) fn submit(
-        &self,
-        request: Request,
-        trace: RequestTrace,
-    ) -> impl Future<Output = Result<Answer, Refusal>> + Send {
-        use futures::future::Either;
-        let shared = &self.0;
-        if shared.raft_state.borrow().leader == Some(shared.me) {
-            Either::Left(shared.requests.submit(Via::Client, request, trace))
-        } else {
-            Either::Right(shared.relay_request(request, trace))
-        }
     }
 
     pub(crate) fn requests(&self) -> &Requests {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::entry::Membership;
-use crate::service::{Answer, Refusal, Request, kinds};
+use crate::service::{Answer, Answers, Refusal, Request, kinds, relays};
 use crate::types::{MemberId, Term};
 
 /// The service between members.
@@ -23,12 +23,15 @@ pub(super) trait Consensus {
     async fn install(part: SnapshotPart) -> Result<Installed, Unanswered>;
     /// Relays a client's request, which only a leader answers.
     async fn relay(request: Request) -> Result<Answer, Refusal>;
+    /// Relays several requests, and answers them together.
+    async fn relay_batch(requests: Vec<Request>) -> Answers;
 }
 
 kinds!(
     ConsensusRequest, ConsensusResponse:
-    Append, Vote, PreVote, Transfer, Install, Relay
+    Append, Vote, PreVote, Transfer, Install, Relay, RelayBatch
 );
+relays!(ConsensusRequest, ConsensusResponse);
 
 /// The member cannot answer: it is starting or stopping, or its disk has stalled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]

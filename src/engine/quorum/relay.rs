@@ -1,42 +1,50 @@
 //! Relays clients' requests to the leader.
 
-use tarpc::client::RpcError;
+use futures::future::join_all;
 use tokio::sync::watch;
 
-use super::Shared;
 use super::link::Link;
 use super::raft_state::RaftState;
+use super::{QuorumHandle, Shared};
 use crate::engine::RequestTrace;
-use crate::service::{Answer, Refusal, Request};
+use crate::engine::requests::{Batch, refuse_all};
+use crate::rpc::Failure;
+use crate::service::{Answers, Refusal};
 use crate::types::MemberId;
 
-impl Shared {
-    /// Sends a request to the leader, and returns its answer. If another member becomes leader
-    /// first, nobody knows whether the request was executed.
-    pub(super) async fn relay_request(
-        &self,
-        request: Request,
-        trace: RequestTrace,
-    ) -> Result<Answer, Refusal> {
-        let (leader, link) = self.link_to_leader().ok_or_else(|| self.why_unled())?;
-        let mut raft_state = self.raft_state.clone();
-        // A leader that hangs accepts a connection, and says nothing on it.
-        let client = until_replaced(&mut raft_state, leader, link.client_and_version()).await;
-        let (client, version) = client.and_then(Result::ok).ok_or(Refusal::NotReady)?;
-        if request.since() > version {
-            return Err(Refusal::NotReady);
-        }
-        let relayed = trace.relay(|context| client.relay(context, request));
-        let answered = until_replaced(&mut raft_state, leader, relayed).await;
-        let answered = answered.ok_or(Refusal::Interrupted)?;
-        answered.unwrap_or_else(|error| {
-            Err(match error {
-                RpcError::Send(_) => Refusal::NotReady,
-                _ => Refusal::Interrupted,
-            })
-        })
+impl QuorumHandle {
+    /// Whether this member executes requests itself.
+    pub(crate) fn leads(&self) -> bool {
+        self.0.raft_state.borrow().leader == Some(self.0.me)
     }
 
+    /// Sends requests to the leader, and returns its answers. If another member becomes leader
+    /// first, nobody knows whether they were executed.
+    pub(crate) async fn relay(&self, batch: Batch, trace: RequestTrace) -> Answers {
+        let Some((leader, link)) = self.0.link_to_leader() else {
+            return refuse_all(&batch, self.0.why_unled());
+        };
+        let mut raft_state = self.0.raft_state.clone();
+        // A leader that hangs accepts a connection, and says nothing on it.
+        let Some(Ok(batcher)) = until_replaced(&mut raft_state, leader, link.batcher()).await
+        else {
+            return refuse_all(&batch, Refusal::NotReady);
+        };
+        let interrupted = refuse_all(&batch, Refusal::Interrupted);
+        let (trace, batcher) = (&trace, &batcher);
+        let relayed = join_all(batch.into_iter().map(|request| async move {
+            match trace.relay(batcher, request?).await {
+                Ok(answer) => answer,
+                Err(Failure::NotSent(_)) => Err(Refusal::NotReady),
+                Err(_) => Err(Refusal::Interrupted),
+            }
+        }));
+        let answers = until_replaced(&mut raft_state, leader, relayed).await;
+        answers.unwrap_or(interrupted)
+    }
+}
+
+impl Shared {
     fn why_unled(&self) -> Refusal {
         match *self.cluster.borrow() {
             Some(_) => Refusal::NotReady,

@@ -16,10 +16,10 @@ use super::protocol::{
 };
 use super::raft::Consensus;
 use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES};
-use crate::engine::{Dialer, RequestTrace, Via};
-use crate::rpc::serve::{AdmissionControl, Idle, answer_requests};
+use crate::engine::Dialer;
+use crate::rpc::serve::{AdmissionControl, Cost, Idle, answer_requests};
 use crate::rpc::{server_transport, welcome};
-use crate::service::{Answer, Refusal, Request};
+use crate::service::{Answer, Answers, Refusal, Request, sole_answer};
 use crate::transport::Stream;
 use crate::types::MemberId;
 
@@ -50,7 +50,16 @@ pub(super) async fn serve(
     let pending = AdmissionControl::new(MEMBER_REQUESTS).connection();
     let idle = Idle::new(LONGEST_WAIT);
     let (serve, most) = (rpc.serve(), MEMBER_REQUESTS);
-    answer_requests(transport, serve, |_| false, most, pending, idle, stopping).await;
+    answer_requests(
+        transport,
+        serve,
+        Cost::uniform,
+        most,
+        pending,
+        idle,
+        stopping,
+    )
+    .await;
 }
 
 /// Implements the service for one connection.
@@ -179,14 +188,15 @@ impl super::protocol::Consensus for MemberRpc {
         }
     }
 
-    async fn relay(self, _: Context, request: Request) -> Result<Answer, Refusal> {
+    async fn relay(self, context: Context, request: Request) -> Result<Answer, Refusal> {
+        sole_answer(self.relay_batch(context, vec![request]).await)
+    }
+
+    async fn relay_batch(self, _: Context, requests: Vec<Request>) -> Answers {
         // The caller has applied the access policy, which only a current member is trusted to do.
         if !self.quorum.0.lists(self.from) {
-            return Err(Refusal::NotReady);
+            return vec![Err(Refusal::NotReady); requests.len()];
         }
-        self.quorum
-            .requests()
-            .submit(Via::Peer, request, RequestTrace::default())
-            .await
+        self.quorum.requests().relayed(requests).await
     }
 }

@@ -67,21 +67,27 @@ impl PendingRequests {
             || admission.unanswered.load(Ordering::Relaxed) < admission.most
     }
 
-    /// Whether all requests are answered.
-    fn is_empty(&self) -> bool {
-        self.0.unanswered.load(Ordering::Relaxed) == 0
+    /// How many requests are unanswered.
+    pub(super) fn count(&self) -> usize {
+        self.0.unanswered.load(Ordering::Relaxed)
     }
 
-    /// Notes that a request has been read.
-    pub(super) fn add(&self) {
-        self.0.unanswered.fetch_add(1, Ordering::Relaxed);
-        self.0.admission.unanswered.fetch_add(1, Ordering::Relaxed);
+    /// Notes that requests have been read.
+    pub(super) fn add(&self, count: usize) {
+        self.0.unanswered.fetch_add(count, Ordering::Relaxed);
+        self.0
+            .admission
+            .unanswered
+            .fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Notes that a request has been answered.
-    pub(super) fn remove(&self) {
-        self.0.unanswered.fetch_sub(1, Ordering::Relaxed);
-        self.0.admission.unanswered.fetch_sub(1, Ordering::Relaxed);
+    /// Notes that requests have been answered.
+    pub(super) fn remove(&self, count: usize) {
+        self.0.unanswered.fetch_sub(count, Ordering::Relaxed);
+        self.0
+            .admission
+            .unanswered
+            .fetch_sub(count, Ordering::Relaxed);
     }
 }
 
@@ -124,9 +130,8 @@ impl<In, Out: Serialize> Sink<Out> for Gated<In, Out> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.pending.is_empty() {
-            self.transport.flush_at_once();
-        }
+        // The driver has answered all that it could before this task ran.
+        self.transport.flush_at_once();
         self.transport.poll_flush_unpin(cx)
     }
 
@@ -144,19 +149,19 @@ mod tests {
         let admission = AdmissionControl::new(5);
         let (greedy, modest) = (admission.connection(), admission.connection());
         while greedy.has_room() {
-            greedy.add();
+            greedy.add(1);
         }
         assert_eq!(admission.unanswered.load(Ordering::Relaxed), 10);
         for _ in 0..FEW {
             assert!(modest.has_room());
-            modest.add();
+            modest.add(1);
         }
         assert!(!modest.has_room());
 
-        modest.remove();
+        modest.remove(1);
         assert!(modest.has_room() && !greedy.has_room());
         drop(greedy);
-        modest.add();
+        modest.add(1);
         assert!(modest.has_room());
         drop(modest);
         assert_eq!(admission.unanswered.load(Ordering::Relaxed), 0);

@@ -24,7 +24,7 @@ impl Idle {
         }
     }
 
-    /// Resets the timer, because a message was read or a request was still in progress.
+    /// Resets the timer, because a request was in progress until now.
     pub(super) fn note(&mut self) {
         self.last_seen = Instant::now();
     }

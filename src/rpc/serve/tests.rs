@@ -7,12 +7,13 @@ use futures::future::join_all;
 use tarpc::client::{self, RpcError};
 use tarpc::context;
 use tokio::io::duplex;
+use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::sleep;
 
 use super::*;
 use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES};
-use crate::rpc::{client_transport, server_transport};
+use crate::rpc::{Failure, client_transport, server_transport};
 use crate::transport::Stream;
 
 #[tokio::test]
@@ -28,7 +29,7 @@ async fn a_handler_that_panics_returns_an_error_and_disturbs_no_other_call() {
         answer_requests(
             transport,
             handler,
-            |_| false,
+            Cost::uniform,
             10,
             pending,
             Idle::new(LONGEST_WAIT),
@@ -51,7 +52,7 @@ const IDLE: Duration = Duration::from_mins(10);
 /// A client whose handlers wait for the returned semaphore, except that of request 99, and a
 /// counter of the handlers that have started.
 fn gated(
-    is_large: IsLarge<u64>,
+    cost: fn(&u64) -> Cost,
     pending: PendingRequests,
 ) -> (client::Channel<u64, u64>, Arc<AtomicUsize>, Arc<Semaphore>) {
     let (near, far) = duplex(MAX_FRAME_BYTES);
@@ -71,10 +72,7 @@ fn gated(
         });
         let stopping = CancellationToken::new();
         let idle = Idle::new(IDLE);
-        answer_requests(
-            transport, handler, is_large, 1_000, pending, idle, &stopping,
-        )
-        .await;
+        answer_requests(transport, handler, cost, 1_000, pending, idle, &stopping).await;
     });
     let transport = client_transport(Stream::new(near), MAX_FRAME_BYTES);
     let client = client::new(client::Config::default(), transport).spawn();
@@ -91,16 +89,16 @@ fn call_all(
 
 #[tokio::test(start_paused = true)]
 async fn a_connection_that_may_not_read_still_writes_ready_answers() {
-    const IN_FLIGHT: usize = READY_ANSWERS + 16;
+    const IN_FLIGHT: usize = 80;
     let admission = AdmissionControl::new(IN_FLIGHT / 2);
-    let (client, begun, gate) = gated(|_| false, admission.connection());
+    let (client, begun, gate) = gated(Cost::uniform, admission.connection());
     let calls = call_all(&client, 0..90);
     while begun.load(Ordering::Relaxed) < IN_FLIGHT {
         yield_now().await;
     }
     // From now on other connections use up the whole limit.
     let others = admission.connection();
-    (0..IN_FLIGHT).for_each(|_| others.add());
+    others.add(IN_FLIGHT);
     gate.add_permits(1);
     let answers = calls.await.expect("it does not panic");
     assert!(answers.iter().all(Result::is_ok), "{answers:?}");
@@ -109,7 +107,16 @@ async fn a_connection_that_may_not_read_still_writes_ready_answers() {
 #[tokio::test(start_paused = true)]
 async fn large_requests_are_executed_one_at_a_time_and_delay_no_other_call() {
     let pending = AdmissionControl::new(1_000).connection();
-    let (client, begun, gate) = gated(|n| *n != 99, pending);
+    let (client, begun, gate) = gated(
+        |n| {
+            if *n == 99 {
+                Cost::Requests(1)
+            } else {
+                Cost::Large
+            }
+        },
+        pending,
+    );
     let large = call_all(&client, 0..20);
     let other = call_all(&client, 99..100).await.expect("no panic");
     assert_eq!(other.first().map(Result::is_ok), Some(true));
@@ -121,7 +128,7 @@ async fn large_requests_are_executed_one_at_a_time_and_delay_no_other_call() {
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_connection_is_closed() {
-    let (client, _, gate) = gated(|_| false, AdmissionControl::new(10).connection());
+    let (client, _, gate) = gated(Cost::uniform, AdmissionControl::new(10).connection());
     gate.add_permits(1);
     for n in 0..5 {
         let answer = client.call(context::current(), n).await;
@@ -135,7 +142,7 @@ async fn an_idle_connection_is_closed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_connection_that_waits_for_an_answer_is_not_closed() {
-    let (client, _, gate) = gated(|_| false, AdmissionControl::new(10).connection());
+    let (client, _, gate) = gated(Cost::uniform, AdmissionControl::new(10).connection());
     let mut patient = context::current();
     patient.deadline = std::time::Instant::now() + LONGEST_WAIT;
     let call = client.call(patient, 1);
@@ -147,4 +154,17 @@ async fn a_connection_that_waits_for_an_answer_is_not_closed() {
     sleep(IDLE * 3 / 4).await;
     let answer = client.call(context::current(), 2).await;
     assert_eq!(answer.ok(), Some(2), "the answer resets the timer");
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_request_of_a_batch_counts_against_the_limit_of_its_connection() {
+    let pending = AdmissionControl::new(10_000).connection();
+    let (client, begun, gate) = gated(|_| Cost::Requests(500), pending);
+    let batches = call_all(&client, 0..2);
+    let refused = call_all(&client, 2..3).await.expect("no panic").remove(0);
+    assert_eq!(refused.map_err(Failure::from), Err(Failure::Throttled));
+    assert_eq!(begun.load(Ordering::Relaxed), 2);
+    gate.add_permits(1);
+    assert!(batches.await.expect("no panic").iter().all(Result::is_ok));
+    assert_eq!(client.call(context::current(), 3).await.ok(), Some(3));
 }

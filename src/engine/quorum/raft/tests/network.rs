@@ -32,7 +32,7 @@ use crate::engine::quorum::protocol::{
     Transferred, Unanswered,
 };
 use crate::engine::quorum::raft::RaftState;
-use crate::rpc::serve::{AdmissionControl, Idle, answer_requests};
+use crate::rpc::serve::{AdmissionControl, Cost, Idle, answer_requests};
 use crate::rpc::{greet, server_transport, welcome};
 use crate::service::{Answer, Refusal, Request};
 use crate::transport::{Addr, BoxFuture, Listener, MemoryNetwork, Network, Stream};
@@ -151,6 +151,10 @@ impl Consensus for Recorder {
         })
     }
 
+    async fn relay_batch(self, _: Context, _: Vec<Request>) -> crate::service::Answers {
+        unreachable!("nothing is relayed")
+    }
+
     async fn relay(self, _: Context, _: Request) -> Result<Answer, Refusal> {
         Err(Refusal::NotReady)
     }
@@ -173,7 +177,7 @@ async fn serve(mut stream: Stream, recorder: Recorder) {
     answer_requests(
         transport,
         serve,
-        |_| false,
+        Cost::uniform,
         usize::MAX,
         pending,
         idle,

@@ -1,0 +1,158 @@
+use futures::SinkExt as _;
+use futures::future::join_all;
+use tarpc::{ClientMessage, Response};
+use tokio::io::duplex;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use super::*;
+use crate::config::MAX_FRAME_BYTES;
+use crate::rpc::{ServerTransport, server_transport};
+use crate::service::{Answers, Kind as _, LockServiceRequest, LockServiceResponse, exchanges};
+use crate::types::LockName;
+
+struct Link {
+    client: Batcher<LockServiceRequest>,
+    server: ServerTransport<LockServiceRequest, LockServiceResponse>,
+}
+
+impl Link {
+    fn new(version: u16) -> Self {
+        let (near, far) = duplex(MAX_FRAME_BYTES);
+        let (client, running) = Batcher::over(Stream::new(near), version, 1_024);
+        tokio::spawn(running);
+        let server = server_transport(Stream::new(far), MAX_REQUEST_BYTES);
+        Self { client, server }
+    }
+
+    fn ask(&self, request: Request) -> JoinHandle<Reply> {
+        let client = self.client.clone();
+        tokio::spawn(async move { client.ask(request, unhurried).await })
+    }
+
+    async fn message(&mut self) -> (u64, LockServiceRequest) {
+        match self.server.next().await {
+            Some(Ok(ClientMessage::Request(request))) => (request.id, request.message),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    async fn batch(&mut self) -> (u64, Vec<Request>) {
+        match self.message().await {
+            (id, LockServiceRequest::Batch { requests }) => (id, requests),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    async fn answer(&mut self, request_id: u64, answers: Answers) {
+        let message = Ok(LockServiceResponse::Batch(answers));
+        let response = Response {
+            request_id,
+            message,
+        };
+        self.server.send(response).await.expect("it is read");
+    }
+}
+
+fn lock(name: &str) -> Request {
+    let all = exchanges(&name.parse().expect("a name"));
+    let mut requests = all.into_iter().map(|(request, _)| request);
+    requests
+        .find(|it| matches!(it, Request::Call { .. }))
+        .expect("a call")
+}
+
+const LOCKED: Result<Answer, Refusal> = Ok(Answer::Call(true));
+
+#[tokio::test]
+async fn small_requests_share_a_batch_that_no_other_request_delays() {
+    let mut link = Link::new(BATCHES_SINCE);
+    let all = exchanges(&"x".parse().expect("a name")).into_iter();
+    let (small, others): (Vec<_>, Vec<_>) = all.partition(|(it, _)| it.class() == Class::Small);
+    let _unanswered: Vec<_> = others.iter().map(|(it, _)| link.ask(it.clone())).collect();
+    let (requests, answers): (Vec<_>, Vec<_>) = small.into_iter().unzip();
+    let calls: Vec<_> = requests.iter().map(|it| link.ask(it.clone())).collect();
+    for _ in others {
+        link.message().await;
+    }
+    let (id, batch) = link.batch().await;
+    assert_eq!(batch, requests);
+    link.answer(id, answers.iter().cloned().map(Ok).collect())
+        .await;
+    // As a server does that stops.
+    drop(link.server);
+    for (call, answer) in calls.into_iter().zip(answers) {
+        assert_eq!(call.await.expect("no panic"), Ok(Ok(answer)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lone_request_waits_neither_for_company_nor_for_an_earlier_one() {
+    let mut link = Link::new(BATCHES_SINCE);
+    let begun = Instant::now();
+    for name in ["a", "b"] {
+        link.ask(lock(name));
+        assert_eq!(link.batch().await.1, [lock(name)]);
+    }
+    assert_eq!(Instant::now(), begun);
+}
+
+#[tokio::test]
+async fn batches_fit_the_limits_of_a_server() {
+    for (bytes, length) in [(1, MAX_BATCH_REQUESTS), (LockName::MAX_BYTES, 3)] {
+        let mut link = Link::new(BATCHES_SINCE);
+        let (client, request) = (link.client.clone(), lock(&"x".repeat(bytes)));
+        let mut calls: Vec<_> = (0..=length)
+            .map(|_| client.ask(request.clone(), unhurried).boxed())
+            .collect();
+        assert!(calls.iter_mut().all(|call| call.now_or_never().is_none()));
+        assert_eq!(link.batch().await.1.len(), length);
+        assert_eq!(link.batch().await.1.len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn a_caller_that_gives_up_affects_no_other() {
+    let mut link = Link::new(BATCHES_SINCE);
+    assert_eq!(
+        link.client.ask(lock("queued"), unhurried).now_or_never(),
+        None
+    );
+    let (gone, stays) = (link.ask(lock("gone")), link.ask(lock("stays")));
+    let (id, batch) = link.batch().await;
+    assert_eq!(batch, [lock("gone"), lock("stays")]);
+    gone.abort();
+    assert!(gone.await.is_err());
+    link.answer(id, vec![Err(Refusal::NotReady), LOCKED]).await;
+    assert_eq!(stays.await.expect("no panic"), Ok(LOCKED));
+
+    let last = link.ask(lock("last"));
+    link.batch().await;
+    last.abort();
+    let next = link.server.next().await;
+    assert!(
+        matches!(next, Some(Ok(ClientMessage::Cancel { .. }))),
+        "{next:?}"
+    );
+}
+
+#[tokio::test]
+async fn answers_of_the_wrong_number_or_type_are_failures() {
+    for answers in [vec![LOCKED], vec![LOCKED; 3], vec![Ok(Answer::Done); 2]] {
+        let mut link = Link::new(BATCHES_SINCE);
+        let calls = [link.ask(lock("a")), link.ask(lock("b"))];
+        let (id, _) = link.batch().await;
+        link.answer(id, answers).await;
+        for reply in join_all(calls).await {
+            assert_eq!(reply.expect("no panic"), Err(Failure::Disconnected));
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_older_server_gets_no_batch() {
+    let mut link = Link::new(BATCHES_SINCE - 1);
+    for _call in [link.ask(lock("a")), link.ask(lock("b"))] {
+        assert_eq!(link.message().await.1.kind(), "Lock");
+    }
+}
