@@ -159,8 +159,8 @@ mod throttle;
 #[doc(no_inline)]
 pub use clerk::{
     AcquireError, AllRequest, BreakOutcome, CallError, Clerk, ClerkBuilder, ConnectError, Error,
-    GuardState, GuardWatcher, InspectError, LockGuard, LockGuards, LockRequest, LossReason,
-    ReleaseError, TryAcquired, Unavailable, Watch, WithLockError,
+    GuardState, GuardWatcher, InspectError, IntoLockName, LockGuard, LockGuards, LockRequest,
+    LossReason, ReleaseError, TryAcquired, Unavailable, Watch, WithLockError,
 };
 // Inspected locks.
 #[doc(no_inline)]

@@ -102,6 +102,15 @@ use try_from_strings;
 
 try_from_strings!(LockName, NameError);
 
+/// For the items of a `&[&str]`.
+impl TryFrom<&&str> for LockName {
+    type Error = NameError;
+
+    fn try_from(name: &&str) -> Result<Self, NameError> {
+        Self::new(*name)
+    }
+}
+
 impl From<&Self> for LockName {
     fn from(name: &Self) -> Self {
         name.clone()
@@ -272,6 +281,15 @@ number! {
     /// the number of servers, identifies the primary that granted it. After the partition has
     /// healed, new tokens are higher than those of both sides.
     Token, serde(deserialize_with = "countable")
+}
+
+/// For a signed column of a database. Every token that a server grants fits.
+impl TryFrom<Token> for i64 {
+    type Error = std::num::TryFromIntError;
+
+    fn try_from(token: Token) -> Result<Self, Self::Error> {
+        token.0.try_into()
+    }
 }
 
 impl Token {

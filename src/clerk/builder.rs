@@ -1,7 +1,9 @@
 //! Creates a clerk.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{env, process};
 
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -87,7 +89,7 @@ impl ClerkBuilder {
             hedge_delay: HEDGE_DELAY,
             discovers: true,
             lease: LEASE,
-            name: None,
+            name: Some(process_name()),
             inside: None,
             network: Arc::new(SystemNetwork::default()),
             #[cfg(feature = "tls")]
@@ -136,7 +138,8 @@ impl ClerkBuilder {
     }
 
     /// Names the clerk for people who ask who holds a lock or waits for it, for example
-    /// "deploy@web-3, pid 4711". At most 256 bytes, any characters. Default, and if empty: no name.
+    /// "deploy@web-3, pid 4711". At most 256 bytes, any characters. If empty: no name. Default:
+    /// `program@host, pid 4711`.
     ///
     /// The servers keep it with the clerk's session. It identifies nothing: clerks may share a
     /// name.
@@ -256,4 +259,15 @@ impl ClerkBuilder {
             sessions: Arc::default(),
         })
     }
+}
+
+/// The name of a clerk that was given none.
+fn process_name() -> Arc<str> {
+    let path = PathBuf::from(env::args_os().next().unwrap_or_default());
+    let program = path.file_name().unwrap_or_default().to_string_lossy();
+    let system = rustix::system::uname();
+    let host = system.nodename().to_string_lossy();
+    let most = SessionName::MAX_BYTES / 3;
+    let [program, host] = [&program, &host].map(|it| &it[..it.floor_char_boundary(most)]);
+    format!("{program}@{host}, pid {}", process::id()).into()
 }

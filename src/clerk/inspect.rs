@@ -113,6 +113,9 @@ impl Clerk {
         let deadline = Instant::now() + after;
         let session = self.shared.session(deadline).await.map_err(failed)?;
         session.ok_or(InspectError::Closed)?;
+        if let Request::Show { name } = request {
+            self.sessions.released(name).await.map_err(failed)?;
+        }
         let asked = self.shared.servers.ask(request, Instant::now(), deadline);
         asked.await.map_err(failed)
     }

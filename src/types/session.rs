@@ -82,6 +82,13 @@ impl AsRef<str> for SessionName {
     }
 }
 
+/// Escapes unprintable characters, because another client chose the name.
+impl fmt::Display for SessionName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0.escape_debug().to_string())
+    }
+}
+
 impl fmt::Debug for SessionName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.0, f)

@@ -67,7 +67,11 @@ fn a_failover_of_a_cluster_costs_a_holder_little() {
 
 #[test]
 fn a_holder_with_one_address_also_dials_the_other_members() {
-    let limit = Cost { dials: 4, messages: 22, ..NEARBY };
+    let limit = Cost {
+        dials: 4,
+        messages: 22,
+        ..NEARBY
+    };
     fails_over(Engine::Cluster { round_trip_ms: 0 }, 1, limit);
 }
 

@@ -11,6 +11,7 @@ mod context;
 mod distance;
 mod fault_scheduler;
 mod faulty_reference;
+mod fleet;
 mod http;
 mod liveness;
 mod lock_model;

@@ -214,3 +214,27 @@ async fn a_session_that_is_opened_while_the_clerk_is_closed_is_not_kept() {
     assert_eq!(closed_sessions(&pair.a), [1, 101]);
     assert_eq!(pair.a.count(Kind::Acquire), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_unnamed_clerk_is_named_after_its_process() {
+    let pair = Pair::up().await;
+    let clerk = pair.builder().connect_lazily().expect("valid options");
+    let _guard = clerk.acquire("x").await.expect("granted");
+    let Request::OpenSession { terms, .. } = pair.a.asked().remove(0) else {
+        panic!("no session");
+    };
+    let name = terms
+        .and_then(|it| it.name.clone())
+        .expect("a name")
+        .as_str()
+        .to_owned();
+    let host = rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned();
+    let end = format!("@{host}, pid {}", std::process::id());
+    assert!(
+        name.starts_with("lockservice") && name.ends_with(&end),
+        "{name}"
+    );
+}
