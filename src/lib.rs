@@ -177,7 +177,9 @@ pub use fencing::{FileGate, MemoryGate};
 pub use transport::{Addr, AddrError, MemoryNetwork, Network, Servers, SystemNetwork};
 // Identifiers.
 #[doc(no_inline)]
-pub use types::{LockName, NameError, ServerId, SessionId, SessionName, Token};
+pub use types::{
+    LockName, LockValue, NameError, ServerId, SessionId, SessionName, Token, ValueError,
+};
 // The service between clients and servers.
 #[cfg(all(feature = "server", feature = "internals"))]
 #[doc(hidden)]

@@ -6,6 +6,8 @@
 
 mod access;
 mod batch;
+mod claim;
+mod detailed;
 mod dispatch;
 mod extensible;
 mod limits;
@@ -23,8 +25,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::types::{
-    ClientAddress, ClientId, LockName, LockPatterns, NameError, Retention, Seq, SessionId, Token,
-    View,
+    ClientAddress, ClientId, LockName, LockPatterns, LockValue, NameError, Retention, Seq,
+    SessionId, Token, View,
 };
 
 pub use self::access::{AccessStatus, Denial, Right};
@@ -32,6 +34,8 @@ pub use self::access::{AccessStatus, Denial, Right};
 pub(crate) use self::batch::relays;
 pub use self::batch::{Answers, Envelope, MAX_BATCH_REQUESTS};
 pub(crate) use self::batch::{BATCHES_SINCE, Class, Fits, sole_answer};
+pub use self::claim::Claim;
+pub use self::detailed::{Claims, Detailed};
 #[cfg(test)]
 pub(crate) use self::dispatch::tests::exchanges;
 pub use self::dispatch::{Dispatch, RequestHandler};
@@ -47,9 +51,9 @@ pub use self::quota::Quota;
 pub use self::session::{Opened, SessionTerms};
 pub use self::status::{MemberStatus, ServerStatus};
 pub use self::timing::{MemberTiming, PeerTiming};
-pub use self::versions::Versions;
 #[cfg(test)]
 pub(crate) use self::versions::formats;
+pub use self::versions::{Outdated, PeerVersion, Versions};
 
 /// The service for clients. Any server answers, because a backup relays to its primary.
 ///
@@ -131,7 +135,7 @@ pub trait LockService {
     /// Executes requests in their order, and answers them together. A batch is no transaction: each
     /// request is authorized, counted and refused by itself. A request that the server may hold, or
     /// whose answer may be large, must be alone in its batch.
-    async fn batch(requests: Vec<Request>) -> Answers;
+    async fn batch(requests: Vec<Request>) -> Detailed<Answers>;
 }
 
 /// A request or a response that names its method.
@@ -306,13 +310,61 @@ pub enum Request {
         /// The name of the lock.
         name: LockName,
     },
+    /// `Acquire` with a weight or a value.
+    AcquireWith {
+        /// The id of the call.
+        id: CallId,
+        /// The name of the lock.
+        name: LockName,
+        /// The mode, and whether to wait.
+        options: AcquireOptions,
+        /// The weight and the value.
+        claim: Arc<Claim>,
+    },
+    /// Replaces the value of a lock that the session holds: true if it does. The token stays.
+    SetValue {
+        /// The id of the call.
+        id: CallId,
+        /// The call that acquired.
+        acquired: Seq,
+        /// The new value.
+        value: LockValue,
+    },
+    /// `Show` by a method whose answer has no weights and values. They must not crowd out entries
+    /// then, because the client could not tell that some are missing.
+    ShowReleased {
+        /// The name of the lock.
+        name: LockName,
+    },
 }
 
 impl Request {
+    /// What the request means if it has arrived outside a batch.
+    pub(crate) fn unbatched(self) -> Self {
+        match self {
+            Self::Show { name } => Self::ShowReleased { name },
+            request => request,
+        }
+    }
+
+    /// Returns the request that acquires a lock, in the oldest form that can express `claim`.
+    #[must_use]
+    pub fn acquire(id: CallId, name: LockName, options: AcquireOptions, claim: Claim) -> Self {
+        if claim.is_default() {
+            return Self::Acquire { id, name, options };
+        }
+        Self::AcquireWith {
+            id,
+            name,
+            options,
+            claim: claim.into(),
+        }
+    }
+
     /// The oldest version of the protocol that has it.
-    #[cfg(feature = "server")]
     pub(crate) const fn since(&self) -> u16 {
         match self {
+            Self::AcquireWith { .. } | Self::SetValue { .. } => 13,
             Self::FindEntry { .. } => 12,
             _ => Versions::OURS.oldest,
         }
@@ -323,6 +375,8 @@ impl Request {
         match self {
             Self::Call { id, .. }
             | Self::Acquire { id, .. }
+            | Self::AcquireWith { id, .. }
+            | Self::SetValue { id, .. }
             | Self::Release { id, .. }
             | Self::Retain { id, .. }
             | Self::Break { id, .. } => Some(&mut id.client),
@@ -332,7 +386,7 @@ impl Request {
             | Self::FindEntry { client, .. }
             | Self::KeepAlive { client, .. }
             | Self::CloseSession { client, .. } => Some(client),
-            Self::Show { .. } | Self::List { .. } => None,
+            Self::Show { .. } | Self::ShowReleased { .. } | Self::List { .. } => None,
         }
     }
 }
@@ -342,10 +396,10 @@ impl Request {
 pub enum Answer {
     /// To `OpenSession`.
     Opened(Opened),
-    /// To `Call`: whether it locked or unlocked. To `Release`, `Retain` and `Break`: whether the
-    /// lock was held.
+    /// To `Call`: whether it locked or unlocked. To `Release`, `Retain`, `SetValue` and `Break`:
+    /// whether the lock was held.
     Call(bool),
-    /// To `Acquire`.
+    /// To `Acquire` and `AcquireWith`.
     Acquired(Acquired),
     /// To `Poll`.
     Notifications(Box<InView<Notifications>>),
@@ -404,6 +458,17 @@ pub enum Refusal {
     /// The access policy of the server denies the request. This attempt was not executed.
     #[error(transparent)]
     Denied(#[from] Denial),
+    /// A server does not support the request. This attempt was not executed.
+    #[error(transparent)]
+    Outdated(#[from] Outdated),
+    /// The request takes more permits than its mode has. Nothing was changed.
+    #[error("the weight must not exceed the number of permits, {permits}, but is {weight}")]
+    Overweight {
+        /// The weight of the request.
+        weight: u32,
+        /// The permits of its mode; 1 for an exclusive lock.
+        permits: u32,
+    },
 }
 
 impl Refusal {

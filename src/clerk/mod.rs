@@ -69,8 +69,8 @@ pub use self::watch::Watch;
 pub use crate::rpc::{DialError, Rejection};
 #[doc(inline)]
 pub use crate::service::{
-    AccessStatus, Denial, DifferentLimits, LimitUsage, MemberTiming, Obstacle, PeerTiming, Refusal,
-    Resource, Right, RoleName, ServerStatus, StateLimits, Versions,
+    AccessStatus, Denial, DifferentLimits, LimitUsage, MemberTiming, Obstacle, Outdated,
+    PeerTiming, Refusal, Resource, Right, RoleName, ServerStatus, StateLimits, Versions,
 };
 
 use self::session::CurrentSession;

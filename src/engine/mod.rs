@@ -229,6 +229,7 @@ impl Engine {
     pub(crate) async fn admit(
         &self,
         purpose: Purpose,
+        version: u16,
         dialer: Dialer,
     ) -> Result<Admitted, Rejection> {
         let rejection = match self {
@@ -237,7 +238,7 @@ impl Engine {
                 Purpose::Peer { .. } if !dialer.speaks_for([pair.peer_address()]) => {
                     Some(Rejection::NotThatServer)
                 }
-                _ => pair.refuse(&purpose),
+                _ => pair.refuse(&purpose, version),
             },
             #[cfg(feature = "quorum")]
             Self::Quorum(quorum) => quorum.refuse(purpose, &dialer).boxed().await,

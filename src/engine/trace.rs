@@ -10,7 +10,7 @@ use tracing::Span;
 use tracing::instrument::Instrument as _;
 
 use crate::rpc::{Batcher, Failure, unhurried};
-use crate::service::{Answer, Envelope, Refusal, Request};
+use crate::service::{Answer, Envelope, Outdated, Refusal, Request};
 
 /// The trace that a request is part of, and where its time goes. Empty if nobody wants to know.
 /// Cheap to clone.
@@ -65,11 +65,12 @@ impl RequestTrace {
     pub(super) async fn relay<E: Envelope>(
         &self,
         to: &Batcher<E>,
+        server: Outdated,
         request: Request,
     ) -> Result<Result<Answer, Refusal>, Failure> {
         // That server would close the connection, which also carries the requests of others.
         if request.since() > to.version() {
-            return Ok(Err(Refusal::NotReady));
+            return Ok(Err(server.into()));
         }
         if let Some(followed) = &self.0 {
             self.taken();

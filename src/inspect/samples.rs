@@ -17,6 +17,8 @@ fn entry(session: u64, mode: LockMode, token: Option<u64>) -> QueueEntryInfo {
         inside: Vec::new(),
         retained_for: None,
         is_left: false,
+        weight: 1,
+        value: None,
     }
 }
 

@@ -5,8 +5,12 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::footprint;
-use crate::service::{AcquireOptions, Acquired, CallId, Refusal, Resource, SessionTerms, Verb};
-use crate::types::{ClientId, LockName, Retention, Seq, SessionId, Token, UnixTime};
+use crate::service::{
+    AcquireOptions, Acquired, CallId, Claim, Refusal, Resource, SessionTerms, Verb,
+};
+use crate::types::{
+    ClientId, LockName, LockValue, OpNumber, Retention, Seq, SessionId, Token, UnixTime,
+};
 
 /// A change of a [`Machine`](super::Machine). Commands are replicated in one total order.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -92,9 +96,47 @@ pub enum Command {
         /// The remaining time.
         left: Retention,
     },
+    /// `Acquire` with a weight or a value.
+    AcquireWith {
+        /// The id of the call.
+        id: CallId,
+        /// The name of the lock.
+        name: LockName,
+        /// The mode, and whether to wait.
+        options: AcquireOptions,
+        /// The weight and the value. The leader has [checked](Claim::check) it.
+        claim: Arc<Claim>,
+    },
+    /// Replaces the value of a held lock.
+    SetValue {
+        /// The id of the call.
+        id: CallId,
+        /// The call that acquired.
+        acquired: Seq,
+        /// The new value.
+        value: LockValue,
+    },
 }
 
 impl Command {
+    /// The protocol version that a server needs to apply it; `None` if every release can.
+    #[must_use]
+    pub const fn required_version(&self) -> Option<u16> {
+        match self {
+            Self::AcquireWith { .. } | Self::SetValue { .. } => Some(13),
+            Self::OpenSession { .. }
+            | Self::Call { .. }
+            | Self::Acquire { .. }
+            | Self::Release { .. }
+            | Self::Break { .. }
+            | Self::CloseSession { .. }
+            | Self::Expire { .. }
+            | Self::Clock { .. }
+            | Self::Retain { .. }
+            | Self::Elapse { .. } => None,
+        }
+    }
+
     /// An upper estimate of the memory that the queued command takes, in bytes. It counts twice the
     /// size of an entry, because a queue may reserve twice what it uses.
     pub(crate) fn queued_bytes(&self) -> u64 {
@@ -103,6 +145,11 @@ impl Command {
             Self::Call { name, .. } | Self::Acquire { name, .. } | Self::Break { name, .. } => {
                 ENTRY + footprint::of_name(name)
             }
+            Self::AcquireWith { name, claim, .. } => {
+                let value = claim.value.as_ref().map_or(0, footprint::of_value);
+                ENTRY + footprint::of_name(name) + 2 * size_of::<Claim>() as u64 + value
+            }
+            Self::SetValue { value, .. } => ENTRY + footprint::of_value(value),
             Self::OpenSession { terms, .. } => {
                 let text = terms.as_ref().map_or(0, |terms| terms.text_bytes());
                 ENTRY + text as u64 * 2
@@ -124,6 +171,10 @@ impl Command {
             Self::Call { name, .. } | Self::Acquire { name, .. } | Self::Break { name, .. } => {
                 NUMBERS + name.as_str().len()
             }
+            Self::AcquireWith { name, claim, .. } => {
+                NUMBERS + name.as_str().len() + claim.max_encoded_bytes()
+            }
+            Self::SetValue { value, .. } => NUMBERS + value.len(),
             Self::OpenSession { terms, .. } => {
                 NUMBERS + terms.as_ref().map_or(0, |terms| terms.text_bytes())
             }
@@ -142,10 +193,10 @@ impl Command {
 pub enum Outcome {
     /// Of `OpenSession`: the new session, which calls must name.
     Opened(SessionId),
-    /// Of `Call`: whether it locked or unlocked. Of `Release`, `Retain` and `Break`: whether the
-    /// lock was held.
+    /// Of `Call`: whether it locked or unlocked. Of `Release`, `Retain`, `SetValue` and `Break`:
+    /// whether the lock was held.
     Call(bool),
-    /// Of `Acquire`.
+    /// Of `Acquire` and `AcquireWith`.
     Acquired(Acquired),
     /// Of `CloseSession` and `Expire`: whether the session was open. Of `Elapse`: whether the lock
     /// was retained.
@@ -154,6 +205,18 @@ pub enum Outcome {
     Noted,
     /// Of a call: it was not executed.
     Refused(CallRefusal),
+}
+
+/// The part of a lock that a command has changed. A queue entry is named by its ticket, the op
+/// number of the command that made it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Touched {
+    /// It was locked or unlocked as an unowned lock.
+    Unowned,
+    /// An entry that holds the lock before or after the change.
+    Holder(OpNumber),
+    /// An entry that has joined or left the queue.
+    Waiter(OpNumber),
 }
 
 /// Why a call was not executed.

@@ -9,12 +9,12 @@
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::owned::{QueueEntry, RetainedLock, Ticket};
+use super::owned::{AcquireRequest, QueueEntry, RetainedLock, Ticket};
 use super::session::SessionInfo;
 use crate::service::{LockMode, Revision, SessionTerms};
 use crate::types::{
-    ClientAddress, ClusterId, Digest, IdentityHash, Lease, LockName, OpNumber, Seq, SessionId,
-    SessionName, Token, UnixTime,
+    ClientAddress, ClusterId, Digest, IdentityHash, Lease, LockName, LockValue, OpNumber, Seq,
+    SessionId, SessionName, Token, UnixTime,
 };
 
 /// The kinds of entries. Each has its own seed, so that equal bytes of two kinds do not cancel out.
@@ -32,6 +32,8 @@ enum Kind {
     Retained = 10,
     Cluster = 11,
     UnownedOf = 12,
+    Value = 13,
+    Version = 14,
 }
 
 /// The hash of one entry.
@@ -176,7 +178,7 @@ pub(super) fn of_queue_entry(lock: EntryHash, ticket: Ticket, entry: &QueueEntry
         contended,
         since,
     ];
-    let mut bytes = [0; 65];
+    let mut bytes = [0; 69];
     for (at, number) in numbers.iter().enumerate() {
         bytes[8 * at..][..8].copy_from_slice(&number.to_le_bytes());
     }
@@ -188,8 +190,23 @@ pub(super) fn of_queue_entry(lock: EntryHash, ticket: Ticket, entry: &QueueEntry
     bytes[56] = mode;
     bytes[57..61].copy_from_slice(&permits.to_le_bytes());
     let identity = entry.request.identity.map(IdentityHash::to_le_bytes);
-    bytes[61..].copy_from_slice(&identity.unwrap_or_default());
-    EntryHash::new(Kind::QueueEntry, &bytes)
+    bytes[61..65].copy_from_slice(&identity.unwrap_or_default());
+    let weight = entry.request.weight.get();
+    bytes[65..].copy_from_slice(&weight.to_le_bytes());
+    // Releases without weights must compute the same hash.
+    let length = if weight == 1 { 65 } else { 69 };
+    EntryHash::new(Kind::QueueEntry, &bytes[..length])
+}
+
+pub(super) fn of_value(request: &AcquireRequest, value: &LockValue) -> EntryHash {
+    let (session, seq) = (request.session.0.to_le_bytes(), request.seq.0.to_le_bytes());
+    EntryHash::new(Kind::Value, &[&session, &seq, value.as_bytes()].concat())
+}
+
+/// Hashes the version that a state requires. Without one, the digest is that of older releases.
+pub(super) fn of_version(required: Option<u16>) -> Sum {
+    let hash = |version: u16| EntryHash::new(Kind::Version, &version.to_le_bytes()).into();
+    required.map(hash).unwrap_or_default()
 }
 
 pub(super) fn of_outcome(number: SessionId, seq: Seq, outcome: bool) -> EntryHash {

@@ -4,7 +4,7 @@
 //! below the real size, by the measurements in `docs/performance.md` and the sizes of the entries.
 //! So a server refuses too early rather than too late.
 
-use crate::types::{IdentityHash, LockName};
+use crate::types::{IdentityHash, LockName, LockValue};
 
 /// A held lock without its name: an entry of 40 bytes in a table that may be a quarter empty, and
 /// its index, which may be more than half empty.
@@ -22,10 +22,20 @@ pub(crate) const SESSION_BYTES: u64 = 2 * 1024;
 /// that released it, and a primary's deadline.
 pub(crate) const RETAINED_BYTES: u64 = 800;
 
-/// The size of one stored copy of a name: counters, and up to a quarter more for the allocator.
-pub(crate) fn of_name(name: &LockName) -> u64 {
-    let bytes = name.as_str().len() as u64;
+/// The size of one stored copy of a text: counters, and up to a quarter more for the allocator.
+const fn of_text(text: &str) -> u64 {
+    let bytes = text.len() as u64;
     32 + bytes + bytes / 4
+}
+
+/// The size of one stored copy of a name.
+pub(crate) fn of_name(name: &LockName) -> u64 {
+    of_text(name.as_str())
+}
+
+/// The size of a value. Its table entry is as large as a lock's.
+pub(crate) fn of_value(value: &LockValue) -> u64 {
+    LOCK_BYTES + of_text(value)
 }
 
 /// What an unowned lock takes in addition, if it counts against the quota of an identity.

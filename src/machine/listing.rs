@@ -23,7 +23,20 @@ impl Machine {
     /// Returns the holders of the lock `name`, and its waiters.
     #[must_use]
     pub fn show(&self, name: &LockName) -> LockInfo {
+        Self::truncated(self.info(name, self.locks.entry(name), MAX_ENTRIES_SHOWN))
+    }
+
+    /// The same without weights and values, so that as many entries fit as in older releases.
+    #[must_use]
+    pub fn show_without_claims(&self, name: &LockName) -> LockInfo {
         let mut lock = self.info(name, self.locks.entry(name), MAX_ENTRIES_SHOWN);
+        for entry in &mut lock.entries {
+            (entry.weight, entry.value) = (1, None);
+        }
+        Self::truncated(lock)
+    }
+
+    fn truncated(mut lock: LockInfo) -> LockInfo {
         let mut room = MAX_SHOWN_BYTES;
         let fitting = lock.entries.iter().take_while(|entry| {
             let rest = room.checked_sub(entry.max_encoded_bytes());
@@ -89,7 +102,7 @@ impl Machine {
         self.entry_info(&self.locks.entry_at(name, ticket)?)
     }
 
-    fn entry_info(&self, entry: &QueueEntry) -> Option<QueueEntryInfo> {
+    pub(super) fn entry_info(&self, entry: &QueueEntry) -> Option<QueueEntryInfo> {
         let session = entry.request.session;
         let retained = entry.grant.and_then(|grant| self.retained.get(grant.token));
         let left_by = retained.and_then(|lock| lock.left_by.as_ref());
@@ -108,6 +121,8 @@ impl Machine {
             inside: terms.map_or_else(Vec::new, |terms| self.around(session, terms)),
             retained_for: retained.map(|lock| Retention::duration(lock.left)),
             is_left: left_by.is_some(),
+            weight: entry.request.weight.get(),
+            value: self.values.get(&entry.request).cloned(),
         })
     }
 
@@ -173,6 +188,8 @@ mod tests {
             inside: vec![SessionId(u64::MAX); MAX_NESTING],
             retained_for: Some(Duration::MAX),
             is_left: true,
+            weight: 1,
+            value: None,
         };
         let bytes = postcard::to_stdvec(&entry).expect("it encodes").len();
         let reckoned = entry.max_encoded_bytes();

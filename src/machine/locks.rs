@@ -5,7 +5,7 @@ use super::footprint;
 use super::owned::{AcquireRequest, Grant, Holder, Owned, QueueEntry, Ticket, Unowned};
 use super::shards::{self, Table, Walk};
 use super::usage::Usage;
-use crate::service::{LockMode, Revision};
+use crate::service::Revision;
 use crate::types::{IdentityHash, LockName, Token, UnixTime};
 #[cfg(test)]
 use crate::types::{Seq, SessionId};
@@ -133,11 +133,11 @@ impl Locks {
     }
 
     /// Whether a new request would be granted at once.
-    pub(super) fn admits(&self, name: &LockName, mode: LockMode) -> bool {
+    pub(super) fn admits(&self, name: &LockName, request: &AcquireRequest) -> bool {
         match self.entry(name) {
             None => true,
             Some(None) => false,
-            Some(Some(owned)) => owned.admits(mode),
+            Some(Some(owned)) => owned.admits(request),
         }
     }
 
@@ -195,7 +195,7 @@ impl Locks {
         name: &LockName,
         since: UnixTime,
         mut next_revision: impl FnMut() -> Revision,
-        mut notified: impl FnMut(AcquireRequest, Grant),
+        mut notified: impl FnMut(Ticket, AcquireRequest, Grant),
     ) {
         if self.waiters == 0 {
             return;
@@ -224,7 +224,7 @@ impl Locks {
         name: &LockName,
         ticket: Ticket,
         grant: Grant,
-        notified: &mut impl FnMut(AcquireRequest, Grant),
+        notified: &mut impl FnMut(Ticket, AcquireRequest, Grant),
     ) {
         let hash = digest::of_lock(name);
         let Some(before) = self.change(name, hash, |owned| owned.grant(ticket, grant)) else {
@@ -239,7 +239,7 @@ impl Locks {
             .remove(digest::of_queue_entry(hash, ticket, &before));
         self.sum.add(digest::of_queue_entry(hash, ticket, &after));
         self.waiters -= u64::from(before.grant.is_none());
-        notified(request, grant);
+        notified(ticket, request, grant);
     }
 
     /// Changes the entries of a lock; removes it if it is free, and shrinks it if it is unowned.

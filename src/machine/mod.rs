@@ -29,10 +29,11 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 mod usage;
+mod values;
 
 use std::fmt;
 
-use crate::service::{CallId, Revision, SessionTerms, Verb};
+use crate::service::{CallId, Claim, Revision, SessionTerms, Verb};
 use crate::types::{
     ClusterId, Digest, IdentityHash, LockName, OpNumber, Retention, ServerId, SessionId, Token,
     UnixTime,
@@ -41,8 +42,9 @@ use client_table::ClientTable;
 use locks::{Locks, Unlocked};
 use retained::Retained;
 use session_index::SessionIndex;
+use values::Values;
 
-pub use command::{CallRefusal, Command, Outcome};
+pub use command::{CallRefusal, Command, Outcome, Touched};
 #[cfg(test)]
 pub(crate) use locks::Queue;
 pub use session::{DuplicateLookup, SessionInfo};
@@ -65,6 +67,8 @@ pub struct Machine {
     clients: ClientTable,
     sessions: SessionIndex,
     retained: Retained,
+    values: Values,
+    required_version: Option<u16>,
 }
 
 impl Machine {
@@ -114,9 +118,15 @@ impl Machine {
         self.clock
     }
 
-    /// The digest of the whole state: cluster, op number, revision, clock, locks with their queue
-    /// entries and retentions, sessions with their outcomes. It is kept up to date, so its cost
-    /// does not depend on the size of the state.
+    /// The protocol version that a server needs to keep this state; `None` if every release can.
+    /// It is the highest that any applied command has required, so it never falls.
+    #[must_use]
+    pub const fn required_version(&self) -> Option<u16> {
+        self.required_version
+    }
+
+    /// The digest of the whole state. It is kept up to date, so its cost does not depend on the
+    /// size of the state.
     #[must_use]
     pub fn digest(&self) -> Digest {
         digest::combine(&[
@@ -127,6 +137,8 @@ impl Machine {
             self.locks.sum(),
             self.clients.sum(),
             self.retained.sum(),
+            self.values.sum(),
+            digest::of_version(self.required_version),
         ])
     }
 
@@ -145,12 +157,27 @@ impl Machine {
         &mut self,
         command: &Command,
         issuer: ServerId,
+        notified: impl FnMut(SessionId),
+    ) -> Outcome {
+        self.apply_and_report(command, issuer, notified, |_, _| {})
+    }
+
+    /// Executes a command as [`apply_and_notify`](Self::apply_and_notify) does, and calls `touched`
+    /// for each change of a lock, in order. That a lock has become contended, or that a retention
+    /// counts down, is not reported.
+    pub fn apply_and_report(
+        &mut self,
+        command: &Command,
+        issuer: ServerId,
         mut notified: impl FnMut(SessionId),
+        mut touched: impl FnMut(&LockName, Touched),
     ) -> Outcome {
         self.op = self.op.next();
+        self.required_version = self.required_version.max(command.required_version());
         let step = &mut Step {
             issuer,
             notify: &mut notified,
+            touch: &mut touched,
         };
         match command {
             Command::OpenSession { client, terms } => {
@@ -160,13 +187,26 @@ impl Machine {
                 Outcome::Opened(number)
             }
             Command::Call { id, verb, name } => self.call(id, *verb, name, step),
-            Command::Acquire { id, name, options } => self.acquire(id, name, *options, step),
+            Command::Acquire { id, name, options } => {
+                self.acquire(id, name, *options, &Claim::default(), step)
+            }
+            Command::AcquireWith {
+                id,
+                name,
+                options,
+                claim,
+            } => self.acquire(id, name, *options, claim, step),
+            Command::SetValue {
+                id,
+                acquired,
+                value,
+            } => self.set_value(id, *acquired, value, step),
             Command::Release { id, acquired } => self.release(id, *acquired, step),
             Command::Retain {
                 id,
                 acquired,
                 retention,
-            } => self.retain(id, *acquired, *retention),
+            } => self.retain(id, *acquired, *retention, step),
             Command::Break { id, name, token } => self.break_lock(id, name, *token, step),
             Command::CloseSession { client, session } => {
                 self.close(*session, |info| info.client.is_same(*client), step)
@@ -186,18 +226,21 @@ impl Machine {
         if let Some(known) = self.known(id) {
             return known;
         }
-        let outcome = match verb {
-            Verb::Lock => self.locks.lock(name, id.client.identity()),
+        let (outcome, is_awaited) = match verb {
+            Verb::Lock => (self.locks.lock(name, id.client.identity()), false),
             Verb::Unlock => match self.locks.unlock(name) {
                 Unlocked::Owned => return Outcome::Refused(CallRefusal::Owned),
-                Unlocked::WasFree => false,
-                Unlocked::Freed => true,
-                Unlocked::Awaited => {
-                    self.grant_and_notify(name, step);
-                    true
-                }
+                Unlocked::WasFree => (false, false),
+                Unlocked::Freed => (true, false),
+                Unlocked::Awaited => (true, true),
             },
         };
+        if outcome {
+            (step.touch)(name, Touched::Unowned);
+        }
+        if is_awaited {
+            self.grant_and_notify(name, step);
+        }
         self.clients.store_outcome(id, outcome);
         Outcome::Call(outcome)
     }
@@ -264,7 +307,8 @@ impl Machine {
     #[must_use]
     pub fn footprint(&self) -> u64 {
         let sessions = self.clients() * footprint::SESSION_BYTES + self.text_bytes() / 4 * 5;
-        self.locks.bytes() + sessions + self.retained() * footprint::RETAINED_BYTES
+        let locks = self.locks.bytes() + self.values.bytes();
+        locks + sessions + self.retained() * footprint::RETAINED_BYTES
     }
 
     /// The number of open sessions.
@@ -346,6 +390,8 @@ struct Step<'a> {
     issuer: ServerId,
     /// Called with each session that has new notifications.
     notify: &'a mut dyn FnMut(SessionId),
+    /// Called with each change of a lock.
+    touch: &'a mut dyn FnMut(&LockName, Touched),
 }
 
 impl fmt::Debug for Machine {

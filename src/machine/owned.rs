@@ -4,14 +4,16 @@
 //! every server and after every snapshot transfer. A new request waits behind the waiters, even if
 //! it could share the lock with the holders, so no waiter starves.
 //!
-//! A mode limits how many sessions hold the lock at once. The next waiter is granted the lock as
-//! soon as neither its own limit nor a holder's is exceeded. Several can be granted together.
+//! A mode limits the total weight of the holders. The next waiter is granted the lock as soon as
+//! neither its own limit nor a holder's is exceeded. Several can be granted together.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::command::Touched;
 use crate::service::{LockMode, Revision, SessionTerms};
 use crate::types::{
     ClientId, IdentityHash, LockName, OpNumber, Retention, Seq, SessionId, Token, UnixTime,
@@ -29,6 +31,13 @@ pub(super) struct AcquireRequest {
     pub(super) mode: LockMode,
     /// Whose quota it counts against.
     pub(super) identity: Option<IdentityHash>,
+    /// A chunk of a snapshot carries it separately.
+    #[serde(skip, default = "default_weight")]
+    pub(super) weight: NonZeroU32,
+}
+
+const fn default_weight() -> NonZeroU32 {
+    NonZeroU32::MIN
 }
 
 /// A grant of the lock.
@@ -52,6 +61,15 @@ impl Grant {
 pub(super) struct QueueEntry {
     pub(super) request: AcquireRequest,
     pub(super) grant: Option<Grant>,
+}
+
+impl QueueEntry {
+    pub(super) const fn touched(&self, ticket: Ticket) -> Touched {
+        match self.grant {
+            Some(_) => Touched::Holder(ticket),
+            None => Touched::Waiter(ticket),
+        }
+    }
 }
 
 /// A holder.
@@ -85,6 +103,8 @@ pub(super) struct Owned {
     pub(super) unowned: Option<Unowned>,
     /// The smallest limit of all holders, stored so that a grant need not search for it.
     most_holders: u32,
+    /// The total weight of the holders.
+    weight: u64,
     /// Ordered by ticket. Usually there is one.
     holders: Vec<Holder>,
     queue: BTreeMap<Ticket, AcquireRequest>,
@@ -95,6 +115,7 @@ impl Default for Owned {
         Self {
             unowned: None,
             most_holders: u32::MAX,
+            weight: 0,
             holders: Vec::new(),
             queue: BTreeMap::new(),
         }
@@ -115,13 +136,13 @@ impl Owned {
     }
 
     /// Whether a new request would be granted at once.
-    pub(super) fn admits(&self, mode: LockMode) -> bool {
-        self.queue.is_empty() && self.has_room_for(mode)
+    pub(super) fn admits(&self, request: &AcquireRequest) -> bool {
+        self.queue.is_empty() && self.has_room_for(request)
     }
 
-    fn has_room_for(&self, mode: LockMode) -> bool {
-        let most = self.most_holders.min(mode.most_holders());
-        self.unowned.is_none() && (self.holders.len() as u64) < u64::from(most)
+    fn has_room_for(&self, request: &AcquireRequest) -> bool {
+        let most = self.most_holders.min(request.mode.most_holders());
+        self.unowned.is_none() && self.weight + u64::from(request.weight.get()) <= u64::from(most)
     }
 
     pub(super) fn is_owned(&self) -> bool {
@@ -193,6 +214,7 @@ impl Owned {
                     grant,
                 };
                 self.holders.insert(at, holder);
+                self.weight += u64::from(request.weight.get());
                 self.most_holders = self.most_holders.min(request.mode.most_holders());
             }
             None => drop(self.queue.insert(ticket, entry.request)),
@@ -217,6 +239,7 @@ impl Owned {
     pub(super) fn remove(&mut self, ticket: Ticket) -> Option<QueueEntry> {
         if let Ok(at) = self.find(ticket) {
             let holder = self.holders.remove(at);
+            self.weight -= u64::from(holder.request.weight.get());
             if holder.request.mode.most_holders() == self.most_holders {
                 self.most_holders = self.smallest_limit();
             }
@@ -236,7 +259,7 @@ impl Owned {
     /// The first waiter, if it can be granted the lock.
     pub(super) fn next_in_turn(&self) -> Option<Ticket> {
         let (ticket, request) = self.queue.first_key_value()?;
-        self.has_room_for(request.mode).then_some(*ticket)
+        self.has_room_for(request).then_some(*ticket)
     }
 
     /// The new `most_holders` after a holder has left. The search is rarely long, because most

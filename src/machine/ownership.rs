@@ -4,16 +4,18 @@
 //! what another call has acquired since, and a repeated call finds its entry. Every command that
 //! may free a lock then grants it to the next waiters.
 
-use super::command::{CallRefusal, Command, Outcome};
-use super::owned::{AcquireRequest, Grant, Holder, Owner, QueueEntry, RetainedLock};
+use super::command::{CallRefusal, Command, Outcome, Touched};
+use super::owned::{AcquireRequest, Grant, Holder, Owner, QueueEntry, RetainedLock, Ticket};
 use super::session::SessionInfo;
 use super::session_index::EntryRef;
 use super::{DuplicateLookup, Machine, Step};
 use crate::service::{
-    AcquireOptions, Acquired, CallId, Change, FoundEntry, Holding, HoldingState, Holdings,
+    AcquireOptions, Acquired, CallId, Change, Claim, FoundEntry, Holding, HoldingState, Holdings,
     Notifications, Revision, SessionEntry, Verb,
 };
-use crate::types::{ClientId, LockName, OpNumber, Retention, Seq, ServerId, SessionId, Token};
+use crate::types::{
+    ClientId, LockName, LockValue, OpNumber, Retention, Seq, ServerId, SessionId, Token,
+};
 
 impl Machine {
     pub(super) fn acquire(
@@ -21,6 +23,7 @@ impl Machine {
         id: &CallId,
         name: &LockName,
         options: AcquireOptions,
+        claim: &Claim,
         step: &mut Step<'_>,
     ) -> Outcome {
         match self.clients.find_duplicate(id) {
@@ -31,22 +34,25 @@ impl Machine {
         if !self.is_session(id.session) {
             return Outcome::Refused(CallRefusal::NoLease);
         }
-        let is_admitted = self.locks.admits(name, options.mode);
-        let comes_in = is_admitted || options.waits;
-        self.clients.store_outcome(id, comes_in);
-        if !comes_in {
-            return Outcome::Acquired(Acquired::Held);
-        }
         let request = AcquireRequest {
             session: id.session,
             seq: id.seq,
             mode: options.mode,
             identity: id.client.identity(),
+            weight: claim.weight,
         };
+        let is_admitted = self.locks.admits(name, &request);
+        let comes_in = is_admitted || options.waits;
+        self.clients.store_outcome(id, comes_in);
+        if !comes_in {
+            return Outcome::Acquired(Acquired::Held);
+        }
         let grant = is_admitted.then(|| self.new_grant(step.issuer));
         let ticket = self.op;
-        self.locks
-            .insert(name, ticket, QueueEntry { request, grant });
+        let queue_entry = QueueEntry { request, grant };
+        self.locks.insert(name, ticket, queue_entry);
+        self.values.set(&request, claim.value.clone());
+        (step.touch)(name, queue_entry.touched(ticket));
         let entry = (name.clone(), ticket);
         self.sessions.insert(id.session, id.seq, entry, grant);
         let Some(Grant { token, .. }) = grant else {
@@ -73,7 +79,7 @@ impl Machine {
         let mut was_held = false;
         self.clients.forget_broken(id.session, acquired);
         if let Some(entry) = self.sessions.remove(id.session, acquired) {
-            was_held = self.leave(&entry, |machine| machine.owner(id.client, id.session));
+            was_held = self.leave(&entry, |machine| machine.owner(id.client, id.session), step);
             self.grant_and_notify(&entry.name, step);
         } else {
             // The call that acquires may still arrive. Its client has given it up, so it must not
@@ -90,19 +96,60 @@ impl Machine {
         Outcome::Call(was_held)
     }
 
-    /// Retains the lock that the call `acquired` holds, even if its session releases it or ends.
-    pub(super) fn retain(&mut self, id: &CallId, acquired: Seq, retention: Retention) -> Outcome {
+    /// The lock that a session holds by its call `acquired`.
+    fn held_by(&self, session: SessionId, acquired: Seq) -> Option<(LockName, Holder)> {
+        let EntryRef { name, ticket, .. } = self.sessions.find(session, acquired)?.clone();
+        let QueueEntry { request, grant } = self.locks.entry_at(&name, ticket)?;
+        let holder = Holder {
+            ticket,
+            request,
+            grant: grant?,
+        };
+        Some((name, holder))
+    }
+
+    /// The value of the lock that a session holds by its call `acquired`.
+    #[must_use]
+    pub fn value(&self, session: SessionId, acquired: Seq) -> Option<&LockValue> {
+        let (_, holder) = self.held_by(session, acquired)?;
+        self.values.get(&holder.request)
+    }
+
+    pub(super) fn set_value(
+        &mut self,
+        id: &CallId,
+        acquired: Seq,
+        value: &LockValue,
+        step: &mut Step<'_>,
+    ) -> Outcome {
         if let Some(known) = self.known(id) {
             return known;
         }
-        let entry = self.sessions.find(id.session, acquired).cloned();
-        let queue_entry = entry.as_ref();
-        let queue_entry = queue_entry.and_then(|it| self.locks.entry_at(&it.name, it.ticket));
-        let token = queue_entry
-            .and_then(|queue_entry| queue_entry.grant)
-            .map(|grant| grant.token);
-        if let (Some(EntryRef { name, ticket, .. }), Some(token)) = (entry, token) {
-            self.retained.remove(token);
+        let held = self.held_by(id.session, acquired);
+        if let Some((name, holder)) = &held {
+            self.values.set(&holder.request, Some(value.clone()));
+            (step.touch)(name, Touched::Holder(holder.ticket));
+        }
+        self.clients.store_outcome(id, held.is_some());
+        Outcome::Call(held.is_some())
+    }
+
+    /// Retains the lock that the call `acquired` holds, even if its session releases it or ends.
+    pub(super) fn retain(
+        &mut self,
+        id: &CallId,
+        acquired: Seq,
+        retention: Retention,
+        step: &mut Step<'_>,
+    ) -> Outcome {
+        if let Some(known) = self.known(id) {
+            return known;
+        }
+        let held = self.held_by(id.session, acquired);
+        let is_held = held.is_some();
+        if let Some((name, Holder { ticket, grant, .. })) = held {
+            (step.touch)(&name, Touched::Holder(ticket));
+            self.retained.remove(grant.token);
             if !retention.is_zero() {
                 let lock = RetainedLock {
                     name,
@@ -110,11 +157,11 @@ impl Machine {
                     left: retention,
                     left_by: None,
                 };
-                self.retained.insert(token, lock);
+                self.retained.insert(grant.token, lock);
             }
         }
-        self.clients.store_outcome(id, token.is_some());
-        Outcome::Call(token.is_some())
+        self.clients.store_outcome(id, is_held);
+        Outcome::Call(is_held)
     }
 
     /// Sets the remaining time of a retention.
@@ -122,11 +169,13 @@ impl Machine {
         let is_retained = self.retained.get(token).is_some();
         if !left.is_zero() {
             self.retained.count_down(token, left);
-        } else if let Some(lock) = self.retained.remove(token)
-            && lock.left_by.is_some()
-        {
-            self.locks.remove(&lock.name, lock.ticket);
-            self.grant_and_notify(&lock.name, step);
+        } else if let Some(lock) = self.retained.remove(token) {
+            if lock.left_by.is_some() {
+                self.remove_entry(&lock.name, lock.ticket, step);
+                self.grant_and_notify(&lock.name, step);
+            } else {
+                (step.touch)(&lock.name, Touched::Holder(lock.ticket));
+            }
         }
         Outcome::Dropped(is_retained)
     }
@@ -157,7 +206,7 @@ impl Machine {
                 (step.notify)(session);
             }
             self.retained.remove(token);
-            self.locks.remove(name, ticket);
+            self.remove_entry(name, ticket, step);
             self.grant_and_notify(name, step);
         }
         let was_held = holder.is_some();
@@ -166,17 +215,32 @@ impl Machine {
     }
 
     /// Removes a session's queue entry, unless it is retained. Returns whether the lock was held.
-    fn leave(&mut self, entry: &EntryRef, owner: impl FnOnce(&Self) -> Owner) -> bool {
+    fn leave(
+        &mut self,
+        entry: &EntryRef,
+        owner: impl FnOnce(&Self) -> Owner,
+        step: &mut Step<'_>,
+    ) -> bool {
         let EntryRef { name, ticket, .. } = entry;
         if self.retained.len() > 0
             && let Some(QueueEntry { grant, .. }) = self.locks.entry_at(name, *ticket)
             && let Some(Grant { token, .. }) = grant
             && self.retained.leave(token, owner(self))
         {
+            (step.touch)(name, Touched::Holder(*ticket));
             return true;
         }
-        let removed = self.locks.remove(name, *ticket);
-        removed.is_some_and(|queue_entry| queue_entry.grant.is_some())
+        self.remove_entry(name, *ticket, step)
+    }
+
+    /// Removes a queue entry with its value. Returns whether it held the lock.
+    fn remove_entry(&mut self, name: &LockName, ticket: Ticket, step: &mut Step<'_>) -> bool {
+        let Some(entry) = self.locks.remove(name, ticket) else {
+            return false;
+        };
+        self.values.set(&entry.request, None);
+        (step.touch)(name, entry.touched(ticket));
+        entry.grant.is_some()
     }
 
     fn owner(&self, client: ClientId, session: SessionId) -> Owner {
@@ -200,7 +264,7 @@ impl Machine {
         if closed {
             let entries = self.sessions.close(session);
             for entry in &entries {
-                self.leave(entry, |_| owner.clone());
+                self.leave(entry, |_| owner.clone(), step);
             }
             for EntryRef { name, .. } in &entries {
                 self.grant_and_notify(name, step);
@@ -216,9 +280,12 @@ impl Machine {
         let (op, revision, sessions) = (self.op, &mut self.revision, &mut self.sessions);
         let next_revision = || revision_after(revision, op, issuer);
         let locks = &mut self.locks;
-        locks.grant_waiters(name, self.clock, next_revision, |request, grant: Grant| {
+        locks.grant_waiters(name, self.clock, next_revision, |ticket, request, grant| {
             sessions.note(request.session, request.seq, grant);
             (step.notify)(request.session);
+            if grant.contended.is_none() {
+                (step.touch)(name, Touched::Holder(ticket));
+            }
         });
     }
 
@@ -227,13 +294,19 @@ impl Machine {
     #[must_use]
     pub fn may_grant(&self, command: &Command) -> bool {
         match command {
-            Command::Acquire { .. } | Command::Release { .. } | Command::Break { .. } => true,
+            Command::Acquire { .. }
+            | Command::AcquireWith { .. }
+            | Command::Release { .. }
+            | Command::Break { .. } => true,
             Command::Call { verb, .. } => *verb == Verb::Unlock && self.waiters() > 0,
             Command::CloseSession { session, .. } | Command::Expire { session, .. } => {
                 self.is_session(*session)
             }
             Command::Elapse { left, .. } => left.is_zero(),
-            Command::OpenSession { .. } | Command::Retain { .. } | Command::Clock { .. } => false,
+            Command::OpenSession { .. }
+            | Command::Retain { .. }
+            | Command::SetValue { .. }
+            | Command::Clock { .. } => false,
         }
     }
 
@@ -324,16 +397,14 @@ impl Machine {
         let SessionInfo { next_seq, .. } = self.session(session)?;
         let mut entries = self.sessions.entries_from(session, Seq(0));
         let entry = entries.find(|(_, entry)| entry.name == *name);
-        let entry = entry.and_then(|(acquired, entry)| {
-            let QueueEntry { request, grant } = self.locks.entry_at(name, entry.ticket)?;
-            Some(SessionEntry {
-                acquired,
+        let entry = entry.and_then(|(_, entry)| self.locks.entry_at(name, entry.ticket));
+        Some(FoundEntry {
+            entry: entry.map(|QueueEntry { request, grant }| SessionEntry {
+                acquired: request.seq,
                 mode: request.mode,
                 token: grant.map(|grant| grant.token),
-            })
-        });
-        Some(FoundEntry {
-            entry,
+            }),
+            claim: entry.map_or_else(Claim::default, |it| self.values.claim(&it.request)),
             next_call: next_seq,
             through: self.revision,
         })

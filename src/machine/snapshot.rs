@@ -16,7 +16,8 @@ use super::locks::{Entry, unowned};
 use super::owned::{QueueEntry, RetainedLock, Ticket, Unowned};
 use super::session::Session;
 use super::shards::Walk;
-use crate::service::Revision;
+use super::values::Values;
+use crate::service::{Claim, Revision};
 use crate::types::{
     ClusterId, Digest, IdentityHash, LockName, OpNumber, SessionId, Token, UnixTime,
 };
@@ -38,6 +39,8 @@ pub struct Snapshot {
     begun: Option<Ticket>,
     sessions: Walk<SessionId, Session>,
     retained: Walk<Token, RetainedLock>,
+    values: Values,
+    required_version: Option<u16>,
     /// The index of the next chunk; `None` after the last.
     next: Option<u32>,
 }
@@ -60,13 +63,40 @@ type UnownedLock = (LockName, Option<IdentityHash>);
 pub struct Chunk {
     header: Header,
     index: u32,
-    is_last: bool,
+    kind: ChunkKind,
     /// The unowned locks.
     locks: Vec<UnownedLock>,
     /// The owned locks.
     entries: Vec<(LockName, Ticket, QueueEntry)>,
     sessions: Vec<(SessionId, Session)>,
     retained: Vec<(Token, RetainedLock)>,
+}
+
+/// Whether a chunk is the last one, and what newer versions add to it. Older releases read a `bool`
+/// here, which postcard encodes like the first two variants.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+enum ChunkKind {
+    More,
+    Last,
+    Extended {
+        is_last: bool,
+        required_version: u16,
+        /// One for each of the chunk's queue entries.
+        claims: Vec<Claim>,
+    },
+}
+
+impl Chunk {
+    /// The [`Machine::required_version`] of the state. Every chunk has it.
+    #[must_use]
+    pub const fn required_version(&self) -> Option<u16> {
+        match self.kind {
+            ChunkKind::More | ChunkKind::Last => None,
+            ChunkKind::Extended {
+                required_version, ..
+            } => Some(required_version),
+        }
+    }
 }
 
 impl Snapshot {
@@ -87,6 +117,8 @@ impl Snapshot {
             begun: None,
             sessions: machine.clients.walk(),
             retained: machine.retained.walk(),
+            values: machine.values.clone(),
+            required_version: machine.required_version,
             next: Some(0),
         }
     }
@@ -116,10 +148,22 @@ impl Snapshot {
             && self.sessions.peek().is_none()
             && self.retained.peek().is_none();
         self.next = (!is_last).then_some(index + 1);
+        let claims = entries
+            .iter()
+            .map(|(.., it)| self.values.claim(&it.request));
+        let kind = match self.required_version {
+            None if is_last => ChunkKind::Last,
+            None => ChunkKind::More,
+            Some(required_version) => ChunkKind::Extended {
+                is_last,
+                required_version,
+                claims: claims.collect(),
+            },
+        };
         Some(Chunk {
             header: self.header,
             index,
-            is_last,
+            kind,
             locks,
             entries,
             sessions,
@@ -146,7 +190,11 @@ impl Snapshot {
             }
             let from = *self.begun.get_or_insert(OpNumber(0));
             for (ticket, queue_entry) in entry.iter().flat_map(|owned| owned.entries(from)) {
-                let Some(rest) = room.checked_sub(name.as_str().len() + ENTRY_BYTES) else {
+                let mut bytes = name.as_str().len() + ENTRY_BYTES;
+                if self.required_version.is_some() {
+                    bytes += self.values.claim(&queue_entry.request).max_encoded_bytes();
+                }
+                let Some(rest) = room.checked_sub(bytes) else {
                     return (locks, entries);
                 };
                 *room = rest;
@@ -221,7 +269,11 @@ impl SnapshotReceiver {
             return Err(SnapshotError::Mixed);
         }
         self.next += 1;
-        let is_last = chunk.is_last;
+        let is_last = matches!(
+            chunk.kind,
+            ChunkKind::Last | ChunkKind::Extended { is_last: true, .. }
+        );
+        self.machine.required_version = chunk.required_version();
         self.machine.cluster = header.cluster;
         self.machine.op = header.op;
         self.machine.revision = header.revision;
@@ -236,7 +288,15 @@ impl SnapshotReceiver {
                 return Err(SnapshotError::Malformed);
             }
         }
-        for (name, ticket, entry) in chunk.entries {
+        let claims = match chunk.kind {
+            ChunkKind::More | ChunkKind::Last => Vec::new(),
+            ChunkKind::Extended { claims, .. } => claims,
+        };
+        let mut claims = claims.into_iter();
+        for (name, ticket, mut entry) in chunk.entries {
+            let Claim { weight, value } = claims.next().unwrap_or_default();
+            entry.request.weight = weight;
+            self.machine.values.set(&entry.request, value);
             if !self.machine.locks.insert(&name, ticket, entry) {
                 return Err(SnapshotError::Malformed);
             }

@@ -6,7 +6,7 @@ use super::{Counters, Histogram};
 use crate::service::{Answer, Refusal, Request, Verb};
 
 /// The methods of the service, the frequent ones first.
-const METHODS: [&str; 14] = [
+const METHODS: [&str; 15] = [
     "lock",
     "unlock",
     "acquire",
@@ -17,6 +17,7 @@ const METHODS: [&str; 14] = [
     "close_session",
     "holdings",
     "retain",
+    "set_value",
     "show",
     "list",
     "break_lock",
@@ -31,7 +32,8 @@ const fn method(request: &Request) -> &'static str {
         Request::Call {
             verb: Verb::Unlock, ..
         } => "unlock",
-        Request::Acquire { .. } => "acquire",
+        Request::Acquire { .. } | Request::AcquireWith { .. } => "acquire",
+        Request::SetValue { .. } => "set_value",
         Request::Release { .. } => "release",
         Request::Poll { .. } => "poll",
         Request::KeepAlive { .. } => "keep_alive",
@@ -39,7 +41,7 @@ const fn method(request: &Request) -> &'static str {
         Request::CloseSession { .. } => "close_session",
         Request::Holdings { .. } => "holdings",
         Request::Retain { .. } => "retain",
-        Request::Show { .. } => "show",
+        Request::Show { .. } | Request::ShowReleased { .. } => "show",
         Request::List { .. } => "list",
         Request::Break { .. } => "break_lock",
         Request::FindEntry { .. } => "find_entry",
@@ -68,6 +70,8 @@ const fn result(answer: &Result<Answer, Refusal>) -> &'static str {
             | Refusal::GivenUp
             | Refusal::InvalidName(_)
             | Refusal::Owned
+            | Refusal::Outdated(_)
+            | Refusal::Overweight { .. }
             | Refusal::NoLease,
         ) => "invalid",
     }

@@ -73,7 +73,7 @@ pub(super) async fn serve(
         // Boxed, so that the task of each client stays small.
         purpose => {
             Box::pin(serve_peer(
-                &shared, purpose, number, stream, &who, &stopping,
+                &shared, purpose, version, number, stream, &who, &stopping,
             ))
             .await;
         }
@@ -84,6 +84,7 @@ pub(super) async fn serve(
 async fn serve_peer(
     shared: &Shared,
     purpose: Purpose,
+    version: u16,
     number: ConnectionNumber,
     mut stream: Stream,
     who: &str,
@@ -92,7 +93,7 @@ async fn serve_peer(
     let Shared { trust, engine, .. } = shared;
     let ends = trust.ends(stream.security(), trust.caller(&stream).map(Arc::new));
     let dialer = trust.dialer(&stream);
-    let admitted = match engine.admit(purpose, dialer).await {
+    let admitted = match engine.admit(purpose, version, dialer).await {
         Ok(admitted) => admitted,
         Err(why) => return turn_away(shared, &mut stream, who, why).await,
     };

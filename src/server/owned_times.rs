@@ -47,7 +47,9 @@ enum Kind {
 impl OwnedRequest {
     pub(super) const fn of(request: &Request) -> Option<Self> {
         let (session, kind) = match request {
-            Request::Acquire { id, .. } => (id.session, Kind::Acquire(id.seq)),
+            Request::Acquire { id, .. } | Request::AcquireWith { id, .. } => {
+                (id.session, Kind::Acquire(id.seq))
+            }
             Request::Release { id, acquired } => (id.session, Kind::Release(*acquired)),
             Request::Poll { session, .. } => (*session, Kind::Poll),
             _ => return None,

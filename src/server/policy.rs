@@ -122,14 +122,17 @@ impl Identity {
 /// The right that a request needs, and to which lock.
 pub(super) const fn needed(request: &Request) -> Option<(Right, &LockName)> {
     match request {
-        Request::Call { name, .. } | Request::Acquire { name, .. } => Some((Right::Lock, name)),
+        Request::Call { name, .. }
+        | Request::Acquire { name, .. }
+        | Request::AcquireWith { name, .. } => Some((Right::Lock, name)),
         Request::Break { name, .. } => Some((Right::Break, name)),
-        Request::Show { name } => Some((Right::Look, name)),
+        Request::Show { name } | Request::ShowReleased { name } => Some((Right::Look, name)),
         // A listing leaves out what the client may not see. The others are about its own session.
         Request::List { .. }
         | Request::OpenSession { .. }
         | Request::Release { .. }
         | Request::Retain { .. }
+        | Request::SetValue { .. }
         | Request::Poll { .. }
         | Request::Holdings { .. }
         | Request::FindEntry { .. }

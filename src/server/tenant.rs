@@ -72,6 +72,9 @@ const fn counts(request: &Request) -> bool {
         Request::OpenSession { .. }
         | Request::Call { .. }
         | Request::Acquire { .. }
+        | Request::AcquireWith { .. }
+        | Request::SetValue { .. }
+        | Request::ShowReleased { .. }
         | Request::Retain { .. }
         | Request::Break { .. }
         | Request::Show { .. }

@@ -37,10 +37,15 @@ impl Request {
             | Self::Release { .. }
             | Self::Retain { .. }
             | Self::Break { .. }
-            | Self::FindEntry { .. }
+            | Self::AcquireWith { .. }
+            | Self::SetValue { .. }
             | Self::KeepAlive { .. }
             | Self::CloseSession { .. } => Class::Small,
-            Self::Show { .. } | Self::List { .. } | Self::Holdings { .. } => Class::Large,
+            Self::FindEntry { .. }
+            | Self::Show { .. }
+            | Self::ShowReleased { .. }
+            | Self::List { .. }
+            | Self::Holdings { .. } => Class::Large,
             Self::Poll { .. } => Class::Held,
         }
     }
@@ -58,11 +63,15 @@ impl Request {
     pub(crate) const fn fits(&self) -> Fits {
         match self {
             Self::OpenSession { .. } => |it| matches!(it, Answer::Opened(_)),
-            Self::Call { .. } | Self::Release { .. } | Self::Retain { .. } | Self::Break { .. } => {
-                |it| matches!(it, Answer::Call(_))
+            Self::Call { .. }
+            | Self::Release { .. }
+            | Self::Retain { .. }
+            | Self::SetValue { .. }
+            | Self::Break { .. } => |it| matches!(it, Answer::Call(_)),
+            Self::Acquire { .. } | Self::AcquireWith { .. } => {
+                |it| matches!(it, Answer::Acquired(_))
             }
-            Self::Acquire { .. } => |it| matches!(it, Answer::Acquired(_)),
-            Self::Show { .. } => |it| matches!(it, Answer::Lock(_)),
+            Self::Show { .. } | Self::ShowReleased { .. } => |it| matches!(it, Answer::Lock(_)),
             Self::List { .. } => |it| matches!(it, Answer::Page(_)),
             Self::Poll { .. } => |it| matches!(it, Answer::Notifications(_)),
             Self::Holdings { .. } => |it| matches!(it, Answer::Holdings(_)),
@@ -98,7 +107,7 @@ impl Envelope for LockServiceRequest {
 
     fn answers(response: LockServiceResponse) -> Answers {
         match response {
-            LockServiceResponse::Batch(answers) => answers,
+            LockServiceResponse::Batch(answers) => answers.0,
             single => vec![single.into_answer()],
         }
     }
@@ -112,6 +121,12 @@ macro_rules! relays {
             type Response = $response;
 
             fn single(request: $crate::service::Request) -> Self {
+                use $crate::service::Request::{Show, ShowReleased};
+                // The reverse of `Request::unbatched`.
+                let request = match request {
+                    ShowReleased { name } => Show { name },
+                    request => request,
+                };
                 Self::Relay { request }
             }
 
@@ -122,7 +137,7 @@ macro_rules! relays {
             fn answers(response: $response) -> $crate::service::Answers {
                 match response {
                     $response::Relay(answer) => vec![answer],
-                    $response::RelayBatch(answers) => answers,
+                    $response::RelayBatch(answers) => answers.0,
                     _ => Vec::new(),
                 }
             }

@@ -11,9 +11,10 @@ use tarpc::context::Context;
 use tarpc::trace;
 
 use super::{
-    AcquireOptions, Acquired, Answer, Answers, CallId, Cursor, Extensible, FoundEntry, Holdings,
-    InView, LockInfo, LockService, LockServiceRequest, LockServiceResponse, Notifications, Opened,
-    Page, Refusal, Request, Revision, ServerStatus, SessionTerms, Verb, sole_answer,
+    AcquireOptions, Acquired, Answer, Answers, CallId, Cursor, Detailed, Extensible, FoundEntry,
+    Holdings, InView, LockInfo, LockService, LockServiceRequest, LockServiceResponse,
+    Notifications, Opened, Page, Refusal, Request, Revision, ServerStatus, SessionTerms, Verb,
+    sole_answer,
 };
 use crate::types::{ClientId, LockName, Retention, Seq, SessionId, Token, View};
 
@@ -127,7 +128,7 @@ impl<H: RequestHandler> LockService for Dispatch<H> {
 
     async fn show(self, context: Context, name: String) -> Result<Box<LockInfo>, Refusal> {
         let name = LockName::new(name)?;
-        self.ask(context, Request::Show { name }).await
+        self.ask(context, Request::Show { name }.unbatched()).await
     }
 
     async fn list(
@@ -211,8 +212,8 @@ impl<H: RequestHandler> LockService for Dispatch<H> {
         self.ask(context, request).await
     }
 
-    async fn batch(self, context: Context, requests: Vec<Request>) -> Answers {
-        self.0.handle_batch(context.trace_context, requests).await
+    async fn batch(self, context: Context, requests: Vec<Request>) -> Detailed<Answers> {
+        Detailed(self.0.handle_batch(context.trace_context, requests).await)
     }
 
     async fn status(self, _: Context) -> Extensible<ServerStatus> {
@@ -267,7 +268,7 @@ impl From<Request> for LockServiceRequest {
                 token,
                 reason,
             },
-            Request::Show { name } => Self::Show {
+            Request::Show { name } | Request::ShowReleased { name } => Self::Show {
                 name: name.as_str().to_owned(),
             },
             // So does it know what the client may see.
@@ -308,7 +309,6 @@ impl From<Request> for LockServiceRequest {
             Request::KeepAlive { client, session } => Self::KeepAlive { client, session },
             Request::CloseSession { client, session } => Self::CloseSession { client, session },
             // Later requests have no method of their own.
-            #[allow(unreachable_patterns)]
             request => Self::Batch {
                 requests: vec![request],
             },
@@ -337,7 +337,7 @@ impl LockServiceResponse {
             Self::Holdings(holdings) => holdings.map(Answer::Holdings),
             Self::FindEntry(entry) => entry.map(Answer::Entry),
             Self::KeepAlive(done) | Self::CloseSession(done) => done.map(|()| Answer::Done),
-            Self::Batch(answers) => sole_answer(answers),
+            Self::Batch(answers) => sole_answer(answers.0),
             Self::Status(_) => unreachable!("no `Request` asks for the status"),
         }
     }

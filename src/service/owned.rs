@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::Claim;
 use crate::config::{MAX_ENTRIES_SHOWN, MAX_NESTING, MAX_SHOWN_BYTES};
 use crate::types::{
-    ClientAddress, ClientPrefix, LockName, Seq, SessionId, SessionName, Token, UnixTime, View,
+    ClientAddress, ClientPrefix, LockName, LockValue, Seq, SessionId, SessionName, Token, UnixTime,
+    View,
 };
 
 /// How to acquire an owned lock.
@@ -19,7 +21,8 @@ pub struct AcquireOptions {
     pub waits: bool,
 }
 
-/// How many holders a lock may have at once. Each guard counts, also within one session.
+/// How many holders a lock may have at once. Each guard counts, also within one session, and as
+/// often as its weight says.
 ///
 /// Requests may differ: the smallest limit among the holders and the next waiter applies.
 #[derive(
@@ -126,7 +129,7 @@ pub enum HoldingState {
 }
 
 /// The answer to `find_entry`: what a session has of one lock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FoundEntry {
     /// The first queue entry of the session for the lock, if it has one.
     pub entry: Option<SessionEntry>,
@@ -134,6 +137,9 @@ pub struct FoundEntry {
     pub next_call: Seq,
     /// The revision up to which the answer is current; a poll from here reports later changes.
     pub through: Revision,
+    /// The weight and the value of the entry. Only [`Detailed`](super::Detailed) carries it.
+    #[serde(skip)]
+    pub claim: Claim,
 }
 
 /// A session's queue entry for a lock that is known.
@@ -192,7 +198,8 @@ impl LockInfo {
         let largest = entry_bytes(
             SessionName::MAX_BYTES + ClientAddress::MAX_BYTES,
             MAX_NESTING,
-        );
+        ) + CLAIM_BYTES
+            + LockValue::MAX_BYTES;
         let bytes: usize = self.holders().map(QueueEntryInfo::max_encoded_bytes).sum();
         let is_full = self.entries.len() >= MAX_ENTRIES_SHOWN || bytes + largest > MAX_SHOWN_BYTES;
         is_full && self.queue().next().is_none()
@@ -200,7 +207,10 @@ impl LockInfo {
 }
 
 /// A holder or waiter of a lock.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+///
+/// Serde's binary formats omit `weight` and `value`, so that they stay compatible with release
+/// 0.1.0. Human-readable formats, such as JSON, have all fields.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct QueueEntryInfo {
     /// The client.
@@ -223,6 +233,10 @@ pub struct QueueEntryInfo {
     pub retained_for: Option<Duration>,
     /// Whether the session has released the lock, which is still retained.
     pub is_left: bool,
+    /// How many permits it takes; 1 unless the request had a weight.
+    pub weight: u32,
+    /// The value that it has published, if any.
+    pub value: Option<LockValue>,
 }
 
 impl QueueEntryInfo {
@@ -231,7 +245,11 @@ impl QueueEntryInfo {
         let name = self.name.as_ref().map_or(0, |name| name.as_str().len());
         let address = self.address.as_ref();
         let address = address.map_or(0, |address| address.as_str().len());
-        entry_bytes(name + address, self.inside.len())
+        let claim = match (&self.value, self.weight) {
+            (None, 1) => 0,
+            (value, _) => CLAIM_BYTES + value.as_deref().map_or(0, str::len),
+        };
+        entry_bytes(name + address, self.inside.len()) + claim
     }
 
     /// Whether its session runs inside `other`, at any depth.
@@ -240,6 +258,9 @@ impl QueueEntryInfo {
         self.inside.contains(&other)
     }
 }
+
+/// An upper bound of the size on the wire of a claim and its position, without the value, in bytes.
+const CLAIM_BYTES: usize = 12;
 
 /// An upper bound of the size on the wire of a queue entry with this much text, in bytes.
 const fn entry_bytes(text_bytes: usize, outer_sessions: usize) -> usize {

@@ -4,15 +4,23 @@
 //!
 //! - **Messages between the two ends of a connection** may use all that the version of the
 //!   connection has, which is the newest that both ends speak.
-//! - **Requests, answers, commands, snapshots and log entries** are relayed, replicated or stored.
-//!   They reach processes that their writer has no connection to. The release that adds one
-//!   therefore only reads and executes it, and the next release writes it. [`Versions::oldest`]
-//!   then rises, because a process that cannot read it must not connect.
-//! - **A request that only reads** may be written at once, as it goes no further than to the
-//!   primary or leader. A server refuses to relay it on a connection whose version lacks it.
+//! - **A new request** is sent or relayed only on a connection whose version has it. Otherwise its
+//!   caller gets [`Outdated`]. A released request keeps its answer.
+//! - **A new command** names the version that it requires. A leader proposes the first one only if
+//!   every server, learners included, spoke that version on its last connection. Applying it
+//!   records the version in the replicated state, which enables the feature for good. So there is
+//!   no separate step that a crash could interrupt, and a rollback is possible until first use.
 //!
-//! So servers of two successive releases work together in any order, and an upgrade can be undone
-//! at any time. No server needs to know the versions of all others, and none has to agree on one.
+//! A member that was never seen counts as old. A pair's primary that has never met its peer was
+//! started to serve alone, and does not wait for it.
+//!
+//! The leader's knowledge may be stale, as a server can be rolled back while it is away. That costs
+//! only this server, until it is upgraded again:
+//!
+//! - Nobody replicates to a server that is too old for the state.
+//! - A member marks its data directory before it writes anything new, and old releases refuse it.
+//! - What still reaches an old server in a race fails to decode, and is never misread. A member
+//!   then stops, and a backup drops the connection.
 //!
 //! What the oldest version has keeps its format and its effect: a new variant goes to the end of
 //! its enum, and no struct gets a field, except at the end of an [`Extensible`] one.
@@ -26,8 +34,11 @@ mod tests;
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 #[cfg(doc)]
 use super::Extensible;
+use crate::types::{MemberId, ServerId};
 
 /// The versions of the protocol that a process speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -40,7 +51,7 @@ pub struct Versions {
 
 impl Versions {
     /// Those of this release. Version 12 adds the request `FindEntry`, and a preface that names a
-    /// range.
+    /// range. Version 13 adds batches, values, weights and pushed changes.
     pub const OURS: Self = Self {
         oldest: 11,
         newest: 13,
@@ -51,6 +62,30 @@ impl Versions {
         let newest = self.newest.min(other.newest);
         (newest >= self.oldest.max(other.oldest)).then_some(newest)
     }
+}
+
+/// The newest version that another server is known to speak.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct PeerVersion {
+    /// The server.
+    pub server: Outdated,
+    /// Its version.
+    pub version: u16,
+}
+
+/// The server that must be upgraded before a new feature can be used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
+pub enum Outdated {
+    /// A server of a pair.
+    #[error("server {0} must be upgraded first: its release does not support this request")]
+    Server(ServerId),
+    /// A member of a cluster.
+    #[error(
+        "member {0} must be upgraded first: it has not been seen with a release that supports \
+         this request (`lockc members list` shows its address)"
+    )]
+    Member(MemberId),
 }
 
 impl fmt::Display for Versions {

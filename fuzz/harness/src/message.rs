@@ -1,6 +1,6 @@
 //! The messages of a hostile client or a false peer: well-formed frames, and damaged ones.
 
-use std::num::NonZeroU8;
+use std::num::{NonZeroU8, NonZeroU32};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use lockservice::engine::pair::protocol::{
 };
 use lockservice::machine::Command;
 use lockservice::service::{
-    AcquireOptions, CallId, Cursor, LockMode, LockServiceRequest, Request, Revision, SessionTerms,
-    Verb,
+    AcquireOptions, CallId, Claim, Cursor, LockMode, LockServiceRequest, Request, Revision,
+    SessionTerms, Verb,
 };
 use lockservice::types::{
-    ClientAddress, ClientId, ClusterId, Digest, Lease, LockName, OpNumber, Retention, Seq,
-    ServerId, SessionId, SessionName, Token, UnixTime, View,
+    ClientAddress, ClientId, ClusterId, Digest, Lease, LockName, LockValue, OpNumber, Retention,
+    Seq, ServerId, SessionId, SessionName, Token, UnixTime, View,
 };
 use serde::Serialize;
 
@@ -107,7 +107,8 @@ pub(crate) enum AnyTerms {
 pub(crate) struct AnyOptions {
     /// Below 128: exclusive if even, shared if odd. From 128 on: a number of permits.
     mode: u8,
-    waits: bool,
+    /// Odd: it waits. From 128 on, the other bits choose a weight and a value.
+    flags: u8,
 }
 
 #[derive(Debug, Arbitrary)]
@@ -183,7 +184,8 @@ pub(crate) enum AnyCommand {
     Release(AnyCall, AnySeq),
     Break(AnyCall, AnyName, u64),
     Clock(u64),
-    Retain(AnyCall, AnySeq, u32),
+    /// Retains the lock for so many milliseconds. If that is too long, sets its value.
+    Update(AnyCall, AnySeq, u32),
     Elapse(u64, u32),
 }
 
@@ -247,11 +249,12 @@ impl Method {
                 client: client.id(known),
                 session: terms.session(),
             }),
-            Self::Acquire(call, name, options) => encode(&Client::Acquire {
-                id: call.id(known),
-                name: name.name().as_str().to_owned(),
-                options: options.options(),
-            }),
+            Self::Acquire(call, name, options) => encode(&Client::from(Request::acquire(
+                call.id(known),
+                name.name(),
+                options.options(),
+                options.claim(),
+            ))),
             Self::Release(call, acquired) => encode(&Client::Release {
                 id: call.id(known),
                 acquired: Seq(acquired.value()),
@@ -503,7 +506,17 @@ impl AnyOptions {
         };
         AcquireOptions {
             mode,
-            waits: self.waits,
+            waits: self.flags % 2 == 1,
+        }
+    }
+
+    fn claim(self) -> Claim {
+        let Some(bits) = self.flags.checked_sub(128).map(u32::from) else {
+            return Claim::default();
+        };
+        Claim {
+            weight: NonZeroU32::new(bits / 2 % 8).unwrap_or(NonZeroU32::MAX),
+            value: (bits / 16).checked_sub(1).map(value),
         }
     }
 }
@@ -515,6 +528,14 @@ impl AnyCommand {
                 client: client.id(known),
                 terms: terms.session(),
             },
+            Self::Acquire(call, name, options) if !options.claim().is_default() => {
+                Command::AcquireWith {
+                    id: call.id(known),
+                    name: name.name(),
+                    options: options.options(),
+                    claim: options.claim().into(),
+                }
+            }
             Self::Acquire(call, name, options) => Command::Acquire {
                 id: call.id(known),
                 name: name.name(),
@@ -539,11 +560,21 @@ impl AnyCommand {
                 session: session.number(known),
                 seen: Seq(seen.value()),
             },
-            Self::Retain(call, acquired, millis) => Command::Retain {
-                id: call.id(known),
-                acquired: Seq(acquired.value()),
-                retention: retention(*millis),
-            },
+            Self::Update(call, acquired, number) => {
+                let (id, acquired) = (call.id(known), Seq(acquired.value()));
+                match Retention::try_from(*number) {
+                    Ok(retention) => Command::Retain {
+                        id,
+                        acquired,
+                        retention,
+                    },
+                    Err(_) => Command::SetValue {
+                        id,
+                        acquired,
+                        value: value(*number),
+                    },
+                }
+            }
             Self::Elapse(token, left) => Command::Elapse {
                 token: Token(*token),
                 left: retention(*left),
@@ -558,6 +589,26 @@ impl AnyCommand {
         match self.command(known) {
             Command::OpenSession { client, terms } => Request::OpenSession { client, terms },
             Command::Acquire { id, name, options } => Request::Acquire { id, name, options },
+            Command::AcquireWith {
+                id,
+                name,
+                options,
+                claim,
+            } => Request::AcquireWith {
+                id,
+                name,
+                options,
+                claim,
+            },
+            Command::SetValue {
+                id,
+                acquired,
+                value,
+            } => Request::SetValue {
+                id,
+                acquired,
+                value,
+            },
             Command::Release { id, acquired } => Request::Release { id, acquired },
             Command::Break { id, name, token } => Request::Break {
                 id,
@@ -587,6 +638,11 @@ impl AnyCommand {
             },
         }
     }
+}
+
+fn value(choice: u32) -> LockValue {
+    let bytes = [0, 1, 20, LockValue::MAX_BYTES][choice as usize % 4];
+    LockValue::new("\n".repeat(bytes)).expect("it is not too long")
 }
 
 fn retention(millis: u32) -> Retention {

@@ -396,10 +396,13 @@ impl Fake {
         let number = match request {
             Request::OpenSession { terms: None, .. }
             | Request::Show { .. }
+            | Request::ShowReleased { .. }
             | Request::List { .. } => script.unleased,
             Request::OpenSession { terms: Some(_), .. } => script.leased,
             Request::Call { id, .. }
             | Request::Acquire { id, .. }
+            | Request::AcquireWith { id, .. }
+            | Request::SetValue { id, .. }
             | Request::Release { id, .. }
             | Request::Retain { id, .. }
             | Request::Break { id, .. } => id.session,
@@ -467,16 +470,19 @@ impl Fake {
                     view: script.view,
                 })
             }
-            Request::Call { .. } | Request::Release { .. } | Request::Retain { .. } => {
-                Answer::Call(script.was_held)
-            }
-            Request::Acquire { .. } => {
+            Request::Call { .. }
+            | Request::Release { .. }
+            | Request::Retain { .. }
+            | Request::SetValue { .. } => Answer::Call(script.was_held),
+            Request::Acquire { .. } | Request::AcquireWith { .. } => {
                 script.revision += 1;
                 let granted = Acquired::Granted(Token(script.revision));
                 Answer::Acquired(script.acquired.pop_front().unwrap_or(granted))
             }
             Request::Holdings { from, .. } => Answer::Holdings(script.holdings(*from).into()),
-            Request::Show { name } => Answer::Lock(script.show(name).into()),
+            Request::Show { name } | Request::ShowReleased { name } => {
+                Answer::Lock(script.show(name).into())
+            }
             Request::List { prefix, .. } => Answer::Page(script.page(prefix).into()),
             _ => Answer::Done,
         })
@@ -540,8 +546,10 @@ fn holding((acquired, token): (u64, Option<u64>)) -> Holding {
 fn kind_of(request: &Request) -> Option<Kind> {
     Some(match request {
         Request::OpenSession { terms: Some(_), .. } => Kind::Open,
-        Request::Acquire { .. } => Kind::Acquire,
-        Request::Release { .. } | Request::Retain { .. } => Kind::Release,
+        Request::Acquire { .. } | Request::AcquireWith { .. } => Kind::Acquire,
+        Request::Release { .. } | Request::Retain { .. } | Request::SetValue { .. } => {
+            Kind::Release
+        }
         Request::Poll { .. } => Kind::Poll,
         Request::Holdings { .. } | Request::FindEntry { .. } => Kind::Holdings,
         Request::KeepAlive {
@@ -555,6 +563,7 @@ fn kind_of(request: &Request) -> Option<Kind> {
         Request::OpenSession { terms: None, .. }
         | Request::Call { .. }
         | Request::Break { .. }
+        | Request::ShowReleased { .. }
         | Request::Show { .. }
         | Request::List { .. }
         | Request::KeepAlive { .. }

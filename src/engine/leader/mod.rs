@@ -143,6 +143,8 @@ impl<T> Leader<T> {
             }
             Command::Call { .. }
             | Command::Acquire { .. }
+            | Command::AcquireWith { .. }
+            | Command::SetValue { .. }
             | Command::Release { .. }
             | Command::Break { .. }
             | Command::Elapse { .. }

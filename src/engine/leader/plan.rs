@@ -3,6 +3,9 @@
 //! Nothing here may decide what must hold when the command is applied: other commands may come
 //! first, and other servers, with other limits, apply it too.
 
+#[cfg(test)]
+mod tests;
+
 use std::sync::Arc;
 
 use super::fullness::{lacking_for_client, lacking_for_lock};
@@ -13,9 +16,10 @@ use super::{Leader, Now, QuotaTable, grant};
 use crate::config::{Limits, MAX_HOLDINGS};
 use crate::machine::{Command, DuplicateLookup, Machine, footprint};
 use crate::service::{
-    Answer, CallId, InView, Notifications, Refusal, Request, Resource, SessionTerms, Verb,
+    AcquireOptions, Answer, CallId, Claim, InView, Notifications, Outdated, PeerVersion, Refusal,
+    Request, Resource, SessionTerms, Verb,
 };
-use crate::types::{ClientId, Lease, LockName, Seq, SessionId, View};
+use crate::types::{ClientId, Lease, LockName, LockValue, Retention, Seq, SessionId, View};
 
 /// How to handle a request.
 #[derive(Debug)]
@@ -40,6 +44,19 @@ pub(crate) struct Basis<'a> {
     pub(crate) view: View,
     pub(crate) limits: &'a Limits,
     pub(crate) quotas: &'a QuotaTable,
+    /// The server with the oldest release, of all that replicate the machine.
+    pub(crate) oldest: Option<PeerVersion>,
+}
+
+impl Basis<'_> {
+    /// The server that could not apply a command. Once the state requires the same version, such a
+    /// server is shut out instead: see `service/versions.rs`.
+    fn outdated(&self, command: &Command) -> Option<Outdated> {
+        let required = command.required_version()?;
+        let is_enabled = self.machine.required_version() >= Some(required);
+        let PeerVersion { server, version } = self.oldest?;
+        (!is_enabled && version < required).then_some(server)
+    }
 }
 
 impl<T> Leader<T> {
@@ -47,6 +64,9 @@ impl<T> Leader<T> {
     pub(crate) fn plan(&mut self, basis: Basis<'_>, request: &Request) -> Plan {
         let exceeded = |command| basis.quotas.exceeded(basis.machine, command);
         match self.plan_within_quotas(basis, request) {
+            Plan::Propose(command) if let Some(server) = basis.outdated(&command) => {
+                Plan::Read(Err(server.into()))
+            }
             Plan::Propose(command) if let Some(quota) = exceeded(&command) => {
                 overloaded(Resource::Quota(quota))
             }
@@ -70,17 +90,19 @@ impl<T> Leader<T> {
                 })
             }
             Request::Acquire { id, name, options } => {
-                let growth = footprint::of_lock(name) + footprint::of_queue_entry(name);
-                let plan = self.call(basis, id, growth, || Command::Acquire {
-                    id: *id,
-                    name: name.clone(),
-                    options: *options,
-                });
-                match plan {
-                    Plan::Duplicate(_) => Plan::Duplicate(Answer::Acquired(machine.acquired(id))),
-                    plan => plan,
-                }
+                self.acquire(basis, *id, name, *options, None)
             }
+            Request::AcquireWith {
+                id,
+                name,
+                options,
+                claim,
+            } => self.acquire(basis, *id, name, *options, Some(claim)),
+            Request::SetValue {
+                id,
+                acquired,
+                value,
+            } => self.set_value(basis, *id, *acquired, value),
             Request::Release { id, acquired } => self.call(basis, id, 0, || Command::Release {
                 id: *id,
                 acquired: *acquired,
@@ -89,23 +111,7 @@ impl<T> Leader<T> {
                 id,
                 acquired,
                 retention,
-            } => {
-                let growth = if retention.is_zero() {
-                    0
-                } else {
-                    footprint::RETAINED_BYTES
-                };
-                let plan = self.call(basis, id, growth, || Command::Retain {
-                    id: *id,
-                    acquired: *acquired,
-                    retention: *retention,
-                });
-                // What the old timer proposes from now on would end the new retention.
-                if let (Plan::Propose(_), Some(token)) = (&plan, grant(machine, id, *acquired)) {
-                    self.retentions.end(token);
-                }
-                plan
-            }
+            } => self.retain(basis, *id, *acquired, *retention),
             Request::Break {
                 id, name, token, ..
             } => self.call(basis, id, 0, || Command::Break {
@@ -113,9 +119,8 @@ impl<T> Leader<T> {
                 name: name.clone(),
                 token: *token,
             }),
-            Request::Show { name } => {
-                Plan::Read(Ok(Answer::Lock(self.show(now, machine, name).into())))
-            }
+            Request::Show { name } => self.show(now, machine.show(name)),
+            Request::ShowReleased { name } => self.show(now, machine.show_without_claims(name)),
             Request::List {
                 prefix,
                 from,
@@ -155,6 +160,85 @@ impl<T> Leader<T> {
             Request::KeepAlive { client, session } => self.keep_alive(basis, *client, *session),
             Request::CloseSession { client, session } => close(machine, *client, *session),
         }
+    }
+
+    fn acquire(
+        &mut self,
+        basis: Basis<'_>,
+        id: CallId,
+        name: &LockName,
+        options: AcquireOptions,
+        claim: Option<&Arc<Claim>>,
+    ) -> Plan {
+        let mut growth = footprint::of_lock(name) + footprint::of_queue_entry(name);
+        if let Some(claim) = claim {
+            if let Err(refusal) = claim.check(options.mode) {
+                return Plan::Read(Err(refusal));
+            }
+            growth += claim.value.as_ref().map_or(0, footprint::of_value);
+        }
+        let command = || match (name.clone(), claim.cloned()) {
+            (name, None) => Command::Acquire { id, name, options },
+            (name, Some(claim)) => Command::AcquireWith {
+                id,
+                name,
+                options,
+                claim,
+            },
+        };
+        match self.call(basis, &id, growth, command) {
+            Plan::Duplicate(_) => Plan::Duplicate(Answer::Acquired(basis.machine.acquired(&id))),
+            plan => plan,
+        }
+    }
+
+    /// A value adds no lock, so only the memory limit applies, and only if the value grows.
+    fn set_value(
+        &mut self,
+        basis: Basis<'_>,
+        id: CallId,
+        acquired: Seq,
+        value: &LockValue,
+    ) -> Plan {
+        let old = basis.machine.value(id.session, acquired);
+        let growth = footprint::of_value(value).saturating_sub(old.map_or(0, footprint::of_value));
+        let room = basis
+            .limits
+            .lock_bytes()
+            .saturating_sub(basis.machine.footprint());
+        let command = || Command::SetValue {
+            id,
+            acquired,
+            value: value.clone(),
+        };
+        match self.call(basis, &id, 0, command) {
+            Plan::Propose(_) if growth > room => overloaded(Resource::Memory),
+            plan => plan,
+        }
+    }
+
+    fn retain(
+        &mut self,
+        basis: Basis<'_>,
+        id: CallId,
+        acquired: Seq,
+        retention: Retention,
+    ) -> Plan {
+        let growth = if retention.is_zero() {
+            0
+        } else {
+            footprint::RETAINED_BYTES
+        };
+        let plan = self.call(basis, &id, growth, || Command::Retain {
+            id,
+            acquired,
+            retention,
+        });
+        // What the old timer proposes from now on would end the new retention.
+        if let (Plan::Propose(_), Some(token)) = (&plan, grant(basis.machine, &id, acquired)) {
+            self.retentions.end(token);
+        }
+        plan
     }
 
     /// Plans a call, which its session makes run at most once. `growth` is the memory that it may

@@ -56,7 +56,9 @@ impl QuotaTable {
             Command::Call { verb, name, .. } if *verb == Verb::Unlock || machine.is_held(name) => {
                 None
             }
-            Command::Call { id, .. } | Command::Acquire { id, .. } => {
+            Command::Call { id, .. }
+            | Command::Acquire { id, .. }
+            | Command::AcquireWith { id, .. } => {
                 let identity = id.client.identity()?;
                 let quota = self.0.get(&identity)?.locks;
                 let quota = quota.filter(|it| is_used_up(it, machine.locks_of(identity)));
@@ -64,6 +66,7 @@ impl QuotaTable {
             }
             Command::Release { .. }
             | Command::Retain { .. }
+            | Command::SetValue { .. }
             | Command::Break { .. }
             | Command::CloseSession { .. }
             | Command::Expire { .. }

@@ -1,7 +1,7 @@
 //! The requests that a leader answers without a command.
 
 use super::polls::PollRequest;
-use super::{Leader, Now};
+use super::{Leader, Now, Plan};
 use crate::config::MAX_NOTIFICATIONS;
 use crate::machine::Machine;
 use crate::service::{Answer, Cursor, InView, LockInfo, Notifications, Page, Refusal};
@@ -41,12 +41,11 @@ pub(super) fn notifications(
 }
 
 impl<T> Leader<T> {
-    /// Returns the holders and waiters of a lock. The machine knows the remaining time of a
+    /// Answers with the entries of a lock. The machine knows the remaining time of a
     /// retention only roughly, so the leader's timers replace it.
-    pub(super) fn show(&self, now: Now, machine: &Machine, name: &LockName) -> LockInfo {
-        let mut lock = machine.show(name);
+    pub(super) fn show(&self, now: Now, mut lock: LockInfo) -> Plan {
         self.update_remaining_time(now, &mut lock);
-        lock
+        Plan::Read(Ok(Answer::Lock(lock.into())))
     }
 
     pub(super) fn list(

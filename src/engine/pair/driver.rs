@@ -280,6 +280,7 @@ impl Driver {
         input: Input<ReplyTo>,
         first: impl FnMut(Effect<ReplyTo>) -> Option<Effect<ReplyTo>>,
     ) {
+        self.core.set_peer_version(self.peer.versions.peer());
         self.core.step(now, input, &mut self.effects);
         self.perform_all(first);
     }
@@ -288,6 +289,9 @@ impl Driver {
         let now = self.now();
         self.core.flush(now, &mut self.effects);
         self.announce_cluster();
+        self.peer
+            .versions
+            .set_required(self.core.required_version());
         self.perform_all(Some);
         if self.core.has_handed_over() {
             // The receiver is gone if the server stops without waiting.

@@ -31,6 +31,7 @@ pub mod protocol;
 mod relay;
 mod replication;
 mod report;
+mod versions;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -44,6 +45,7 @@ use self::core::{InStream, Settings};
 use self::driver::Driver;
 use self::inbox::PeerInbox;
 use self::peer::Peer;
+use self::versions::PairVersions;
 use super::requests::{INBOX, Requests};
 use super::{ConnectionNumber, LoadCounter, PairConfig};
 use crate::rpc::{Purpose, Rejection, RunId};
@@ -58,6 +60,7 @@ pub(crate) struct PairHandle {
     load: Arc<LoadCounter>,
     cluster: watch::Receiver<Option<ClusterId>>,
     own: Own,
+    versions: Arc<PairVersions>,
     servers: Servers,
 }
 
@@ -104,13 +107,14 @@ impl PairHandle {
                 servers: config.servers.fingerprint(),
                 run: config.run,
             },
+            versions: peer.versions.clone(),
             servers: config.servers.clone(),
         };
         (pair, driver.run(), peer.keep_located())
     }
 
-    /// Why a connection is refused, if it is.
-    pub(crate) fn refuse(&self, purpose: &Purpose) -> Option<Rejection> {
+    /// Why a connection is refused, if it is. Notes the `version` of one from the peer.
+    pub(crate) fn refuse(&self, purpose: &Purpose, version: u16) -> Option<Rejection> {
         let Purpose::Peer { from, servers, run } = *purpose else {
             return Some(Rejection::OtherKind);
         };
@@ -122,7 +126,8 @@ impl PairHandle {
         } else if from == own.me {
             Some(Rejection::SameServer)
         } else {
-            None
+            self.versions.note_peer(version);
+            self.versions.refuse(version)
         }
     }
 

@@ -8,6 +8,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::time::sleep;
 
+use super::versions::PairVersions;
 use crate::config::{LOOK_UP_AGAIN, LOOK_UP_EVERY};
 use crate::engine::PairConfig;
 use crate::engine::pair::protocol::{ReplicationClient, ReplicationRequest, ReplicationResponse};
@@ -32,6 +33,7 @@ pub(super) struct Peer {
     pub(super) metrics: Arc<Metrics>,
     /// Whether to use small segments, because large packets may get lost.
     pub(super) small_segments: bool,
+    pub(super) versions: Arc<PairVersions>,
 }
 
 type Client = ReplicationClient<Checked<ReplicationRequest, ReplicationResponse>>;
@@ -59,6 +61,7 @@ impl Peer {
             warnings: config.warnings.clone(),
             metrics: config.metrics.clone(),
             small_segments: false,
+            versions: Arc::default(),
         }
     }
 
@@ -106,6 +109,7 @@ impl Peer {
             &*self.network
         };
         let (stream, version) = dial_for_relay(network, &self.address, purpose).await?;
+        self.versions.note_peer(version);
         let (batcher, dispatch) = Batcher::over(stream, version, max_in_flight);
         let peer = self.clone();
         let running = dispatch

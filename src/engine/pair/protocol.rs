@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::Limits;
 use crate::machine::{Chunk, Command};
-use crate::service::{Answer, Answers, Refusal, Request, StateLimits, kinds, relays};
+use crate::service::{Answer, Answers, Detailed, Refusal, Request, StateLimits, kinds, relays};
 use crate::types::{ClusterId, Digest, OpNumber, View};
 
 /// The requests between the two servers of a pair. `docs/protocol.md` describes the protocol.
@@ -24,7 +24,7 @@ pub trait Replication {
     /// Asks the backup of `view`, which acknowledges nothing, to step down. Answered like `probe`.
     async fn dismiss(view: View) -> Introduction;
     /// Relays several requests, and answers them together.
-    async fn relay_batch(requests: Vec<Request>) -> Answers;
+    async fn relay_batch(requests: Vec<Request>) -> Detailed<Answers>;
 }
 
 kinds!(

@@ -18,7 +18,7 @@ use super::core::RelayId;
 use super::inbox::{FromPeer, PeerInbox};
 use super::peer::{Connection, Peer};
 use crate::engine::RequestTrace;
-use crate::service::{Class, Request};
+use crate::service::{Class, Outdated, Request};
 
 /// The driver's handle to the relay connection. Dropping it closes the connection.
 #[derive(Debug)]
@@ -100,6 +100,7 @@ impl Relaying {
     ) -> End {
         let (mut arrived, mut answers) = (Vec::new(), FuturesUnordered::new());
         let mut end = End::Closed;
+        let primary = Outdated::Server(peer.me.peer());
         let connection = tokio::select! {
             biased;
             () = hang_up.cancelled() => None,
@@ -132,7 +133,7 @@ impl Relaying {
                             }
                             self.calls += usize::from(is_call);
                             answers.push(async move {
-                                let answer = trace.relay(&batcher, request);
+                                let answer = trace.relay(&batcher, primary, request);
                                 (relay, is_call, answer.await.ok())
                             });
                         }
@@ -183,6 +184,7 @@ mod tests {
             warnings: Arc::default(),
             metrics: Arc::default(),
             small_segments: false,
+            versions: Arc::default(),
         };
         let (inbox, mut driver) = mpsc::channel(1);
         let relays = RelayQueue::spawn(peer, 1, Duration::from_mins(1), PeerInbox(inbox));
@@ -200,6 +202,9 @@ mod tests {
         let Some(FromPeer::Relayed { result, .. }) = driver.recv().await else {
             panic!("no answer");
         };
-        assert_eq!(result, Some(Err(Refusal::NotReady)));
+        assert_eq!(
+            result,
+            Some(Err(Refusal::Outdated(Outdated::Server(ServerId::A))))
+        );
     }
 }

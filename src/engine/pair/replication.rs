@@ -11,7 +11,7 @@ use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES};
 use crate::engine::pair::protocol::{Frame, FrameAnswer, Introduction, Replication};
 use crate::rpc::serve::{AdmissionControl, Cost, Idle, answer_requests};
 use crate::rpc::{accept, server_transport};
-use crate::service::{Answer, Answers, Refusal, Request, sole_answer};
+use crate::service::{Answer, Answers, Detailed, Refusal, Request, sole_answer};
 use crate::transport::Stream;
 use crate::types::View;
 
@@ -104,11 +104,11 @@ impl Replication for ReplicationRpc {
     }
 
     async fn relay(self, context: Context, request: Request) -> Result<Answer, Refusal> {
-        sole_answer(self.relay_batch(context, vec![request]).await)
+        sole_answer(self.relay_batch(context, vec![request.unbatched()]).await.0)
     }
 
-    async fn relay_batch(self, _: Context, requests: Vec<Request>) -> Answers {
-        self.pair.requests().relayed(requests).await
+    async fn relay_batch(self, _: Context, requests: Vec<Request>) -> Detailed<Answers> {
+        Detailed(self.pair.requests().relayed(requests).await)
     }
 
     async fn dismiss(self, _: Context, view: View) -> Introduction {

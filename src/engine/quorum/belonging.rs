@@ -1,6 +1,5 @@
 //! The cluster that a member belongs to. It is stored with the data, and never changes.
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::core::Genesis;
@@ -24,14 +23,5 @@ impl Belonging {
             cluster,
             base: founding.base,
         })
-    }
-
-    pub(super) fn encode(&self) -> Bytes {
-        let bytes = postcard::to_stdvec(self);
-        bytes.expect("memory takes everything").into()
-    }
-
-    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        postcard::from_bytes(bytes).ok()
     }
 }

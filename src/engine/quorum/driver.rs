@@ -18,6 +18,7 @@ use super::core::{Core, Effect, Fault, Input, Reply, Settings};
 use super::entry::Round;
 use super::raft::{Consensus, FromLog, Stopped};
 use super::raft_state::{RaftRole, RaftState};
+use super::versions::KnownVersions;
 use crate::engine::leader::limit_usage;
 use crate::engine::report::report_leader;
 use crate::engine::requests::{FromClient, ReplyTo};
@@ -39,6 +40,7 @@ pub(super) struct Sources {
     pub(super) log: mpsc::Receiver<FromLog>,
     pub(super) raft_state: watch::Receiver<RaftState>,
     pub(super) belonging: watch::Receiver<Option<Belonging>>,
+    pub(super) versions: watch::Receiver<KnownVersions>,
     /// Set once the member takes part in consensus.
     pub(super) consensus: Arc<SetOnce<Consensus>>,
 }
@@ -112,6 +114,7 @@ impl Driver {
             biased;
             Some(message) = self.sources.log.recv() => self.take_from_log(message)?,
             Ok(()) = self.sources.raft_state.changed() => self.take_raft_state()?,
+            Ok(()) = self.sources.versions.changed() => self.take_versions(),
             Some(input) = self.told.recv() => self.step(input)?,
             Some(message) = self.sources.requests.recv() => self.arrived = Some(message),
             () = wake => {}
@@ -177,8 +180,15 @@ impl Driver {
         Ok(())
     }
 
+    fn take_versions(&mut self) {
+        let membership = &self.sources.raft_state.borrow().membership;
+        let oldest = self.sources.versions.borrow().oldest(membership);
+        self.core.set_oldest(oldest);
+    }
+
     fn take_raft_state(&mut self) -> Result<(), DriverError> {
         let raft_state = self.sources.raft_state.borrow_and_update().clone();
+        self.take_versions();
         let RaftState { term, role, .. } = raft_state;
         if role == RaftRole::Leader {
             let belonging = self.sources.belonging.borrow().clone();

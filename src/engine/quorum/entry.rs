@@ -9,6 +9,10 @@ use crate::machine::Command;
 use crate::transport::Addr;
 use crate::types::{ClusterId, Digest, MemberId, OpNumber, UnixTime};
 
+/// Begins an entry that older releases cannot read, instead of the number of its variant. The
+/// version that it requires comes next, so the log finds that without decoding the commands.
+const REQUIRES: u8 = 0x7f;
+
 /// The body of a log entry. New variants are added at the end: members read logs that older ones
 /// wrote.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,12 +93,29 @@ impl Entry {
         matches!(bytes, [0 | 1, ..])
     }
 
+    /// The protocol version that an encoded entry requires; `None` if every release can read it.
+    pub(super) fn required_version(bytes: &[u8]) -> Option<u16> {
+        split_version(bytes).map(|(version, _)| version)
+    }
+
     pub(super) fn encode(&self) -> Bytes {
-        let bytes = postcard::to_stdvec(self);
+        let commands = match self {
+            Self::Batch(batch) => batch.commands.as_slice(),
+            Self::Blank | Self::Membership(_) | Self::Genesis { .. } => &[],
+        };
+        let bytes = match commands.iter().filter_map(Command::required_version).max() {
+            Some(version) => postcard::to_stdvec(&(REQUIRES, version, self)),
+            None => postcard::to_stdvec(self),
+        };
         bytes.expect("memory takes everything").into()
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, UnreadableEntry> {
+        let bytes = split_version(bytes).map_or(bytes, |(_, rest)| rest);
         postcard::from_bytes(bytes).map_err(|_| UnreadableEntry)
     }
+}
+
+fn split_version(bytes: &[u8]) -> Option<(u16, &[u8])> {
+    postcard::take_from_bytes(bytes.strip_prefix(&[REQUIRES])?).ok()
 }

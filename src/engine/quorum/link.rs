@@ -16,6 +16,7 @@ use super::addresses::Addresses;
 use super::core::Timeouts;
 use super::latency::Latency;
 use super::protocol::{Candidacy, ConsensusClient, ConsensusRequest, ConsensusResponse};
+use super::versions::{TooOld, VersionStore};
 use crate::config::RETRY_DELAY_MIN;
 use crate::rpc::{Batcher, Checked, DialError, Purpose, dial_for_relay, unhurried};
 use crate::transport::{Addr, Network, Stream};
@@ -38,6 +39,7 @@ pub(super) struct Dialler {
     pub(super) timeouts: Timeouts,
     /// How many relayed requests may be in flight.
     pub(super) relays: usize,
+    pub(super) versions: Arc<VersionStore>,
 }
 
 /// The connections to the other members: one to each, shared by all who use it. Cheap to clone.
@@ -198,13 +200,24 @@ impl Peer {
     }
 
     async fn maintain(self: Arc<Self>, refused: Arc<Notify>) {
-        let mut pause = RETRY_DELAY_MIN;
+        let (mut pause, mut was_excluded) = (RETRY_DELAY_MIN, false);
         loop {
             self.state.send_replace(State::Dialling);
             let begun = Instant::now();
             let mut longest_pause = self.dialler.timeouts.redial;
             match self.dial().await {
-                Ok((stream, version)) => self.run(stream, version).await,
+                Ok((stream, version)) => {
+                    self.dialler.versions.note(self.id, version);
+                    let is_excluded = tokio::select! {
+                        biased;
+                        () = self.dialler.versions.excluded(self.id) => true,
+                        () = self.run(stream, version) => false,
+                    };
+                    if is_excluded && !was_excluded {
+                        tracing::error!("member {} is shut out: {TooOld}", self.id);
+                    }
+                    was_excluded = is_excluded;
+                }
                 Err(DialError::Refused(_)) => {
                     self.health(|health| health.refused_at = Some(begun));
                     refused.notify_one();

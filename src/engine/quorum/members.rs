@@ -24,7 +24,9 @@ use crate::administration::{
 use crate::config::{CALLS_PER_CONNECTION, LONGEST_WAIT, MAX_FRAME_BYTES};
 use crate::engine::Dialer;
 use crate::rpc::serve::{AdmissionControl, Cost, Idle, answer_requests};
-use crate::rpc::{DialError, Rejection, server_transport, unhurried, welcome};
+use crate::rpc::{
+    DialError, Purpose, Rejection, dial_for_relay, server_transport, unhurried, welcome,
+};
 use crate::transport::{Addr, Stream};
 use crate::types::{ClusterId, MemberId, OpNumber};
 
@@ -245,7 +247,7 @@ impl Administrator {
                     }
                     return false;
                 }
-                let stored = shared.storage.store(&belonging);
+                let stored = shared.storage.versions.store_belonging(&belonging);
                 kept = stored.map_err(|error| Refused::Failed(error.to_string()));
                 if kept.is_ok() {
                     *current = Some(belonging);
@@ -256,6 +258,14 @@ impl Administrator {
         });
         kept.await
             .unwrap_or_else(|error| Err(Refused::Failed(error.to_string())))
+    }
+
+    fn check_version(&self, member: MemberId, address: &Addr) -> Result<(), Refused> {
+        let checked = self.0.storage.versions.check(member);
+        checked.map_err(|why| Refused::Unreachable {
+            address: address.clone(),
+            why: why.to_string(),
+        })
     }
 
     /// Makes the server at an address a member of this cluster, without a vote yet.
@@ -278,6 +288,13 @@ impl Administrator {
             let (address, member) = (address.clone(), *member);
             return Err(Refused::Taken { address, member });
         }
+        let version = async {
+            let dialling = dial_for_relay(&**network, address, Purpose::Administration);
+            Ok(timeout(self.0.reach_timeout(), dialling).await??.1)
+        };
+        let version = version.await.map_err(unreachable)?;
+        self.0.storage.versions.note(it.member, version);
+        self.check_version(it.member, address)?;
         let joined = async {
             administration::check_advertised(network, address, &it, deadline()).await?;
             let joined =
@@ -444,7 +461,7 @@ impl Administration for Administrator {
         }
         match self.raft_state().membership.members.get(&member) {
             None => return Err(Refused::Unknown(member)),
-            Some(known) if *known == address => return Ok(()),
+            Some(known) if *known == address => return self.check_version(member, known),
             Some(known) => {
                 let (network, deadline) =
                     (&self.0.network, Instant::now() + self.0.reach_timeout());

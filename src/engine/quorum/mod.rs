@@ -11,6 +11,7 @@
 //!   has moved, and the member when it was removed.
 //! - [`admission`] decides which servers to trust; [`bootstrap`] initializes a cluster unattended.
 //! - [`compaction`] decides when a snapshot replaces the log.
+//! - [`versions`] knows which releases the members run, and which can read the data.
 //!
 //! A member that does not lead relays requests to the one that does: a client needs to reach only
 //! one member.
@@ -36,6 +37,7 @@ mod relay;
 mod serve;
 mod status;
 mod storage;
+mod versions;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -140,13 +142,14 @@ impl QuorumHandle {
                     kept_entries,
                 },
         } = config.storage;
-        let snapshots = dir.snapshots().clone();
+        let (snapshots, versions) = (dir.snapshots().clone(), dir.versions.clone());
         let is_empty = log.0.entries.is_empty() && snapshots.current().is_none();
         let settings = Settings {
             session_time_to_live: config.timing.session_time_to_live,
             limits: config.limits,
             quotas: QuotaTable::default(),
             genesis: None,
+            oldest: None,
         };
         let (requests, from_clients) = Requests::new(config.limits.calls);
         let (driver, from_log) = mpsc::channel(FROM_LOG);
@@ -161,6 +164,7 @@ impl QuorumHandle {
             log: from_log,
             raft_state: raft_state.clone(),
             belonging: belongs.clone(),
+            versions: versions.subscribe(),
             consensus: consensus.clone(),
         };
         let addresses = Addresses::new(raft_state.clone());
@@ -188,19 +192,7 @@ impl QuorumHandle {
         let mut tasks = JoinSet::new();
         let running = Driver::new(settings, sources, load, config.metrics).run();
         tasks.spawn(async { EngineFailure(running.await.to_string()) });
-        let shared = handle.0.clone();
-        tasks.spawn(async move {
-            tokio::join!(shared.report_raft_state(), shared.report_timing());
-            std::future::pending().await
-        });
-        let shared = handle.0.clone();
-        tasks.spawn(async move {
-            shared.complete_changes().await;
-            std::future::pending().await
-        });
-        let shared = handle.0.clone();
-        let initial = config.bootstrap.then_some(config.servers);
-        tasks.spawn(async move { shared.take_place(initial).await });
+        handle.spawn_upkeep(config.bootstrap.then_some(config.servers), &mut tasks);
         let network = config.network;
         tasks.spawn(async move {
             let cluster = cluster_of(belongs).await;
@@ -212,6 +204,7 @@ impl QuorumHandle {
                 addresses,
                 timeouts: Timeouts::new(&config.timing),
                 relays: config.limits.relays(),
+                versions: versions.clone(),
             };
             let disk = log.1.clone();
             let snapshots = (snapshots, kept_entries);
@@ -225,11 +218,28 @@ impl QuorumHandle {
             tokio::select! {
                 biased;
                 error = disk.failed() => EngineFailure(error.to_string()),
+                error = versions.keep_stored() => EngineFailure(error.to_string()),
                 stopped = joined.run(&tell_raft_state) => EngineFailure(stopped.to_string()),
                 stopped = compact(&joined, log_bytes) => EngineFailure(stopped.to_string()),
             }
         });
         (handle, tasks)
+    }
+
+    /// Spawns the tasks that log the member's state and maintain its membership.
+    fn spawn_upkeep(&self, initial: Option<Vec<Addr>>, tasks: &mut JoinSet<EngineFailure>) {
+        let shared = self.0.clone();
+        tasks.spawn(async move {
+            tokio::join!(shared.report_raft_state(), shared.report_timing());
+            std::future::pending().await
+        });
+        let shared = self.0.clone();
+        tasks.spawn(async move {
+            shared.complete_changes().await;
+            std::future::pending().await
+        });
+        let shared = self.0.clone();
+        tasks.spawn(async move { shared.take_place(initial).await });
     }
 
     pub(crate) fn requests(&self) -> &Requests {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::entry::Membership;
-use crate::service::{Answer, Answers, Refusal, Request, kinds, relays};
+use crate::service::{Answer, Answers, Detailed, Refusal, Request, kinds, relays};
 use crate::types::{MemberId, Term};
 
 /// The service between members.
@@ -24,7 +24,7 @@ pub(super) trait Consensus {
     /// Relays a client's request, which only a leader answers.
     async fn relay(request: Request) -> Result<Answer, Refusal>;
     /// Relays several requests, and answers them together.
-    async fn relay_batch(requests: Vec<Request>) -> Answers;
+    async fn relay_batch(requests: Vec<Request>) -> Detailed<Answers>;
 }
 
 kinds!(
@@ -176,6 +176,7 @@ mod tests {
     use crate::engine::pair::protocol::{ReplicationRequest, ReplicationResponse};
     use crate::engine::quorum::belonging::Belonging;
     use crate::engine::quorum::entry::Entry;
+    use crate::engine::quorum::versions::KnownVersions;
     use crate::machine::Chunk;
     use crate::service::{LockServiceRequest, LockServiceResponse, ServerStatus, formats};
 
@@ -185,7 +186,7 @@ mod tests {
         (ReplicationRequest, ReplicationResponse),
         (AdministrationRequest, AdministrationResponse),
         (ConsensusRequest, ConsensusResponse),
-        (Belonging, Vote, Entry, SnapshotMeta, Chunk),
+        (Belonging, KnownVersions, Vote, Entry, SnapshotMeta, Chunk),
     );
 
     #[test]

@@ -9,7 +9,7 @@ use super::{QuorumHandle, Shared};
 use crate::engine::RequestTrace;
 use crate::engine::requests::{Batch, refuse_all};
 use crate::rpc::Failure;
-use crate::service::{Answers, Refusal};
+use crate::service::{Answers, Outdated, Refusal};
 use crate::types::MemberId;
 
 impl QuorumHandle {
@@ -33,7 +33,10 @@ impl QuorumHandle {
         let interrupted = refuse_all(&batch, Refusal::Interrupted);
         let (trace, batcher) = (&trace, &batcher);
         let relayed = join_all(batch.into_iter().map(|request| async move {
-            match trace.relay(batcher, request?).await {
+            match trace
+                .relay(batcher, Outdated::Member(leader), request?)
+                .await
+            {
                 Ok(answer) => answer,
                 Err(Failure::NotSent(_)) => Err(Refusal::NotReady),
                 Err(_) => Err(Refusal::Interrupted),

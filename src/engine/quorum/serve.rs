@@ -19,7 +19,7 @@ use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES};
 use crate::engine::Dialer;
 use crate::rpc::serve::{AdmissionControl, Cost, Idle, answer_requests};
 use crate::rpc::{server_transport, welcome};
-use crate::service::{Answer, Answers, Refusal, Request, sole_answer};
+use crate::service::{Answer, Answers, Detailed, Refusal, Request, sole_answer};
 use crate::transport::Stream;
 use crate::types::MemberId;
 
@@ -110,6 +110,10 @@ impl MemberRpc {
             return Ok(None);
         }
         let snapshots = self.quorum.0.storage.snapshots().clone();
+        if part.number == 0 {
+            let versions = &self.quorum.0.storage.versions;
+            versions.require_for(&part.chunk).await?;
+        }
         let is_last = part.is_last;
         let disk = snapshots.disk().clone();
         let writing = disk.run(move || {
@@ -189,14 +193,14 @@ impl super::protocol::Consensus for MemberRpc {
     }
 
     async fn relay(self, context: Context, request: Request) -> Result<Answer, Refusal> {
-        sole_answer(self.relay_batch(context, vec![request]).await)
+        sole_answer(self.relay_batch(context, vec![request.unbatched()]).await.0)
     }
 
-    async fn relay_batch(self, _: Context, requests: Vec<Request>) -> Answers {
+    async fn relay_batch(self, _: Context, requests: Vec<Request>) -> Detailed<Answers> {
         // The caller has applied the access policy, which only a current member is trusted to do.
         if !self.quorum.0.lists(self.from) {
-            return vec![Err(Refusal::NotReady); requests.len()];
+            return Detailed(vec![Err(Refusal::NotReady); requests.len()]);
         }
-        self.quorum.requests().relayed(requests).await
+        Detailed(self.quorum.requests().relayed(requests).await)
     }
 }

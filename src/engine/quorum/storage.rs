@@ -10,6 +10,7 @@ use super::disk::simulated::{SimulatedDisk, SimulatedWriter};
 use super::disk::{
     self, DiskError, Identity, LogThread, LogWriter, Recovered, SEGMENT_BYTES, SnapshotStore, Wal,
 };
+use super::versions::{Stored, VersionStore};
 use crate::metrics::Metrics;
 use crate::types::MemberId;
 
@@ -51,7 +52,7 @@ impl Default for Compaction {
 /// The data directory of a member. No other process uses it while this exists.
 #[derive(Debug)]
 pub(super) struct MemberDir {
-    dir: disk::DataDir,
+    pub(super) versions: Arc<VersionStore>,
     snapshots: SnapshotStore,
 }
 
@@ -86,7 +87,7 @@ impl Storage {
     /// Checks the data directory `path` and whose it is, without its log, and changes nothing.
     pub(crate) fn check(path: &Path) -> Result<(), OpenError> {
         match disk::DataDir::check(path)? {
-            Some(identity) => belonging(path, &identity).map(drop),
+            Some(identity) => stored(path, &identity).map(drop),
             None => Ok(()),
         }
     }
@@ -113,13 +114,18 @@ impl Storage {
         compaction: Compaction,
         write: impl FnOnce(Wal) -> Result<Arc<dyn LogWriter>, OpenError>,
     ) -> Result<Self, OpenError> {
-        let belonging = belonging(dir.disk().path(), identity)?;
+        let stored = stored(dir.disk().path(), identity)?;
         let snapshots = SnapshotStore::open(dir.disk())?;
         let newest = snapshots.current().map(|snapshot| snapshot.at());
         let (wal, recovered) = Wal::open(dir.disk(), identity, newest, segment_bytes)?;
+        let (me, belonging) = (MemberId::from(identity.disk), stored.belonging.clone());
+        let versions = VersionStore::new(me, dir, stored);
         Ok(Self {
-            me: MemberId::from(identity.disk),
-            dir: MemberDir { dir, snapshots },
+            me,
+            dir: MemberDir {
+                versions,
+                snapshots,
+            },
             belonging,
             log: (recovered, write(wal)?),
             compaction,
@@ -127,23 +133,18 @@ impl Storage {
     }
 }
 
-/// The cluster of the server whose data directory is `path`.
-fn belonging(path: &Path, identity: &Identity) -> Result<Option<Belonging>, OpenError> {
+/// Decodes the identity of the data directory `path`.
+fn stored(path: &Path, identity: &Identity) -> Result<Stored, OpenError> {
     let Some(bytes) = &identity.belonging else {
-        return Ok(None);
+        return Ok(Stored::default());
     };
     let newer = || OpenError::Newer(path.display().to_string());
-    Belonging::decode(bytes).ok_or_else(newer).map(Some)
+    Stored::decode(bytes).ok_or_else(newer)
 }
 
 impl MemberDir {
     pub(super) const fn snapshots(&self) -> &SnapshotStore {
         &self.snapshots
-    }
-
-    /// Stores durably to which cluster the member belongs.
-    pub(super) fn store(&self, belonging: &Belonging) -> Result<(), DiskError> {
-        self.dir.store(&belonging.encode())
     }
 }
 

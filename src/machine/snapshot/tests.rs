@@ -87,6 +87,37 @@ fn chunks_are_filled() {
 }
 
 #[test]
+fn a_state_without_new_features_keeps_its_released_chunks() {
+    let mut machine = large();
+    broken_session(&mut machine, 0, MAX_BROKEN as u64 + 2);
+    let mut chunks = chunks(machine.snapshot(), MAX_PAYLOAD_BYTES).into_iter();
+    while let Some(it) = chunks.next() {
+        let is_last = chunks.len() == 0;
+        let entries = it.entries.iter().map(|(name, ticket, entry)| {
+            let AcquireRequest {
+                session,
+                seq,
+                mode,
+                identity,
+                ..
+            } = entry.request;
+            (name, ticket, session, seq, mode, identity, entry.grant)
+        });
+        let entries: Vec<_> = entries.collect();
+        let released = (
+            it.header,
+            it.index,
+            is_last,
+            &it.locks,
+            entries,
+            &it.sessions,
+            &it.retained,
+        );
+        assert_eq!(postcard::to_stdvec(&it), postcard::to_stdvec(&released));
+    }
+}
+
+#[test]
 fn an_empty_machine_makes_one_chunk() {
     let machine = Machine::new(OpNumber(7));
     assert_eq!(chunks(machine.snapshot(), SMALL).len(), 1);
@@ -381,6 +412,7 @@ fn the_reckoned_size_of_a_queue_entry_is_an_upper_bound() {
             seq: Seq(u64::MAX),
             mode: LockMode::Permits(NonZeroU32::MAX),
             identity: Some(IdentityHash::MAX),
+            weight: NonZeroU32::MAX,
         },
         grant: Some(Grant {
             token: Token(u64::MAX),

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::config::{MAX_BROKEN, MAX_NESTING};
 use crate::service::{Holding, HoldingState, LockMode, QueueEntryInfo, SessionEntry, SessionTerms};
+use crate::types::LockValue;
 
 #[derive(Default)]
 pub(super) struct Model {
@@ -32,6 +33,7 @@ struct ModelEntry {
     session: SessionId,
     seq: Seq,
     mode: LockMode,
+    claim: Claim,
     token: Option<u64>,
     since: Option<UnixTime>,
     contended: Option<u64>,
@@ -71,13 +73,15 @@ impl ModelLock {
         !self.unowned && self.entries.is_empty()
     }
 
-    fn admits(&self, mode: LockMode) -> bool {
+    fn admits(&self, mode: LockMode, claim: &Claim) -> bool {
         let holders = self.entries.iter().filter(|entry| entry.token.is_some());
+        let claims = holders.clone().map(|holder| &holder.claim).chain([claim]);
+        let weight: u64 = claims.map(|claim| u64::from(claim.weight.get())).sum();
         let modes: Vec<_> = holders.map(|holder| holder.mode).chain([mode]).collect();
         let is_kept = |mode: &LockMode| match mode {
             LockMode::Exclusive => modes.len() == 1,
-            LockMode::Shared => true,
-            LockMode::Permits(most) => modes.len() <= most.get() as usize,
+            LockMode::Shared => u32::try_from(weight).is_ok(),
+            LockMode::Permits(most) => weight <= u64::from(most.get()),
         };
         !self.unowned && modes.iter().all(is_kept)
     }
@@ -85,7 +89,7 @@ impl ModelLock {
     /// Grants the lock to as many waiters as possible, in order.
     fn grant_waiters(&mut self, now: UnixTime, mut next_revision: impl FnMut() -> u64) {
         while let Some(first) = self.entries.iter().position(|entry| entry.token.is_none()) {
-            if !self.admits(self.entries[first].mode) {
+            if !self.admits(self.entries[first].mode, &self.entries[first].claim) {
                 // The newest holder is notified first.
                 let holders = self.entries[..first].iter_mut().rev();
                 for holder in holders.filter(|holder| holder.contended.is_none()) {
@@ -120,10 +124,24 @@ impl Model {
                 Ok(outcome) => Outcome::Call(outcome),
                 Err(refusal) => Outcome::Refused(refusal),
             },
-            Command::Acquire { id, name, options } => match self.acquire(id, name, *options) {
-                Ok(acquired) => Outcome::Acquired(acquired),
-                Err(refusal) => Outcome::Refused(refusal),
-            },
+            Command::Acquire { id, name, options } => self
+                .acquire(id, name, *options, &Claim::default())
+                .map_or_else(Outcome::Refused, Outcome::Acquired),
+            Command::AcquireWith {
+                id,
+                name,
+                options,
+                claim,
+            } => self
+                .acquire(id, name, *options, claim)
+                .map_or_else(Outcome::Refused, Outcome::Acquired),
+            Command::SetValue {
+                id,
+                acquired,
+                value,
+            } => self
+                .set_value(id, *acquired, value)
+                .map_or_else(Outcome::Refused, Outcome::Call),
             Command::Release { id, acquired } => match self.release(id, *acquired) {
                 Ok(outcome) => Outcome::Call(outcome),
                 Err(refusal) => Outcome::Refused(refusal),
@@ -239,6 +257,7 @@ impl Model {
         id: &CallId,
         name: &LockName,
         options: AcquireOptions,
+        claim: &Claim,
     ) -> Result<Acquired, CallRefusal> {
         match self.find_duplicate(id)? {
             Some(false) => return Ok(Acquired::Held),
@@ -250,13 +269,14 @@ impl Model {
         }
         let lock = self.locks.entry(name.clone()).or_default();
         let nobody_waits = lock.entries.iter().all(|entry| entry.token.is_some());
-        let comes_in = options.waits || nobody_waits && lock.admits(options.mode);
+        let comes_in = options.waits || nobody_waits && lock.admits(options.mode, claim);
         if comes_in {
             lock.entries.push(ModelEntry {
                 client: id.client,
                 session: id.session,
                 seq: id.seq,
                 mode: options.mode,
+                claim: claim.clone(),
                 token: None,
                 since: None,
                 contended: None,
@@ -299,6 +319,25 @@ impl Model {
         let was_held = left.iter().any(|(_, was_held)| *was_held);
         self.store(id, was_held);
         Ok(was_held)
+    }
+
+    fn set_value(
+        &mut self,
+        id: &CallId,
+        acquired: Seq,
+        value: &LockValue,
+    ) -> Result<bool, CallRefusal> {
+        if let Some(outcome) = self.find_duplicate(id)? {
+            return Ok(outcome);
+        }
+        let mut entries = self.locks.values_mut().flat_map(|lock| &mut lock.entries);
+        let holder = entries.find(|it| it.is_of(id.session, acquired) && it.token.is_some());
+        let is_held = holder.is_some();
+        if let Some(holder) = holder {
+            holder.claim.value = Some(value.clone());
+        }
+        self.store(id, is_held);
+        Ok(is_held)
     }
 
     fn retain(
@@ -484,6 +523,8 @@ impl Model {
             inside: self.around(entry.session, terms.inside),
             retained_for: retention.map(|left| left.duration()),
             is_left: entry.left_by.is_some(),
+            weight: entry.claim.weight.get(),
+            value: entry.claim.value.clone(),
         }
     }
 
@@ -537,6 +578,8 @@ impl Model {
                 let entries = lock.entries.iter().filter(is_its);
                 let entries = entries.filter(|entry| entry.left_by.is_none());
                 let first = entries.min_by_key(|entry| entry.seq);
+                let claim = first.map(|entry| entry.claim.clone());
+                assert_eq!(found.claim, claim.unwrap_or_default());
                 let first = first.map(|entry| SessionEntry {
                     acquired: entry.seq,
                     mode: entry.mode,

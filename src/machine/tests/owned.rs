@@ -1,5 +1,6 @@
 //! Tests of owned locks.
 
+mod claims;
 mod listing;
 mod notifications;
 

@@ -8,10 +8,11 @@ use super::steps::commands;
 use super::*;
 use crate::machine::snapshot::tests::received;
 
-/// The machine with its op number reset.
+/// The machine without what even a refused command changes: its op number and required version.
 fn without_op(machine: &Machine) -> Machine {
     Machine {
         op: OpNumber(0),
+        required_version: None,
         ..machine.clone()
     }
 }
@@ -20,6 +21,8 @@ fn id_of(command: &Command) -> Option<&CallId> {
     match command {
         Command::Call { id, .. }
         | Command::Acquire { id, .. }
+        | Command::AcquireWith { id, .. }
+        | Command::SetValue { id, .. }
         | Command::Release { id, .. }
         | Command::Retain { id, .. }
         | Command::Break { id, .. } => Some(id),
@@ -44,6 +47,44 @@ fn apply_all(machine: &mut Machine, commands: &[Command]) {
 }
 
 proptest! {
+    #[test]
+    fn every_visible_change_of_a_lock_is_reported(commands in commands()) {
+        let shown = |machine: &Machine, name: &LockName| {
+            let mut lock = machine.show(name);
+            for entry in &mut lock.entries {
+                // These change with other sessions, and with time.
+                entry.inside.clear();
+                entry.retained_for = entry.retained_for.map(|left| left * 0);
+            }
+            lock
+        };
+        let mut machine = Machine::default();
+        for command in &commands {
+            let (before, mut touched) = (machine.clone(), Vec::new());
+            let touch = |name: &LockName, part| touched.push((name.clone(), part));
+            machine.apply_and_report(command, ServerId::A, |_| {}, touch);
+            for name in ["lock-0", "lock-1", "lock-2"].map(name) {
+                let (old, new) = (shown(&before, &name), shown(&machine, &name));
+                let parts = || touched.iter().filter(|it| it.0 == name).map(|it| it.1);
+                prop_assert!(old == new || parts().count() > 0);
+                let of_holder = parts().any(|part| matches!(part, Touched::Holder(_)));
+                prop_assert!(old.holders().eq(new.holders()) || of_holder);
+            }
+        }
+    }
+
+    #[test]
+    fn no_value_outlives_its_queue_entry(commands in commands()) {
+        let mut machine = after(&commands);
+        let sessions = machine.sessions();
+        let ends = sessions.map(|(session, it)| Command::Expire { session, seen: it.next_seq });
+        let left = Retention::ZERO;
+        let elapsed = machine.retentions().map(|(token, _)| Command::Elapse { token, left });
+        let ends: Vec<_> = ends.chain(elapsed).collect();
+        apply_all(&mut machine, &ends);
+        prop_assert!(machine.values == Values::default());
+    }
+
     #[test]
     fn the_machine_agrees_with_the_naive_model(
         commands in commands(),
@@ -82,12 +123,13 @@ proptest! {
             let before = machine.clone();
             let outcome = machine.apply(command, ServerId::A);
             let Some(id) = id_of(command) else { continue };
+            let acquires = matches!(command, Command::Acquire { .. } | Command::AcquireWith { .. });
             match before.find_duplicate(id) {
                 DuplicateLookup::Fresh => {
                     let unknown = DuplicateLookup::Refused(CallRefusal::UnknownSession);
                     prop_assert_ne!(machine.find_duplicate(id), unknown);
                 }
-                DuplicateLookup::Done(_) if matches!(command, Command::Acquire { .. }) => {
+                DuplicateLookup::Done(_) if acquires => {
                     prop_assert_eq!(outcome, Outcome::Acquired(before.acquired(id)));
                 }
                 DuplicateLookup::Done(done) => prop_assert_eq!(outcome, Outcome::Call(done)),

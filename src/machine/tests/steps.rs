@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::service::LockMode;
-use crate::types::{ClientAddress, SessionName};
+use crate::types::{ClientAddress, LockValue, SessionName};
 
 /// Commands for a machine that starts at op 0.
 pub(super) fn commands() -> impl Strategy<Value = Vec<Command>> {
@@ -29,6 +29,9 @@ pub(super) fn commands() -> impl Strategy<Value = Vec<Command>> {
 enum Action {
     Unowned(Verb),
     Acquire(AcquireOptions),
+    AcquireWith(AcquireOptions, Claim),
+    /// Sets the value of what an earlier call acquired; the number counts back.
+    SetValue(u64, LockValue),
     /// Releases what an earlier call acquired; the number counts back.
     Release(u64),
     Break(Token),
@@ -128,6 +131,17 @@ impl Step {
                         name: name(&lock),
                         options: how,
                     },
+                    Action::AcquireWith(options, claim) => Command::AcquireWith {
+                        id,
+                        name: name(&lock),
+                        options,
+                        claim: claim.into(),
+                    },
+                    Action::SetValue(before, value) => Command::SetValue {
+                        id,
+                        acquired: Seq(seq.saturating_sub(before)),
+                        value,
+                    },
                     Action::Break(token) => Command::Break {
                         id,
                         name: name(&lock),
@@ -193,18 +207,32 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 fn action() -> impl Strategy<Value = Action> {
-    let permits = (1..4_u32).prop_map(|most| LockMode::Permits(most.try_into().expect("not zero")));
+    let permits = (1..6_u32).prop_map(|most| LockMode::Permits(most.try_into().expect("not zero")));
     let mode =
         prop_oneof![2 => Just(LockMode::Exclusive), 1 => Just(LockMode::Shared), 2 => permits];
     let how =
         (mode, prop::bool::weighted(0.8)).prop_map(|(mode, waits)| AcquireOptions { mode, waits });
+    let weight = prop_oneof![9 => 1..4_u32, 1 => Just(u32::MAX)];
+    let claim =
+        (how.clone(), weight, prop::option::of(value())).prop_map(|(how, weight, value)| {
+            let weight = weight.min(how.mode.most_holders());
+            let weight = weight.try_into().expect("not zero");
+            Action::AcquireWith(how, Claim { weight, value })
+        });
     prop_oneof![
+        3 => claim,
+        2 => (0..4_u64, value()).prop_map(|(before, value)| Action::SetValue(before, value)),
         1 => prop_oneof![Just(Verb::Lock), Just(Verb::Unlock)].prop_map(Action::Unowned),
         2 => how.prop_map(Action::Acquire),
         2 => (0..4_u64).prop_map(Action::Release),
         2 => token().prop_map(Action::Break),
         2 => (0..4_u64, retention()).prop_map(|(before, time)| Action::Retain(before, time)),
     ]
+}
+
+fn value() -> impl Strategy<Value = LockValue> {
+    prop_oneof![0..4_usize, Just(LockValue::MAX_BYTES)]
+        .prop_map(|bytes| LockValue::new("v".repeat(bytes)).expect("a value"))
 }
 
 fn token() -> impl Strategy<Value = Token> {

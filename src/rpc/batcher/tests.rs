@@ -8,7 +8,9 @@ use tokio::time::Instant;
 use super::*;
 use crate::config::MAX_FRAME_BYTES;
 use crate::rpc::{ServerTransport, server_transport};
-use crate::service::{Answers, Kind as _, LockServiceRequest, LockServiceResponse, exchanges};
+use crate::service::{
+    Answers, Detailed, Kind as _, LockServiceRequest, LockServiceResponse, exchanges,
+};
 use crate::types::LockName;
 
 struct Link {
@@ -45,7 +47,7 @@ impl Link {
     }
 
     async fn answer(&mut self, request_id: u64, answers: Answers) {
-        let message = Ok(LockServiceResponse::Batch(answers));
+        let message = Ok(LockServiceResponse::Batch(Detailed(answers)));
         let response = Response {
             request_id,
             message,

@@ -1,7 +1,7 @@
 //! Every request, by clients with each right and without.
 
 use super::*;
-use crate::service::{Kind as _, LockServiceRequest, exchanges};
+use crate::service::{Claim, Kind as _, LockServiceRequest, exchanges};
 
 fn name(text: &str) -> LockName {
     text.parse().expect("a name")
@@ -57,6 +57,25 @@ fn case_35_each_request_needs_its_right_to_its_lock() {
                 );
             }
         }
+    }
+}
+
+#[test]
+fn other_forms_of_a_request_need_the_same_right() {
+    for (request, _) in exchanges(&name("x")) {
+        let other = match request.clone() {
+            Request::Acquire { id, name, options } => {
+                let claim = Claim::default().into();
+                Request::AcquireWith {
+                    id,
+                    name,
+                    options,
+                    claim,
+                }
+            }
+            request => request.unbatched(),
+        };
+        assert_eq!(needed(&other), needed(&request), "{other:?}");
     }
 }
 

@@ -69,6 +69,7 @@ fn found(name: LockName) -> (Request, Answer) {
     let answer = FoundEntry {
         entry: Some(entry),
         next_call: Seq(5),
+        claim: crate::service::Claim::default(),
         through: Revision(9),
     };
     let view = View::first(ServerId::A);
@@ -169,7 +170,7 @@ pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
 fn a_handler_gets_the_request_that_was_sent_and_its_client_the_answer() {
     for (request, answer) in exchanges(&"x".parse().expect("a name")) {
         let exchanged = exchange(request.clone().into(), Ok(answer.clone()));
-        assert_eq!(exchanged, (vec![request], Ok(answer)));
+        assert_eq!(exchanged, (vec![request.unbatched()], Ok(answer)));
     }
 }
 

@@ -3,6 +3,7 @@
 //! `record.py` made the fixtures in `0.1.0/` by running that release. They never change: if a test
 //! here fails, the build has broken a promise of `docs/compatibility.md`.
 
+mod features;
 mod files;
 mod interface;
 mod site;

@@ -108,6 +108,7 @@ impl Engine {
             view: view(),
             limits: &Limits::default(),
             quotas: &self.quotas,
+            oldest: None,
         };
         self.leader.plan(basis, request)
     }

@@ -6,7 +6,7 @@ use super::Event;
 use crate::config::{Limits, Timing};
 use crate::engine::pair::protocol::{Frame, FrameAnswer, Introduction};
 use crate::engine::{Now, QuotaTable, Via};
-use crate::service::{Answer, Obstacle, Refusal, Request};
+use crate::service::{Answer, Obstacle, PeerVersion, Refusal, Request};
 use crate::types::{OpNumber, ServerId, View};
 
 /// A replication stream that this server dialled. The core numbers them.
@@ -47,6 +47,8 @@ pub struct Settings {
     pub limits: Limits,
     /// What each identity may use of the state.
     pub quotas: QuotaTable,
+    /// The version of the last connection with the peer; `None` if they have never met.
+    pub peer_version: Option<PeerVersion>,
     /// The wall clock at the start, in microseconds since 1970. The op numbers of a new pair start
     /// at the wall clock, and a server that joins is given only tokens above its start time. So all
     /// are higher than any that were given before.
@@ -67,6 +69,7 @@ impl Settings {
             session_time_to_live: timing.session_time_to_live,
             limits,
             quotas: QuotaTable::default(),
+            peer_version: None,
             started_at,
             cluster_seed: 0,
         }

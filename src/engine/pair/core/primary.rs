@@ -77,6 +77,7 @@ impl<T> Primary<T> {
             view: self.view,
             limits: &settings.limits,
             quotas: &settings.quotas,
+            oldest: settings.peer_version,
         };
         match self.leader.plan(basis, &pending.request) {
             Plan::Propose(command) => {

@@ -14,7 +14,7 @@ use super::{
     Suspicion,
 };
 use crate::engine::pair::protocol::{Introduction, PeerState, StreamPurpose};
-use crate::service::Obstacle;
+use crate::service::{Obstacle, Outdated, PeerVersion};
 use crate::types::{ServerId, View};
 
 impl<T> Core<T> {
@@ -186,7 +186,7 @@ impl<T> Core<T> {
             return self.probed_by_retired(effects);
         }
         self.note_limits(prober.limits, effects);
-        let fits = self.check_peer_timeout(prober.peer_timeout, effects);
+        let fits = self.check_peer(&prober, effects);
         let prober = prober.state;
         if !fits && prober == PeerState::Starting {
             // It neither forms a pair with this server nor syncs it, and has no state to give up.
@@ -291,6 +291,30 @@ impl<T> Core<T> {
         fits
     }
 
+    /// Sets the protocol version of the last connection with the peer.
+    pub fn set_peer_version(&mut self, version: Option<u16>) {
+        let server = Outdated::Server(self.settings.me.peer());
+        self.settings.peer_version = version.map(|version| PeerVersion { server, version });
+    }
+
+    /// The protocol version that a peer needs to keep this server's state.
+    #[must_use]
+    pub fn required_version(&self) -> Option<u16> {
+        self.machine()?.required_version()
+    }
+
+    /// Returns whether this server can pair with the peer. One that is too old for the state is
+    /// still probed, because its answer proves that the previous process is gone.
+    fn check_peer(&mut self, peer: &Introduction, effects: &mut Vec<Effect<T>>) -> bool {
+        if let Some(PeerVersion { version, .. }) = self.settings.peer_version
+            && Some(version) < self.required_version()
+        {
+            self.note_obstacle(Some(Obstacle::Version { theirs: version }), effects);
+            return false;
+        }
+        self.check_peer_timeout(peer.peer_timeout, effects)
+    }
+
     fn probe_refused(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
         match &mut self.role {
             Role::Starting(starting) if starting.is_receiving() => self.detector.end_probe(),
@@ -313,7 +337,7 @@ impl<T> Core<T> {
 
     fn probe_answered(&mut self, now: Now, peer: Introduction, effects: &mut Vec<Effect<T>>) {
         self.note_limits(peer.limits, effects);
-        let fits = self.check_peer_timeout(peer.peer_timeout, effects);
+        let fits = self.check_peer(&peer, effects);
         let (view, alone) = match &mut self.role {
             Role::Starting(starting) => {
                 let receiving = starting.is_receiving();

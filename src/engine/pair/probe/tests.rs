@@ -89,6 +89,7 @@ async fn probed(
         warnings: Arc::default(),
         metrics: Arc::default(),
         small_segments: false,
+        versions: Arc::default(),
     };
     let start = Instant::now();
     let result = timeout(PEER_TIMEOUT * 100, ask(&peer, ProbeRequest::Probe(prober))).await;

@@ -101,6 +101,7 @@ impl<T> Leadership<T> {
             view: self.view,
             limits: &settings.limits,
             quotas: &settings.quotas,
+            oldest: settings.oldest,
         };
         let covered_by = self.rounds.next();
         match self.leader.plan(basis, request) {

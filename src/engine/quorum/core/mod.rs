@@ -33,7 +33,7 @@ use crate::config::Limits;
 use crate::engine::leader::LeaderEvent;
 use crate::engine::{Now, QuotaTable};
 use crate::machine::{Command, Machine, Outcome};
-use crate::service::{Answer, Refusal, Request};
+use crate::service::{Answer, PeerVersion, Refusal, Request};
 use crate::types::{ClusterId, Digest, OpNumber, ServerId, SessionId, Term, UnixTime, View};
 
 /// The view in which each leader begins. A log that a majority keeps has only one history, so a
@@ -56,6 +56,8 @@ pub(super) struct Settings {
     pub(super) quotas: QuotaTable,
     /// The cluster that this member may begin, if it becomes its first leader.
     pub(super) genesis: Option<Genesis>,
+    /// The member with the oldest release.
+    pub(super) oldest: Option<PeerVersion>,
 }
 
 /// How a cluster begins.
@@ -187,6 +189,11 @@ impl<T> Core<T> {
     /// Sets the wall clock, which decides nothing: grants have its time, for people.
     pub(super) const fn tell_time(&mut self, time: UnixTime) {
         self.clock = time;
+    }
+
+    /// Sets the member with the oldest release.
+    pub(super) const fn set_oldest(&mut self, oldest: Option<PeerVersion>) {
+        self.settings.oldest = oldest;
     }
 
     /// Replaces the quotas of all identities.

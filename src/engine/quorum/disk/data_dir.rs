@@ -13,7 +13,7 @@ use rustix::process::geteuid;
 
 use super::identity::IDENTITY;
 use super::system::{SystemDisk, sync_directory};
-use super::{Disk, DiskError, DiskId, Identity};
+use super::{Disk, DiskError, DiskId, Format, Identity};
 
 /// The locked file, which names the process that has the lock.
 const LOCK: &str = "lock";
@@ -94,12 +94,12 @@ impl DataDir {
     ///
     /// The log must have been opened before: a disk that belongs to a cluster and has no log is
     /// refused.
-    pub(crate) fn store(&self, belonging: &[u8]) -> Result<(), DiskError> {
+    pub(crate) fn store(&self, format: Format, belonging: &[u8]) -> Result<(), DiskError> {
         let identity = Identity {
             disk: self.id,
             belonging: Some(Bytes::copy_from_slice(belonging)),
         };
-        identity.write(&*self.disk)
+        identity.write_as(format, &*self.disk)
     }
 
     /// The files in it.

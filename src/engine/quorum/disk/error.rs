@@ -43,15 +43,11 @@ pub(crate) enum DiskError {
     InUse { path: PathBuf, process: Option<u32> },
     /// Another version wrote the directory.
     #[error(
-        "{} has format {format}, and this version knows only format {known}; start it with the \
+        "{} has format {format}, which this version cannot read; start it with the \
          `lockd` that wrote it",
         .path.display()
     )]
-    OtherFormat {
-        path: PathBuf,
-        format: u32,
-        known: u32,
-    },
+    OtherFormat { path: PathBuf, format: u32 },
     /// The directory has a file that is not of a server.
     #[error(
         "unexpected file in the data directory: {}; move it away, or use an empty directory",

@@ -9,9 +9,16 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Disk, DiskError, read_range, replace};
 
-/// The format of all files in the directory. It changes when an older version could not read them,
-/// or this one cannot read those of an older version.
-const FORMAT: u32 = 2;
+/// The format of all files in the directory. A release refuses an unknown one before it writes.
+#[derive(Copy, Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Format {
+    /// Every release can read them.
+    Original = 2,
+    /// They require a protocol version, which is stored with the belonging.
+    Versioned = 3,
+}
+
+const FORMATS: [u32; 2] = [Format::Original as u32, Format::Versioned as u32];
 
 const TITLE: &str = "lockservice data, format ";
 
@@ -50,22 +57,26 @@ impl Identity {
             .strip_prefix(TITLE)
             .and_then(|rest| rest.lines().next());
         match format.and_then(|format| format.parse().ok()) {
-            Some(format) if format != FORMAT => Err(DiskError::OtherFormat {
+            Some(format) if !FORMATS.contains(&format) => Err(DiskError::OtherFormat {
                 path: disk.path().to_owned(),
                 format,
-                known: FORMAT,
             }),
             _ => Self::decode(text).ok_or_else(|| file.damaged(0, "it is not as it was written")),
         }
     }
 
-    /// Replaces the file, durably.
+    /// Writes the file of a new directory, durably.
     pub(super) fn write(&self, disk: &dyn Disk) -> Result<(), DiskError> {
-        replace(disk, IDENTITY, self.encode().as_bytes())
+        self.write_as(Format::Original, disk)
     }
 
-    fn encode(&self) -> String {
-        let mut text = format!("{TITLE}{FORMAT}\ndisk {:016x}\n", self.disk.0);
+    /// Replaces the file, durably.
+    pub(super) fn write_as(&self, format: Format, disk: &dyn Disk) -> Result<(), DiskError> {
+        replace(disk, IDENTITY, self.encode(format as u32).as_bytes())
+    }
+
+    fn encode(&self, format: u32) -> String {
+        let mut text = format!("{TITLE}{format}\ndisk {:016x}\n", self.disk.0);
         if let Some(belonging) = &self.belonging {
             text.push_str("member ");
             for byte in belonging {
@@ -90,6 +101,7 @@ impl Identity {
             disk: DiskId(u64::from_str_radix(value("disk ")?, 16).ok()?),
             belonging: value("member ").and_then(bytes).map(Bytes::from),
         };
-        (identity.encode() == text).then_some(identity)
+        let is_intact = FORMATS.iter().any(|it| identity.encode(*it) == text);
+        is_intact.then_some(identity)
     }
 }

@@ -44,7 +44,7 @@ use tokio::task::spawn_blocking;
 pub(crate) use self::change::{Change, LogEntry, LogPosition, Recovered};
 pub(crate) use self::data_dir::DataDir;
 pub(crate) use self::error::DiskError;
-pub(crate) use self::identity::{DiskId, Identity};
+pub(crate) use self::identity::{DiskId, Format, Identity};
 pub(crate) use self::snapshot::{SnapshotFile, SnapshotStore, SnapshotWriter};
 pub(crate) use self::wal::{SEGMENT_BYTES, Wal};
 pub(crate) use self::writer::{LogThread, LogWriter};

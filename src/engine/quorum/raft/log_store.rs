@@ -12,7 +12,9 @@ use tokio::sync::oneshot;
 
 use super::types::{RaftEntry, RaftLogId, RaftVote, Types, body_of, entry_of};
 use crate::engine::quorum::disk::{Change, DiskError, LogEntry, LogPosition, LogWriter, Recovered};
+use crate::engine::quorum::entry::Entry;
 use crate::engine::quorum::protocol::{Position, Vote};
+use crate::engine::quorum::versions::VersionStore;
 use crate::types::Term;
 
 /// The log of this member. Cheap to clone.
@@ -20,6 +22,7 @@ use crate::types::Term;
 pub(super) struct LogStore {
     kept: Arc<Mutex<Kept>>,
     disk: Arc<dyn LogWriter>,
+    versions: Arc<VersionStore>,
 }
 
 /// The part of the log in memory.
@@ -52,7 +55,11 @@ impl LogStore {
     /// # Errors
     ///
     /// If an entry cannot be decoded, though its bytes are intact.
-    pub(super) fn new(recovered: Recovered, disk: Arc<dyn LogWriter>) -> io::Result<Self> {
+    pub(super) fn new(
+        recovered: Recovered,
+        disk: Arc<dyn LogWriter>,
+        versions: Arc<VersionStore>,
+    ) -> io::Result<Self> {
         let entry = |LogEntry { at, body }| entry_of(at.into(), body).map_err(io::Error::other);
         let entries: io::Result<_> = recovered.entries.into_iter().map(entry).collect();
         let vote = recovered
@@ -66,6 +73,7 @@ impl LogStore {
         Ok(Self {
             kept: Arc::new(Mutex::new(kept)),
             disk,
+            versions,
         })
     }
 
@@ -136,15 +144,17 @@ impl RaftLogStorage<Types> for LogStore {
         I::IntoIter: Send,
     {
         let mut written = Vec::new();
-        let mut kept = self.kept();
         for entry in entries {
+            let body = body_of(&entry);
+            if let version @ Some(_) = Entry::required_version(&body) {
+                self.versions.require(version).await?;
+            }
             written.push(LogEntry {
                 at: Position::from(entry.log_id).into(),
-                body: body_of(&entry),
+                body,
             });
-            kept.entries.push_back(entry);
+            self.kept().entries.push_back(entry);
         }
-        drop(kept);
         let done = |result: Result<_, DiskError>| {
             callback.io_completed(result.map_err(io::Error::other));
         };

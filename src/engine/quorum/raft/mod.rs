@@ -112,7 +112,7 @@ impl Consensus {
         driver: mpsc::Sender<FromLog>,
     ) -> Result<Self, Stopped> {
         let failed = |error: io::Error| Stopped(error.to_string());
-        let log = LogStore::new(log, disk.clone()).map_err(failed)?;
+        let log = LogStore::new(log, disk.clone(), dialler.versions.clone()).map_err(failed)?;
         let (me, timeouts) = (dialler.from, dialler.timeouts);
         let links = Links::new(dialler);
         let raft = Raft::new(

@@ -16,7 +16,7 @@ type Harm = (fn(&Path), &'static str);
 
 const HARMS: [Harm; 7] = [
     (writable, "run `chmod 700 "),
-    (older, "has format 1, and this version knows only format 2"),
+    (older, "has format 1, which this version cannot read"),
     (newer, "start it with the `lockd` that wrote it"),
     (flipped, "log-00000001 is damaged at byte "),
     (without_log, "log-00000001 is missing"),
@@ -33,7 +33,7 @@ fn older(data: &Path) {
 }
 
 fn newer(data: &Path) {
-    set_format(data, 3);
+    set_format(data, 4);
 }
 
 fn set_format(data: &Path, format: u32) {

@@ -19,6 +19,7 @@ use crate::types::{ClientId, ClusterId, Lease, OpNumber, Seq, SessionId, Term};
 
 pub(super) fn settings(member: usize) -> Settings {
     Settings {
+        oldest: None,
         session_time_to_live: Duration::from_mins(10),
         limits: Limits::default(),
         quotas: QuotaTable::default(),

@@ -56,7 +56,8 @@ fn a_directory_keeps_its_identity_its_log_and_its_snapshot() {
         .expect("a file");
     snapshot.push(b"chunk").expect("written");
     snapshot.finish().expect("written");
-    data.store(b"cluster").expect("written");
+    data.store(super::super::Format::Original, b"cluster")
+        .expect("written");
     drop((data, writer, snapshots));
 
     let (data, identity) = DataDir::open(&path).expect("it is free again");
@@ -140,7 +141,7 @@ fn a_directory_of_another_version_or_without_an_identity_is_refused() {
     drop(data);
     let file = path.join("identity");
     let text = fs::read_to_string(&file).expect("text");
-    for other in ["format 1", "format 3"] {
+    for other in ["format 1", "format 4"] {
         fs::write(&file, text.replace("format 2", other)).expect("a file");
         assert!(error(&path).contains(&format!("has {other}")));
     }

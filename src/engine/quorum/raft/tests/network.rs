@@ -32,9 +32,10 @@ use crate::engine::quorum::protocol::{
     Transferred, Unanswered,
 };
 use crate::engine::quorum::raft::RaftState;
+use crate::engine::quorum::versions::tests::store_on;
 use crate::rpc::serve::{AdmissionControl, Cost, Idle, answer_requests};
 use crate::rpc::{greet, server_transport, welcome};
-use crate::service::{Answer, Refusal, Request};
+use crate::service::{Answer, Answers, Detailed, Refusal, Request};
 use crate::transport::{Addr, BoxFuture, Listener, MemoryNetwork, Network, Stream};
 use crate::types::{ClusterId, MemberId, Term};
 
@@ -61,6 +62,7 @@ async fn member(network: Arc<dyn Network>, address: &Addr) -> Member {
         addresses: Addresses::new(watch::channel(RaftState::default()).1),
         timeouts: Timeouts::new(&Timing::default()),
         relays: 0,
+        versions: store_on(&SimulatedDisk::new(1)),
     };
     let mut members = Members::new(Links::new(dialler));
     members.new_client(MemberId(2), address).await
@@ -151,7 +153,7 @@ impl Consensus for Recorder {
         })
     }
 
-    async fn relay_batch(self, _: Context, _: Vec<Request>) -> crate::service::Answers {
+    async fn relay_batch(self, _: Context, _: Vec<Request>) -> Detailed<Answers> {
         unreachable!("nothing is relayed")
     }
 

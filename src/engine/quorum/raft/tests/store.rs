@@ -16,6 +16,7 @@ use super::super::types::Types;
 use crate::engine::quorum::disk::simulated::{SimulatedDisk, SimulatedWriter};
 use crate::engine::quorum::disk::{DataDir, SnapshotStore, Wal};
 use crate::engine::quorum::protocol::Position;
+use crate::engine::quorum::versions::tests::store_on;
 use crate::machine::Machine;
 use crate::transport::Addr;
 use crate::types::{MemberId, Term};
@@ -77,8 +78,9 @@ fn log_on(disk: SimulatedDisk) -> LogStore {
     let (dir, identity) = DataDir::on(Arc::new(disk.clone())).expect("a new disk");
     let opened = Wal::open(dir.disk(), &identity, None, SEGMENT_BYTES);
     let (wal, recovered) = opened.expect("a new log");
+    let versions = store_on(&disk);
     let writer = SimulatedWriter::new(wal, disk);
-    LogStore::new(recovered, Arc::new(writer)).expect("a new log")
+    LogStore::new(recovered, Arc::new(writer), versions).expect("a new log")
 }
 
 /// Takes what a driver takes. No test looks at the locks.

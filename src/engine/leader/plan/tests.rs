@@ -1,0 +1,163 @@
+//! When a leader refuses a weight or a value.
+
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use super::*;
+use crate::config::{MIN_MEMORY, Quotas};
+use crate::machine::Outcome;
+use crate::service::{LockMode, Quota};
+use crate::types::{IdentityHash, ServerId};
+
+/// A leader with one session.
+struct Fixture {
+    machine: Machine,
+    id: CallId,
+    limits: Limits,
+    quotas: QuotaTable,
+    oldest: Option<PeerVersion>,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let mut machine = Machine::default();
+        let client = ClientId::from_u128(1).seen_as(Some("app"));
+        let terms = Lease::new(Lease::MIN).ok().map(SessionTerms::nameless);
+        let open = Command::OpenSession { client, terms };
+        let Outcome::Opened(session) = machine.apply(&open, ServerId::A) else {
+            panic!("no session");
+        };
+        Self {
+            machine,
+            id: CallId {
+                client,
+                session,
+                seq: Seq(0),
+                first_incomplete: Seq(0),
+            },
+            limits: Limits::default(),
+            quotas: QuotaTable::default(),
+            oldest: None,
+        }
+    }
+
+    fn run(&mut self, request: &Request) -> Result<(), Refusal> {
+        let basis = Basis {
+            now: Now::default(),
+            machine: &self.machine,
+            view: View::first(ServerId::A),
+            limits: &self.limits,
+            quotas: &self.quotas,
+            oldest: self.oldest,
+        };
+        let mut leader = Leader::<()>::new(&self.machine, Duration::from_mins(1), basis.now);
+        match leader.plan(basis, request) {
+            Plan::Propose(command) => self.machine.apply(&command, ServerId::A),
+            Plan::Read(Err(refusal)) => return Err(refusal),
+            plan => panic!("{plan:?}"),
+        };
+        self.id.seq = self.id.seq.next();
+        self.id.first_incomplete = self.id.seq;
+        Ok(())
+    }
+
+    fn acquire(
+        &mut self,
+        mode: LockMode,
+        weight: u32,
+        bytes: Option<usize>,
+    ) -> Result<(), Refusal> {
+        let claim = Claim {
+            weight: weight.try_into().expect("not zero"),
+            value: bytes.map(value),
+        };
+        let options = AcquireOptions { mode, waits: true };
+        let name = "x".parse().expect("a name");
+        self.run(&Request::acquire(self.id, name, options, claim))
+    }
+
+    fn set_value(&mut self, acquired: u64, bytes: usize) -> Result<(), Refusal> {
+        self.run(&Request::SetValue {
+            id: self.id,
+            acquired: Seq(acquired),
+            value: value(bytes),
+        })
+    }
+}
+
+fn value(bytes: usize) -> LockValue {
+    LockValue::new("v".repeat(bytes)).expect("a value")
+}
+
+#[test]
+fn a_feature_waits_for_the_oldest_server_until_its_first_use() {
+    let mut leader = Fixture::new();
+    let server = Outdated::Server(ServerId::B);
+    let speaks = |version| Some(PeerVersion { server, version });
+    leader.oldest = speaks(12);
+    assert_eq!(leader.acquire(LockMode::Shared, 1, None), Ok(()));
+    assert_eq!(
+        leader.acquire(LockMode::Shared, 2, None),
+        Err(server.into())
+    );
+    assert_eq!(
+        leader.acquire(LockMode::Shared, 1, Some(0)),
+        Err(server.into())
+    );
+    assert_eq!(leader.set_value(0, 1), Err(server.into()));
+
+    leader.oldest = speaks(13);
+    assert_eq!(leader.acquire(LockMode::Shared, 1, None), Ok(()));
+    assert_eq!(leader.machine.required_version(), None);
+    assert_eq!(leader.set_value(0, 1), Ok(()));
+    assert_eq!(leader.machine.required_version(), Some(13));
+
+    leader.oldest = speaks(12);
+    assert_eq!(leader.set_value(0, 2), Ok(()));
+}
+
+#[test]
+fn a_weight_that_could_never_be_granted_is_refused() {
+    let mut leader = Fixture::new();
+    let three = LockMode::Permits(3.try_into().expect("not zero"));
+    let refused = |weight, permits| Err(Refusal::Overweight { weight, permits });
+    assert_eq!(leader.acquire(three, 4, None), refused(4, 3));
+    assert_eq!(leader.acquire(LockMode::Exclusive, 2, None), refused(2, 1));
+    assert_eq!(leader.acquire(three, 3, None), Ok(()));
+}
+
+#[test]
+fn values_count_against_the_memory_limit_unless_they_do_not_grow() {
+    let mut leader = Fixture::new();
+    leader.limits.memory = Some(MIN_MEMORY);
+    for _ in 0..2 {
+        assert_eq!(leader.acquire(LockMode::Shared, 1, None), Ok(()));
+    }
+    let most = leader.limits.lock_bytes() / 1_024;
+    let full = Err(Refusal::Overloaded(Resource::Memory));
+    assert_eq!(
+        (0..most).try_for_each(|_| leader.acquire(LockMode::Shared, 1, Some(1_024))),
+        full
+    );
+    assert_eq!(
+        (0..2).try_for_each(|call| leader.set_value(call, 1_024)),
+        full
+    );
+    assert!(leader.machine.footprint() <= leader.limits.lock_bytes());
+    assert_eq!(leader.set_value(2, 1_024), Ok(()));
+}
+
+#[test]
+fn an_acquisition_with_a_value_counts_as_a_lock_but_a_new_value_does_not() {
+    let mut leader = Fixture::new();
+    let quotas = Quotas {
+        locks: Some(NonZeroU32::MIN),
+        ..Quotas::default()
+    };
+    leader.quotas = QuotaTable::from_iter([(IdentityHash::of("app"), quotas)]);
+    assert_eq!(leader.acquire(LockMode::Shared, 5, Some(1)), Ok(()));
+    let used_up = Refusal::Overloaded(Resource::Quota(Quota::Locks(NonZeroU32::MIN)));
+    assert_eq!(leader.acquire(LockMode::Shared, 1, Some(1)), Err(used_up));
+    leader.limits.locks = 1;
+    assert_eq!(leader.set_value(0, 100), Ok(()));
+}

@@ -1,0 +1,253 @@
+//! The protocol version that a member's data requires, and those of the other members.
+//!
+//! Both are stored in the identity file after the [`Belonging`], where older releases ignore them.
+//! The others' versions are stored so that a member which is down does not block a feature, even
+//! after the rest have restarted. `service/versions.rs` has the rules.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::belonging::Belonging;
+use super::disk::{DataDir, DiskError, Format};
+use super::entry::Membership;
+use crate::machine::Chunk;
+use crate::service::{Outdated, PeerVersion, Versions};
+use crate::types::MemberId;
+
+/// What a member knows about versions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct KnownVersions {
+    /// The highest version that any entry or snapshot on this disk has required.
+    required: Option<u16>,
+    /// The version of the last connection to each member.
+    seen: BTreeMap<MemberId, u16>,
+}
+
+impl KnownVersions {
+    /// The member with the oldest version, learners included. One that was never seen counts as
+    /// old.
+    pub(super) fn oldest(&self, membership: &Membership) -> Option<PeerVersion> {
+        let members = membership.members.keys().map(|member| PeerVersion {
+            server: Outdated::Member(*member),
+            version: *self.seen.get(member).unwrap_or(&Versions::OURS.oldest),
+        });
+        members.min_by_key(|it| it.version)
+    }
+
+    /// Whether a member was last seen with a release that cannot read this one's data.
+    fn excludes(&self, member: MemberId) -> bool {
+        let seen = self.seen.get(&member);
+        seen.is_some_and(|version| Some(*version) < self.required)
+    }
+}
+
+/// The contents of the identity file.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Stored {
+    pub(super) belonging: Option<Belonging>,
+    versions: KnownVersions,
+}
+
+impl Stored {
+    /// Returns `None` if it takes a newer release to read the directory.
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (belonging, rest) = postcard::take_from_bytes(bytes).ok()?;
+        let versions = match rest {
+            [] => KnownVersions::default(),
+            rest => postcard::from_bytes(rest).ok()?,
+        };
+        (versions.required <= Some(Versions::OURS.newest)).then_some(Self {
+            belonging: Some(belonging),
+            versions,
+        })
+    }
+}
+
+/// Keeps the [`KnownVersions`], and is the only writer of the identity file.
+#[derive(Debug)]
+pub(super) struct VersionStore {
+    dir: DataDir,
+    /// Locked during a write, and so only where a thread may block.
+    stored: Mutex<Stored>,
+    /// `seen` changes before it is stored, `required` after.
+    known: watch::Sender<KnownVersions>,
+}
+
+impl VersionStore {
+    pub(super) fn new(me: MemberId, dir: DataDir, stored: Stored) -> Arc<Self> {
+        let mut known = stored.versions.clone();
+        known.seen.insert(me, Versions::OURS.newest);
+        Arc::new(Self {
+            dir,
+            stored: Mutex::new(stored),
+            known: watch::Sender::new(known),
+        })
+    }
+
+    pub(super) fn subscribe(&self) -> watch::Receiver<KnownVersions> {
+        self.known.subscribe()
+    }
+
+    /// Notes the version of a new connection to a member.
+    pub(super) fn note(&self, member: MemberId, version: u16) {
+        self.known
+            .send_if_modified(|it| it.seen.insert(member, version) != Some(version));
+    }
+
+    /// Checks that a member's release can read this one's data.
+    pub(super) fn check(&self, member: MemberId) -> Result<(), TooOld> {
+        if self.known.borrow().excludes(member) {
+            return Err(TooOld);
+        }
+        Ok(())
+    }
+
+    /// Waits until [`Self::check`] fails.
+    pub(super) async fn excluded(&self, member: MemberId) {
+        // Its sender is in `self`.
+        let _ = self.subscribe().wait_for(|it| it.excludes(member)).await;
+    }
+
+    /// Makes older releases refuse the directory. Call it before writing data that requires
+    /// `version`, so that no crash leaves such data unmarked.
+    pub(super) async fn require(self: &Arc<Self>, version: Option<u16>) -> io::Result<()> {
+        if version <= self.known.borrow().required {
+            return Ok(());
+        }
+        let raise = move |it: &mut KnownVersions| it.required = it.required.max(version);
+        self.store_versions(raise).await?;
+        self.known.send_modify(raise);
+        tracing::info!(
+            version,
+            "enabled new features: older releases can no longer join"
+        );
+        Ok(())
+    }
+
+    /// The same for a snapshot, by one of its encoded chunks.
+    pub(super) async fn require_for(self: &Arc<Self>, chunk: &[u8]) -> io::Result<()> {
+        let chunk: Chunk = postcard::from_bytes(chunk).map_err(io::Error::other)?;
+        self.require(chunk.required_version()).await
+    }
+
+    /// Stores the others' versions whenever they change, until the disk fails.
+    pub(super) async fn keep_stored(self: &Arc<Self>) -> io::Error {
+        let mut known = self.subscribe();
+        loop {
+            let seen = known.borrow_and_update().seen.clone();
+            if let Err(error) = self.store_versions(|it| it.seen = seen).await {
+                return error;
+            }
+            // Its sender is in `self`.
+            let _ = known.changed().await;
+        }
+    }
+
+    /// Stores durably to which cluster the member belongs. Blocks.
+    pub(super) fn store_belonging(&self, belonging: &Belonging) -> Result<(), DiskError> {
+        self.store(|it| it.belonging = Some(belonging.clone()))
+    }
+
+    async fn store_versions(
+        self: &Arc<Self>,
+        change: impl FnOnce(&mut KnownVersions) + Send + 'static,
+    ) -> io::Result<()> {
+        let this = self.clone();
+        let store = move || this.store(|it| change(&mut it.versions));
+        Ok(self.dir.disk().run(store).await??)
+    }
+
+    fn store(&self, change: impl FnOnce(&mut Stored)) -> Result<(), DiskError> {
+        let mut stored = self.stored.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut new = stored.clone();
+        change(&mut new);
+        if let Some(belonging) = &new.belonging
+            && new != *stored
+        {
+            let format = match new.versions.required {
+                None => Format::Original,
+                Some(_) => Format::Versioned,
+            };
+            let bytes = postcard::to_stdvec(&(belonging, &new.versions));
+            self.dir
+                .store(format, &bytes.expect("memory takes everything"))?;
+        }
+        *stored = new;
+        Ok(())
+    }
+}
+
+/// A member's release cannot read the cluster's data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("it must be upgraded, because the cluster uses features that its release lacks")]
+pub(super) struct TooOld;
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use crate::engine::quorum::disk::simulated::SimulatedDisk;
+    use crate::types::ClusterId;
+
+    const BELONGING: Belonging = Belonging {
+        cluster: ClusterId(7),
+        founding: None,
+    };
+
+    pub(in crate::engine::quorum) fn store_on(disk: &SimulatedDisk) -> Arc<VersionStore> {
+        let (dir, identity) = DataDir::on(Arc::new(disk.clone())).expect("a data directory");
+        let decode = |bytes| Stored::decode(bytes).expect("it is readable");
+        let stored = identity.belonging.as_deref().map(decode);
+        VersionStore::new(MemberId(1), dir, stored.unwrap_or_default())
+    }
+
+    #[test]
+    fn a_learner_counts_and_so_does_a_member_that_was_never_seen() {
+        let store = store_on(&SimulatedDisk::new(1));
+        let member = |id| (MemberId(id), "a:1".parse().expect("an address"));
+        let membership = Membership {
+            voters: vec![[MemberId(1), MemberId(2)].into()],
+            members: [1, 2, 3].map(member).into(),
+        };
+        let outdated = || {
+            let oldest = store.subscribe().borrow().oldest(&membership);
+            oldest.filter(|it| it.version < 13).map(|it| it.server)
+        };
+        store.note(MemberId(3), 12);
+        assert_eq!(outdated(), Some(Outdated::Member(MemberId(2))));
+        store.note(MemberId(2), 13);
+        assert_eq!(outdated(), Some(Outdated::Member(MemberId(3))));
+        store.note(MemberId(3), 13);
+        store.note(MemberId(4), 12);
+        assert_eq!(outdated(), None);
+    }
+
+    #[tokio::test]
+    async fn old_members_stay_excluded_after_a_restart() {
+        let disk = SimulatedDisk::new(1);
+        let store = store_on(&disk);
+        store.store_belonging(&BELONGING).expect("it is stored");
+        store.note(MemberId(2), 12);
+        assert_eq!(store.check(MemberId(2)), Ok(()));
+        store.require(Some(13)).await.expect("it is stored");
+        let store = store_on(&disk);
+        store.note(MemberId(2), 12);
+        assert_eq!(store.check(MemberId(2)), Err(TooOld));
+    }
+
+    #[test]
+    fn a_directory_that_requires_a_later_release_is_refused() {
+        let opens = |required| {
+            let versions = KnownVersions {
+                required: Some(required),
+                seen: BTreeMap::new(),
+            };
+            let bytes = postcard::to_stdvec(&(BELONGING, versions)).expect("it encodes");
+            Stored::decode(&bytes).is_some()
+        };
+        assert!(opens(Versions::OURS.newest) && !opens(Versions::OURS.newest + 1));
+    }
+}
