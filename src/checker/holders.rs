@@ -38,6 +38,7 @@ struct Lock<H> {
 struct Holder<H> {
     token: Token,
     most: u32,
+    weight: u32,
     has: H,
 }
 
@@ -106,6 +107,22 @@ impl<H> Holders<H> {
         has: H,
         is_lost: impl Fn(&H) -> bool,
     ) -> Result<(), Wrong> {
+        self.granted_with_weight(name, granted, 1, has, is_lost)
+    }
+
+    /// The same for a holder that counts `weight` times.
+    ///
+    /// # Errors
+    ///
+    /// [`Wrong`] if no correct service can grant this.
+    pub fn granted_with_weight(
+        &mut self,
+        name: &LockName,
+        granted: Granted,
+        weight: u32,
+        has: H,
+        is_lost: impl Fn(&H) -> bool,
+    ) -> Result<(), Wrong> {
         let Granted {
             token,
             most,
@@ -118,7 +135,13 @@ impl<H> Holders<H> {
         let holders = lock.unbroken().count();
         let first = lock.unbroken().map(|holder| holder.token).min();
         let is_known = lock.holders.iter().any(|holder| holder.token == token);
-        lock.holders.push(Holder { token, most, has });
+        lock.holders.push(Holder {
+            token,
+            most,
+            weight,
+            has,
+        });
+        let total: u64 = lock.unbroken().map(|it| u64::from(it.weight)).sum();
         let most = lock.unbroken().map(|holder| holder.most).min();
         let known = is_known.then_some(token);
         if let Some(highest) = asked_after.max(known).max(excluded)
@@ -128,7 +151,7 @@ impl<H> Holders<H> {
             return Err(Wrong::OldToken { highest, granted });
         }
         match (first, most) {
-            (Some(first), Some(most)) if !is_broken && holders as u64 >= u64::from(most) => {
+            (Some(first), Some(most)) if !is_broken && total > u64::from(most) => {
                 Err(Wrong::TooManyHolders {
                     holders,
                     first,

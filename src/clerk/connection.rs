@@ -61,6 +61,7 @@ struct State {
 /// An established connection.
 #[derive(Debug)]
 pub(super) struct Live {
+    addr: Addr,
     batcher: Batcher<LockServiceRequest>,
     /// The server closes the connection when it joins another cluster than this one.
     pub(super) cluster: Option<ClusterId>,
@@ -183,7 +184,9 @@ impl Connection {
                     Ok((.., named)) if owner.advertised_by.is_some_and(|it| Some(it) != named) => {
                         Err(AttemptError::NotAMember)
                     }
-                    Ok((stream, version, named)) => Ok(Live::start(stream, version, named, now)),
+                    Ok((stream, version, named)) => {
+                        Ok(Live::start(addr, stream, version, named, now))
+                    }
                     Err(error) => Err(AttemptError::Dial(Arc::new(error))),
                 });
             }
@@ -215,6 +218,7 @@ impl Connection {
 
 impl Live {
     fn start(
+        addr: Addr,
         stream: Stream,
         version: u16,
         cluster: Option<ClusterId>,
@@ -223,6 +227,7 @@ impl Live {
         // A server refuses calls beyond its limit for one connection, so they wait here.
         let (batcher, running) = Batcher::over(stream, version, CALLS_PER_CONNECTION);
         let live = Arc::new(Self {
+            addr,
             batcher,
             cluster,
             dial_time: begun.elapsed().min(DIAL_TIMEOUT),
@@ -258,6 +263,9 @@ impl Live {
         request: &Request,
         ends: Instant,
     ) -> Result<Answer, AttemptError> {
+        if request.since() > self.batcher.version() {
+            return Err(AttemptError::Outdated(self.addr.clone()));
+        }
         let asked = self.batcher.ask(request.clone(), || until(ends)).await;
         Ok(asked.map_err(|failure| self.judge(failure))??)
     }

@@ -13,7 +13,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use super::error::{LossReason, ReleaseError};
 use super::session::{GuardState, GuardView, PendingAcquisition};
 use crate::service::{CallId, LockMode, Request};
-use crate::types::{LockName, Retention, Seq, SessionId, Token};
+use crate::types::{LockName, LockValue, Retention, Seq, SessionId, Token};
 
 /// An owned lock. It is held until the guard is released, dropped or lost.
 ///
@@ -46,8 +46,13 @@ pub struct LockGuard {
 }
 
 impl LockGuard {
-    pub(super) fn new(mut acquisition: PendingAcquisition, token: Token, mode: LockMode) -> Self {
-        acquisition.attach_guard(mode);
+    pub(super) fn new(
+        mut acquisition: PendingAcquisition,
+        token: Token,
+        mode: LockMode,
+        weight: u32,
+    ) -> Self {
+        acquisition.attach_guard(mode, weight);
         Self { acquisition, token }
     }
 
@@ -160,6 +165,30 @@ impl LockGuard {
             id,
             acquired,
             retention,
+        })
+        .await
+    }
+
+    /// Replaces the [value](super::LockRequest::value) of this holder. The token stays.
+    ///
+    /// # Errors
+    ///
+    /// [`ReleaseError`] if the value is too long, the lock is no longer held, or the servers are
+    /// unavailable. It says whether the value may have been set.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe, but it may or may not be executed.
+    pub async fn set_value(&self, value: impl Into<String>) -> Result<(), ReleaseError> {
+        let value = LockValue::new(value.into())?;
+        self.change(|id, acquired| Request::SetValue {
+            id,
+            acquired,
+            value,
         })
         .await
     }

@@ -24,7 +24,8 @@ pub(super) struct OwnLocks {
 struct OwnLock {
     /// As an unowned lock, by `lock`.
     is_locked: bool,
-    guards: u32,
+    /// The sum of the weights of its guards.
+    weight: u64,
     /// The mode of the last guard.
     mode: LockMode,
     /// The task that acquired the last guard.
@@ -45,29 +46,31 @@ impl OwnLocks {
         self.change(name, |own| own.is_locked = false);
     }
 
-    pub(super) fn acquired(&self, name: &LockName, mode: LockMode) {
+    pub(super) fn acquired(&self, name: &LockName, mode: LockMode, weight: u32) {
         let mut table = self.table();
         let own = table.entry(name.clone()).or_default();
-        own.guards += 1;
+        own.weight += u64::from(weight);
         own.mode = mode;
         own.task = task::try_id();
         own.has_warned = false;
     }
 
-    pub(super) fn released(&self, name: &LockName) {
-        self.change(name, |own| own.guards = own.guards.saturating_sub(1));
+    pub(super) fn released(&self, name: &LockName, weight: u32) {
+        self.change(name, |own| own.weight -= u64::from(weight));
     }
 
     /// Whether a request for `name` waits for this clerk itself.
-    pub(super) fn exclude(&self, name: &LockName, mode: LockMode) -> bool {
-        self.table().get(name).is_some_and(|own| own.excludes(mode))
+    pub(super) fn exclude(&self, name: &LockName, mode: LockMode, weight: u32) -> bool {
+        self.table()
+            .get(name)
+            .is_some_and(|own| own.excludes(mode, weight))
     }
 
     /// Logs a warning, once for each grant, if a request for `name` waits for its own task, or for
     /// a lock that no guard releases.
-    pub(super) fn warn_if_excluded(&self, name: &LockName, mode: LockMode) {
+    pub(super) fn warn_if_excluded(&self, name: &LockName, mode: LockMode, weight: u32) {
         let mut table = self.table();
-        let Some(own) = table.get_mut(name).filter(|own| own.excludes(mode)) else {
+        let Some(own) = table.get_mut(name).filter(|own| own.excludes(mode, weight)) else {
             return;
         };
         let is_locked = own.is_locked;
@@ -93,7 +96,7 @@ impl OwnLocks {
         let mut table = self.table();
         if let Some(own) = table.get_mut(name) {
             change(own);
-            if !own.is_locked && own.guards == 0 {
+            if !own.is_locked && own.weight == 0 {
                 table.remove(name);
             }
         }
@@ -106,7 +109,8 @@ impl OwnLocks {
 }
 
 impl OwnLock {
-    fn excludes(&self, mode: LockMode) -> bool {
-        self.is_locked || self.guards >= self.mode.most_holders().min(mode.most_holders())
+    fn excludes(&self, mode: LockMode, weight: u32) -> bool {
+        let permits = self.mode.most_holders().min(mode.most_holders());
+        self.is_locked || self.weight + u64::from(weight) > u64::from(permits)
     }
 }

@@ -12,8 +12,8 @@ use super::guard::{LockGuard, TryAcquired};
 use super::session::{AcquireAnswer, PendingAcquisition};
 use super::{Clerk, checked};
 use crate::config::REDIAL_DELAY_MAX;
-use crate::service::{AcquireOptions, LockMode};
-use crate::types::{LockName, NameError, Token};
+use crate::service::{AcquireOptions, Claim, LockMode};
+use crate::types::{LockName, LockValue, NameError, Token, ValueError};
 
 impl Clerk {
     /// Acquires `name` as its only owner. Waits for its turn, first come, first served.
@@ -170,6 +170,25 @@ impl LockRequest {
         self
     }
 
+    /// Takes `weight` of the [`permits`](Self::permits) at once. Default: 1.
+    ///
+    /// The queue keeps its order, so lighter requests do not starve a heavy one. A weight of 0, or
+    /// above the permits, fails with [`AcquireError::InvalidWeight`].
+    pub const fn weight(mut self, weight: u32) -> Self {
+        self.terms.weight = weight;
+        self
+    }
+
+    /// Publishes up to 1 KiB of text with the request, such as a leader's address. Default: none.
+    ///
+    /// Everybody who may inspect the lock can read it. It ends with the acquisition, and
+    /// [`LockGuard::set_value`] replaces it. A longer one fails with
+    /// [`AcquireError::InvalidValue`].
+    pub fn value(mut self, value: impl Into<String>) -> Self {
+        self.terms.value = Some(LockValue::new(value.into()));
+        self
+    }
+
     /// Limits how long the request waits for the lock. Default: no limit.
     ///
     /// The servers' answer to the request itself always takes at most
@@ -259,8 +278,10 @@ impl LockRequest {
 }
 
 /// How to acquire locks.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(super) struct AcquireTerms {
+    weight: u32,
+    value: Option<Result<LockValue, ValueError>>,
     /// None for no permits.
     pub(super) mode: Option<LockMode>,
     /// How long to wait in all; none for no limit.
@@ -274,6 +295,8 @@ impl AcquireTerms {
     pub(super) const fn new() -> Self {
         Self {
             mode: Some(LockMode::Exclusive),
+            weight: 1,
+            value: None,
             timeout: None,
             limits_reply: true,
         }
@@ -288,9 +311,16 @@ impl AcquireTerms {
 
     /// Starts the time limit.
     pub(super) fn begin(self, clerk: &Clerk) -> Result<TimedRequest<'_>, AcquireError> {
+        let mode = self.mode.ok_or(AcquireError::NoPermits)?;
+        let (weight, permits) = (self.weight, mode.most_holders());
+        let fitting = NonZeroU32::new(weight).filter(|_| weight <= permits);
         Ok(TimedRequest {
             clerk,
-            mode: self.mode.ok_or(AcquireError::NoPermits)?,
+            mode,
+            claim: Claim {
+                weight: fitting.ok_or(AcquireError::InvalidWeight { weight, permits })?,
+                value: self.value.transpose()?,
+            },
             limit: self.timeout.map(TimeLimit::new),
             limits_reply: self.limits_reply,
         })
@@ -298,10 +328,11 @@ impl AcquireTerms {
 }
 
 /// A request whose time limit has started. It can acquire several locks, one after another.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(super) struct TimedRequest<'a> {
     clerk: &'a Clerk,
     mode: LockMode,
+    claim: Claim,
     limit: Option<TimeLimit>,
     limits_reply: bool,
 }
@@ -316,14 +347,14 @@ impl TimedRequest<'_> {
         loop {
             let pending = match self.ask(name, true).await? {
                 AcquireAnswer::Granted(pending, token) => {
-                    return Ok(LockGuard::new(pending, token, self.mode));
+                    return Ok(self.guard(pending, token));
                 }
                 AcquireAnswer::Queued(pending) => pending,
                 // Servers do not answer a request that waits like this.
                 AcquireAnswer::Held => return Err(AcquireError::Ended),
             };
             match Box::pin(self.granted(name, &pending)).await? {
-                Ok(token) => return Ok(LockGuard::new(pending, token, self.mode)),
+                Ok(token) => return Ok(self.guard(pending, token)),
                 // The servers kept a state without the queue entry: it queues again.
                 Err(LossReason::Diverged) => {}
                 Err(reason) => return Err(reason.into()),
@@ -338,7 +369,7 @@ impl TimedRequest<'_> {
         pending: &PendingAcquisition,
     ) -> Result<Result<Token, LossReason>, AcquireError> {
         let own = &self.clerk.shared.own;
-        own.warn_if_excluded(name, self.mode);
+        own.warn_if_excluded(name, self.mode, self.claim.weight.get());
         let Some(TimeLimit {
             after, deadline, ..
         }) = self.limit
@@ -349,7 +380,7 @@ impl TimedRequest<'_> {
         granted.map_err(|_| AcquireError::TimedOut {
             name: name.clone(),
             after,
-            is_own: own.exclude(name, self.mode),
+            is_own: own.exclude(name, self.mode, self.claim.weight.get()),
         })
     }
 
@@ -360,9 +391,9 @@ impl TimedRequest<'_> {
     /// Safe: a lock or queue entry that it has is released in the background.
     pub(super) async fn try_acquire(&self, name: &LockName) -> Result<TryAcquired, AcquireError> {
         match self.ask(name, false).await? {
-            AcquireAnswer::Granted(pending, token) => Ok(TryAcquired::Acquired(LockGuard::new(
-                pending, token, self.mode,
-            ))),
+            AcquireAnswer::Granted(pending, token) => {
+                Ok(TryAcquired::Acquired(self.guard(pending, token)))
+            }
             AcquireAnswer::Queued(_) | AcquireAnswer::Held => Ok(TryAcquired::Held),
         }
     }
@@ -378,12 +409,17 @@ impl TimedRequest<'_> {
         };
         loop {
             let session = self.clerk.sessions.current(shared, &mut limit).await?;
-            let asked = PendingAcquisition::request(session, name, options, &mut limit);
+            let asked =
+                PendingAcquisition::request(session, name, options, &self.claim, &mut limit);
             if let Some(answer) = asked.await? {
                 return Ok(answer);
             }
             limit.resume(None);
         }
+    }
+
+    fn guard(&self, pending: PendingAcquisition, token: Token) -> LockGuard {
+        LockGuard::new(pending, token, self.mode, self.claim.weight.get())
     }
 
     /// How long the servers' answer may take.

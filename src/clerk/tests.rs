@@ -17,6 +17,7 @@ mod session;
 mod slow;
 mod standby;
 mod unavailable;
+mod values;
 mod watch;
 mod with_lock;
 

@@ -11,9 +11,9 @@ use futures::{FutureExt, StreamExt};
 use lockservice::config::MAX_FRAME_BYTES;
 use lockservice::rpc::{Purpose, RunId, accept, client_transport, dial, greet, server_transport};
 use lockservice::service::{
-    AcquireOptions, Acquired, CallId, Cursor, Extensible, FoundEntry, Holdings, InView, LockInfo,
-    LockService, Notifications, Opened, Page, Refusal, Revision, RoleName, ServerStatus,
-    SessionTerms, Verb,
+    AcquireOptions, Acquired, Answer, Answers, CallId, Cursor, Detailed, Extensible, FoundEntry,
+    Holdings, InView, LockInfo, LockService, Notifications, Opened, Page, Refusal, Request,
+    Revision, RoleName, ServerStatus, SessionTerms, Verb,
 };
 use lockservice::transport::{Fingerprint, Network, Servers, Stream};
 use lockservice::types::{ClientId, Retention, Seq, ServerId, SessionId, Token, View};
@@ -380,6 +380,35 @@ impl LockService for Server {
         _: String,
     ) -> Result<Box<InView<FoundEntry>>, Refusal> {
         Err(Refusal::NoLease)
+    }
+
+    async fn batch(self, context: Context, requests: Vec<Request>) -> Detailed<Answers> {
+        let answer = |request| {
+            let server = self.clone();
+            async move {
+                match request {
+                    Request::OpenSession { client, terms } => server
+                        .open_session(context, client, terms)
+                        .await
+                        .map(Answer::Opened),
+                    Request::Call {
+                        id,
+                        verb: Verb::Lock,
+                        name,
+                    } => server
+                        .lock(context, id, name.as_str().to_owned())
+                        .await
+                        .map(Answer::Call),
+                    Request::Call { id, name, .. } => server
+                        .unlock(context, id, name.as_str().to_owned())
+                        .await
+                        .map(Answer::Call),
+                    Request::KeepAlive { .. } | Request::CloseSession { .. } => Ok(Answer::Done),
+                    _ => Err(Refusal::NoLease),
+                }
+            }
+        };
+        Detailed(futures::future::join_all(requests.into_iter().map(answer)).await)
     }
 
     async fn keep_alive(self, _: Context, _: ClientId, _: SessionId) -> Result<(), Refusal> {

@@ -85,6 +85,9 @@ impl Holder {
 pub(crate) struct Held {
     owner: usize,
     most: u32,
+    weight: u32,
+    /// Its values count up. This is the last one that was confirmed, and when.
+    value: Cell<(Option<u32>, Duration)>,
     guard: LockGuard,
     granted: Duration,
     /// The same moment by the host's clock, which restarts with the host.
@@ -100,6 +103,8 @@ impl Held {
         Rc::new(Self {
             owner: asked.owner,
             most: asked.mode.most_holders(),
+            weight: asked.weight,
+            value: Cell::new((asked.has_value.then_some(0), Duration::ZERO)),
             guard,
             granted: now(),
             began: Instant::now(),
@@ -122,6 +127,19 @@ impl Held {
     pub(crate) fn is_retained(&self, asked: Duration, time: Duration) {
         let until = (asked + time).saturating_sub(CLOCKS_DIFFER);
         self.retained_until.set(Some(until));
+    }
+
+    /// Records that the servers have confirmed a value.
+    pub(crate) fn has_value(&self, value: u32) {
+        self.value.set((Some(value), now() + CLOCKS_DIFFER));
+    }
+
+    /// Whether an inspection that was requested at `asked` may show it as `entry`.
+    fn may_be_shown_as(&self, entry: &QueueEntryInfo, asked: Duration) -> bool {
+        let (confirmed, since) = self.value.get();
+        let shown = entry.value.as_ref().and_then(|value| value.parse().ok());
+        let next = confirmed.unwrap_or(0) + 1;
+        entry.weight == self.weight && shown <= Some(next) && (shown >= confirmed || asked < since)
     }
 
     fn retained_until(&self) -> Duration {
@@ -151,6 +169,9 @@ pub(crate) struct AcquireAttempt {
     /// The highest known token of the lock at that time.
     pub(crate) after: Option<Token>,
     pub(crate) mode: LockMode,
+    pub(crate) weight: u32,
+    /// Whether it has the value 0, or none.
+    pub(crate) has_value: bool,
     /// No earlier request of this clerk was given up.
     pub(crate) is_only: bool,
 }
@@ -245,7 +266,7 @@ impl LockModel {
         };
         let mut holders = self.holders.borrow_mut();
         let holder = Holder::Guard(held.clone());
-        let granted = holders.granted(&name, grant, holder, is_over);
+        let granted = holders.granted_with_weight(&name, grant, asked.weight, holder, is_over);
         granted.map_err(|wrong| format!("{name}, owner {}: {wrong}", asked.owner))?;
         Ok(held)
     }
@@ -420,8 +441,25 @@ impl LockModel {
         if holders.is_empty() && !waiting.is_empty() && !lock.is_unowned {
             return Err(format!("nobody has what others wait for: {lock:?}"));
         }
+        let fit = |count| {
+            let entries = lock.entries.iter().take(count);
+            let weight: u32 = entries.clone().map(|it| it.weight).sum();
+            entries
+                .map(|it| it.mode.most_holders())
+                .all(|most| weight <= most)
+        };
+        let could_grant = !waiting.is_empty() && !lock.is_unowned && fit(holders.len() + 1);
+        if !fit(holders.len()) || could_grant {
+            return Err(format!("too many or too few permits are taken: {lock:?}"));
+        }
         for (token, holder) in self.holders.borrow().of(&lock.name) {
-            let is_there = holders.iter().any(|place| place.token == Some(token));
+            let entry = holders.iter().find(|place| place.token == Some(token));
+            if let (Some(entry), Holder::Guard(held)) = (entry, holder)
+                && !held.may_be_shown_as(entry, asked)
+            {
+                return Err(format!("a wrong weight or value at {asked:?}: {entry:?}"));
+            }
+            let is_there = entry.is_some();
             let may_be_broken = self.breaks.may_be_broken(&lock.name, token);
             let is_over = holder.is_over(answered);
             let is_certain = holder.granted() <= asked && !is_over && !may_be_broken;

@@ -101,6 +101,8 @@ pub(crate) async fn succeed(context: &Context, owners: &Owners) -> turmoil::Resu
             at: now(),
             after: None,
             mode: LockMode::Exclusive,
+            weight: 1,
+            has_value: false,
             is_only: true,
         };
         let after = owners.longest_stay() + context.peer_timeout();

@@ -155,10 +155,24 @@ impl Owner {
     fn wish(&mut self) -> (LockRequest, AcquireAttempt) {
         let name = name(self.rng.within(0..self.owners.locks));
         let request = self.clerk.request(&name);
-        let two = NonZeroU32::MIN.saturating_add(1);
+        let [two, four] = [2, 4].map(|most| NonZeroU32::new(most).expect("not zero"));
+        let has_value = self.rng.one_in(3);
+        let request = if has_value {
+            request.value("0")
+        } else {
+            request
+        };
+        let mut weight = 1;
         let (request, mode) = match self.rng.within(0..9) {
             0 | 1 => (request.shared(), LockMode::Shared),
             2 => (request.permits(two.get()), LockMode::Permits(two)),
+            3..6 => {
+                weight = self.rng.pick(&[1, 2, 3, 4]);
+                (
+                    request.permits(four.get()).weight(weight),
+                    LockMode::Permits(four),
+                )
+            }
             _ => (request, LockMode::Exclusive),
         };
         let name = lock_name(name);
@@ -167,6 +181,8 @@ impl Owner {
             at: now(),
             after: self.context.model().highest(&name),
             mode,
+            weight,
+            has_value,
             is_only: !self.has_given_up,
         };
         (request, asked)
@@ -191,6 +207,7 @@ impl Owner {
             },
             7 => {
                 (asked.mode, asked.after) = (LockMode::Exclusive, None);
+                (asked.weight, asked.has_value) = (1, false);
                 let all = self.clerk.acquire_all(self.owners.names());
                 Some(all.await.map(|guards| guards.into_iter().collect()))
             }
@@ -277,6 +294,11 @@ impl Owner {
         {
             self.retain(first).await?;
         }
+        if let Some(first) = held.first()
+            && self.rng.one_in(3)
+        {
+            self.publish(first).await?;
+        }
         let long_enough = if self.rng.one_in(10) {
             self.rng.millis(0..2 * self.owners.lease_millis())
         } else {
@@ -299,6 +321,23 @@ impl Owner {
             self.give_up(held).await?;
         }
         Ok(())
+    }
+
+    /// Changes the value twice, so that a late copy of the first call could undo the second, and
+    /// reads it back.
+    async fn publish(&self, held: &Held) -> Result<(), String> {
+        for value in 1..=2 {
+            if held.guard().set_value(value.to_string()).await.is_err() {
+                break;
+            }
+            held.has_value(value);
+        }
+        pass(Duration::from_millis(10)).await;
+        let asked = now();
+        match self.clerk.show(held.guard().name()).await {
+            Ok(lock) => self.context.model().inspected(lock, asked),
+            Err(_) => Ok(()),
+        }
     }
 
     /// Retains a lock for a while, whatever happens to this owner.

@@ -68,7 +68,9 @@ impl AttemptError {
     pub(in crate::clerk) fn permanent(&self) -> Option<Unavailable> {
         match self {
             Self::MixedClusters(clusters) => Some(Unavailable::MixedClusters(clusters.clone())),
-            Self::Outdated(_) => Some(Unavailable::Outdated(self.clone())),
+            Self::Outdated(_) | Self::Refused(Refusal::Outdated(_)) => {
+                Some(Unavailable::Outdated(self.clone()))
+            }
             Self::Refused(Refusal::Denied(denial)) => Some(Unavailable::Denied(*denial)),
             Self::Dial(error) if **error == DialError::Rejected(Rejection::UnknownToken) => {
                 Some(Unavailable::Denied(Denial::Unknown))

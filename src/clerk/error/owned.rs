@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Unavailable;
 use super::unavailable::roughly;
-use crate::types::{LockName, NameError, RetentionError};
+use crate::types::{LockName, NameError, RetentionError, ValueError};
 
 /// Why a guard no longer holds its lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
@@ -80,6 +80,17 @@ pub enum AcquireError {
     /// [`Clerk::close`](crate::clerk::Clerk::close) was called on a clone of this clerk.
     #[error("the clerk is closed")]
     Closed,
+    /// [`LockRequest::value`](crate::clerk::LockRequest::value) is too long.
+    #[error(transparent)]
+    InvalidValue(#[from] ValueError),
+    /// [`LockRequest::weight`](crate::clerk::LockRequest::weight) is 0, or more than the permits.
+    #[error("the weight must be from 1 to the number of permits, {permits}, but is {weight}")]
+    InvalidWeight {
+        /// The weight of the request.
+        weight: u32,
+        /// Its number of permits: 1 for an exclusive lock.
+        permits: u32,
+    },
 }
 
 impl From<LossReason> for AcquireError {
@@ -122,6 +133,9 @@ pub enum ReleaseError {
         /// Whether a server may have executed it by now.
         may_have_happened: bool,
     },
+    /// The value given to [`LockGuard::set_value`](crate::clerk::LockGuard::set_value) is too long.
+    #[error(transparent)]
+    InvalidValue(#[from] ValueError),
 }
 
 impl ReleaseError {
@@ -144,7 +158,7 @@ impl ReleaseError {
             Self::Unavailable {
                 may_have_happened, ..
             } => *may_have_happened,
-            Self::NotHeld | Self::Lost(_) | Self::TooLong(_) => false,
+            Self::NotHeld | Self::Lost(_) | Self::TooLong(_) | Self::InvalidValue(_) => false,
         }
     }
 }

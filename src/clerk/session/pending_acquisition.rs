@@ -10,7 +10,7 @@ use super::{GuardState, LeasedSession};
 use crate::clerk::call::{AskError, TimeLimit};
 use crate::clerk::error::{AcquireError, LossReason, ReleaseError};
 use crate::clerk::open_session::NumberedCall;
-use crate::service::{AcquireOptions, Acquired, Answer, CallId, LockMode, Request};
+use crate::service::{AcquireOptions, Acquired, Answer, CallId, Claim, LockMode, Request};
 use crate::types::{LockName, Seq, SessionId, Token, View};
 
 /// A queue entry, from before it is requested until it is dropped.
@@ -20,8 +20,8 @@ pub(in crate::clerk) struct PendingAcquisition {
     acquisition: Arc<Acquisition>,
     /// Set once a server has answered that nothing is left of it: the view in which it was asked.
     released_in: Option<View>,
-    /// Whether a guard has it.
-    is_held: bool,
+    /// Its weight, once a guard has it.
+    held: Option<u32>,
 }
 
 /// The answer to a request for a lock.
@@ -46,6 +46,7 @@ impl PendingAcquisition {
         handle: Arc<SessionHandle>,
         name: &LockName,
         options: AcquireOptions,
+        claim: &Claim,
         limit: &mut TimeLimit,
     ) -> Result<Option<AcquireAnswer>, AcquireError> {
         let (session, after) = (&*handle.session, limit.after);
@@ -53,11 +54,8 @@ impl PendingAcquisition {
         session.released(name, limit).await.map_err(failed)?;
         let (call, _turn) = session.begin_call(limit).await.map_err(failed)?;
         let pending = Self::new(handle.clone(), &call, name);
-        let request = Request::Acquire {
-            id: call.id(session.shared.client),
-            name: name.clone(),
-            options,
-        };
+        let id = call.id(session.shared.client);
+        let request = Request::acquire(id, name.clone(), options, claim.clone());
         let servers = &session.shared.servers;
         let asked = servers
             .send_unless(&request, limit, || pending.granted())
@@ -80,7 +78,7 @@ impl PendingAcquisition {
             handle,
             acquisition,
             released_in: None,
-            is_held: false,
+            held: None,
         }
     }
 
@@ -223,10 +221,10 @@ impl PendingAcquisition {
     }
 
     /// Notes that a guard has it.
-    pub(in crate::clerk) fn attach_guard(&mut self, mode: LockMode) {
-        self.is_held = true;
+    pub(in crate::clerk) fn attach_guard(&mut self, mode: LockMode, weight: u32) {
+        self.held = Some(weight);
         let own = &self.session().shared.own;
-        own.acquired(&self.acquisition.name, mode);
+        own.acquired(&self.acquisition.name, mode, weight);
     }
 
     /// Returns what other tasks can see of the guard.
@@ -240,9 +238,12 @@ impl PendingAcquisition {
 
 impl Drop for PendingAcquisition {
     fn drop(&mut self) {
-        if self.is_held {
+        if let Some(weight) = self.held {
             self.acquisition.end();
-            self.session().shared.own.released(&self.acquisition.name);
+            self.session()
+                .shared
+                .own
+                .released(&self.acquisition.name, weight);
         }
         let (session, acquired) = (&self.handle.session, self.acquisition.acquired);
         match self.released_in {

@@ -10,3 +10,4 @@ mod permits;
 mod queue;
 mod retained;
 mod session;
+mod values;

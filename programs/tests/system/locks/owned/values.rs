@@ -1,0 +1,90 @@
+//! Values and weighted permits.
+
+use lockservice::config::MAX_FRAME_BYTES;
+use lockservice::rpc::{Purpose, client_transport, dial};
+use lockservice::service::{Cursor, LockServiceClient};
+use lockservice::testkit::wait_until;
+use lockservice::{LockValue, QueueEntryInfo, SystemNetwork};
+use tarpc::{client, context};
+
+use super::fixture::{Engine, LONG};
+
+#[tokio::test]
+async fn values_and_weights_survive_failovers_and_a_heavy_waiter_keeps_its_turn() {
+    for engine in Engine::BOTH {
+        let mut replicas = engine.start().await;
+        let clerk = replicas.clerk(LONG).await;
+        let request = |weight| clerk.request("pool").permits(10).weight(weight);
+        let show = async || clerk.show("pool").await.expect("an answer");
+        // The first use needs no more servers than any other call.
+        let killed = replicas.kill_leader().await;
+        let light = request(3).value("old").acquire().await.expect("it is free");
+        let heavy = tokio::spawn(request(8).value("heavy").acquire());
+        wait_until("it waits", LONG, async || show().await.waiters == 1).await;
+        light.set_value("new\n\u{1b}").await.expect("it is held");
+        replicas.restore(killed).await;
+        replicas.kill_leader().await;
+
+        let entries = show().await.entries;
+        let shown = entries
+            .iter()
+            .map(|it| (it.token, it.weight, it.value.as_deref()));
+        let expected = [
+            (Some(light.token()), 3, Some("new\n\u{1b}")),
+            (None, 8, Some("heavy")),
+        ];
+        assert_eq!(shown.collect::<Vec<_>>(), expected);
+        let overtaking = request(1).try_acquire().await.expect("an answer");
+        assert!(!overtaking.is_acquired());
+
+        light.release().await.expect("it is held");
+        let _heavy = heavy.await.expect("no panic").expect("its turn comes");
+        for (weight, fits) in [(3, false), (2, true)] {
+            let tried = request(weight).try_acquire().await.expect("an answer");
+            assert_eq!(tried.is_acquired(), fits, "{weight}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_released_methods_show_every_holder_of_the_longest_values_at_any_server() {
+    for engine in Engine::BOTH {
+        let replicas = engine.start().await;
+        let clerk = replicas.clerk(LONG).await;
+        let (value, mut guards) = ("v".repeat(LockValue::MAX_BYTES), Vec::new());
+        for _ in 0..70 {
+            let request = clerk.request("group").shared().value(&value);
+            guards.push(request.acquire().await.expect("it is shared"));
+        }
+        let listed = clerk.list("").await.expect("an answer");
+        assert_eq!(listed[0].entries[0].value.as_deref(), Some(value.as_str()));
+
+        for address in replicas.servers().addresses() {
+            let stream = dial(&SystemNetwork::default(), address, Purpose::Client).await;
+            let transport = client_transport(stream.expect("a connection"), MAX_FRAME_BYTES);
+            let old = LockServiceClient::new(client::Config::default(), transport).spawn();
+            let shown = old.show(context::current(), "group".into()).await;
+            let shown = shown.expect("a reply").expect("an answer");
+            assert_eq!(shown.holders().count(), guards.len());
+            let page = old.list(context::current(), String::new(), Cursor::default());
+            assert_eq!(
+                page.await.expect("a reply").expect("an answer").locks.len(),
+                1
+            );
+        }
+    }
+}
+
+#[test]
+fn the_released_json_of_an_entry_is_still_read_and_gains_two_fields() {
+    let mut json = serde_json::json!({
+        "client": 7, "session": 8, "mode": "Shared", "token": 9, "since": 10, "name": "n",
+        "address": null, "inside": [], "retained_for": null, "is_left": false,
+    });
+    let entry: QueueEntryInfo = serde_json::from_value(json.clone()).expect("an entry");
+    assert_eq!((entry.weight, entry.value), (1, None));
+    json["weight"] = 3.into();
+    json["value"] = "db-1:7000".into();
+    let entry: QueueEntryInfo = serde_json::from_value(json.clone()).expect("an entry");
+    assert_eq!(serde_json::to_value(entry).ok(), Some(json));
+}

@@ -1,0 +1,40 @@
+//! Values and weights, against real servers.
+
+use super::*;
+use crate::testkit;
+
+#[tokio::test]
+async fn a_holder_publishes_a_value_and_takes_several_permits() {
+    let pair = testkit::Pair::start(testkit::PairOptions::default()).await;
+    let clerk = pair.clerk().await;
+    let request = || clerk.request("x").permits(5);
+    let guard = request()
+        .weight(3)
+        .value("a")
+        .acquire()
+        .await
+        .expect("granted");
+    let holder = async || clerk.show("x").await.expect("answered").entries.remove(0);
+    assert_eq!(holder().await.value.as_deref(), Some("a"));
+    guard.set_value("b").await.expect("held");
+    let refused = guard.set_value("c".repeat(1_025)).await;
+    assert!(matches!(refused, Err(ReleaseError::InvalidValue(_))));
+    let entry = holder().await;
+    assert_eq!(
+        (entry.value.as_deref(), entry.token),
+        (Some("b"), Some(guard.token()))
+    );
+    for (weight, fits) in [(3, false), (2, true)] {
+        let tried = request().weight(weight).try_acquire().await;
+        assert_eq!(tried.expect("answered").is_acquired(), fits);
+    }
+    for (weight, permits) in [(0, 5), (6, 5)] {
+        let refused = request().weight(weight).campaign().await.err();
+        assert_eq!(
+            refused,
+            Some(AcquireError::InvalidWeight { weight, permits })
+        );
+    }
+    let refused = request().value("c".repeat(1_025)).campaign().await;
+    assert!(matches!(refused, Err(AcquireError::InvalidValue(_))));
+}
