@@ -73,9 +73,9 @@ pub const MAX_ENTRIES_LISTED: usize = 4;
 /// client does not read it.
 pub const MAX_PAGE_BYTES: usize = 16 * 1024;
 
-/// How many locks a listing visits in one step, apart from the rest of a shard. 8,192: calls wait a
-/// millisecond, and most listings take one step, which in a cluster is a round trip.
-pub const LOCKS_LISTED: usize = 8_192;
+/// How many locks a listing visits in one step, apart from the rest of a shard. 65,536: calls wait
+/// some milliseconds, and a million locks take 16 steps, each a round trip between the servers.
+pub const LOCKS_LISTED: usize = 65_536;
 
 /// The maximum number of notifications in an answer to a poll. The next poll gets the rest.
 pub const MAX_NOTIFICATIONS: usize = 64;
@@ -205,7 +205,7 @@ pub const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a clerk tries to close its session when it ends. 1 s: otherwise the session expires.
 pub const CLOSE_SESSION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The default interval at which a watch inspects the locks.
+/// The default interval at which a watch is confirmed, or lists the locks of an old server.
 ///
 /// Too low: the servers list the locks for nothing. Too high: changes are noticed late, and short
 /// ones not at all. 1 s: soon enough for people, and a page has hundreds of locks.

@@ -160,7 +160,8 @@ mod throttle;
 pub use clerk::{
     AcquireError, AllRequest, BreakOutcome, CallError, Clerk, ClerkBuilder, ConnectError, Error,
     GuardState, GuardWatcher, InspectError, IntoLockName, LockGuard, LockGuards, LockRequest,
-    LossReason, ReleaseError, TryAcquired, Unavailable, Watch, WithLockError,
+    LossReason, Observation, ReleaseError, TryAcquired, Unavailable, Watch, WatchEvent,
+    WithLockError,
 };
 // Inspected locks.
 #[doc(no_inline)]
@@ -192,6 +193,8 @@ pub use service::LockService;
 mod pages {
     #[doc = include_str!("../README.md")]
     struct Readme;
+    #[doc = include_str!("../docs/elections.md")]
+    struct Elections;
     #[doc = include_str!("../docs/leases.md")]
     struct Leases;
     #[cfg(feature = "blocking")]

@@ -19,6 +19,7 @@ mod session;
 mod status;
 mod timing;
 mod versions;
+mod watch;
 
 use std::sync::Arc;
 
@@ -54,6 +55,10 @@ pub use self::timing::{MemberTiming, PeerTiming};
 #[cfg(test)]
 pub(crate) use self::versions::formats;
 pub use self::versions::{Outdated, PeerVersion, Versions};
+pub use self::watch::{
+    EntryState, Position, ScanCursor, Scope, Update, Updates, WatchCursor, WatchRequest,
+};
+pub(crate) use self::watch::{Mirror, Progress, Transition};
 
 /// The service for clients. Any server answers, because a backup relays to its primary.
 ///
@@ -336,6 +341,8 @@ pub enum Request {
         /// The name of the lock.
         name: LockName,
     },
+    /// Returns the next updates of some locks, and may wait for them.
+    Watch(Box<WatchRequest>),
 }
 
 impl Request {
@@ -364,7 +371,7 @@ impl Request {
     /// The oldest version of the protocol that has it.
     pub(crate) const fn since(&self) -> u16 {
         match self {
-            Self::AcquireWith { .. } | Self::SetValue { .. } => 13,
+            Self::AcquireWith { .. } | Self::SetValue { .. } | Self::Watch(_) => 13,
             Self::FindEntry { .. } => 12,
             _ => Versions::OURS.oldest,
         }
@@ -386,7 +393,9 @@ impl Request {
             | Self::FindEntry { client, .. }
             | Self::KeepAlive { client, .. }
             | Self::CloseSession { client, .. } => Some(client),
-            Self::Show { .. } | Self::ShowReleased { .. } | Self::List { .. } => None,
+            Self::Show { .. } | Self::ShowReleased { .. } | Self::List { .. } | Self::Watch(_) => {
+                None
+            }
         }
     }
 }
@@ -413,6 +422,8 @@ pub enum Answer {
     Holdings(Box<InView<Holdings>>),
     /// To `FindEntry`.
     Entry(Box<InView<FoundEntry>>),
+    /// To `Watch`.
+    Updates(Box<Updates>),
 }
 
 /// Why a server refused a request.

@@ -101,7 +101,7 @@ impl Clerk {
         find_locks(page, prefix, most, found).await.map(drop)
     }
 
-    async fn inspect(&self, request: &Request) -> Result<Answer, InspectError> {
+    pub(super) async fn inspect(&self, request: &Request) -> Result<Answer, InspectError> {
         expect_runtime();
         let after = self.shared.timeout;
         let failed = |error| -> InspectError {

@@ -26,6 +26,7 @@ mod all;
 mod with_lock;
 
 mod inspect;
+mod observe;
 mod status;
 mod watch;
 
@@ -58,13 +59,14 @@ pub use self::error::{
 };
 pub use self::guard::{GuardWatcher, LockGuard, LockGuards, TryAcquired};
 pub use self::inspect::BreakOutcome;
+pub use self::observe::Observation;
 pub use self::request::LockRequest;
 #[cfg(feature = "internals")]
 #[doc(hidden)]
 pub use self::server_list::advertised;
 pub use self::session::GuardState;
 pub use self::status::{ServerReport, is_whole, mix, status, status_at, status_of};
-pub use self::watch::Watch;
+pub use self::watch::{Watch, WatchEvent};
 #[doc(inline)]
 pub use crate::rpc::{DialError, Rejection};
 #[doc(inline)]

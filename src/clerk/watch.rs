@@ -1,21 +1,24 @@
-//! Reports changes of locks, found by comparing inspections.
-//!
-//! The last inspection and the changes to return are updated in one step, without an await. So a
-//! dropped future or a failed inspection loses no change: the next inspection finds it.
+//! Reports changes of locks: as the servers push them, or by comparing listings after a gap and at
+//! servers that cannot push.
+
+pub(super) mod subscription;
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::mem;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use futures::Stream;
+use tokio::time::Instant;
 
+use self::subscription::{Received, Subscription};
 use super::Clerk;
-use super::call::{clamp, expect_runtime};
 use super::error::InspectError;
 use crate::config::WATCH_EVERY;
 use crate::inspect::{LockChange, changes};
-use crate::service::LockInfo;
+use crate::service::{LockInfo, Mirror, Progress, Scope};
 
 impl Clerk {
     /// Returns a watch that reports changes of the locks whose names begin with `prefix`.
@@ -39,52 +42,67 @@ impl Clerk {
     /// # }
     /// ```
     pub fn watch(&self, prefix: &str) -> Watch {
+        let (prefix, visible) = (prefix.to_owned(), None);
         Watch {
-            clerk: self.clone(),
-            prefix: prefix.to_owned(),
+            subscription: Subscription::new(self.clone(), Scope::Prefix { prefix, visible }),
             every: WATCH_EVERY,
-            next: None,
-            seen: None,
+            listed: None,
+            confirmed: None,
             unread: VecDeque::new(),
+            gaps: 0,
+            has_ended: false,
         }
     }
 }
 
-/// Reports changes of some locks. [`Clerk::watch`] creates it.
+/// Reports changes of some locks, which the servers push. [`Clerk::watch`] creates it.
 ///
-/// It compares inspections, so it misses a grant that begins and ends between two of them. It
-/// sees at most the first 256 holders and waiters of a lock, and reports later ones when they move
-/// up.
-#[must_use = "it inspects the locks only when asked for changes"]
+/// The first changes are the locks that are held now. From then on it reports every change, unless
+/// it says that it has [missed](WatchEvent::Missed) some.
+///
+/// As a [`Stream`] it yields what [`event`](Self::event) returns, and ends after
+/// [`InspectError::Closed`].
+#[must_use = "it follows the locks only when asked for changes"]
 pub struct Watch {
-    clerk: Clerk,
-    prefix: String,
+    subscription: Subscription,
     every: Duration,
-    /// When to inspect again.
-    next: Option<Instant>,
-    /// The last inspection, and when it began.
-    seen: Option<(Vec<LockInfo>, Instant)>,
-    /// Changes that it has found and not returned yet.
-    unread: VecDeque<LockChange>,
+    /// What was last reported, if that came from servers that cannot push.
+    listed: Option<Vec<LockInfo>>,
+    /// When a server last brought it up to date.
+    confirmed: Option<Instant>,
+    unread: VecDeque<WatchEvent>,
+    gaps: u64,
+    has_ended: bool,
+}
+
+/// What a [`Watch`] reports.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WatchEvent {
+    /// A lock has changed.
+    Change(LockChange),
+    /// Changes may be missing here: the watch fell behind, or another server leads. The next
+    /// changes lead from what was reported to the current state, so only what began and ended
+    /// within the gap is never reported.
+    Missed,
 }
 
 impl Watch {
-    /// Sets how often to inspect the locks. Default: 1 s. Zero inspects again after each answer.
+    /// Sets how often a server confirms that nothing has changed, which it does at least every 2 s.
+    /// Changes do not wait for that. Default: 1 s.
+    ///
+    /// Servers that are too old to push changes are listed at this interval instead.
     pub const fn every(mut self, every: Duration) -> Self {
         self.every = every;
         self
     }
 
-    /// Waits for the next change, and returns it. The first changes are the locks that are held
-    /// now.
-    ///
-    /// The changes found by one inspection are returned one by one, in the order of the locks'
-    /// names. Then the locks are inspected again, at most once per [`every`](Self::every).
+    /// Waits for the next change or gap, and returns it.
     ///
     /// # Errors
     ///
-    /// [`InspectError`]. No change is lost, and the next call inspects again. After
-    /// [`Clerk::close`], every call fails with [`InspectError::Closed`].
+    /// [`InspectError`]. The next call tries again. After [`Clerk::close`], every call fails with
+    /// [`InspectError::Closed`].
     ///
     /// # Panics
     ///
@@ -92,24 +110,40 @@ impl Watch {
     ///
     /// # Cancel safety
     ///
-    /// Safe: the next call returns the change.
+    /// Safe: the next call returns what this one would have.
+    pub async fn event(&mut self) -> Result<WatchEvent, InspectError> {
+        poll_fn(|cx| self.poll_event(cx)).await
+    }
+
+    /// Waits for the next change, and returns it. Gaps only count in [`gaps`](Self::gaps).
+    ///
+    /// # Errors
+    ///
+    /// [`InspectError`]. The next call tries again. After [`Clerk::close`], every call fails with
+    /// [`InspectError::Closed`].
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the next call returns what this one would have.
     pub async fn next(&mut self) -> Result<LockChange, InspectError> {
         loop {
-            if let Some(change) = self.unread.pop_front() {
+            if let WatchEvent::Change(change) = self.event().await? {
                 return Ok(change);
             }
-            self.unread = self.changes().await?.into();
         }
     }
 
     /// Waits for changes, and returns all that are known, at least one, in the order of the locks'
-    /// names.
-    ///
-    /// [`next`](Self::next) returns them one by one.
+    /// names. Those of one lock are in the order in which they happened.
     ///
     /// # Errors
     ///
-    /// [`InspectError`]. No change is lost, and the next call inspects again.
+    /// [`InspectError`]. The next call tries again. After [`Clerk::close`], every call fails with
+    /// [`InspectError::Closed`].
     ///
     /// # Panics
     ///
@@ -117,28 +151,20 @@ impl Watch {
     ///
     /// # Cancel safety
     ///
-    /// Safe: the next call returns the changes.
+    /// Safe: the next call returns what this one would have.
     pub async fn changes(&mut self) -> Result<Vec<LockChange>, InspectError> {
-        expect_runtime();
-        if !self.unread.is_empty() {
-            return Ok(mem::take(&mut self.unread).into());
-        }
-        loop {
-            if let Some(next) = self.next {
-                sleep_until(next).await;
-            }
-            let changes = self.changes_now().await?;
-            if !changes.is_empty() {
-                return Ok(changes);
-            }
-        }
+        let first = self.next().await?;
+        self.unread.push_front(WatchEvent::Change(first));
+        Ok(self.take_changes())
     }
 
-    /// Inspects the locks now, and returns the changes, if any, in the order of the locks' names.
+    /// Asks the servers now, and returns the changes so far, if any, as [`changes`](Self::changes)
+    /// does.
     ///
     /// # Errors
     ///
-    /// [`InspectError`]. No change is lost, and the next call inspects again.
+    /// [`InspectError`]. The next call tries again. After [`Clerk::close`], every call fails with
+    /// [`InspectError::Closed`].
     ///
     /// # Panics
     ///
@@ -146,29 +172,97 @@ impl Watch {
     ///
     /// # Cancel safety
     ///
-    /// Safe: the next call returns the changes.
+    /// Safe: the next call returns what this one would have.
     pub async fn changes_now(&mut self) -> Result<Vec<LockChange>, InspectError> {
-        let now = Instant::now();
-        self.next = Some(now + clamp(self.every));
-        let locks = self.clerk.list(&self.prefix).await?;
-        let before = self.seen.as_ref().map_or(&[][..], |(locks, _)| locks);
-        self.unread.extend(changes(before, &locks));
-        self.seen = Some((locks, now));
-        Ok(mem::take(&mut self.unread).into())
+        self.subscription.hurry();
+        while self.subscription.is_hurrying() {
+            poll_fn(|cx| self.poll_receive(cx)).await?;
+        }
+        Ok(self.take_changes())
     }
 
-    /// How long ago the last successful inspection began; none before the first one. It grows while
-    /// no server answers.
+    /// How long ago a server last answered; none before the first answer. It grows while no server
+    /// answers, and while nobody asks for changes.
     #[must_use]
     pub fn age(&self) -> Option<Duration> {
-        self.seen.as_ref().map(|(_, at)| at.elapsed())
+        self.confirmed.map(|at| at.elapsed())
+    }
+
+    /// How often it has [missed](WatchEvent::Missed) changes.
+    #[must_use]
+    pub const fn gaps(&self) -> u64 {
+        self.gaps
+    }
+
+    fn take_changes(&mut self) -> Vec<LockChange> {
+        let changes =
+            std::mem::take(&mut self.unread)
+                .into_iter()
+                .filter_map(|event| match event {
+                    WatchEvent::Change(change) => Some(change),
+                    WatchEvent::Missed => None,
+                });
+        let mut changes: Vec<_> = changes.collect();
+        changes.sort_by(|one, other| one.name.cmp(&other.name));
+        changes
+    }
+
+    fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Result<WatchEvent, InspectError>> {
+        loop {
+            if let Some(event) = self.unread.pop_front() {
+                return Poll::Ready(Ok(event));
+            }
+            ready!(self.poll_receive(cx))?;
+        }
+    }
+
+    fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), InspectError>> {
+        let (received, at) = ready!(self.subscription.poll(cx, self.every))?;
+        let mirror = &mut self.subscription.mirror;
+        let (is_gap, found) = match received {
+            Received::Pushed(Progress::Followed(steps)) => (
+                false,
+                steps.into_iter().filter_map(LockChange::of).collect(),
+            ),
+            Received::Pushed(Progress::Scanned { before }) => {
+                let before = self.listed.take().unwrap_or(before);
+                (true, changes(&before, &mirror.locks()))
+            }
+            Received::Listed(locks) => {
+                let was_pushed = self.listed.is_none();
+                let before = self.listed.take().unwrap_or_else(|| mirror.locks());
+                *mirror = Mirror::new(mirror.scope().clone());
+                let found = changes(&before, self.listed.insert(locks));
+                (was_pushed || !found.is_empty(), found)
+            }
+        };
+        if self.confirmed.replace(at).is_some() && is_gap {
+            self.gaps += 1;
+            self.unread.push_back(WatchEvent::Missed);
+        }
+        self.unread
+            .extend(found.into_iter().map(WatchEvent::Change));
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Stream for Watch {
+    type Item = Result<WatchEvent, InspectError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.has_ended {
+            return Poll::Ready(None);
+        }
+        let event = ready!(self.poll_event(cx));
+        self.has_ended = matches!(event, Err(InspectError::Closed));
+        Poll::Ready(Some(event))
     }
 }
 
 impl fmt::Debug for Watch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Watch")
-            .field("prefix", &self.prefix)
+            .field("prefix", &self.subscription.mirror.scope().prefix())
             .field("every", &self.every)
             .finish_non_exhaustive()
     }

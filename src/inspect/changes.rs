@@ -6,10 +6,10 @@ mod tests;
 use std::collections::BTreeMap;
 use std::iter::repeat_n;
 
-use crate::service::{LockInfo, LockMode, QueueEntryInfo};
-use crate::types::{LockName, SessionId};
+use crate::service::{EntryState, LockInfo, LockMode, QueueEntryInfo, Transition};
+use crate::types::{LockName, SessionId, Token};
 
-/// A change of a lock between two inspections.
+/// A change of a lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LockChange {
@@ -26,7 +26,7 @@ pub enum LockEvent {
     /// A session holds the lock with a new token.
     Granted(QueueEntryInfo),
     /// A session no longer holds the lock with that token. The lock was released or broken, or the
-    /// lease has ended; two inspections cannot tell which.
+    /// lease has ended.
     Ended(QueueEntryInfo),
     /// A session waits for the lock.
     Queued(QueueEntryInfo),
@@ -36,6 +36,28 @@ pub enum LockEvent {
     Locked,
     /// The unowned lock was freed.
     Unlocked,
+    /// A holder has set another value. Its token stays.
+    Updated(QueueEntryInfo),
+}
+
+impl LockChange {
+    /// The change that a transition means, if it is one to report.
+    pub(crate) fn of(transition: Transition) -> Option<Self> {
+        use EntryState::{Absent, Owned, Unowned};
+        let event = match (transition.before, transition.after) {
+            (Absent, Unowned) => LockEvent::Locked,
+            (Unowned, Absent) => LockEvent::Unlocked,
+            (Absent, Owned(new)) if new.0.token.is_none() => LockEvent::Queued(new.0),
+            (Absent, Owned(new)) => LockEvent::Granted(new.0),
+            (Owned(old), Absent) if old.0.token.is_none() => LockEvent::Left(old.0),
+            (Owned(old), Absent) => LockEvent::Ended(old.0),
+            (Owned(old), Owned(new)) if old.0.token != new.0.token => LockEvent::Granted(new.0),
+            (Owned(old), Owned(new)) if old.0.value != new.0.value => LockEvent::Updated(new.0),
+            _ => return None,
+        };
+        let name = transition.name;
+        Some(Self { name, event })
+    }
 }
 
 impl LockEvent {
@@ -49,6 +71,7 @@ impl LockEvent {
             Self::Left(_) => "left",
             Self::Locked => "locked",
             Self::Unlocked => "unlocked",
+            Self::Updated(_) => "updated",
         }
     }
 
@@ -56,9 +79,11 @@ impl LockEvent {
     #[must_use]
     pub const fn entry(&self) -> Option<&QueueEntryInfo> {
         match self {
-            Self::Granted(entry) | Self::Ended(entry) | Self::Queued(entry) | Self::Left(entry) => {
-                Some(entry)
-            }
+            Self::Granted(entry)
+            | Self::Ended(entry)
+            | Self::Queued(entry)
+            | Self::Left(entry)
+            | Self::Updated(entry) => Some(entry),
             Self::Locked | Self::Unlocked => None,
         }
     }
@@ -95,6 +120,15 @@ fn events(before: Option<&LockInfo>, after: Option<&LockInfo>) -> Vec<LockEvent>
     let is_unowned = after.is_some_and(|lock| lock.is_unowned);
     let ended = others(before, after).map(|entry| LockEvent::Ended(entry.clone()));
     let granted: Vec<_> = others(after, before).collect();
+    let known = by_token(before);
+    let updated = after.into_iter().flat_map(LockInfo::holders);
+    let updated = updated
+        .filter(|new| {
+            known
+                .get(&new.token)
+                .is_some_and(|old| old.value != new.value)
+        })
+        .map(|entry| LockEvent::Updated(entry.clone()));
     let mut queues = Queues::new(before, after);
     for entry in &granted {
         queues.granted(entry);
@@ -108,6 +142,7 @@ fn events(before: Option<&LockInfo>, after: Option<&LockInfo>) -> Vec<LockEvent>
         .chain(queues.left())
         .chain(unlocked)
         .chain(locked)
+        .chain(updated)
         .chain(granted)
         .chain(queues.queued())
         .collect()
@@ -118,13 +153,15 @@ fn others<'a>(
     one: Option<&'a LockInfo>,
     other: Option<&'a LockInfo>,
 ) -> impl Iterator<Item = &'a QueueEntryInfo> {
-    let known = move |entry: &QueueEntryInfo| {
-        let mut holders = other.into_iter().flat_map(LockInfo::holders);
-        holders.any(|holder| holder.token == entry.token)
-    };
+    let known = by_token(other);
     one.into_iter()
         .flat_map(LockInfo::holders)
-        .filter(move |entry| !known(entry))
+        .filter(move |entry| !known.contains_key(&entry.token))
+}
+
+fn by_token(lock: Option<&LockInfo>) -> BTreeMap<Option<Token>, &QueueEntryInfo> {
+    let holders = lock.into_iter().flat_map(LockInfo::holders);
+    holders.map(|holder| (holder.token, holder)).collect()
 }
 
 /// How many queue entries a session has, before and after. It can have several.

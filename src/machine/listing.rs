@@ -152,7 +152,7 @@ fn max_encoded_bytes(lock: &LockInfo) -> usize {
 }
 
 /// The locks of a shard whose names `is_listed` accepts and which come after `after`, by name.
-fn sorted<'a>(
+pub(super) fn sorted<'a>(
     shard: impl Iterator<Item = (&'a LockName, &'a Entry)>,
     is_listed: &impl Fn(&LockName) -> bool,
     after: Option<&LockName>,

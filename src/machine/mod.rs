@@ -22,6 +22,7 @@ mod outcomes;
 mod owned;
 mod ownership;
 mod retained;
+mod scan;
 mod session;
 mod session_index;
 mod shards;

@@ -6,7 +6,7 @@ use super::{Counters, Histogram};
 use crate::service::{Answer, Refusal, Request, Verb};
 
 /// The methods of the service, the frequent ones first.
-const METHODS: [&str; 15] = [
+const METHODS: &[&str] = &[
     "lock",
     "unlock",
     "acquire",
@@ -22,6 +22,7 @@ const METHODS: [&str; 15] = [
     "list",
     "break_lock",
     "find_entry",
+    "watch",
 ];
 
 const fn method(request: &Request) -> &'static str {
@@ -45,6 +46,7 @@ const fn method(request: &Request) -> &'static str {
         Request::List { .. } => "list",
         Request::Break { .. } => "break_lock",
         Request::FindEntry { .. } => "find_entry",
+        Request::Watch(_) => "watch",
     }
 }
 
@@ -88,7 +90,7 @@ pub struct MethodMetrics {
     pub method: &'static str,
     /// How many there were, by their result.
     pub results: Counters,
-    /// How long they took. Empty for `poll`, which waits on purpose.
+    /// How long they took. Empty for `poll` and `watch`, which wait on purpose.
     pub durations: Histogram,
 }
 
@@ -139,7 +141,7 @@ impl Timer<'_> {
     /// Counts the answer. Returns how long it took; none if the request waits on purpose.
     pub(crate) fn end(self, answer: &Result<Answer, Refusal>) -> Option<Duration> {
         self.method.results.add(result(answer));
-        if self.method.method == "poll" {
+        if matches!(self.method.method, "poll" | "watch") {
             return None;
         }
         let duration = self.begun.elapsed();

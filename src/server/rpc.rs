@@ -61,6 +61,12 @@ impl ClientHandler {
 
     /// Adds who the client is, and its address to the requests that tell it to others.
     fn sign(&self, request: &mut Request) {
+        // Only a policy sets this: the leader keeps a journal for each different one.
+        if self.caller.is_none()
+            && let Some(visible) = request.visible_mut()
+        {
+            *visible = None;
+        }
         if let Some(client) = request.client_mut() {
             *client = client.seen_as(self.caller.as_deref().and_then(Caller::name));
         }

@@ -78,7 +78,8 @@ const fn counts(request: &Request) -> bool {
         | Request::Retain { .. }
         | Request::Break { .. }
         | Request::Show { .. }
-        | Request::List { .. } => true,
+        | Request::List { .. }
+        | Request::Watch(_) => true,
     }
 }
 

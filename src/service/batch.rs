@@ -46,7 +46,8 @@ impl Request {
             | Self::ShowReleased { .. }
             | Self::List { .. }
             | Self::Holdings { .. } => Class::Large,
-            Self::Poll { .. } => Class::Held,
+            Self::Watch(watch) if watch.hold.is_zero() => Class::Large,
+            Self::Poll { .. } | Self::Watch(_) => Class::Held,
         }
     }
 
@@ -73,6 +74,7 @@ impl Request {
             }
             Self::Show { .. } | Self::ShowReleased { .. } => |it| matches!(it, Answer::Lock(_)),
             Self::List { .. } => |it| matches!(it, Answer::Page(_)),
+            Self::Watch(_) => |it| matches!(it, Answer::Updates(_)),
             Self::Poll { .. } => |it| matches!(it, Answer::Notifications(_)),
             Self::Holdings { .. } => |it| matches!(it, Answer::Holdings(_)),
             Self::FindEntry { .. } => |it| matches!(it, Answer::Entry(_)),

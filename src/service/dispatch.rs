@@ -368,6 +368,7 @@ returned! {
     Box<InView<Notifications>>: Answer::Notifications(notifications) => notifications,
     Box<InView<Holdings>>: Answer::Holdings(holdings) => holdings,
     Box<InView<FoundEntry>>: Answer::Entry(entry) => entry,
+    Box<super::Updates>: Answer::Updates(updates) => updates,
     (): Answer::Done => (),
 }
 

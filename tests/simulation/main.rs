@@ -17,6 +17,7 @@ mod liveness;
 mod lock_model;
 mod members;
 mod network;
+mod observers;
 mod owner_faults;
 mod owners;
 mod process;

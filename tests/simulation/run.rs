@@ -94,7 +94,7 @@ fn perform(seed: u64, spec: &RunSpec, context: &Context) -> Result<Duration, Str
     simulation.finish()
 }
 
-/// Runs the servers of `spec`, with `script` in place of its clients and faults.
+/// Runs the servers and clients of `spec`, with `script` in place of its faults.
 pub(crate) fn run_script(
     seed: u64,
     spec: &RunSpec,
@@ -105,6 +105,7 @@ pub(crate) fn run_script(
     fastrand::seed(seed);
     let context = Context::new(spec);
     let mut simulation = Simulation::new(seed, spec, &context);
+    simulation.add_clients(spec, &mut Rng::new(seed));
     simulation.sim.client("scheduler", script(context.clone()));
     let result = simulation.finish().map(drop);
     assert_eq!(PANICS.get(), panics, "seed {seed}: a task panicked");

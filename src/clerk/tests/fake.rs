@@ -399,6 +399,11 @@ impl Fake {
             | Request::ShowReleased { .. }
             | Request::List { .. } => script.unleased,
             Request::OpenSession { terms: Some(_), .. } => script.leased,
+            // So a watch lists the locks. Real servers test the pushed one.
+            Request::Watch(_) => {
+                let server = crate::service::Outdated::Server(ServerId::A);
+                return Reply::No(Refusal::Outdated(server));
+            }
             Request::Call { id, .. }
             | Request::Acquire { id, .. }
             | Request::AcquireWith { id, .. }
@@ -567,6 +572,7 @@ fn kind_of(request: &Request) -> Option<Kind> {
         | Request::Show { .. }
         | Request::List { .. }
         | Request::KeepAlive { .. }
+        | Request::Watch(_)
         | Request::CloseSession { .. } => return None,
     })
 }

@@ -1,4 +1,4 @@
-//! What a watch reports, and when it inspects.
+//! What a watch reports at servers that cannot push changes, and when it lists their locks.
 
 use super::*;
 use crate::config::WATCH_EVERY;
@@ -91,15 +91,18 @@ async fn a_watch_that_is_dropped_while_it_inspects_misses_nothing() {
     pair.a.holds(&[unowned("b", &[])]);
     assert_eq!(told(watch.changes_now().await), [change("b", false)]);
     sleep(WATCH_EVERY).await;
-    pair.a.holds(&[unowned("a", &[]), unowned("b", &[])]);
-    for reply in [Reply::Late(HEDGE_DELAY / 2), Reply::Never] {
+    let mut held = vec![unowned("b", &[])];
+    for (name, reply) in [("a", Reply::Late(HEDGE_DELAY / 2)), ("c", Reply::Never)] {
+        held.push(unowned(name, &[]));
+        pair.a.holds(&held);
+        pair.b.holds(&held);
         pair.a.on_others(reply);
         let dropped = timeout(HEDGE_DELAY / 3, watch.changes()).await;
         assert!(dropped.is_err(), "{dropped:?}");
         sleep(WATCH_EVERY).await;
+        pair.a.on_others(Reply::Yes);
+        assert_eq!(told(watch.changes().await), [change(name, false)]);
     }
-    pair.a.on_others(Reply::Yes);
-    assert_eq!(told(watch.changes().await), [change("a", false)]);
 }
 
 #[tokio::test(start_paused = true)]

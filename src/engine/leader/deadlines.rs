@@ -34,6 +34,11 @@ impl<K: Copy + Ord> Deadlines<K> {
         self.0.first().map(|(due, _)| *due)
     }
 
+    /// The one with the next deadline.
+    pub(super) fn first(&self) -> Option<K> {
+        self.0.first().map(|(_, key)| *key)
+    }
+
     /// Removes one whose deadline has passed.
     pub(super) fn pop(&mut self, now: Now) -> Option<K> {
         self.next().filter(|due| *due <= now)?;

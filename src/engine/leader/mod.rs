@@ -1,5 +1,5 @@
 //! What any leader does, in every engine: it plans requests, keeps time for sessions and
-//! retentions, and holds polls until there are notifications.
+//! retentions, and holds polls and watches until there is something to tell.
 //!
 //! A request that changes something takes two steps. First, `Leader::plan` looks up duplicates,
 //! checks limits and ownership, and returns the command to propose. It leaves the machine
@@ -19,6 +19,7 @@ mod broken;
 mod deadlines;
 mod event;
 mod fullness;
+mod journal;
 mod last_seen;
 mod leases;
 mod plan;
@@ -30,6 +31,7 @@ mod retentions;
 mod sessions;
 #[cfg(test)]
 mod tests;
+mod watches;
 
 use std::iter::from_fn;
 use std::time::Duration;
@@ -48,11 +50,12 @@ pub(crate) use self::request::PendingRequest;
 use self::retentions::Retentions;
 #[cfg(test)]
 pub(crate) use self::tests::Moments;
+use self::watches::{Hold, Watches};
 use super::Now;
 use crate::config::Limits;
 use crate::machine::{CallRefusal, Command, Machine, Outcome};
 use crate::service::{Acquired, Answer, CallId, Refusal, Resource};
-use crate::types::{Lease, Seq, SessionId, Token, View};
+use crate::types::{Lease, Seq, ServerId, SessionId, Token, View};
 
 /// What a leader knows in addition to the machine. `T` is where the answer to a request goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,6 +64,7 @@ pub(crate) struct Leader<T> {
     leases: Leases,
     retentions: Retentions,
     polls: Polls<T>,
+    watches: Watches<T>,
     /// The sessions with new notifications since polls were last answered.
     notified: Vec<SessionId>,
     /// Since when a break waits for room in which session: see `broken.rs`.
@@ -98,6 +102,7 @@ impl<T> Leader<T> {
             leases,
             retentions,
             polls: Polls::new(),
+            watches: Watches::new(),
             notified: Vec::new(),
             unacknowledged: None,
             fullness: Fullness::default(),
@@ -105,8 +110,28 @@ impl<T> Leader<T> {
     }
 
     /// Notes that a session has new notifications, so that its poll is answered.
-    pub(crate) fn notify(&mut self, session: SessionId) {
+    fn notify(&mut self, session: SessionId) {
         self.notified.push(session);
+    }
+
+    /// Applies a command, and notes which polls and watches it concerns.
+    pub(crate) fn apply(
+        &mut self,
+        machine: &mut Machine,
+        command: &Command,
+        issuer: ServerId,
+    ) -> Outcome {
+        let mut changes = Vec::new();
+        let notify = |session| self.notified.push(session);
+        let outcome = machine.apply_and_report(command, issuer, notify, |name, touched| {
+            if !self.watches.is_empty() {
+                changes.push((name.clone(), touched));
+            }
+        });
+        for (name, touched) in changes {
+            self.watches.record(machine, &name, touched);
+        }
+        outcome
     }
 
     /// Processes a command that `machine` has just applied, and returns the answer for its caller.
@@ -224,9 +249,32 @@ impl<T> Leader<T> {
         self.polls.pop_due(now)
     }
 
-    /// Removes all polls, because this server no longer leads.
-    pub(crate) fn into_polls(self) -> impl Iterator<Item = Poll<T>> {
-        self.polls.into_all()
+    /// Makes a watch wait.
+    pub(crate) fn hold(&mut self, hold: Hold, pending: PendingRequest<T>) {
+        self.watches.hold(hold, pending);
+    }
+
+    /// Removes a watch that the last commands have updates for. Its answer is safe when they are.
+    pub(crate) fn pop_woken_watch(
+        &mut self,
+        machine: &Machine,
+    ) -> Option<(PendingRequest<T>, Answer)> {
+        self.watches.pop_woken(machine)
+    }
+
+    /// Removes a watch that has waited long enough. Its answer is safe as that of a read.
+    pub(crate) fn pop_due_watch(
+        &mut self,
+        now: Now,
+        machine: &Machine,
+    ) -> Option<(PendingRequest<T>, Answer)> {
+        self.watches.pop_due(now, machine)
+    }
+
+    /// Removes all polls and watches, because this server no longer leads.
+    pub(crate) fn into_polls(self) -> impl Iterator<Item = PendingRequest<T>> {
+        let polls = self.polls.into_all().map(Poll::into_request);
+        polls.chain(self.watches.into_waiting())
     }
 
     /// Counts all leases as renewed. After a pause, renewals may lie unread.
@@ -256,8 +304,8 @@ impl<T> Leader<T> {
 
     /// When the leader must be called next, if nothing happens earlier.
     pub(crate) fn next_wake(&self) -> Now {
-        let expiry = self.next_expiry();
-        self.polls.next_due().map_or(expiry, |due| due.min(expiry))
+        let due = [self.polls.next_due(), self.watches.next_due()];
+        due.into_iter().flatten().fold(self.next_expiry(), Now::min)
     }
 }
 

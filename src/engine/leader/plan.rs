@@ -12,7 +12,7 @@ use super::fullness::{lacking_for_client, lacking_for_lock};
 use super::polls::PollRequest;
 use super::reads::notifications;
 use super::sessions::lease_of;
-use super::{Leader, Now, QuotaTable, grant};
+use super::{Hold, Leader, Now, QuotaTable, grant};
 use crate::config::{Limits, MAX_HOLDINGS};
 use crate::machine::{Command, DuplicateLookup, Machine, footprint};
 use crate::service::{
@@ -34,6 +34,8 @@ pub(crate) enum Plan {
     Read(Result<Answer, Refusal>),
     /// The request is a poll without notifications: hold it with [`Leader::park`].
     Park(PollRequest, Lease),
+    /// The request is a watch without updates: hold it with [`Leader::hold`].
+    Hold(Hold),
 }
 
 /// What a plan depends on.
@@ -127,12 +129,13 @@ impl<T> Leader<T> {
                 visible,
             } => {
                 let is_listed = |name: &LockName| {
-                    let is_visible = visible.as_ref().is_none_or(|it| it.matches(name));
-                    is_visible && name.as_str().starts_with(prefix.as_str())
+                    name.as_str().starts_with(prefix.as_str())
+                        && visible.as_ref().is_none_or(|it| it.matches(name))
                 };
                 let page = self.list(now, machine, &is_listed, from);
                 Plan::Read(Ok(Answer::Page(page.into())))
             }
+            Request::Watch(request) => self.watch(basis, request),
             Request::Poll {
                 client,
                 session,

@@ -1,10 +1,16 @@
 //! The requests that a leader answers without a command.
 
+use std::sync::Arc;
+
 use super::polls::PollRequest;
-use super::{Leader, Now, Plan};
+use super::watches::Watched;
+use super::{Basis, Leader, Now, Plan};
 use crate::config::MAX_NOTIFICATIONS;
 use crate::machine::Machine;
-use crate::service::{Answer, Cursor, InView, LockInfo, Notifications, Page, Refusal};
+use crate::service::{
+    Answer, Cursor, EntryState, InView, LockInfo, Notifications, Page, QueueEntryInfo, Refusal,
+    WatchRequest,
+};
 use crate::types::{LockName, View};
 
 /// Returns the answer to a poll that does not wait, or has waited long enough.
@@ -61,11 +67,30 @@ impl<T> Leader<T> {
         page
     }
 
+    pub(super) fn watch(&mut self, basis: Basis<'_>, request: &WatchRequest) -> Plan {
+        let mut updates = match self.watches.plan(basis, request) {
+            Ok(Watched::Answer(updates)) => updates,
+            Ok(Watched::Hold(hold)) => return Plan::Hold(hold),
+            Err(refusal) => return Plan::Read(Err(refusal)),
+        };
+        // Those of a scan: the journal shares its updates, which describe the past.
+        for update in updates.page.iter_mut().filter_map(Arc::get_mut) {
+            if let EntryState::Owned(entry) = &mut update.state {
+                self.update_retention(basis.now, &mut entry.0);
+            }
+        }
+        Plan::Read(Ok(Answer::Updates(updates.into())))
+    }
+
     fn update_remaining_time(&self, now: Now, lock: &mut LockInfo) {
         for entry in &mut lock.entries {
-            if let (Some(left), Some(token)) = (&mut entry.retained_for, entry.token) {
-                *left = self.retentions.left(token, now).unwrap_or(*left);
-            }
+            self.update_retention(now, entry);
+        }
+    }
+
+    fn update_retention(&self, now: Now, entry: &mut QueueEntryInfo) {
+        if let (Some(left), Some(token)) = (&mut entry.retained_for, entry.token) {
+            *left = self.retentions.left(token, now).unwrap_or(*left);
         }
     }
 }

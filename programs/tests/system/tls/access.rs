@@ -454,3 +454,45 @@ async fn case_48_an_audit_log_that_cannot_be_written_holds_nobody_up() {
     assert_eq!(code, Some(2), "{said}");
     assert!(said.contains("audit log to /nowhere/audit.log"), "{said}");
 }
+
+#[tokio::test]
+async fn observers_and_watchers_see_only_what_the_current_policy_lets_them_look_at() {
+    let (pair, clients) = start(POLICY).await;
+    // The backup comes first, and relays.
+    let servers = format!("{},{}", pair.addresses[1], pair.addresses[0]);
+    let clerk = Clerk::builder(servers.parse().expect("a pair")).tls(clients.billing.tls());
+    let clerk = clerk.connect().await.expect("it is let in");
+    let is_denied = |item| {
+        matches!(
+            item,
+            Some(Err(InspectError::Unavailable(Unavailable::Denied(_))))
+        )
+    };
+    assert!(is_denied(clerk.observe("secret").next().await));
+
+    assert_eq!(clerk.lock("secret").await, Ok(true));
+    let mut watch = clerk.watch("");
+    assert_eq!(watch.changes_now().await, Ok(vec![]));
+    assert_eq!(clerk.unlock("secret").await, Ok(true));
+    assert_eq!(clerk.lock("secret").await, Ok(true));
+    assert_eq!(clerk.lock("billing/a").await, Ok(true));
+    let mut next = async || {
+        let change = tokio::time::timeout(TIMEOUT, watch.next()).await;
+        let change = change.expect("in time").expect("an answer");
+        format!("{} {}", change.name, change.event.name())
+    };
+    assert_eq!(next().await, "billing/a locked");
+
+    let mut observation = clerk.observe("billing/a");
+    assert_eq!(observation.next().await, Some(Ok(vec![])));
+    let policy = POLICY.replace("billing/*", "secret*");
+    write(&pair, &policy);
+    for server in [0, 1] {
+        pair.reload(server, "have changed").await;
+    }
+    assert!(is_denied(observation.next().await));
+    assert_eq!(
+        [next().await, next().await],
+        ["billing/a unlocked", "secret locked"]
+    );
+}

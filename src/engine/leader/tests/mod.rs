@@ -1,6 +1,8 @@
 //! Tests of the two steps of a leader, with other commands between them, and helpers for
 //! exploration.
 
+mod watches;
+
 use std::num::NonZeroU32;
 use std::time::Duration;
 
@@ -71,6 +73,7 @@ struct Engine {
     leader: Leader<()>,
     next_seq: u64,
     quotas: QuotaTable,
+    limits: Limits,
 }
 
 impl Engine {
@@ -84,6 +87,7 @@ impl Engine {
             leader,
             next_seq,
             quotas: QuotaTable::default(),
+            limits: Limits::default(),
         };
         let sessions = [(); 2].map(|()| engine.open());
         (engine, sessions)
@@ -106,7 +110,7 @@ impl Engine {
             now,
             machine: &self.machine,
             view: view(),
-            limits: &Limits::default(),
+            limits: &self.limits,
             quotas: &self.quotas,
             oldest: None,
         };
@@ -121,8 +125,7 @@ impl Engine {
     }
 
     fn apply(&mut self, now: Now, command: &Command) -> Result<Answer, Refusal> {
-        let notify = |session| self.leader.notify(session);
-        let outcome = self.machine.apply_and_notify(command, ServerId::A, notify);
+        let outcome = self.leader.apply(&mut self.machine, command, ServerId::A);
         self.leader
             .applied(now, &self.machine, view(), command, outcome)
     }

@@ -88,6 +88,7 @@ impl<T> Primary<T> {
                 effects.extend(breaks.map(Event::from).map(Effect::Event));
                 self.answer(None, pending, result, effects);
                 self.answer_notified_polls(effects);
+                self.answer_woken_watches(effects);
             }
             Plan::Duplicate(answer) => self.answer(None, pending, Ok(answer), effects),
             Plan::Read(result) => {
@@ -96,6 +97,7 @@ impl<T> Primary<T> {
                 }
                 self.answer(Some(next_frame), pending, result, effects);
             }
+            Plan::Hold(hold) => self.leader.hold(hold, pending),
             Plan::Park(request, lease) => {
                 let PendingRequest { to, via, .. } = pending;
                 let poll = Poll { to, via, request };
@@ -144,8 +146,14 @@ impl<T> Primary<T> {
         }
     }
 
+    fn answer_woken_watches(&mut self, effects: &mut Vec<Effect<T>>) {
+        while let Some((watch, answer)) = self.leader.pop_woken_watch(&self.machine) {
+            self.answer(None, watch, Ok(answer), effects);
+        }
+    }
+
     /// Closes sessions that have expired and ends retentions, by commands like any other, and
-    /// answers the polls that have waited long enough.
+    /// answers the polls and watches that have waited long enough.
     pub(super) fn wake(&mut self, now: Now, next_frame: FrameNumber, effects: &mut Vec<Effect<T>>) {
         let expired = self.leader.expired(now, &self.machine);
         for command in expired.commands {
@@ -155,6 +163,10 @@ impl<T> Primary<T> {
         self.answer_notified_polls(effects);
         while let Some(poll) = self.leader.pop_due_poll(now) {
             self.answer_poll(Some(next_frame), poll, effects);
+        }
+        self.answer_woken_watches(effects);
+        while let Some((watch, answer)) = self.leader.pop_due_watch(now, &self.machine) {
+            self.answer(Some(next_frame), watch, Ok(answer), effects);
         }
         effects.extend(expired.event.map(Event::from).map(Effect::Event));
     }
@@ -239,10 +251,8 @@ impl<T> Primary<T> {
     /// Applies a command, numbers it and queues it for the other server. This is the only place
     /// that decides the order of commands.
     fn append(&mut self, now: Now, command: Command) -> Result<Answer, Refusal> {
-        let notify = |session| self.leader.notify(session);
-        let outcome = self
-            .machine
-            .apply_and_notify(&command, self.view.primary, notify);
+        let issuer = self.view.primary;
+        let outcome = self.leader.apply(&mut self.machine, &command, issuer);
         let answer = self
             .leader
             .applied(now, &self.machine, self.view, &command, outcome);

@@ -166,7 +166,7 @@ impl<T> Core<T> {
             self.reroute(pending.request, effects);
         }
         for poll in leader.into_iter().flat_map(Leader::into_polls) {
-            self.reroute(poll.into_request(), effects);
+            self.reroute(poll, effects);
         }
         self.probe_if_due(now, effects);
     }

@@ -5,9 +5,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::rounds::Rounds;
-use super::{Effect, Reply, Settings, VIEW, execute};
+use super::{Effect, ISSUER, Reply, Settings, VIEW, set_clock};
 use crate::config::{MAX_BATCH_COMMANDS, MAX_PAYLOAD_BYTES};
-use crate::engine::leader::{Basis, Leader, LeaderEvent, Plan, Poll, has_timer, poll_answer};
+use crate::engine::leader::{
+    Basis, Leader, LeaderEvent, PendingRequest, Plan, Poll, has_timer, poll_answer,
+};
 use crate::engine::quorum::entry::{Batch, Entry, Round};
 use crate::engine::{Now, Via};
 use crate::machine::{Command, Machine};
@@ -123,6 +125,14 @@ impl<T> Leadership<T> {
                 }
                 self.rounds.answer(covered_by, to, result, effects);
             }
+            Plan::Hold(hold) => {
+                let watch = PendingRequest {
+                    to: Asker { to, covered_by },
+                    via: Via::Client,
+                    request: request.clone(),
+                };
+                self.leader.hold(hold, watch);
+            }
             Plan::Park(request, lease) => {
                 let poll = Poll {
                     to: Asker { to, covered_by },
@@ -164,6 +174,10 @@ impl<T> Leadership<T> {
         for poll in self.leader.take_notified_polls() {
             self.answer_poll(machine, poll, effects);
         }
+        while let Some((watch, answer)) = self.leader.pop_woken_watch(machine) {
+            let Asker { to, covered_by } = watch.to;
+            self.rounds.answer(covered_by, to, Ok(answer), effects);
+        }
     }
 
     fn report_fullness(
@@ -197,6 +211,10 @@ impl<T> Leadership<T> {
         effects.extend(expired.event.map(Effect::Report));
         while let Some(poll) = self.leader.pop_due_poll(now) {
             self.answer_poll(machine, poll, effects);
+        }
+        while let Some((watch, answer)) = self.leader.pop_due_watch(now, machine) {
+            let Asker { to, covered_by } = watch.to;
+            self.rounds.answer(covered_by, to, Ok(answer), effects);
         }
     }
 
@@ -257,9 +275,8 @@ impl<T> Leadership<T> {
         debug_assert!(own.is_some(), "only this member proposes in its term");
         let mut callers = own.into_iter().flat_map(|own| own.callers);
         for command in &batch.commands {
-            let outcome = execute(machine, batch.time, command, |session| {
-                self.leader.notify(session);
-            });
+            set_clock(machine, batch.time, command);
+            let outcome = self.leader.apply(machine, command, ISSUER);
             let result = self
                 .leader
                 .applied(now, machine, self.view, command, outcome);

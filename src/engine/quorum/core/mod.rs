@@ -32,9 +32,9 @@ use super::entry::{Entry, Round, UnreadableEntry};
 use crate::config::Limits;
 use crate::engine::leader::LeaderEvent;
 use crate::engine::{Now, QuotaTable};
-use crate::machine::{Command, Machine, Outcome};
+use crate::machine::{Command, Machine};
 use crate::service::{Answer, PeerVersion, Refusal, Request};
-use crate::types::{ClusterId, Digest, OpNumber, ServerId, SessionId, Term, UnixTime, View};
+use crate::types::{ClusterId, Digest, OpNumber, ServerId, Term, UnixTime, View};
 
 /// The view in which each leader begins. A log that a majority keeps has only one history, so a
 /// failover needs no new one.
@@ -351,7 +351,8 @@ impl<T> Core<T> {
                         leadership.apply(now, machine, settings, &batch, effects);
                     }
                     _ => batch.commands.iter().for_each(|command| {
-                        execute(machine, batch.time, command, |_| {});
+                        set_clock(machine, batch.time, command);
+                        machine.apply(command, ISSUER);
                     }),
                 }
                 self.checkpoints.note(&self.machine);
@@ -361,16 +362,9 @@ impl<T> Core<T> {
     }
 }
 
-/// Executes a command of a batch. Before one that may grant a lock, sets the time of the machine,
-/// unless that is later.
-fn execute(
-    machine: &mut Machine,
-    time: UnixTime,
-    command: &Command,
-    notify: impl FnMut(SessionId),
-) -> Outcome {
+/// Sets the time of the machine before a command that may grant a lock, unless it is later.
+fn set_clock(machine: &mut Machine, time: UnixTime, command: &Command) {
     if time > machine.clock() && machine.may_grant(command) {
         machine.apply(&Command::Clock { time }, ISSUER);
     }
-    machine.apply_and_notify(command, ISSUER, notify)
 }

@@ -74,7 +74,8 @@ pub(super) fn deliver_answer(
             | Answer::Holdings(_)
             | Answer::Entry(_)
             | Answer::Lock(_)
-            | Answer::Page(_),
+            | Answer::Page(_)
+            | Answer::Updates(_),
         )
         | Err(Refusal::NotReady) => {}
         Err(Refusal::Interrupted) => client.unsure |= current,

@@ -1,0 +1,188 @@
+//! Keeps a mirror up to date, one request at a time.
+//!
+//! Each request runs in a task, so a caller that stops polling holds up nothing that the clerk's
+//! other calls share. The next one begins only when the caller asks for more, so a slow caller
+//! buffers one answer.
+
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::clerk::Clerk;
+use crate::clerk::call::{clamp, expect_runtime};
+use crate::clerk::error::{InspectError, Unavailable};
+use crate::config::{MIN_RENEWAL_PAUSE, WATCH_EVERY};
+use crate::service::{
+    Answer, LockInfo, Mirror, Position, Progress, Request, Scope, Updates, WatchRequest,
+};
+
+pub(in crate::clerk) struct Subscription {
+    clerk: Clerk,
+    pub(in crate::clerk) mirror: Mirror,
+    asking: Option<AbortOnDropHandle<Exchange>>,
+    /// When the next request may begin, after one that the servers did not pace by holding it.
+    not_before: Option<Instant>,
+    pace: Pace,
+}
+
+/// Whether requests wait for changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pace {
+    Waiting,
+    /// Not until the mirror has reached the end of the journal, as the first answer names it.
+    Hurrying(Option<Position>),
+}
+
+/// A new state of the locks.
+pub(in crate::clerk) enum Received {
+    /// It is in the mirror.
+    Pushed(Progress),
+    /// The servers are too old to push changes.
+    Listed(Vec<LockInfo>),
+}
+
+struct Exchange {
+    begun: Instant,
+    ended: Instant,
+    reply: Result<Reply, InspectError>,
+}
+
+enum Reply {
+    Updates(Box<Updates>),
+    Listing(Vec<LockInfo>),
+}
+
+impl Subscription {
+    pub(in crate::clerk) fn new(clerk: Clerk, scope: Scope) -> Self {
+        Self {
+            clerk,
+            mirror: Mirror::new(scope),
+            asking: None,
+            not_before: None,
+            pace: Pace::Waiting,
+        }
+    }
+
+    /// Stops waiting for changes until all that has happened by now is received.
+    pub(super) fn hurry(&mut self) {
+        (self.asking, self.not_before) = (None, None);
+        self.pace = Pace::Hurrying(None);
+    }
+
+    pub(in crate::clerk) fn is_hurrying(&self) -> bool {
+        self.pace != Pace::Waiting
+    }
+
+    /// Returns the next state and when it arrived. Without changes, that is the same one `every`
+    /// so often.
+    pub(in crate::clerk) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        every: Duration,
+    ) -> Poll<Result<(Received, Instant), InspectError>> {
+        expect_runtime();
+        loop {
+            let asking = self.asking.take().unwrap_or_else(|| self.spawn(every));
+            let joined = ready!(self.asking.insert(asking).poll_unpin(cx));
+            (self.asking, self.not_before) = (None, None);
+            let Exchange {
+                begun,
+                ended,
+                reply,
+            } = match joined {
+                Ok(exchange) => exchange,
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                // Its runtime has ended. If that is this one, another task would end at once too.
+                Err(_) => {
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
+            };
+            let received = match reply {
+                Ok(Reply::Updates(updates)) => self.apply(*updates).map(Received::Pushed),
+                Ok(Reply::Listing(locks)) => {
+                    self.not_before = Some(begun + clamp(every));
+                    self.pace = Pace::Waiting;
+                    Some(Received::Listed(locks))
+                }
+                Err(error) => {
+                    self.not_before = Some(begun + every.clamp(MIN_RENEWAL_PAUSE, WATCH_EVERY));
+                    // The caller should learn at once when the servers are back.
+                    self.pace = Pace::Hurrying(None);
+                    return Poll::Ready(Err(error));
+                }
+            };
+            if let Some(received) = received {
+                return Poll::Ready(Ok((received, ended)));
+            }
+        }
+    }
+
+    fn apply(&mut self, updates: Updates) -> Option<Progress> {
+        let is_current = match &mut self.pace {
+            Pace::Hurrying(until) => {
+                let until = *until.get_or_insert(updates.end);
+                // Another history may end earlier.
+                updates.cursor.next >= until.min(updates.end)
+            }
+            Pace::Waiting => true,
+        };
+        let progress = self.mirror.apply(updates)?;
+        if is_current {
+            self.pace = Pace::Waiting;
+        }
+        Some(progress)
+    }
+
+    fn spawn(&self, every: Duration) -> AbortOnDropHandle<Exchange> {
+        let request = self.mirror.request(match self.pace {
+            Pace::Waiting => every.clamp(MIN_RENEWAL_PAUSE, WatchRequest::MAX_HOLD),
+            Pace::Hurrying(_) => Duration::ZERO,
+        });
+        let (clerk, not_before) = (self.clerk.clone(), self.not_before);
+        AbortOnDropHandle::new(tokio::spawn(async move {
+            if let Some(time) = not_before {
+                sleep_until(time).await;
+            }
+            let begun = Instant::now();
+            let reply = tokio::select! {
+                biased;
+                () = clerk.shared.closed() => Err(InspectError::Closed),
+                reply = ask(&clerk, &request) => reply,
+            };
+            let ended = Instant::now();
+            Exchange {
+                begun,
+                ended,
+                reply,
+            }
+        }))
+    }
+}
+
+async fn ask(clerk: &Clerk, request: &Request) -> Result<Reply, InspectError> {
+    let Request::Watch(watch) = request else {
+        unreachable!("a mirror only asks for updates");
+    };
+    let shared = &clerk.shared;
+    let answer = if watch.hold.is_zero() {
+        Box::pin(clerk.inspect(request)).await
+    } else {
+        let _permit = shared.watches.acquire().await;
+        let deadline = Instant::now() + watch.hold + shared.timeout;
+        let asked = shared.servers.ask_held(request, watch.hold, deadline).await;
+        asked.map_err(|error| error.unavailable(shared.timeout).into())
+    };
+    match (answer, &watch.scope) {
+        (Ok(Answer::Updates(updates)), _) => Ok(Reply::Updates(updates)),
+        (Ok(answer), _) => unreachable!("a watch was answered with {answer:?}"),
+        (
+            Err(InspectError::Unavailable(Unavailable::Outdated { .. })),
+            Scope::Prefix { prefix, .. },
+        ) => Box::pin(clerk.list(prefix)).await.map(Reply::Listing),
+        (Err(error), _) => Err(error),
+    }
+}

@@ -1,0 +1,111 @@
+//! Reads queue entries for watches. Unlike a listing, a scan leaves out no entry of a long queue.
+
+use super::listing::sorted;
+use super::locks::{Entry, unowned};
+use super::owned::{QueueEntry, Ticket};
+use super::{Machine, Touched};
+use crate::config::{LOCKS_LISTED, MAX_SHOWN_BYTES};
+use crate::service::{Detailed, EntryState, ScanCursor, Scope, Update};
+use crate::types::LockName;
+
+impl Machine {
+    /// The current state of what a command has touched.
+    pub(crate) fn update(&self, name: LockName, touched: Touched) -> Update {
+        let (ticket, state) = match touched {
+            Touched::Unowned => {
+                let held = self.locks.entry(&name).and_then(unowned);
+                (Update::UNOWNED, held.map(|_| EntryState::Unowned))
+            }
+            Touched::Holder(ticket) | Touched::Waiter(ticket) => {
+                let entry = self.locks.entry_at(&name, ticket);
+                (ticket, entry.and_then(|entry| self.entry_state(&entry)))
+            }
+        };
+        Update {
+            name,
+            ticket,
+            state: state.unwrap_or(EntryState::Absent),
+        }
+    }
+
+    /// The number of holders of the lock `name`.
+    pub(crate) fn holders_of(&self, name: &LockName) -> usize {
+        let owned = self.locks.entry(name).and_then(Option::as_deref);
+        owned.map_or(0, |owned| owned.holders().len())
+    }
+
+    /// Returns a page of the entries in `scope`, and where the next one begins. The page ends early
+    /// after a visit to [`LOCKS_LISTED`] locks.
+    ///
+    /// It omits the entries made since the scan has `begun`: the journal has them, and a scan that
+    /// followed a growing queue would never end.
+    pub(crate) fn scan(
+        &self,
+        scope: &Scope,
+        from: ScanCursor,
+        begun: Ticket,
+    ) -> (Vec<Update>, Option<ScanCursor>) {
+        let ScanCursor {
+            mut shard,
+            mut entry,
+        } = from;
+        let (mut page, mut bytes, mut visited) = (Vec::new(), 0, 0);
+        while visited < LOCKS_LISTED {
+            let locks = match (scope, self.locks.shard(shard as usize)) {
+                (Scope::Holders(name), _) if shard == 0 => {
+                    Vec::from_iter(self.locks.entry(name).map(|lock| (name, lock)))
+                }
+                (Scope::Prefix { .. }, Some(locks)) => {
+                    visited += locks.len();
+                    sorted(locks, &|name| scope.includes(name), None)
+                }
+                _ => return (page, None),
+            };
+            for (name, lock) in locks {
+                let first = match &entry {
+                    Some((next, _)) if name < next => continue,
+                    Some((next, ticket)) if name == next => *ticket,
+                    _ => Update::UNOWNED,
+                };
+                let entries = self.entries_from(scope, name, lock, first);
+                for update in entries.take_while(|update| update.ticket < begun) {
+                    bytes += update.max_encoded_bytes();
+                    if bytes > MAX_SHOWN_BYTES {
+                        let entry = Some((update.name, update.ticket));
+                        return (page, Some(ScanCursor { shard, entry }));
+                    }
+                    page.push(update);
+                }
+            }
+            (shard, entry) = (shard + 1, None);
+        }
+        (page, Some(ScanCursor { shard, entry }))
+    }
+
+    fn entries_from(
+        &self,
+        scope: &Scope,
+        name: &LockName,
+        lock: &Entry,
+        first: Ticket,
+    ) -> impl Iterator<Item = Update> {
+        let is_unowned = first == Update::UNOWNED && unowned(lock).is_some();
+        let held = is_unowned.then_some((Update::UNOWNED, EntryState::Unowned));
+        let entries = lock.iter().flat_map(move |owned| owned.entries(first));
+        let entries = entries
+            .take_while(|(_, entry)| scope.has_waiters() || entry.grant.is_some())
+            .filter_map(|(ticket, entry)| Some((ticket, self.entry_state(&entry)?)));
+        held.into_iter()
+            .chain(entries)
+            .map(|(ticket, state)| Update {
+                name: name.clone(),
+                ticket,
+                state,
+            })
+    }
+
+    fn entry_state(&self, entry: &QueueEntry) -> Option<EntryState> {
+        let info = self.entry_info(entry)?;
+        Some(EntryState::Owned(Box::new(Detailed(info))))
+    }
+}
