@@ -1,22 +1,66 @@
 //! Decides when a snapshot replaces the log, and how much of the log stays nevertheless.
+//!
+//! A snapshot writes the whole state. At fixed intervals, a growing state would cost a quadratic
+//! number of bytes. So the log grows to the size of the last snapshot first.
 
 use std::time::Duration;
 
 use tokio::time::interval;
 
+use super::Shared;
+use super::disk::SnapshotFile;
 use super::raft::{Consensus, Progress, Stopped};
+use crate::config::Limits;
 
-/// How often to check the size of the log.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often to check the size of the log. Often enough to keep the members' [`SHARES`] apart.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Keeps the log small: writes a snapshot whenever the log after the last one has `log_bytes`, and
-/// removes what is more than `log_bytes` before it.
-pub(super) async fn compact(consensus: &Consensus, log_bytes: u64) -> Stopped {
+/// By how much a large state may lengthen the log, which a member replays when it starts.
+const MAX_GROWTH: u64 = 8;
+
+/// The members' thresholds relative to each other, by rank. All have the same log, so with one
+/// threshold a majority would be busy with snapshots at once. Coprime ones seldom coincide.
+const SHARES: [u64; 5] = [13, 11, 9, 8, 7];
+
+/// The bounds of the log between two snapshots.
+#[derive(Debug, Clone, Copy)]
+struct Trigger {
+    min_bytes: u64,
+    max_bytes: u64,
+}
+
+impl Trigger {
+    fn new(min_bytes: u64, limits: &Limits) -> Self {
+        // The log is in memory too, where it has the budget of a pair's unacknowledged commands.
+        let budget = limits.unacked_bytes();
+        Self {
+            min_bytes,
+            max_bytes: budget.clamp(min_bytes, min_bytes * MAX_GROWTH),
+        }
+    }
+
+    /// Returns after how many bytes of log the next snapshot is due. `rank` counts the members with
+    /// a lower id.
+    fn threshold(self, snapshot_bytes: u64, rank: usize) -> u64 {
+        let bytes = snapshot_bytes.clamp(self.min_bytes, self.max_bytes);
+        bytes * SHARES[rank % SHARES.len()] / SHARES[0]
+    }
+}
+
+/// Keeps the log small: writes a snapshot whenever one is due, and removes what is more than
+/// `log_bytes` before it.
+pub(super) async fn compact(
+    consensus: &Consensus,
+    member: &Shared,
+    log_bytes: u64,
+    limits: &Limits,
+) -> Stopped {
+    let trigger = Trigger::new(log_bytes, limits);
     let mut checks = interval(CHECK_INTERVAL);
     loop {
         checks.tick().await;
         let progress = consensus.progress();
-        let done = if bytes_after_snapshot(&progress) >= log_bytes {
+        let done = if bytes_after_snapshot(&progress) >= threshold_of(member, trigger) {
             consensus.compact().await
         } else if let Some(last) = surplus(&progress, log_bytes) {
             consensus.purge(last).await
@@ -27,6 +71,13 @@ pub(super) async fn compact(consensus: &Consensus, log_bytes: u64) -> Stopped {
             return stopped;
         }
     }
+}
+
+fn threshold_of(member: &Shared, trigger: Trigger) -> u64 {
+    let snapshot = member.storage.snapshots().current();
+    let state = member.raft_state.borrow();
+    let rank = state.membership.members.range(..member.me).count();
+    trigger.threshold(snapshot.as_ref().map_or(0, SnapshotFile::bytes), rank)
 }
 
 /// Returns how many bytes of the log the last snapshot does not include.
@@ -69,6 +120,54 @@ fn bytes(progress: &Progress, entries: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    fn trigger(memory: Option<u64>) -> Trigger {
+        let limits = Limits {
+            memory,
+            ..Limits::default()
+        };
+        Trigger::new(64 * MIB, &limits)
+    }
+
+    /// After how many bytes of log a member writes its snapshots, if `state` maps those bytes to
+    /// the size of the state.
+    fn snapshots(rank: usize, state: fn(u64) -> u64) -> impl Iterator<Item = u64> {
+        let next = move |at: &u64| Some(at + trigger(None).threshold(state(*at), rank));
+        std::iter::successors(Some(0), next).skip(1)
+    }
+
+    #[test]
+    fn the_snapshots_of_a_growing_state_take_at_most_three_times_its_size() {
+        for rank in 0..7 {
+            let mut written = 0;
+            for size in snapshots(rank, |log| log).take_while(|size| *size <= 1_000 * MIB) {
+                written += size;
+                assert!(written <= 3 * size, "rank {rank}: {written} for {size}");
+            }
+        }
+    }
+
+    #[test]
+    fn members_seldom_write_snapshots_at_the_same_point_of_the_log() {
+        let points = |rank| snapshots(rank, |_| MIB).take(100);
+        for rank in 1..5 {
+            for other in 0..rank {
+                let coincides = |at: &u64| points(other).any(|it| it.abs_diff(*at) < 4 * MIB);
+                assert!(!points(rank).take(5).any(|at| coincides(&at)));
+                assert!(points(rank).filter(coincides).count() <= 100 / 8);
+            }
+        }
+    }
+
+    #[test]
+    fn the_log_grows_only_as_far_as_memory_and_restart_time_allow() {
+        let longest = |memory| trigger(memory).threshold(u64::MAX, 0) / MIB;
+        assert_eq!(longest(None), 512);
+        assert_eq!(longest(Some(1_036 * MIB)), 128);
+        assert_eq!(longest(Some(512 * MIB)), 64);
+    }
 
     #[test]
     fn only_what_comes_after_the_snapshot_counts() {

@@ -193,7 +193,7 @@ impl QuorumHandle {
         let running = Driver::new(settings, sources, load, config.metrics).run();
         tasks.spawn(async { EngineFailure(running.await.to_string()) });
         handle.spawn_upkeep(config.bootstrap.then_some(config.servers), &mut tasks);
-        let network = config.network;
+        let (shared, network) = (handle.0.clone(), config.network);
         tasks.spawn(async move {
             let cluster = cluster_of(belongs).await;
             tell_cluster.send_replace(Some(cluster));
@@ -215,12 +215,13 @@ impl QuorumHandle {
             };
             // Nothing else sets it.
             let _ = consensus.set(joined.clone());
+            let compacting = compact(&joined, &shared, log_bytes, &config.limits);
             tokio::select! {
                 biased;
                 error = disk.failed() => EngineFailure(error.to_string()),
                 error = versions.keep_stored() => EngineFailure(error.to_string()),
                 stopped = joined.run(&tell_raft_state) => EngineFailure(stopped.to_string()),
-                stopped = compact(&joined, log_bytes) => EngineFailure(stopped.to_string()),
+                stopped = compacting => EngineFailure(stopped.to_string()),
             }
         });
         (handle, tasks)

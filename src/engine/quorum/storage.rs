@@ -30,8 +30,8 @@ pub(crate) struct Storage {
 /// The configuration of snapshots.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Compaction {
-    /// The size of the log from which a snapshot replaces it, in bytes. As much may stay before the
-    /// snapshot.
+    /// The size of the log by which a snapshot of a small state replaces it, in bytes. As much may
+    /// stay before the snapshot.
     pub(super) log_bytes: u64,
     /// The most entries to keep after a snapshot, for members that lag behind a little.
     pub(super) kept_entries: u64,

@@ -85,8 +85,9 @@ async fn members_warn_of_an_election_timeout_that_is_too_tight() {
 async fn a_distant_member_is_added_by_a_large_snapshot() {
     let mut regions = Regions::start(Duration::ZERO, &[]).await;
     let clerk = regions.clerk().await;
+    // The log after a snapshot is at most as large, so it has about half of the names or more.
     let has_snapshot = |status: &Value, member: usize| {
-        status["servers"][member]["member"]["snapshot_bytes"].as_u64() > Some(120_000_000)
+        status["servers"][member]["member"]["snapshot_bytes"].as_u64() > Some(70_000_000)
     };
     let calls = (0..150_000).map(|number| clerk.lock(format!("{number:01000}")));
     let replies = stream::iter(calls).buffer_unordered(256);
