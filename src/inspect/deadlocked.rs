@@ -81,15 +81,17 @@ fn kept_out<'a>(
         .filter(|holder| deadlocked.contains(&holder.session))
         .collect();
     // Waiters ahead in the queue get the lock first.
-    let mut ahead = u32::MAX;
+    let (mut tolerated, mut heaviest) = (u32::MAX, 0);
     lock.queue().filter_map(move |waiter| {
-        ahead = ahead.min(waiter.mode.most_holders());
+        tolerated = tolerated.min(waiter.mode.most_holders().saturating_sub(waiter.weight));
+        heaviest = waiter.weight.max(heaviest);
         let others = remaining
             .iter()
             .filter(|holder| is_in_the_way(holder, waiter));
         let promised = others.clone().map(|holder| holder.mode.most_holders());
-        let most = promised.min()?.min(ahead);
-        (others.count() as u64 >= u64::from(most)).then_some(waiter.session)
+        let room = promised.min()?.saturating_sub(heaviest).min(tolerated);
+        let used: u64 = others.map(|holder| u64::from(holder.weight)).sum();
+        (used > u64::from(room)).then_some(waiter.session)
     })
 }
 
@@ -107,6 +109,23 @@ mod tests {
             .iter()
             .map(|session| session.0)
             .collect()
+    }
+
+    #[test]
+    fn a_pool_keeps_a_waiter_out_by_weights_also_of_those_ahead() {
+        for (weights, expected) in [
+            ([2, 3, 3], &[][..]),
+            ([2, 1, 4], &[1, 2]),
+            ([5, 1, 1], &[1, 2, 3]),
+            ([2, 4, 1], &[1, 2, 3]),
+        ] {
+            let mut pool = permits("pool", 5, &[(1, 10)], &[3, 2]);
+            for (entry, weight) in pool.entries.iter_mut().zip(weights) {
+                entry.weight = weight;
+            }
+            let locks = [pool, lock("b", &[(2, 11)], &[1])];
+            assert_eq!(deadlocked(&locks), expected, "{weights:?}");
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use lockservice::inspect::{CycleEdge, WaitGraph};
 use lockservice::service::{LockInfo, LockMode, QueueEntryInfo};
-use lockservice::types::{ClientAddress, LockName, NameError, SessionName, Token};
+use lockservice::types::{ClientAddress, LockName, LockValue, NameError, SessionName, Token};
 
 /// A list of locks.
 #[derive(Debug, Serialize)]
@@ -48,6 +48,8 @@ pub(crate) struct QueueEntryView {
     mode: ModeView,
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<LockValue>,
     /// In seconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     since: Option<u64>,
@@ -77,16 +79,24 @@ struct ModeView {
     mode: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     permits: Option<NonZeroU32>,
+    /// How many of them it takes, unless that is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    weight: Option<u32>,
 }
 
 impl ModeView {
-    const fn new(mode: LockMode) -> Self {
-        let (mode, permits) = match mode {
+    fn new(entry: &QueueEntryInfo) -> Self {
+        let (mode, permits) = match entry.mode {
             LockMode::Exclusive => ("exclusive", None),
             LockMode::Shared => ("shared", None),
             LockMode::Permits(most) => ("permits", Some(most)),
         };
-        Self { mode, permits }
+        let weight = (entry.weight != 1).then_some(entry.weight);
+        Self {
+            mode,
+            permits,
+            weight,
+        }
     }
 }
 
@@ -95,8 +105,9 @@ impl QueueEntryView {
         Self {
             client: entry.client.to_string(),
             session: entry.session.0,
-            mode: ModeView::new(entry.mode),
+            mode: ModeView::new(entry),
             token: entry.token.map(Token::get),
+            value: entry.value.clone(),
             since: entry.since.map(|since| since.0),
             session_name: entry.name.clone(),
             address: entry.address.clone(),
@@ -177,7 +188,7 @@ struct WaitView {
 }
 
 /// A session that waits for the next one.
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, Serialize)]
 pub(crate) struct CycleEdgeView {
     client: String,
     session: u64,
@@ -218,7 +229,7 @@ impl WhyView {
             session: wait.who.session.0,
             session_name: wait.who.name.clone(),
             inside: wait.inside.map(|session| session.0),
-            mode: ModeView::new(wait.who.mode),
+            mode: ModeView::new(&wait.who),
             holds: wait.holds.clone(),
             waits_for: wait.waits_for.clone(),
             place: wait.position,

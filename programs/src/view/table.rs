@@ -27,12 +27,14 @@ pub(crate) enum Column<'a> {
     Whole(&'a str),
     /// Its cells lose their middle if the table is too wide.
     Shrinks(&'a str),
+    /// It shrinks too, and is left out if all its cells are empty.
+    Optional(&'a str),
 }
 
 impl<'a> Column<'a> {
     const fn header(self) -> &'a str {
         match self {
-            Self::Whole(header) | Self::Shrinks(header) => header,
+            Self::Whole(header) | Self::Shrinks(header) | Self::Optional(header) => header,
         }
     }
 }
@@ -50,13 +52,22 @@ pub(crate) fn terminal_width() -> Option<usize> {
 }
 
 /// Formats `rows` for a terminal with `width` columns; of any width if there is none.
-pub(crate) fn table<R>(columns: &[Column<'_>], mut rows: Vec<R>, width: Option<usize>) -> String
+pub(crate) fn table<R>(columns: &[Column<'_>], rows: Vec<R>, width: Option<usize>) -> String
 where
-    R: AsMut<[String]> + IntoIterator<Item = String>,
+    R: Into<Vec<String>>,
 {
+    let mut rows: Vec<Vec<String>> = rows.into_iter().map(Into::into).collect();
+    let mut columns = columns.to_vec();
+    for at in (0..columns.len()).rev() {
+        if matches!(columns[at], Column::Optional(_)) && rows.iter().all(|it| it[at].is_empty()) {
+            columns.remove(at);
+            for row in &mut rows {
+                row.remove(at);
+            }
+        }
+    }
     if let Some(width) = width {
-        let cells = rows.iter_mut().map(AsMut::as_mut);
-        shrink(columns, &mut cells.collect::<Vec<_>>(), width);
+        shrink(&columns, &mut rows, width);
     }
     let mut table = Table::new();
     table
@@ -68,11 +79,11 @@ where
 }
 
 /// Shrinks the widest column that may shrink, by one, until the rows fit.
-fn shrink(columns: &[Column<'_>], rows: &mut [&mut [String]], width: usize) {
+fn shrink(columns: &[Column<'_>], rows: &mut [Vec<String>], width: usize) {
     let widths = columns.iter().map(|column| column.header().width());
     let mut widths: Vec<_> = widths.collect();
     for row in &*rows {
-        for (width, cell) in widths.iter_mut().zip(&**row) {
+        for (width, cell) in widths.iter_mut().zip(row) {
             *width = cell.width().max(*width);
         }
     }
@@ -82,7 +93,7 @@ fn shrink(columns: &[Column<'_>], rows: &mut [&mut [String]], width: usize) {
         let shrinking = columns.iter().zip(&mut widths);
         let widest = shrinking
             .filter(|(column, width)| {
-                matches!(column, Column::Shrinks(_)) && **width > NARROWEST_CELL
+                !matches!(column, Column::Whole(_)) && **width > NARROWEST_CELL
             })
             .max_by_key(|(_, width)| **width);
         let Some((_, widest)) = widest else { break };

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::view::{HolderName, mode};
+use super::view::{HolderName, mode, value_suffix};
 use crate::escape::escaped;
 use crate::view::locks::QueueEntryView;
 use lockservice::inspect::{LockChange, LockEvent};
@@ -31,8 +31,13 @@ impl fmt::Display for Sentence<'_> {
             }
             event => write!(f, "{name}: {}", event.name()),
         }?;
-        let token = self.0.event.entry().and_then(|entry| entry.token);
-        token.map_or(Ok(()), |token| write!(f, ", token {token}"))
+        let Some(entry) = self.0.event.entry() else {
+            return Ok(());
+        };
+        if let Some(token) = entry.token {
+            write!(f, ", token {token}")?;
+        }
+        f.write_str(&value_suffix(entry))
     }
 }
 

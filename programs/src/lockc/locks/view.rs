@@ -18,13 +18,15 @@ pub(in crate::lockc) fn listing_table(locks: &[LockInfo], width: Option<usize>) 
         let name = escaped(lock.name.as_str()).to_string();
         let waiters = lock.waiters.to_string();
         if lock.is_unowned {
-            rows.push([&name, "nobody", "-", "-", &waiters].map(str::to_owned));
+            rows.push([&name, "nobody", "-", "-", &waiters, "", ""].map(str::to_owned));
         }
         let mode = lock_mode(lock);
         for holder in lock.holders() {
             let (name, mode, waiters) = (name.clone(), mode.clone(), waiters.clone());
             let who = HolderName(holder).to_string();
-            rows.push([name, who, mode, token(holder), waiters]);
+            let weight = (holder.weight != 1).then(|| holder.weight.to_string());
+            let (token, weight) = (token(holder), weight.unwrap_or_default());
+            rows.push([name, who, mode, token, waiters, weight, value(holder)]);
         }
     }
     let columns = [
@@ -33,6 +35,8 @@ pub(in crate::lockc) fn listing_table(locks: &[LockInfo], width: Option<usize>) 
         Column::Whole("MODE"),
         Column::Whole("TOKEN"),
         Column::Whole("WAITERS"),
+        Column::Optional("WEIGHT"),
+        Column::Optional("VALUE"),
     ];
     table(&columns, rows, width)
 }
@@ -51,13 +55,15 @@ pub(in crate::lockc) fn overview_table(locks: &[LockInfo], width: Option<usize>)
             who = format!("{who} +{others}{more}");
         }
         let name = escaped(lock.name.as_str()).to_string();
-        [name, who, lock_mode(lock), lock.waiters.to_string()]
+        let value = first.map(value).unwrap_or_default();
+        [name, who, lock_mode(lock), lock.waiters.to_string(), value]
     };
     let columns = [
         Column::Shrinks("NAME"),
         Column::Shrinks("HOLDER"),
         Column::Whole("MODE"),
         Column::Whole("WAITERS"),
+        Column::Optional("VALUE"),
     ];
     table(&columns, locks.iter().map(row).collect(), width)
 }
@@ -70,10 +76,18 @@ pub(super) fn show_text(lock: &LockInfo, now: SystemTime, width: Option<usize>) 
         return text;
     }
     // The table has no room for these. The headline has those of a sole holder.
-    let has_more = |it: &&QueueEntryInfo| it.retained_for.is_some();
+    let has_more = |it: &&QueueEntryInfo| it.value.is_some() || it.retained_for.is_some();
     for entry in unnamed_holders(lock).filter(has_more) {
         // A string takes what is written to it.
         let _ = write!(text, "\n  {}", holder(entry, now));
+    }
+    for entry in lock.queue().filter(has_more) {
+        let _ = write!(
+            text,
+            "\n  {} waits{}",
+            HolderName(entry),
+            value_suffix(entry)
+        );
     }
     let holders = lock.holders().map(|it| ("holds".to_owned(), it));
     let waiters = (1..).map(|at| format!("waits, {at}")).zip(lock.queue());
@@ -141,7 +155,7 @@ fn usage(lock: &LockInfo) -> Option<(u64, u32)> {
         LockMode::Permits(limit) => Some(limit.get()),
         LockMode::Exclusive | LockMode::Shared => None,
     });
-    let used = lock.holders().map(|_| 1_u64);
+    let used = lock.holders().map(|holder| u64::from(holder.weight));
     Some((used.sum(), limits.min()?))
 }
 
@@ -190,7 +204,7 @@ pub(super) fn holder(entry: &QueueEntryInfo, now: SystemTime) -> String {
             format!("{text}, at least until about {until} (for {left})")
         };
     }
-    format!("{text}, token {}", token(entry))
+    format!("{text}, token {}{}", token(entry), value_suffix(entry))
 }
 
 /// Formats a span in the largest unit that fits into it twice.
@@ -215,6 +229,16 @@ pub(super) fn token(entry: &QueueEntryInfo) -> String {
     entry
         .token
         .map_or_else(|| "-".to_owned(), |it| it.to_string())
+}
+
+fn value(entry: &QueueEntryInfo) -> String {
+    escaped(entry.value.as_deref().unwrap_or_default()).to_string()
+}
+
+/// `, value "db-1:7000"`, if it has one. The quotes keep it from passing for more of the sentence.
+pub(super) fn value_suffix(entry: &QueueEntryInfo) -> String {
+    let value = entry.value.as_deref();
+    value.map_or_else(String::new, |value| format!(", value {value:?}"))
 }
 
 /// Formats how long ago a moment was, which a narrow terminal keeps, and the moment. The clocks of
@@ -247,9 +271,13 @@ impl fmt::Display for HolderName<'_> {
 
 /// Describes what a holder or waiter has asked for.
 pub(super) fn mode(entry: &QueueEntryInfo) -> String {
-    match entry.mode {
+    let mode = match entry.mode {
         LockMode::Exclusive => "exclusive".to_owned(),
         LockMode::Shared => "shared".to_owned(),
         LockMode::Permits(limit) => format!("pool of {limit}"),
+    };
+    match entry.weight {
+        1 => mode,
+        weight => format!("{mode}, weight {weight}"),
     }
 }

@@ -58,14 +58,16 @@ fn the_json_of_a_permit_tells_how_many_there_are() {
 
 #[test]
 fn a_pool_is_shown_with_the_permits_in_use() {
-    let pool = permits("a", 2, &[(1, 10), (2, 11)], &[3]);
+    let mut pool = permits("a", 4, &[(1, 10), (2, 11)], &[3]);
+    pool.entries[1].weight = 3;
     assert_eq!(
         headline(&pool, UnixTime(130).time()),
-        "a is held by 2 holders; 2 of 2 permits in use; 1 waits"
+        "a is held by 2 holders; 4 of 4 permits in use; 1 waits"
     );
     let table = listing_table(&[pool], None);
     let rows: Vec<_> = table.lines().map(words).collect();
-    assert_eq!(rows[2], ["a", "00000002/2", "2/2", "used", "11", "1"]);
+    assert_eq!(rows[0][5..], ["WEIGHT"]);
+    assert_eq!(rows[2], ["a", "00000002/2", "4/4", "used", "11", "1", "3"]);
 }
 
 #[test]
