@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{GatewayClient, Secret};
 use crate::service::{
-    AcquireOptions, CallId, FoundEntry, HoldingState, Holdings, InView, LockInfo, LockMode,
+    AcquireOptions, CallId, Claim, FoundEntry, HoldingState, Holdings, InView, LockInfo, LockMode,
     Notifications, Opened, Refusal, Request, Revision, Right, SessionEntry, SessionTerms,
 };
 use crate::types::{ClientId, LockName, Seq, Token};
@@ -51,8 +51,8 @@ pub enum GatewayError {
     /// The queue entry of the session has ended meanwhile.
     #[error("the wait was ended by another request of the session, or by a break")]
     Withdrawn,
-    /// The session has a queue entry with another mode.
-    #[error("the session holds or awaits the lock in another mode: release it first")]
+    /// The session has a queue entry with another mode, weight or value.
+    #[error("the session has the lock with another mode, weight or value: release it first")]
     OtherMode,
     /// There was nothing to release.
     #[error("the session neither holds nor awaits the lock, or not by that token")]
@@ -134,14 +134,17 @@ impl<'a> GatewaySession<'a> {
         &self,
         name: &LockName,
         mode: LockMode,
+        claim: &Claim,
         wait: Duration,
     ) -> Result<Token, GatewayError> {
         self.client.authorize(Right::Lock, name)?;
+        claim.check(mode)?;
         let deadline = Instant::now() + wait;
         // A client that polls a held lock writes nothing, and does not disturb its holders.
         if wait.is_zero() {
             let lock = self.client.inspect(name).await?;
-            if is_certainly_full(&lock, mode) && self.find(name).await?.answer.entry.is_none() {
+            let is_full = is_certainly_full(&lock, mode, claim);
+            if is_full && self.find(name).await?.answer.entry.is_none() {
                 return Err(self.held(lock));
             }
         }
@@ -149,7 +152,9 @@ impl<'a> GatewaySession<'a> {
         loop {
             let found = self.find(name).await?;
             match found.answer.entry {
-                Some(entry) if entry.mode != mode => return Err(GatewayError::OtherMode),
+                Some(entry) if entry.mode != mode || found.answer.claim != *claim => {
+                    return Err(GatewayError::OtherMode);
+                }
                 Some(SessionEntry {
                     token: Some(token), ..
                 }) => {
@@ -169,7 +174,8 @@ impl<'a> GatewaySession<'a> {
                     // Without a queue entry, no read could tell a refusal from a lost swap.
                     let options = AcquireOptions { mode, waits: true };
                     let (id, name) = (self.next_call(&found.answer), name.clone());
-                    self.call(Request::Acquire { id, name, options }).await?;
+                    let request = Request::acquire(id, name, options, claim.clone());
+                    self.call(request).await?;
                 }
             }
             had_entry = found.answer.entry.is_some();
@@ -278,8 +284,9 @@ impl<'a> GatewaySession<'a> {
 
 /// Whether the listed entries alone keep a request out. Entries that a truncated listing omits
 /// cannot change that; in every other case the machine decides.
-fn is_certainly_full(lock: &LockInfo, mode: LockMode) -> bool {
+fn is_certainly_full(lock: &LockInfo, mode: LockMode, claim: &Claim) -> bool {
     let limits = lock.holders().map(|holder| holder.mode.most_holders());
     let most = limits.fold(mode.most_holders(), min);
-    lock.is_unowned || lock.waiters > 0 || lock.holders().count() as u64 >= u64::from(most)
+    let used: u64 = lock.holders().map(|holder| u64::from(holder.weight)).sum();
+    lock.is_unowned || lock.waiters > 0 || used + u64::from(claim.weight.get()) > u64::from(most)
 }

@@ -102,7 +102,10 @@ impl Failure {
 
 const fn kind_of(refusal: Refusal) -> (StatusCode, &'static str) {
     match refusal {
-        Refusal::InvalidName(_) => (StatusCode::BAD_REQUEST, "invalid"),
+        Refusal::Outdated(_) => (StatusCode::NOT_IMPLEMENTED, "outdated"),
+        Refusal::InvalidName(_) | Refusal::Overweight { .. } => {
+            (StatusCode::BAD_REQUEST, "invalid")
+        }
         Refusal::Denied(Denial::Unknown) => (StatusCode::UNAUTHORIZED, "unknown_client"),
         Refusal::Denied(_) => (StatusCode::FORBIDDEN, "denied"),
         Refusal::UnknownSession => (StatusCode::GONE, "session_ended"),

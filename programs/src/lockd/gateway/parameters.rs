@@ -17,10 +17,10 @@ use super::failure::Failure;
 use crate::lockd::http::answer::JSON;
 use crate::options;
 use lockservice::config::LONGEST_WAIT;
-use lockservice::service::LockMode;
+use lockservice::service::{Claim, LockMode};
 use lockservice::types::{Lease, LockName};
 
-/// The most bytes of a form: a lock name and a session name, if each of their bytes is escaped.
+/// The most bytes of a form: a lock name and a value, if each of their bytes is escaped.
 const MAX_FORM_BYTES: usize = 8 * 1024;
 
 /// How long a form may take to arrive.
@@ -124,6 +124,17 @@ impl Parameters {
             (None, Some(permits)) => Ok(LockMode::Permits(permits)),
             (mode, None) => Ok(mode.unwrap_or_default()),
         }
+    }
+
+    pub(super) fn claim(&mut self, mode: LockMode) -> Result<Claim, Failure> {
+        let weight = self.take("weight", str::parse::<NonZeroU32>)?;
+        if weight.is_some() && !matches!(mode, LockMode::Permits(_)) {
+            return Err(invalid("`weight` requires `permits`"));
+        }
+        Ok(Claim {
+            weight: weight.unwrap_or(NonZeroU32::MIN),
+            value: self.take("value", str::parse)?,
+        })
     }
 
     /// Checks that nothing is left, such as a parameter that is misspelt.

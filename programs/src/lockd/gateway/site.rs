@@ -189,9 +189,9 @@ impl LockRequest {
 
     async fn acquire(&self, mut parameters: Parameters) -> Result<Answer, Failure> {
         let (name, mode) = (parameters.lock()?, parameters.mode()?);
-        let wait = parameters.wait()?;
+        let (claim, wait) = (parameters.claim(mode)?, parameters.wait()?);
         parameters.end()?;
-        let token = self.session()?.acquire(&name, mode, wait).await?;
+        let token = self.session()?.acquire(&name, mode, &claim, wait).await?;
         let token = token.into();
         Ok(json(StatusCode::OK, &AcquiredView { token }))
     }

@@ -8,3 +8,4 @@ mod grants;
 mod openapi;
 mod queue;
 mod requests;
+mod values;

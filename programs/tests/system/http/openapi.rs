@@ -67,7 +67,7 @@ async fn the_openapi_document_describes_every_request_and_answer() {
             "/v1/locks/acquire",
             "",
             one,
-            "name=a&wait=0s&permits=1",
+            "name=a&wait=0s&permits=2&weight=2&value=v",
         ),
         (
             "post",
@@ -130,6 +130,8 @@ async fn the_openapi_document_describes_every_request_and_answer() {
         "tokens",
         "lock",
         "truncated",
+        "value",
+        "weight",
     ] {
         assert!(seen.contains(name), "no answer has `{name}`");
     }
