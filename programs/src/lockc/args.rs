@@ -181,6 +181,8 @@ pub(super) enum Command {
     /// resigns on SIGINT, SIGTERM and SIGHUP, and when its output is closed. Exit code
     /// 0 if it has resigned; 1 if it was stopped before it was elected; 75 if the leadership was
     /// lost: no server answered for a lease, or the lock was broken.
+    ///
+    /// A candidate waits through outages of any length, also one at its start.
     Elect(ElectOptions),
     /// Execute commands from stdin, one per line; `help` lists them
     ///

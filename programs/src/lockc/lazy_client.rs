@@ -10,7 +10,7 @@ use crate::cluster::Cluster;
 use crate::exit::Exit;
 use crate::view::status::is_refused;
 use lockservice::clerk::{
-    AcquireError, AttemptReport, CallError, Clerk, ConnectError, Error, InspectError,
+    AcquireError, AttemptReport, CallError, Clerk, ClerkBuilder, ConnectError, Error, InspectError,
     ServerAttempts, Unavailable, Watch,
 };
 use lockservice::inspect::LockChange;
@@ -159,16 +159,18 @@ impl LazyClient {
         if let Some(clerk) = &self.clerk {
             return Ok(clerk.clone());
         }
-        let mut builder = self
-            .cluster
-            .clerk()
-            .timeout(self.timeout)
-            .name(session_name(&self.cluster, "lockc"));
-        if let Some(outer) = outer_session() {
-            builder = builder.inside(outer);
-        }
-        let clerk = builder.connect().await?;
+        let clerk = self.builder("lockc").connect().await?;
         Ok(self.clerk.insert(clerk).clone())
+    }
+
+    /// Prepares a clerk whose session is named after `program`.
+    pub(super) fn builder(&self, program: &str) -> ClerkBuilder {
+        let name = session_name(&self.cluster, program);
+        let builder = self.cluster.clerk().timeout(self.timeout).name(name);
+        match outer_session() {
+            Some(outer) => builder.inside(outer),
+            None => builder,
+        }
     }
 
     pub(super) async fn close(self) {

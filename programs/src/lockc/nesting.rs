@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use lockservice::clerk::{Clerk, InspectError, Unavailable};
+use lockservice::service::{LockMode, QueueEntryInfo};
 use lockservice::types::SessionId;
 
 /// The variables in which a command finds the lock that is held for it, and the session that holds
@@ -46,15 +47,23 @@ fn is_innermost(name: &str) -> bool {
 /// # Cancel safety
 ///
 /// Safe.
-pub(super) async fn held_around(clerk: &Clerk, name: &str, is_exclusive: bool) -> SessionId {
+pub(super) async fn held_around(
+    clerk: &Clerk,
+    name: &str,
+    mode: LockMode,
+    weight: u32,
+) -> SessionId {
+    let is_exclusive = weight >= mode.most_holders();
+    let fits_beside = |holder: &QueueEntryInfo| {
+        let permits = holder.mode.most_holders().min(mode.most_holders());
+        weight <= permits.saturating_sub(holder.weight)
+    };
     let mut pause = FIRST_PAUSE;
     loop {
         match clerk.held_around(name).await {
             // A request that shares the lock may be granted beside the holder, once the waiters
             // ahead of it are gone.
-            Ok(Some(holder)) if is_exclusive || holder.mode.most_holders() == 1 => {
-                return holder.session;
-            }
+            Ok(Some(holder)) if !fits_beside(&holder) => return holder.session,
             // This client may take the lock, but not look at it.
             Err(InspectError::Unavailable(Unavailable::Denied(_)))
                 if is_exclusive

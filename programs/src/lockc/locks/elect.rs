@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::io;
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -10,11 +11,11 @@ use super::options::ElectOptions;
 use crate::exit::{Exit, complain};
 use crate::lockc::lazy_client::{Failure, LazyClient};
 use crate::lockc::nesting::{held_around, outer_session};
-use crate::lockc::session_name::session_name;
 use crate::lockc::{exit_after, print};
 use crate::output::answer;
 use crate::signals::StopSignals;
-use lockservice::clerk::{ConnectError, LockGuard, LossReason, ReleaseError};
+use lockservice::clerk::{AcquireError, Clerk, ConnectError, LockGuard, LossReason, ReleaseError};
+use lockservice::service::LockMode;
 use lockservice::types::{LockName, SessionId};
 
 /// Why it was not elected, or lost the leadership.
@@ -87,22 +88,13 @@ impl Stop {
 async fn campaign(client: LazyClient, options: &ElectOptions) -> Result<Exit, Deposed> {
     let mut stop = Stop::catch()?;
     let (name, outer) = (options.name.as_str(), outer_session());
-    let mut builder = client
-        .cluster
-        .clerk()
-        .timeout(client.timeout)
-        .lease(*options.lease)
-        .name(session_name(&client.cluster, "lockc elect"));
-    if let Some(outer) = outer {
-        builder = builder.inside(outer);
-    }
-    // It needs no session but the one with the lease.
+    let builder = client.builder("lockc elect").lease(*options.lease);
     let clerk = builder.connect_lazily()?;
     let elected = tokio::select! {
         biased;
         () = stop.wanted() => Ok(None),
-        elected = clerk.campaign(name) => elected.map(Some).map_err(|it| Failure::from(it).into()),
-        holder = held_around(&clerk, name, true), if outer.is_some() => {
+        elected = stand(&clerk, options, client.timeout) => elected.map(Some).map_err(Into::into),
+        holder = held_around(&clerk, name, LockMode::Exclusive, 1), if outer.is_some() => {
             let name = options.name.clone();
             Err(Deposed::WaitsForItself { name, holder })
         }
@@ -114,6 +106,26 @@ async fn campaign(client: LazyClient, options: &ElectOptions) -> Result<Exit, De
     };
     clerk.close().await;
     exit
+}
+
+/// Waits to be elected, through outages of any length.
+async fn stand(
+    clerk: &Clerk,
+    options: &ElectOptions,
+    timeout: Duration,
+) -> Result<LockGuard, Failure> {
+    // A mistyped address looks like an outage, and must not look like a long queue.
+    if let Err(error) = clerk.connect_within(timeout).await
+        && !error.is_permanent()
+    {
+        let failure = Failure::from(AcquireError::from(error));
+        complain("lockc", &format!("still trying: {failure}"));
+    }
+    let mut request = clerk.request(&options.name);
+    if let Some(value) = &options.value {
+        request = request.value(value.as_str());
+    }
+    Ok(request.campaign().await?)
 }
 
 async fn lead(guard: LockGuard, stop: &mut Stop) -> Result<Exit, Deposed> {

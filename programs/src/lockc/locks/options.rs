@@ -8,7 +8,7 @@ use clap::Args;
 use crate::options;
 use crate::view::locks::prefix;
 use lockservice::config::LEASE;
-use lockservice::types::{LockName, Token};
+use lockservice::types::{LockName, LockValue, Token};
 
 const JSON_OF_LS: &str = "\
 Print JSON
@@ -18,7 +18,8 @@ Print JSON
 1970. If \"mode\" is \"permits\", \"permits\" is their number. If known, also \"session_name\", \
 \"address\", and \"inside\", the sessions that it runs inside. If the lock is retained, \
 \"retained_seconds\" is how much longer, even if the session ends, and \"is_left\" is true if the \
-session has released it already";
+session has released it already. \"value\" is present if the holder has one, and \"weight\" \
+unless it is 1";
 
 const JSON_OF_WHY: &str = "\
 Print JSON
@@ -112,6 +113,9 @@ pub(in crate::lockc) struct WatchOptions {
 pub(in crate::lockc) struct ElectOptions {
     /// The lock that the leader holds: 1 to 1,024 bytes of UTF-8
     pub(super) name: LockName,
+    /// Publish this text with the lock, such as an address: up to 1,024 bytes
+    #[arg(long, value_name = "TEXT")]
+    pub(super) value: Option<LockValue>,
     /// How long the leadership outlasts a failure of this machine: 100ms to 1h
     #[arg(
         long,

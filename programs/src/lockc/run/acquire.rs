@@ -47,7 +47,8 @@ pub(super) async fn held_around(clerk: &Clerk, options: &RunOptions) -> SessionI
     if options.outer().is_none() || !options.waits() {
         return pending().await;
     }
-    nesting::held_around(clerk, options.name.as_str(), options.is_exclusive()).await
+    let name = options.name.as_str();
+    nesting::held_around(clerk, name, options.mode(), options.weight()).await
 }
 
 async fn acquire_by(
@@ -60,7 +61,10 @@ async fn acquire_by(
         request = request.shared();
     }
     if let Some(permits) = options.permits {
-        request = request.permits(permits.get());
+        request = request.permits(permits.get()).weight(options.weight());
+    }
+    if let Some(value) = &options.value {
+        request = request.value(value.as_str());
     }
     if let Some(deadline) = deadline {
         let left = deadline.saturating_duration_since(Instant::now());

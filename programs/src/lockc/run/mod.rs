@@ -66,6 +66,8 @@ enum Unfinished {
     Grace(#[from] GraceError),
     #[error(transparent)]
     NoName(#[from] NoNameError),
+    #[error("--weight {weight} must not exceed --permits {permits}")]
+    Overweight { weight: u32, permits: u32 },
     #[error(transparent)]
     NoLock(#[from] Failure),
     #[error("not run: the lock was granted, but --at-least was not confirmed: {0}")]
@@ -85,7 +87,10 @@ enum Unfinished {
 impl Unfinished {
     const fn exit(&self) -> Exit {
         match self {
-            Self::Grace(_) | Self::NoName(_) | Self::WaitsForItself { .. } => Exit::Usage,
+            Self::Grace(_)
+            | Self::NoName(_)
+            | Self::Overweight { .. }
+            | Self::WaitsForItself { .. } => Exit::Usage,
             Self::NoLock(failure) | Self::NotRetained(failure) => failure.exit(),
             Self::NoProc | Self::System(_) | Self::CutShort(Cut::NoWatchdog(_)) => Exit::Internal,
             Self::CutShort(_) | Self::Lost(_) => Exit::Lost,
@@ -111,6 +116,10 @@ async fn connect_and_run(
 ) -> Result<Exit, Unfinished> {
     options.check_name(env::args_os())?;
     let terms = options.terms()?;
+    let (weight, permits) = (options.weight(), options.mode().most_holders());
+    if weight > permits {
+        return Err(Unfinished::Overweight { weight, permits });
+    }
     if fs::symlink_metadata(platform::this_program()?).is_err() {
         return Err(Unfinished::NoProc);
     }

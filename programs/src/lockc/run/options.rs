@@ -11,7 +11,8 @@ use clap::{ArgAction, Args, ValueHint};
 
 use crate::options::{self, DurationError};
 use lockservice::config::LEASE;
-use lockservice::types::{LockName, Retention, RetentionError, SessionId};
+use lockservice::service::LockMode;
+use lockservice::types::{LockName, LockValue, Retention, RetentionError, SessionId};
 
 /// The default grace is this fraction of the lease.
 const GRACE_IN_LEASE: u32 = 5;
@@ -52,6 +53,17 @@ pub(in crate::lockc) struct RunOptions {
     /// Allow at most N concurrent holders; if requests differ, the smallest number applies
     #[arg(long, value_name = "N", conflicts_with = "shared")]
     pub(super) permits: Option<NonZeroU32>,
+    /// Take N of the permits instead of one
+    #[arg(
+        long,
+        value_name = "N",
+        requires = "permits",
+        conflicts_with = "shared"
+    )]
+    weight: Option<NonZeroU32>,
+    /// Publish this text with the lock, such as an address: up to 1,024 bytes
+    #[arg(long, value_name = "TEXT")]
+    pub(super) value: Option<LockValue>,
     /// Exit with this code if others hold the lock; default: 1
     ///
     /// The command itself may exit with 1. With 0, a held lock is not a failure, and nothing is
@@ -187,9 +199,16 @@ impl RunOptions {
         !self.nonblock && self.wait != Some(Duration::ZERO)
     }
 
-    /// Whether the lock must have no other holder.
-    pub(super) const fn is_exclusive(&self) -> bool {
-        !self.shared && self.permits.is_none()
+    pub(super) const fn mode(&self) -> LockMode {
+        match self.permits {
+            Some(permits) => LockMode::Permits(permits),
+            None if self.shared => LockMode::Shared,
+            None => LockMode::Exclusive,
+        }
+    }
+
+    pub(super) fn weight(&self) -> u32 {
+        self.weight.map_or(1, NonZeroU32::get)
     }
 
     pub(super) fn terms(&self) -> Result<Terms, GraceError> {

@@ -1,9 +1,13 @@
 //! One leader at a time.
 
-use lockservice::{ServerId, Token};
-use rustix::process::Signal;
+use std::time::Duration;
 
-use super::fixture::{Fixture, queue, wait_for_waiters};
+use lockservice::testkit::{Cluster, Pair, PairOptions};
+use lockservice::{ServerId, Servers, Token};
+use rustix::process::Signal;
+use tokio::time::sleep;
+
+use super::fixture::{Fixture, lockc, queue, wait_for_waiters};
 use crate::support::program::Program;
 
 /// Waits until the program is elected, and returns its token.
@@ -136,4 +140,65 @@ async fn a_leader_outlives_a_failover() {
     assert_eq!(lock.entries[0].token.map(Token::get), Some(token));
     leader.send(Signal::TERM);
     assert_eq!(leader.ended().await.code, Some(0));
+}
+
+#[tokio::test]
+async fn candidates_wait_through_an_outage_also_one_at_their_start() {
+    let (mut pair, mut cluster) =
+        tokio::join!(Pair::start(PairOptions::threads()), Cluster::start(3));
+    tokio::join!(
+        outlast(pair.servers().clone(), &mut pair, Pair::kill, Pair::run),
+        outlast(
+            cluster.servers().clone(),
+            &mut cluster,
+            Cluster::kill,
+            Cluster::run
+        ),
+    );
+}
+
+async fn outlast<G>(
+    servers: Servers,
+    group: &mut G,
+    kill: fn(&mut G, ServerId),
+    run: fn(&mut G, ServerId),
+) {
+    let start = |name| {
+        lockc(
+            &servers.to_string(),
+            &["elect", name, "--lease=2s", "--timeout=1s"],
+        )
+    };
+    let mut leader = start("a");
+    let token = elected(&mut leader).await;
+    let mut early = start("a");
+    let clerk = lockservice::Clerk::connect(servers.clone()).await;
+    wait_for_waiters(&clerk.expect("a server answers"), "a", 1).await;
+    servers.ids().for_each(|server| kill(group, server));
+    let mut late = start("b");
+    let notice = late.complaint().await;
+    assert!(
+        notice.contains("still trying: no server answered"),
+        "{notice}"
+    );
+    assert_eq!(leader.ended().await.code, Some(75));
+    // Their sessions have ended. The outage also outlasts their timeout after that.
+    sleep(Duration::from_secs(2)).await;
+    servers.ids().for_each(|server| run(group, server));
+    assert!(elected(&mut early).await > token);
+    assert!(elected(&mut late).await > token);
+}
+
+#[tokio::test]
+async fn a_permanent_error_ends_a_candidate() {
+    let group = crate::support::group::Group::pair();
+    let policy = group.path().join("access.toml");
+    let uid = rustix::process::getuid().as_raw();
+    let text = format!(
+        "[[identity]]\nname = 'me'\nuid = [{uid}]\nroles = ['me']\n[role.me]\n'b' = ['lock']\n"
+    );
+    std::fs::write(&policy, text).expect("a file");
+    let mut group = group.with(&[format!("--access={}", policy.display())]);
+    group.start_all().await;
+    group.lockc().args(["elect", "a"]).assert().code(77);
 }

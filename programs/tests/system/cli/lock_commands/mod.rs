@@ -10,6 +10,7 @@ mod slow;
 #[cfg(target_os = "linux")]
 mod top;
 mod truncated;
+mod values;
 mod watch;
 
 use fixture::{Fixture, lockc, queue};
@@ -80,7 +81,6 @@ async fn without_a_server_each_command_says_so_in_one_line() {
         "why a",
         "break a --token 1 --reason why",
         "watch",
-        "elect a",
     ] {
         let mut args: Vec<_> = line.split(' ').collect();
         args.extend(["--timeout", "100ms"]);
