@@ -13,7 +13,9 @@ use super::access::AccessCommand;
 use super::cert::CertOptions;
 use super::complete::CompleteOptions;
 use super::health::HealthOptions;
-use super::locks::{BreakOptions, ElectOptions, LsOptions, ShowOptions, WatchOptions, WhyOptions};
+use super::locks::{
+    BreakOptions, ElectOptions, LsOptions, ObserveOptions, ShowOptions, WatchOptions, WhyOptions,
+};
 use super::members::MembersOptions;
 use super::run::RunOptions;
 use super::top::TopOptions;
@@ -30,6 +32,7 @@ Examples:
 
 const MORE_HELP: &str = "
   lockc elect leaders/mail                  be the leader until interrupted
+  lockc observe leaders/mail                print each new leader and its value
   lockc lock flags/frozen                   an unowned lock: it stays held until
   lockc unlock flags/frozen                 anyone unlocks it
   lockc lock -- -odd-name                   a name that begins with a hyphen
@@ -169,12 +172,19 @@ pub(super) enum Command {
     Break(BreakOptions),
     /// Print a line for each change of a lock, until interrupted
     ///
-    /// Inspects the locks at intervals and compares, so it misses a change that is undone in
-    /// between. The first lines are the locks that are held. Events: granted, ended (released,
-    /// broken, or lease expired: an inspection cannot tell which), queued, left (the queue), and
-    /// for unowned locks locked and unlocked. While no server answers, it reports that on stderr
-    /// and continues. It exits with 0 when it is interrupted, or when its output is closed.
+    /// The first lines are the locks that are held. Then the servers push each change: granted,
+    /// updated (a new value), ended (released, broken, or lease expired), queued, left (the queue),
+    /// and for unowned locks locked and unlocked. After a failover, or if it falls behind, it
+    /// prints missed, followed by the net changes. While no server answers, it reports that on
+    /// stderr and continues. It exits with 0 when it is interrupted, or when its output is closed.
     Watch(WatchOptions),
+    /// Print the holders of a lock, now and after each change
+    ///
+    /// Prints one line per state, with the token and the value of every holder. It may skip to the
+    /// latest state, but never goes back. While no server answers, it reports that on stderr and
+    /// keeps trying; then it prints the state again. It exits with 0 when it is interrupted, or
+    /// when its output is closed.
+    Observe(ObserveOptions),
     /// Campaign for leadership, and lead until interrupted
     ///
     /// Prints `leader TOKEN` when it is elected; each leader has a higher token than the last. It
@@ -198,8 +208,7 @@ pub(super) enum Command {
     /// watch PREFIX: answers with an array of the objects of `lockc watch --json`: the changes
     /// since the last `watch` of this prefix. It waits for a change, and answers with an empty
     /// array after --timeout. The first `watch` answers at once, with the locks that are held. The
-    /// shell inspects the locks each second, and at least four times within the timeout. It watches
-    /// at most 64 prefixes. Without a PREFIX, it watches all locks.
+    /// shell watches at most 64 prefixes. Without a PREFIX, it watches all locks.
     ///
     /// Each command is answered with one line, in order: `true`, `false`, a token, JSON, or `error:
     /// WHY`. A name or a prefix is the rest of its line, trimmed of white space. Empty lines are

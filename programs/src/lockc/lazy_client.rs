@@ -7,7 +7,7 @@ use tokio::time::{Instant, timeout_at};
 use super::nesting::outer_session;
 use super::session_name::session_name;
 use crate::cluster::Cluster;
-use crate::exit::Exit;
+use crate::exit::{Exit, complain};
 use crate::view::status::is_refused;
 use lockservice::clerk::{
     AcquireError, AttemptReport, CallError, Clerk, ClerkBuilder, ConnectError, Error, InspectError,
@@ -70,6 +70,12 @@ fn nobody_listens(tried: &AttemptReport) -> bool {
 }
 
 impl Failure {
+    /// Prints it on stderr, and returns the exit code.
+    pub(super) fn report(&self) -> Exit {
+        complain("lockc", self);
+        self.exit()
+    }
+
     pub(super) const fn exit(&self) -> Exit {
         let Self::Clerk(error) = self else {
             return Exit::Unavailable;

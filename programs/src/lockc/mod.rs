@@ -87,6 +87,7 @@ async fn run(cli: Cli) -> Exit {
         Command::Why(options) => locks::why(client, &options).await,
         Command::Break(options) => locks::break_lock(client, &options).await,
         Command::Watch(options) => locks::watch(client, &options).await,
+        Command::Observe(options) => locks::observe(&client, &options).await,
         Command::Elect(options) => locks::elect(client, &options).await,
         Command::Status { json } => {
             let wait = cli.timeout.map_or(Wait::Briefly, |_| Wait::WholeTimeout);
@@ -134,10 +135,7 @@ async fn conclude<T>(
 ) -> Exit {
     let exit = match answer {
         Ok(answer) => print(&answer).await,
-        Err(failure) => {
-            complain("lockc", &failure);
-            failure.exit()
-        }
+        Err(failure) => failure.report(),
     };
     client.close().await;
     exit

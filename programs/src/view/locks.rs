@@ -159,6 +159,22 @@ impl Listing {
     }
 }
 
+/// All holders of a lock, as an observer sees them.
+#[derive(Debug, Serialize)]
+pub(crate) struct HoldersView {
+    name: LockName,
+    holders: Vec<QueueEntryView>,
+}
+
+impl HoldersView {
+    pub(crate) fn new(name: &LockName, holders: &[QueueEntryInfo]) -> Self {
+        Self {
+            name: name.clone(),
+            holders: holders.iter().map(QueueEntryView::new).collect(),
+        }
+    }
+}
+
 /// The JSON of `lockc why`.
 #[derive(Debug, Serialize)]
 pub(crate) struct WhyView {

@@ -8,7 +8,6 @@ use super::view::{HolderName, mode, value_suffix};
 use crate::escape::escaped;
 use crate::view::locks::QueueEntryView;
 use lockservice::inspect::{LockChange, LockEvent};
-use lockservice::types::LockName;
 
 /// Shows a change to people.
 pub(super) struct Sentence<'a>(pub(super) &'a LockChange);
@@ -24,6 +23,7 @@ impl fmt::Display for Sentence<'_> {
                 write!(f, "{name}: granted to {who}, {mode}")
             }
             LockEvent::Ended(entry) => write!(f, "{name}: no longer held by {}", HolderName(entry)),
+            LockEvent::Updated(entry) => write!(f, "{name}: updated by {}", HolderName(entry)),
             LockEvent::Left(entry) => write!(f, "{name}: {} left the queue", HolderName(entry)),
             LockEvent::Queued(entry) => {
                 let (who, mode) = (HolderName(entry), mode(entry));
@@ -45,7 +45,7 @@ impl fmt::Display for Sentence<'_> {
 #[derive(Debug, Serialize)]
 pub(super) struct ChangeView<'a> {
     event: &'static str,
-    name: &'a LockName,
+    name: &'a str,
     #[serde(flatten)]
     entry: Option<QueueEntryView>,
 }
@@ -54,15 +54,28 @@ impl<'a> ChangeView<'a> {
     pub(super) fn new(change: &'a LockChange) -> Self {
         Self {
             event: change.event.name(),
-            name: &change.name,
+            name: change.name.as_str(),
             entry: change.event.entry().map(QueueEntryView::new),
+        }
+    }
+
+    /// Says that changes were missed. It has a name, as scripts rely on one in every event.
+    pub(super) const fn missed(prefix: &'a str) -> Self {
+        Self {
+            event: "missed",
+            name: prefix,
+            entry: None,
         }
     }
 }
 
-/// Returns all changes in one line.
-pub(in crate::lockc) fn changes_json(changes: &[LockChange]) -> serde_json::Result<String> {
-    let views: Vec<_> = changes.iter().map(ChangeView::new).collect();
+/// Returns all changes in one line. `missed`: the prefix, if earlier changes were missed.
+pub(in crate::lockc) fn changes_json(
+    missed: Option<&str>,
+    changes: &[LockChange],
+) -> serde_json::Result<String> {
+    let missed = missed.map(ChangeView::missed).into_iter();
+    let views: Vec<_> = missed.chain(changes.iter().map(ChangeView::new)).collect();
     serde_json::to_string(&views)
 }
 
@@ -111,8 +124,8 @@ mod tests {
                 r#"{"event":"locked","name":"b"}"#,
             ]
         );
-        let all = changes_json(&changes).expect("it encodes");
+        let all = changes_json(None, &changes).expect("it encodes");
         assert_eq!(all, format!("[{}]", lines.join(",")));
-        assert_eq!(changes_json(&[]).expect("it encodes"), "[]");
+        assert_eq!(changes_json(None, &[]).expect("it encodes"), "[]");
     }
 }

@@ -2,6 +2,7 @@
 
 mod changes;
 mod elect;
+mod observe;
 mod options;
 mod view;
 mod watch;
@@ -9,9 +10,10 @@ mod why;
 
 pub(super) use self::changes::changes_json;
 pub(super) use self::elect::elect;
+pub(super) use self::observe::observe;
 pub(super) use self::options::{
-    BreakOptions, ElectOptions, LsOptions, Reason, ReasonError, ShowOptions, WatchOptions,
-    WhyOptions,
+    BreakOptions, ElectOptions, LsOptions, ObserveOptions, Reason, ReasonError, ShowOptions,
+    WatchOptions, WhyOptions,
 };
 pub(super) use self::view::{HolderName, listing_table, overview_table};
 pub(super) use self::watch::watch;

@@ -94,10 +94,10 @@ pub(in crate::lockc) struct WatchOptions {
     /// Print JSON, one object per line
     ///
     /// { "event", "name" }; for an event of a session also "client", "session" and "mode", and for
-    /// one of a holder also "token" and "since".
+    /// one of a holder also "token", "since" and any "value". For "missed", "name" is the prefix.
     #[arg(long)]
     pub(super) json: bool,
-    /// Polling interval
+    /// Heartbeat interval; the polling interval if the servers are too old to push changes
     #[arg(
         long,
         value_name = "DURATION",
@@ -106,6 +106,18 @@ pub(in crate::lockc) struct WatchOptions {
         allow_hyphen_values = true
     )]
     pub(super) every: Duration,
+}
+
+/// The options of `lockc observe`.
+#[derive(Debug, Args)]
+pub(in crate::lockc) struct ObserveOptions {
+    /// Lock name: 1 to 1,024 bytes of UTF-8
+    pub(super) name: LockName,
+    /// Print JSON, one object per line
+    ///
+    /// { "name", "holders": [ as those of `ls`, the oldest first ] }
+    #[arg(long)]
+    pub(super) json: bool,
 }
 
 /// The options of `lockc elect`.

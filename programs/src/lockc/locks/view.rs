@@ -225,7 +225,7 @@ fn address(entry: &QueueEntryInfo) -> String {
     escaped(address.unwrap_or("-")).to_string()
 }
 
-pub(super) fn token(entry: &QueueEntryInfo) -> String {
+fn token(entry: &QueueEntryInfo) -> String {
     entry
         .token
         .map_or_else(|| "-".to_owned(), |it| it.to_string())

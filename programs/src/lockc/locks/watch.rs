@@ -1,6 +1,7 @@
 //! `lockc watch`: prints changes until it is interrupted.
 
-use std::fmt::Write as _;
+use futures::{StreamExt as _, stream};
+use serde_json::to_string;
 
 use super::changes::{ChangeView, Sentence};
 use super::options::WatchOptions;
@@ -8,10 +9,21 @@ use crate::exit::{Exit, complain};
 use crate::lockc::lazy_client::LazyClient;
 use crate::output::answer::{self, Unwritten};
 use crate::signals::StopSignals;
-use lockservice::inspect::LockChange;
+use lockservice::WatchEvent;
+use lockservice::clerk::InspectError;
+
+/// How many events to print by one write, if they are ready.
+const EVENTS_PER_WRITE: usize = 1_024;
 
 /// Watches until it is interrupted, or the reader of its output has gone.
 pub(in crate::lockc) async fn watch(mut client: LazyClient, options: &WatchOptions) -> Exit {
+    let exit = until_interrupted(print_changes(&mut client, options)).await;
+    client.close().await;
+    exit
+}
+
+/// Runs `print` until it ends, a signal comes, or the reader of the output has gone.
+pub(super) async fn until_interrupted(print: impl Future<Output = Exit>) -> Exit {
     let mut signals = match StopSignals::catch_with_hang_up() {
         Ok(signals) => signals,
         Err(error) => {
@@ -19,47 +31,50 @@ pub(in crate::lockc) async fn watch(mut client: LazyClient, options: &WatchOptio
             return Exit::Internal;
         }
     };
-    let exit = tokio::select! {
+    tokio::select! {
         biased;
         _ = signals.next() => Exit::Yes,
-        exit = print_changes(&mut client, options) => exit,
+        exit = print => exit,
         () = answer::reader_gone() => Exit::Yes,
-    };
-    client.close().await;
-    exit
+    }
 }
 
 /// Prints changes until they cannot be written, or the first inspection fails.
 async fn print_changes(client: &mut LazyClient, options: &WatchOptions) -> Exit {
     let begun = client.watch(&options.prefix, options.every).await;
-    let (mut watch, mut changes) = match begun {
+    let (watch, held) = match begun {
         Ok(begun) => begun,
-        Err(failure) => {
-            complain("lockc", &failure);
-            return failure.exit();
-        }
+        Err(failure) => return failure.report(),
     };
-    loop {
-        if let Err(unwritten) = print(&changes, options.json).await {
+    let held = stream::iter(held).map(|change| Ok(WatchEvent::Change(change)));
+    let mut events = held.chain(watch).ready_chunks(EVENTS_PER_WRITE);
+    while let Some(events) = events.next().await {
+        if let Err(unwritten) = print(events, options).await {
             return unwritten.end("lockc", Exit::Yes);
         }
-        changes = watch.changes().await.unwrap_or_else(|error| {
-            complain("lockc", &error);
-            Vec::new()
-        });
     }
+    // Only a closed clerk ends a watch.
+    Exit::Internal
 }
 
-async fn print(changes: &[LockChange], json: bool) -> Result<(), Unwritten> {
+async fn print(
+    events: Vec<Result<WatchEvent, InspectError>>,
+    options: &WatchOptions,
+) -> Result<(), Unwritten> {
     let mut lines = String::new();
-    for change in changes {
-        if json {
-            lines.push_str(&serde_json::to_string(&ChangeView::new(change))?);
-        } else {
-            // A string takes what is written to it.
-            let _ = write!(lines, "{}", Sentence(change));
-        }
-        lines.push('\n');
+    for event in events {
+        let line = match (event, options.json) {
+            (Ok(WatchEvent::Change(change)), true) => to_string(&ChangeView::new(&change))?,
+            (Ok(WatchEvent::Change(change)), false) => Sentence(&change).to_string(),
+            (Ok(WatchEvent::Missed), true) => to_string(&ChangeView::missed(&options.prefix))?,
+            (Ok(WatchEvent::Missed), false) => "changes may have been missed".to_owned(),
+            (Ok(_), _) => continue,
+            (Err(error), _) => {
+                complain("lockc", &error);
+                continue;
+            }
+        };
+        lines.extend([&line, "\n"]);
     }
     answer::write(lines).await
 }

@@ -6,7 +6,6 @@ use super::command::{HELP, ShellCommand};
 use super::watches::{MAX_WATCHES, Watches};
 use crate::exit::Exit;
 use crate::lockc::lazy_client::{Failure, LazyClient};
-use crate::lockc::locks::changes_json;
 use crate::view::locks::{Listing, LockView, WhyView};
 use lockservice::clerk::{AcquireError, GuardState, LockGuard, LockRequest, TryAcquired};
 use lockservice::types::LockName;
@@ -107,10 +106,7 @@ impl Executor {
                 let asked = self.client.inspect(async |clerk| clerk.list(&prefix).await);
                 Ok(serde_json::to_string(&Listing::new(&asked.await?))?)
             }
-            ShellCommand::Watch(prefix) => {
-                let changes = self.watches.changes(&mut self.client, prefix).await?;
-                Ok(changes_json(&changes.ok_or(Refused::TooManyWatches)?)?)
-            }
+            ShellCommand::Watch(prefix) => self.watches.changes(&mut self.client, prefix).await,
             ShellCommand::Why(name) => {
                 let name = name.as_str();
                 let asked = self

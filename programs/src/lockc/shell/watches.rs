@@ -1,15 +1,17 @@
 //! The watches of a shell, one for each prefix.
 //!
-//! Only an inspection shows that nothing has changed. So a shell inspects several times within its
-//! timeout. If none of its inspections is answered, it reports an error, and not that nothing has
-//! changed.
+//! Only a server can confirm that nothing has changed. So a shell asks for several heartbeats
+//! within its timeout. If none arrives, it reports an error, and not that nothing has changed.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
+use super::executor::Refused;
 use crate::lockc::lazy_client::{Failure, LazyClient};
+use crate::lockc::locks::changes_json;
 use lockservice::clerk::Watch;
 use lockservice::config::WATCH_EVERY;
 use lockservice::inspect::LockChange;
@@ -17,30 +19,33 @@ use lockservice::inspect::LockChange;
 /// The most prefixes that a shell watches. It keeps all locks of each.
 pub(super) const MAX_WATCHES: usize = 64;
 
-/// The fewest inspections within a timeout.
-const INSPECTIONS_IN_TIMEOUT: u32 = 4;
+/// The fewest heartbeats within a timeout.
+const HEARTBEATS_IN_TIMEOUT: u32 = 4;
 
+/// Each watch, with the number of its gaps that were reported.
 #[derive(Debug, Default)]
-pub(super) struct Watches(BTreeMap<String, Watch>);
+pub(super) struct Watches(BTreeMap<String, (Watch, u64)>);
 
 impl Watches {
     /// Waits for changes since the last call for this prefix, for at most the timeout. The first
-    /// call returns the locks that are held. None if there are [`MAX_WATCHES`] other prefixes.
+    /// call returns the locks that are held. The answer is JSON.
     pub(super) async fn changes(
         &mut self,
         client: &mut LazyClient,
         prefix: String,
-    ) -> Result<Option<Vec<LockChange>>, Failure> {
-        if let Some(watch) = self.0.get_mut(&prefix) {
-            return wait(client, watch).await.map(Some);
+    ) -> Result<String, Refused> {
+        if let Some((watch, gaps)) = self.0.get_mut(&prefix) {
+            let changes = wait(client, watch).await?;
+            let has_missed = mem::replace(gaps, watch.gaps()) < watch.gaps();
+            return Ok(changes_json(has_missed.then_some(&prefix), &changes)?);
         }
         if self.0.len() >= MAX_WATCHES {
-            return Ok(None);
+            return Err(Refused::TooManyWatches);
         }
         let every = interval(client.timeout);
         let (watch, held) = client.watch(&prefix, every).await?;
-        self.0.insert(prefix, watch);
-        Ok(Some(held))
+        self.0.insert(prefix, (watch, 0));
+        Ok(changes_json(None, &held)?)
     }
 }
 
@@ -57,7 +62,7 @@ async fn wait(client: &mut LazyClient, watch: &mut Watch) -> Result<Vec<LockChan
 }
 
 fn interval(timeout: Duration) -> Duration {
-    WATCH_EVERY.min(timeout / INSPECTIONS_IN_TIMEOUT)
+    WATCH_EVERY.min(timeout / HEARTBEATS_IN_TIMEOUT)
 }
 
 #[cfg(test)]
@@ -65,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_looks_every_second_and_several_times_within_a_short_timeout() {
+    fn a_heartbeat_is_due_every_second_and_several_times_within_a_short_timeout() {
         for (timeout, every) in [(10_000, 1_000), (4_000, 1_000), (2_000, 500), (100, 25)] {
             let timeout = Duration::from_millis(timeout);
             assert_eq!(interval(timeout), Duration::from_millis(every));

@@ -190,7 +190,7 @@ async fn outlast<G>(
 }
 
 #[tokio::test]
-async fn a_permanent_error_ends_a_candidate() {
+async fn a_permanent_error_ends_a_candidate_and_an_observer() {
     let group = crate::support::group::Group::pair();
     let policy = group.path().join("access.toml");
     let uid = rustix::process::getuid().as_raw();
@@ -201,4 +201,5 @@ async fn a_permanent_error_ends_a_candidate() {
     let mut group = group.with(&[format!("--access={}", policy.display())]);
     group.start_all().await;
     group.lockc().args(["elect", "a"]).assert().code(77);
+    group.lockc().args(["observe", "b"]).assert().code(77);
 }

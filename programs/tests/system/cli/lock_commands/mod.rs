@@ -4,6 +4,7 @@
 mod elect;
 mod fixture;
 mod inspect;
+mod observe;
 mod one_address;
 mod shell;
 mod slow;

@@ -13,7 +13,14 @@ async fn every_view_shows_a_value_escaped_and_json_has_it_unchanged() {
         let start = |args: &[&str]| lockc(&group.servers().to_string(), args);
         let mut leader = start(&["elect", "boss", "--value", VALUE]);
         leader.line().await;
-        for command in ["ls", "show boss", "why boss", "top", "watch"] {
+        for command in [
+            "ls",
+            "show boss",
+            "why boss",
+            "top",
+            "watch",
+            "observe boss",
+        ] {
             let mut view = start(&command.split(' ').collect::<Vec<_>>());
             let mut line = view.line().await;
             while !line.starts_with("boss") {

@@ -4,7 +4,8 @@ use lockservice::ServerId;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::fixture::{Fixture, queue};
+use super::fixture::{Fixture, lockc, queue};
+use crate::support::group::Group;
 use crate::support::program::Program;
 
 async fn event(watch: &mut Program) -> (String, String, Option<u64>) {
@@ -93,7 +94,45 @@ async fn it_goes_on_when_the_servers_are_back() {
     for server in ServerId::BOTH {
         fixture.pair.run(server);
     }
+    assert_eq!(event(&mut watch).await, expected("missed", "", None));
     assert_eq!(event(&mut watch).await, expected("unlocked", "a", None));
     watch.send(Signal::INT);
     assert_eq!(watch.ended().await.code, Some(0));
+}
+
+#[tokio::test]
+async fn brief_holds_and_new_values_are_pushed() {
+    for mut group in [Group::pair(), Group::cluster()] {
+        group.start_all().await;
+        let clerk = group.clerk().await;
+        assert!(clerk.lock("begun").await.expect("an answer"));
+        let mut watch = lockc(
+            &group.servers().to_string(),
+            &["watch", "--json", "--every=1h"],
+        );
+        assert_eq!(event(&mut watch).await, expected("locked", "begun", None));
+        for _ in 0..20 {
+            let guard = clerk.acquire("a").await.expect("it is free");
+            let token = Some(guard.token().get());
+            guard.set_value("new").await.expect("it is held");
+            guard.release().await.expect("it is held");
+            for kind in ["granted", "updated", "ended"] {
+                assert_eq!(event(&mut watch).await, expected(kind, "a", token));
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_shell_reports_a_gap_once() {
+    let mut fixture = Fixture::new().await;
+    let mut shell = fixture.start("shell");
+    assert_eq!(shell.answer("watch a").await, "[]");
+    fixture.pair.kill(ServerId::A);
+    assert_eq!(shell.answer("lock a1").await, "true");
+    let expected = r#"[{"event":"missed","name":"a"},{"event":"locked","name":"a1"}]"#;
+    assert_eq!(shell.answer("watch a").await, expected);
+    assert_eq!(shell.answer("lock a2").await, "true");
+    let expected = r#"[{"event":"locked","name":"a2"}]"#;
+    assert_eq!(shell.answer("watch a").await, expected);
 }
