@@ -10,9 +10,11 @@ mod session;
 use std::fmt;
 use std::io;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use tarpc::trace;
 use tokio::runtime::Handle;
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 pub use self::secret::{NoSecret, Secret};
@@ -24,7 +26,10 @@ use super::rpc::ClientHandler;
 use super::{Shared, audit};
 use crate::engine::RequestTrace;
 use crate::rpc::Rejection;
-use crate::service::{Answer, Denial, LockInfo, Refusal, Request, RequestHandler as _, Right};
+use crate::service::{
+    Answer, Denial, LockInfo, Mirror, QueueEntryInfo, Refusal, Request, RequestHandler as _, Right,
+    Scope, Updates,
+};
 use crate::transport::{AccessToken, Security, Stream};
 use crate::types::{ClientAddress, LockName};
 
@@ -183,6 +188,34 @@ impl GatewayClient {
     /// Safe.
     pub async fn list(&self, prefix: &str, most: usize) -> Result<SomeLocks, Refusal> {
         list(|request| self.request(request), prefix, most).await
+    }
+
+    /// Returns the version of a lock and all its holders, once the version differs from `known` or
+    /// `wait` is over. Versions are the same at all servers, and have no order.
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal`], as for every client.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    pub async fn observe(
+        &self,
+        name: &LockName,
+        known: Option<u64>,
+        wait: Duration,
+    ) -> Result<(u64, Vec<QueueEntryInfo>), Refusal> {
+        let deadline = Instant::now() + wait;
+        let mut mirror = Mirror::new(Scope::Holders(name.clone()));
+        loop {
+            let hold = deadline.saturating_duration_since(Instant::now());
+            let updates: Box<Updates> = self.request(mirror.request(hold)).await?.try_into()?;
+            let is_complete = mirror.apply(*updates).is_some();
+            if is_complete && (known != Some(mirror.version()) || Instant::now() >= deadline) {
+                return Ok((mirror.version(), mirror.holders()));
+            }
+        }
     }
 
     /// Asks on the runtime of the server, which owns all its connections.

@@ -137,6 +137,15 @@ impl Parameters {
         })
     }
 
+    /// The version that an observer knows. It may be empty, as in the first round of a loop.
+    pub(super) fn version(&mut self) -> Result<Option<u64>, Failure> {
+        let version = self.take("version", |text| match u64::from_str_radix(text, 16) {
+            Err(_) if !text.is_empty() => Err("expected the `version` of an earlier response"),
+            version => Ok(version.ok()),
+        });
+        version.map(Option::flatten)
+    }
+
     /// Checks that nothing is left, such as a parameter that is misspelt.
     pub(super) fn end(&self) -> Result<(), Failure> {
         match self.0.keys().next() {

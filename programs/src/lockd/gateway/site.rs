@@ -13,7 +13,7 @@ use super::parameters::Parameters;
 use crate::lockd::http;
 use crate::lockd::http::answer::{self, Answer, JSON, MAX_LOCKS, empty, json, typed};
 use crate::lockd::tls::check_local;
-use crate::view::locks::prefix;
+use crate::view::locks::{HoldersView, prefix};
 use lockservice::config::LONGEST_WAIT;
 use lockservice::server::{Gateway, GatewayClient, GatewayConnection, GatewaySession, Secret};
 use lockservice::service::{self, LockInfo, SessionTerms};
@@ -47,6 +47,14 @@ struct RenewedView {
 #[derive(Serialize)]
 struct AcquiredView {
     token: u64,
+}
+
+#[derive(Serialize)]
+struct ObservedView {
+    /// In hexadecimal, as not every JSON parser reads 64-bit numbers.
+    version: String,
+    #[serde(flatten)]
+    holders: HoldersView,
 }
 
 impl Locks {
@@ -144,8 +152,11 @@ impl LockRequest {
             }
             ("GET" | "HEAD", "/v1/locks") => self.list(parameters).await,
             ("GET" | "HEAD", "/v1/lock") => self.show(parameters).await,
+            ("GET" | "HEAD", "/v1/locks/observe") => self.observe(parameters).await,
             ("GET" | "HEAD", "/openapi.json") => Ok(typed(StatusCode::OK, JSON, OPENAPI)),
-            (_, "/v1/locks" | "/v1/lock" | "/openapi.json") => Err(Failure::Method("GET, HEAD")),
+            (_, "/v1/locks" | "/v1/lock" | "/v1/locks/observe" | "/openapi.json") => {
+                Err(Failure::Method("GET, HEAD"))
+            }
             _ => Err(Failure::NoPath),
         }
     }
@@ -209,6 +220,18 @@ impl LockRequest {
         parameters.end()?;
         let prefix = prefix.unwrap_or_default();
         Ok(answer::locks(&self.client.list(&prefix, MAX_LOCKS).await?))
+    }
+
+    async fn observe(&self, mut parameters: Parameters) -> Result<Answer, Failure> {
+        let (name, wait) = (parameters.lock()?, parameters.wait()?);
+        let known = parameters.version()?;
+        parameters.end()?;
+        let (version, holders) = self.client.observe(&name, known, wait).await?;
+        let observed = ObservedView {
+            version: format!("{version:016x}"),
+            holders: HoldersView::new(&name, &holders),
+        };
+        Ok(json(StatusCode::OK, &observed))
     }
 
     async fn show(&self, mut parameters: Parameters) -> Result<Answer, Failure> {

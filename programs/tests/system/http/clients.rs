@@ -45,6 +45,8 @@ async fn clients_may_do_what_the_access_policy_says() {
     assert_eq!(status, 409);
     assert!(held["lock"].is_null(), "it may not see who: {held}");
     assert_eq!(api.ask(0, "GET /v1/lock?name=app/a", "", "").await.0, 403);
+    let observe = "GET /v1/locks/observe?name=app/a";
+    assert_eq!(api.ask(0, observe, "", "").await.0, 403);
 
     let bearer = format!("Authorization: Bearer {TOKEN}\r\n");
     let open = async |headers| send(&api, "POST /v1/sessions", headers, "").await;

@@ -79,6 +79,8 @@ async fn the_openapi_document_describes_every_request_and_answer() {
         ("post", "/v1/locks/acquire", "", other, "name=a"),
         ("post", "/v1/sessions/renew", "", one, ""),
         ("get", "/v1/locks", "?prefix=a", "", ""),
+        ("get", "/v1/locks/observe", "?name=a", "", ""),
+        ("get", "/v1/locks/observe", "?name=a&version=x", "", ""),
         ("get", "/v1/lock", "?name=a", "", ""),
         ("post", "/v1/locks/release", "", one, "name=a&token=1"),
         ("post", "/v1/locks/release", "", one, "name=a"),
