@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use lockservice::blocking::Clerk;
 use lockservice::clerk::WithLockError;
-use lockservice::testkit::{Pair, PairOptions};
-use lockservice::{AcquireError, GuardState, LockMode, LossReason, Servers};
+use lockservice::testkit::{Cluster, Pair, PairOptions};
+use lockservice::{AcquireError, GuardState, LockMode, LossReason, Servers, WatchEvent};
 use tokio::runtime::Runtime;
 
 const LEASE: Duration = Duration::from_secs(1);
@@ -172,4 +172,48 @@ fn it_works_where_a_runtime_lets_a_thread_block_and_panics_where_it_does_not() {
         message.starts_with("Cannot start a runtime from within a runtime"),
         "{message}"
     );
+}
+
+#[test]
+fn a_thread_publishes_observes_and_watches_values_and_weights() {
+    let fixture = Fixture::start();
+    let cluster = fixture.runtime.block_on(Cluster::start(3));
+    for servers in [fixture.servers(), cluster.servers().clone()] {
+        let clerk = Clerk::connect(servers).expect("a server answers");
+        let (mut states, mut events) = (clerk.observe("pool"), clerk.watch("po"));
+        assert_eq!(states.next(), Some(Ok(vec![])));
+        assert_eq!(states.next_within(Duration::from_millis(20)), Ok(None));
+        let mut expect = |event: &str, value: Option<&str>| {
+            let holders = states.next().expect("it is open").expect("an answer");
+            let holder = holders.first().map(|it| (it.weight, it.value.as_deref()));
+            assert_eq!(holder, value.map(|value| (3, Some(value))));
+            match events.next_within(LONG) {
+                Ok(Some(WatchEvent::Change(change))) => assert_eq!(change.event.name(), event),
+                other => panic!("{other:?}"),
+            }
+        };
+        let request = clerk.request("pool").permits(5).weight(3).value("one");
+        let worked = request.with_lock(|guard| {
+            expect("granted", Some("one"));
+            guard.set_value("two").expect("it is held");
+            expect("updated", Some("two"));
+        });
+        worked.expect("it was held");
+        expect("ended", None);
+        clerk.close();
+        assert_eq!((states.take(9).count(), events.take(9).count()), (1, 1));
+    }
+}
+
+#[test]
+fn work_under_several_locks_fails_if_one_was_lost() {
+    let fixture = Fixture::start();
+    let clerk = fixture.clerk_with_lease(LONG);
+    assert_eq!(clerk.with_locks(["a", "b"], <[_]>::len).expect("free"), 2);
+    let worked = clerk.with_locks(["a", "b"], |guards| {
+        clerk.break_lock("a", guards[0].token(), "a test")
+    });
+    worked.expect_err("one was broken");
+    let next = clerk.campaign("b").expect("the other was released");
+    assert_eq!(next.state(), GuardState::Held);
 }

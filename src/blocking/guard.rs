@@ -83,6 +83,19 @@ impl LockGuard {
         self.runtime.block_on(self.guard.retain(time))
     }
 
+    /// Replaces the value of the lock. The token stays. See [`clerk::LockGuard::set_value`].
+    ///
+    /// # Errors
+    ///
+    /// [`ReleaseError`], as there.
+    ///
+    /// # Panics
+    ///
+    /// In a task of Tokio.
+    pub fn set_value(&self, value: impl Into<String>) -> Result<(), ReleaseError> {
+        self.runtime.block_on(self.guard.set_value(value))
+    }
+
     /// Releases the lock, and confirms that it was held until then.
     ///
     /// # Errors

@@ -24,12 +24,14 @@
 //! [`Clerk`](crate::Clerk) there, or `tokio::task::spawn_blocking`, inside which these calls work.
 
 mod guard;
+mod observe;
 mod request;
 mod runtime;
 
 use std::sync::Arc;
 
 pub use self::guard::LockGuard;
+pub use self::observe::{Observation, Watch};
 pub use self::request::LockRequest;
 
 use self::runtime::RuntimeThread;
@@ -210,10 +212,48 @@ impl Clerk {
         name: impl TryInto<LockName, Error: Into<NameError>>,
         work: impl FnOnce(&LockGuard) -> T,
     ) -> Result<T, WithLockError> {
-        let guard = self.acquire(name)?;
-        let output = work(&guard);
-        guard.release_after_work()?;
+        self.request(name).with_lock(work)
+    }
+
+    /// As [`with_lock`](Self::with_lock), for the locks of [`acquire_all`](Self::acquire_all).
+    ///
+    /// # Errors
+    ///
+    /// [`WithLockError`]. If a lock was lost before `work` returned, its output is dropped.
+    ///
+    /// # Panics
+    ///
+    /// In a task of Tokio.
+    pub fn with_locks<N, T>(
+        &self,
+        names: impl IntoIterator<Item = N>,
+        work: impl FnOnce(&[LockGuard]) -> T,
+    ) -> Result<T, WithLockError>
+    where
+        N: TryInto<LockName, Error: Into<NameError>>,
+    {
+        let guards = self.acquire_all(names)?;
+        let output = work(&guards);
+        guards
+            .into_iter()
+            .try_for_each(LockGuard::release_after_work)?;
         Ok(output)
+    }
+
+    /// Waits to be elected, through outages of any length. See [`clerk::Clerk::campaign`].
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError`], if it is permanent; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// In a task of Tokio.
+    pub fn campaign(
+        &self,
+        name: impl TryInto<LockName, Error: Into<NameError>>,
+    ) -> Result<LockGuard, AcquireError> {
+        self.request(name).campaign()
     }
 
     /// Returns the holders of the lock `name`, and its waiters.
@@ -311,11 +351,9 @@ impl Clerk {
     /// ```no_run
     /// # use lockservice::blocking::Clerk;
     /// # fn example(clerk: &Clerk) -> Result<(), lockservice::Error> {
-    /// let mut watch = clerk.as_async().watch("jobs/");
-    /// loop {
-    ///     let change = clerk.block_on(watch.next())?;
-    ///     println!("{}: {:?}", change.name, change.event);
-    /// }
+    /// let request = clerk.as_async().request_all(["a", "b"]).shared();
+    /// let guards = clerk.block_on(request.acquire())?;
+    /// # Ok(())
     /// # }
     /// ```
     pub const fn as_async(&self) -> &clerk::Clerk {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::LockGuard;
 use super::runtime::RuntimeThread;
-use crate::clerk::{self, AcquireError, TryAcquired};
+use crate::clerk::{self, AcquireError, TryAcquired, WithLockError};
 
 /// A request for an owned lock. [`Clerk::request`](super::Clerk::request) creates it.
 #[derive(Debug, Clone)]
@@ -32,6 +32,18 @@ impl LockRequest {
         self
     }
 
+    /// Takes `weight` of the permits instead of one. See [`clerk::LockRequest::weight`].
+    pub fn weight(mut self, weight: u32) -> Self {
+        self.request = self.request.weight(weight);
+        self
+    }
+
+    /// Publishes `value` with the lock. See [`clerk::LockRequest::value`].
+    pub fn value(mut self, value: impl Into<String>) -> Self {
+        self.request = self.request.value(value);
+        self
+    }
+
     /// Limits how long the request waits for the lock. Default: no limit. See
     /// [`clerk::LockRequest::timeout`].
     pub fn timeout(mut self, timeout: Duration) -> Self {
@@ -53,6 +65,23 @@ impl LockRequest {
         Ok(LockGuard::new(guard, self.runtime))
     }
 
+    /// Acquires the lock, runs `work` while it is held, and releases it. See
+    /// [`Clerk::with_lock`](super::Clerk::with_lock).
+    ///
+    /// # Errors
+    ///
+    /// [`WithLockError`]. If the lock was lost before `work` returned, its output is dropped.
+    ///
+    /// # Panics
+    ///
+    /// In a task of Tokio.
+    pub fn with_lock<T>(self, work: impl FnOnce(&LockGuard) -> T) -> Result<T, WithLockError> {
+        let guard = self.acquire()?;
+        let output = work(&guard);
+        guard.release_after_work()?;
+        Ok(output)
+    }
+
     /// Acquires the lock if nobody holds it or waits for it. Does not wait.
     ///
     /// # Errors
@@ -71,8 +100,8 @@ impl LockRequest {
         })
     }
 
-    /// Acquires the lock as [`acquire`](Self::acquire) does, and queues again if its session is
-    /// lost. See [`clerk::Clerk::campaign`].
+    /// Acquires the lock as [`acquire`](Self::acquire) does, and waits through outages and lost
+    /// sessions. See [`clerk::Clerk::campaign`].
     ///
     /// # Errors
     ///
