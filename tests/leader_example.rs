@@ -1,0 +1,160 @@
+//! `examples/leader.rs` survives the loss of its leader, of the lock service's leader, and of all
+//! servers. Its replicas are processes: this program, started under another name.
+
+#[path = "../examples/leader.rs"]
+mod example;
+
+use std::collections::BTreeMap;
+use std::env;
+use std::process::Stdio;
+use std::time::Duration;
+
+use lockservice::testkit::{Cluster, Pair, PairOptions, wait_until};
+use lockservice::{Clerk, ServerId, Servers};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio::process::{Child, Command};
+use tokio::time::sleep;
+
+const REPLICA: &str = "replica";
+
+/// Longer than any step takes, even on a busy machine.
+const TIMEOUT: Duration = Duration::from_mins(1);
+
+/// How long the servers stay down after the leases have ended: beyond the example's timeout.
+const OUTAGE: Duration = Duration::from_secs(5);
+
+fn main() {
+    if env::args().next().as_deref() == Some(REPLICA) {
+        example::main().expect("a replica runs until it is killed");
+    } else {
+        test_both_engines();
+    }
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn test_both_engines() {
+    let (pair, cluster) = tokio::join!(Pair::start(PairOptions::threads()), Cluster::start(3));
+    let primary = async |pair: &Pair| pair.primary().await.expect("a primary");
+    tokio::join!(
+        survives(
+            pair.servers().clone(),
+            pair,
+            primary,
+            [Pair::kill, Pair::run]
+        ),
+        survives(
+            cluster.servers().clone(),
+            cluster,
+            Cluster::leader,
+            [Cluster::kill, Cluster::run]
+        ),
+    );
+}
+
+async fn survives<G>(
+    servers: Servers,
+    mut group: G,
+    leader: impl AsyncFn(&G) -> ServerId,
+    [kill, run]: [fn(&mut G, ServerId); 2],
+) {
+    let mut service = Service::start(&servers).await;
+    service.serves().await;
+    service.kill_leader().await;
+
+    let lost = leader(&group).await;
+    kill(&mut group, lost);
+    service.serves().await;
+    // Only another election shows that candidates and observers have failed over.
+    service.kill_leader().await;
+
+    for server in servers.ids().filter(|server| *server != lost) {
+        kill(&mut group, server);
+    }
+    wait_until("the leader steps down", TIMEOUT, async || {
+        service.ask_all().await == 0
+    })
+    .await;
+    let (term, _) = service.last_id;
+    sleep(OUTAGE).await;
+    assert_eq!(service.ask_all().await, 0, "nobody leads without servers");
+    servers.ids().for_each(|server| run(&mut group, server));
+    service.serves().await;
+    assert!(service.last_id.0 > term);
+}
+
+struct Service {
+    clerk: Clerk,
+    /// By address.
+    replicas: BTreeMap<String, Child>,
+    last_id: (u64, u64),
+}
+
+impl Service {
+    /// Starts four replicas, so that a leader and a follower remain at the end.
+    async fn start(servers: &Servers) -> Self {
+        let mut replicas = BTreeMap::new();
+        for _ in 0..4 {
+            let mut replica = Command::new(env::current_exe().expect("a path"))
+                .arg0(REPLICA)
+                .args([&servers.to_string(), "127.0.0.1:0"])
+                .stdout(Stdio::piped())
+                .kill_on_drop(true)
+                .spawn()
+                .expect("it starts");
+            let mut lines = BufReader::new(replica.stdout.take().expect("a pipe")).lines();
+            let line = lines.next_line().await.expect("text").expect("it listens");
+            replicas.insert(line.replace("listening at ", ""), replica);
+        }
+        let clerk = Clerk::connect(servers.clone()).await.expect("an answer");
+        Self {
+            clerk,
+            replicas,
+            last_id: (0, 0),
+        }
+    }
+
+    /// Asks each replica for an id, which must rise. Returns how many have given one.
+    async fn ask_all(&mut self) -> usize {
+        let mut served = 0;
+        for address in self.replicas.keys() {
+            let mut stream = TcpStream::connect(address).await.expect("it still runs");
+            stream.write_all(b"next\n").await.expect("it reads");
+            let mut reply = String::new();
+            stream.read_to_string(&mut reply).await.expect("text");
+            if reply.is_empty() || reply.starts_with("error: ") {
+                continue;
+            }
+            let (term, count) = reply.trim().split_once('.').expect(&reply);
+            let id = (term.parse().expect(&reply), count.parse().expect(&reply));
+            assert!(id > self.last_id, "{id:?} after {:?}", self.last_id);
+            self.last_id = id;
+            served += 1;
+        }
+        served
+    }
+
+    async fn serves(&mut self) {
+        let all = self.replicas.len();
+        wait_until("every replica serves", TIMEOUT, async || {
+            self.ask_all().await == all
+        })
+        .await;
+    }
+
+    /// Kills the replica whose address is published, and waits for its successor.
+    async fn kill_leader(&mut self) {
+        let mut leader = None;
+        wait_until("a replica leads", TIMEOUT, async || {
+            let lock = self.clerk.show("ids/leader").await.ok();
+            leader = lock.and_then(|lock| lock.holders().next()?.value.clone());
+            leader.is_some()
+        })
+        .await;
+        let leader = leader.and_then(|address| self.replicas.remove(address.as_str()));
+        leader.expect("a replica").kill().await.expect("it runs");
+        let (term, _) = self.last_id;
+        self.serves().await;
+        assert!(self.last_id.0 > term);
+    }
+}
