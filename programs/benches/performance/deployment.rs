@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use clap::ValueEnum;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use lockservice::clerk::{self, Clerk};
+use lockservice::clerk::{self, Clerk, ClerkBuilder};
 use lockservice::service::ServerStatus;
 use lockservice::testkit::{Process, Proxy, Reserved};
 use lockservice::transport::{Addr, Network, Servers, SystemNetwork, Tls, TlsFiles};
@@ -179,12 +179,16 @@ impl Deployment {
         lockc
     }
 
-    /// Connects a clerk to the leader, past any proxy.
-    pub(crate) async fn clerk(&self) -> Clerk {
-        let clerk = Clerk::builder(self.leader_first().await)
+    /// For clerks that connect to the leader, past any proxy.
+    pub(crate) async fn builder(&self) -> ClerkBuilder {
+        Clerk::builder(self.leader_first().await)
             .network(self.network.clone())
             .discovery(self.proxies.is_empty())
-            .timeout(TIMEOUT);
+            .timeout(TIMEOUT)
+    }
+
+    pub(crate) async fn clerk(&self) -> Clerk {
+        let clerk = self.builder().await;
         clerk.connect().await.expect("servers that answer")
     }
 

@@ -8,6 +8,7 @@ mod compare;
 mod deployment;
 mod failover;
 mod fleet;
+mod observers;
 mod process;
 mod state;
 
@@ -21,7 +22,7 @@ use self::deployment::Engine;
 const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// What is measured if no part is named.
-const PARTS: &[&str] = &["compare", "failover", "state", "fleet"];
+const PARTS: &[&str] = &["compare", "failover", "state", "fleet", "observers"];
 
 /// Measures lockservice on real processes.
 #[derive(Debug, Parser)]
@@ -69,6 +70,8 @@ enum Part {
     State(state::Options),
     /// Thousands of holders through failovers, overload and mass expiry
     Fleet(fleet::Options),
+    /// How soon observers learn of a grant, and what watching and listing cost
+    Observers(observers::Options),
     #[command(hide = true)]
     Holders,
 }
@@ -81,6 +84,7 @@ async fn main() {
         Some(Part::Failover(options)) => failover::measure(&common, &options).await,
         Some(Part::State(options)) => state::measure(&common, &options).await,
         Some(Part::Fleet(options)) => fleet::measure(&common, &options).await,
+        Some(Part::Observers(options)) => observers::measure(&common, &options).await,
         Some(Part::Holders) => fleet::holders::serve().await,
         None => {
             for part in PARTS {

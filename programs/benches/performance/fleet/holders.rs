@@ -8,7 +8,6 @@ use std::time::{Duration, Instant, SystemTime};
 use futures::{StreamExt as _, stream};
 use lockservice::config::LEASE_MARGIN;
 use lockservice::{Clerk, ClerkBuilder, Error, GuardState, LockGuard, Unavailable};
-use rustix::process::{Resource, getrlimit, setrlimit};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader, stdin};
 
@@ -55,9 +54,7 @@ impl Report {
 }
 
 pub(crate) async fn serve() {
-    let mut descriptors = getrlimit(Resource::Nofile);
-    descriptors.current = descriptors.maximum;
-    setrlimit(Resource::Nofile, descriptors).expect("the soft limit can be raised");
+    crate::process::raise_descriptor_limit();
     let mut holders = Holders::default();
     let mut orders = BufReader::new(stdin()).lines();
     while let Some(order) = orders.next_line().await.expect("a pipe") {
