@@ -6,6 +6,7 @@
 //! delays its end by at most one lease.
 
 use std::collections::BTreeMap;
+use std::iter::from_fn;
 use std::time::Duration;
 
 #[cfg(test)]
@@ -14,6 +15,12 @@ use super::Now;
 use super::deadlines::Deadlines;
 use crate::types::{Lease, SessionId};
 
+/// How many leases end in one step. When a fleet dies, other clients' calls run between the steps.
+const EXPIRIES_IN_STEP: usize = 256;
+
+/// The pause after a full step. 5 ms: 10,000 leases end within a fifth of a second.
+const EXPIRY_PAUSE: Duration = Duration::from_millis(5);
+
 /// The leases that this leader knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Leases {
@@ -21,6 +28,8 @@ pub(super) struct Leases {
     /// When to check each session. A renewal does not change it, because most sessions are renewed
     /// in time.
     deadlines: Deadlines,
+    /// No lease ends before this.
+    paused_until: Now,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +73,21 @@ impl Leases {
 
     /// When the next lease may end.
     pub(super) fn next_due(&self) -> Option<Now> {
-        self.deadlines.next()
+        Some(self.deadlines.next()?.max(self.paused_until))
+    }
+
+    /// Removes the sessions whose leases have ended, as many as one step allows.
+    pub(super) fn take_expired(&mut self, now: Now) -> Vec<SessionId> {
+        if now < self.paused_until {
+            return Vec::new();
+        }
+        let over: Vec<_> = from_fn(|| self.pop_over(now))
+            .take(EXPIRIES_IN_STEP)
+            .collect();
+        if over.len() == EXPIRIES_IN_STEP {
+            self.paused_until = now.after(EXPIRY_PAUSE);
+        }
+        over
     }
 
     /// Removes a session whose lease has ended.
@@ -143,6 +166,23 @@ mod tests {
         leases.renew_all(at(15));
         assert_eq!(leases.pop_over(at(24)), None);
         assert_eq!(leases.pop_over(at(25)), Some(SessionId(1)));
+    }
+
+    #[test]
+    fn the_leases_of_a_fleet_end_in_steps_with_pauses() {
+        let mut leases = Leases::default();
+        for session in 0..=EXPIRIES_IN_STEP as u64 {
+            leases.begin(
+                SessionId(session),
+                Lease::new(LEASE).expect("a lease"),
+                at(0),
+            );
+        }
+        assert_eq!(leases.take_expired(at(10)).len(), EXPIRIES_IN_STEP);
+        assert_eq!(leases.take_expired(at(10)), []);
+        let next = at(10).after(EXPIRY_PAUSE);
+        assert_eq!(leases.next_due(), Some(next));
+        assert_eq!(leases.take_expired(next).len(), 1);
     }
 
     #[test]

@@ -195,7 +195,7 @@ impl<T> Leader<T> {
         let elapsed = elapsed.map(|(token, left)| Command::Elapse { token, left });
         let mut commands: Vec<_> = elapsed.collect();
         let mut silent = self.last_seen.take_silent(now);
-        silent.extend(from_fn(|| self.leases.pop_over(now)));
+        silent.extend(self.leases.take_expired(now));
         commands.extend(silent.iter().filter_map(|session| {
             let seen = machine.session(*session)?.next_seq;
             let session = *session;
