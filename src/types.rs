@@ -30,7 +30,6 @@ pub use self::client::{ClientId, ClientPrefix, IdentityHash};
 pub use self::member::{MemberId, MemberIdError, Term};
 #[doc(hidden)]
 pub use self::pattern::{LockPattern, LockPatterns, PatternError};
-pub(crate) use self::server::PerServer;
 pub use self::server::{ServerId, ServerIdError};
 pub use self::session::{ClientAddress, Retention, RetentionError, SessionName, SessionNameError};
 pub use self::value::{LockValue, ValueError};

@@ -24,8 +24,9 @@ use crate::config::{
 };
 use crate::platform;
 
-/// How many connections the kernel queues before they are accepted.
-const BACKLOG: u32 = 1024;
+/// How many connections the kernel queues before they are accepted, up to its own limit. A fleet
+/// connects at once, and each dropped attempt costs its client a second.
+const BACKLOG: u32 = 16_384;
 
 /// How many free ports are tried to find one that is free at all addresses of a host.
 const PORTS_TRIED: usize = 16;

@@ -1,7 +1,6 @@
 //! The id of a server: its index in the list of servers.
 
 use std::fmt;
-use std::ops::{Index, IndexMut};
 
 use serde::{Deserialize, Serialize};
 
@@ -78,76 +77,6 @@ impl From<ServerId> for u8 {
 impl fmt::Display for ServerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         char::from(b'A' + self.0).fmt(f)
-    }
-}
-
-/// A value for each server of a list.
-#[derive(Debug, Clone)]
-pub(crate) struct PerServer<T>(Vec<T>);
-
-impl<T> PerServer<T> {
-    pub(crate) fn of(
-        servers: impl Iterator<Item = ServerId>,
-        each: impl FnMut(ServerId) -> T,
-    ) -> Self {
-        Self(servers.map(each).collect())
-    }
-
-    /// Appends the value of one more server.
-    pub(crate) fn push(&mut self, value: T) {
-        self.0.push(value);
-    }
-
-    /// The servers, in order.
-    pub(crate) fn ids(
-        &self,
-    ) -> impl DoubleEndedIterator<Item = ServerId> + ExactSizeIterator + Clone + use<T> {
-        ServerId::first(self.0.len())
-    }
-
-    /// The servers, beginning with `first`. After the last of the list comes its first.
-    pub(crate) fn ids_from(&self, first: ServerId) -> impl Iterator<Item = ServerId> + use<T> {
-        let all = self.ids();
-        all.clone().cycle().skip(first.index()).take(all.len())
-    }
-
-    /// The values, in the order of the servers.
-    pub(crate) fn iter(&self) -> std::slice::Iter<'_, T> {
-        self.0.iter()
-    }
-
-    /// The values, in the order of the servers.
-    pub(crate) fn iter_mut(&mut self) -> std::slice::IterMut<'_, T> {
-        self.0.iter_mut()
-    }
-}
-
-impl<T> Default for PerServer<T> {
-    fn default() -> Self {
-        Self(Vec::new())
-    }
-}
-
-impl<T> IntoIterator for PerServer<T> {
-    type Item = T;
-    type IntoIter = std::vec::IntoIter<T>;
-
-    fn into_iter(self) -> Self::IntoIter {
-        self.0.into_iter()
-    }
-}
-
-impl<T> Index<ServerId> for PerServer<T> {
-    type Output = T;
-
-    fn index(&self, server: ServerId) -> &T {
-        &self.0[server.index()]
-    }
-}
-
-impl<T> IndexMut<ServerId> for PerServer<T> {
-    fn index_mut(&mut self, server: ServerId) -> &mut T {
-        &mut self.0[server.index()]
     }
 }
 

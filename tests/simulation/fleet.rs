@@ -123,8 +123,8 @@ fn default_pair() -> Software {
         config.network = network;
         let serving = async {
             let server = Server::bind(config).await.map_err(|it| it.to_string())?;
-            let served = server.run(stop.map(drop)).await;
-            served.map_err(|it| it.to_string())
+            let ended = server.run(stop.map(drop)).await;
+            ended.map_err(|it| it.to_string())
         };
         serving.boxed()
     })

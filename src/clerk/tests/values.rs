@@ -5,7 +5,7 @@ use crate::testkit;
 
 #[tokio::test]
 async fn a_holder_publishes_a_value_and_takes_several_permits() {
-    let pair = testkit::Pair::start(testkit::PairOptions::default()).await;
+    let pair = testkit::Pair::start(testkit::PairOptions::threads()).await;
     let clerk = pair.clerk().await;
     let request = || clerk.request("x").permits(5);
     let guard = request()
