@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::Clerk;
 use super::runtime::RuntimeThread;
-use crate::WatchEvent;
+use crate::clerk::WatchEvent;
 use crate::clerk::{self, InspectError};
 use crate::service::QueueEntryInfo;
 use crate::types::{LockName, NameError};

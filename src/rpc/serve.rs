@@ -38,6 +38,9 @@ pub(crate) enum Cost {
     Requests(usize),
     /// It has one request, whose answer may be large. A connection executes one such at a time.
     Large,
+    /// It has one request, which waits at the server. It is refused rather than left unread, so
+    /// that a connection's watches never keep its renewals from being read.
+    Watch,
 }
 
 impl Cost {
@@ -49,7 +52,7 @@ impl Cost {
     fn requests(self) -> usize {
         match self {
             Self::Requests(count) => count.max(1),
-            Self::Large => 1,
+            Self::Large | Self::Watch => 1,
         }
     }
 }
@@ -153,7 +156,9 @@ where
         request: TrackedRequest<Req>,
         start: &impl Fn(TrackedRequest<Req>, Cost) -> Handler,
     ) {
-        if self.pending().count() >= self.most {
+        let cost = (self.cost)(&request.request.message);
+        let is_shed = cost == Cost::Watch && !self.pending().has_room_for_watch();
+        if is_shed || self.pending().count() >= self.most {
             let refusal = Response {
                 request_id: request.request.id,
                 message: Err(ServerError::new(
@@ -161,16 +166,15 @@ where
                     THROTTLED.into(),
                 )),
             };
-            self.pending().add(1);
+            self.pending().add(Cost::Requests(1));
             return self.answered.push_back((Cost::Requests(1), Some(refusal)));
         }
-        let cost = (self.cost)(&request.request.message);
-        self.pending().add(cost.requests());
+        self.pending().add(cost);
         let handler = start(request, cost);
         match (cost, &mut self.large) {
             (Cost::Large, Some(waiting)) => return waiting.push_back(handler),
             (Cost::Large, None) => self.large = Some(VecDeque::new()),
-            (Cost::Requests(_), _) => {}
+            (Cost::Requests(_) | Cost::Watch, _) => {}
         }
         self.handlers.push(handler);
     }
@@ -188,7 +192,7 @@ where
             let Some((cost, response)) = self.answered.pop_front_if(|_| has_room) else {
                 return Ok(());
             };
-            self.pending().remove(cost.requests());
+            self.pending().remove(cost);
             if let Some(response) = response {
                 self.channel.start_send_unpin(response)?;
             }

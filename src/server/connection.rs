@@ -15,7 +15,7 @@ use crate::config::{MAX_FRAME_BYTES, MAX_REQUEST_BYTES};
 use crate::engine::ConnectionNumber;
 use crate::rpc::serve::{Cost, Idle, answer_requests};
 use crate::rpc::{GreetError, Purpose, Rejection, greet, reject, server_transport, welcome};
-use crate::service::{Class, Dispatch, LockService as _, LockServiceRequest, Versions};
+use crate::service::{Class, Dispatch, LockService as _, LockServiceRequest, Request, Versions};
 use crate::transport::{Security, Stream};
 use crate::types::{ClientAddress, ClusterId};
 
@@ -208,6 +208,7 @@ fn cost(message: &LockServiceRequest) -> Cost {
         LockServiceRequest::Show { .. } | LockServiceRequest::List { .. } => Cost::Large,
         LockServiceRequest::Batch { requests } => match &requests[..] {
             [request] if request.class() == Class::Large => Cost::Large,
+            [Request::Watch(_)] => Cost::Watch,
             requests => Cost::Requests(requests.len()),
         },
         _ => Cost::Requests(1),

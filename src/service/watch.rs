@@ -153,6 +153,12 @@ pub struct Update {
 }
 
 impl Update {
+    /// Makes it immutable, so that journals and answers need no copies.
+    #[cfg(feature = "server")]
+    pub(crate) fn frozen(self) -> Arc<Self> {
+        Arc::new(self)
+    }
+
     /// The ticket of an unowned lock, which precedes all its waiters. No command has this number.
     pub const UNOWNED: OpNumber = OpNumber(0);
 

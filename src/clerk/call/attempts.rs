@@ -280,7 +280,17 @@ impl<'a> Attempts<'a> {
         if error == Refusal::NotReady.into() && report.attempts % 8 == 2 {
             self.servers.learn_from(server);
         }
+        let is_old = matches!(error, AttemptError::Outdated(_));
         self.end(index, error, retry_at);
+        // An old server speaks only for itself.
+        let may_answer = |track: &Track| {
+            use AttemptError::{Dial, NoConnection, NotAMember, Outdated};
+            !matches!(
+                track.report.last,
+                Some(Outdated(_) | Dial(_) | NoConnection | NotAMember)
+            )
+        };
+        let permanent = permanent.filter(|_| !is_old || !self.tracks.iter().any(may_answer));
         permanent.map_or(Ok(()), |reason| {
             Err(AskError::Permanent {
                 reason,

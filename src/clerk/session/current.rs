@@ -118,7 +118,7 @@ impl SessionHandle {
     }
 
     fn is_usable(&self) -> bool {
-        !self.session.life.has_ended() && !self.task.is_closed()
+        self.session.life.loss().is_none() && !self.task.is_closed()
     }
 }
 

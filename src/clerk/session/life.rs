@@ -96,7 +96,7 @@ impl Life {
 
     /// Notes the answer to a renewal that was first sent at `sent`.
     ///
-    /// It wakes nobody: every grant renews, and thousands of tasks may wait in the session. A task
+    /// It wakes nobody, because thousands of tasks may wait in the session. A task
     /// that waits for the end checks again when the lease that it knows would end.
     pub(super) fn renewed(&self, sent: Sent) {
         self.state.send_if_modified(|state| {
@@ -125,11 +125,6 @@ impl Life {
     /// When the last confirmed renewal was sent.
     pub(super) fn renewed_at(&self) -> Instant {
         self.state.borrow().renewed.at
-    }
-
-    /// Whether the session is known to have ended. It reads no clock, so only `true` is certain.
-    pub(super) fn has_ended(&self) -> bool {
-        self.state.borrow().ended.is_some()
     }
 
     /// Why the session has ended, if it has.

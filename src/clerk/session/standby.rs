@@ -101,14 +101,17 @@ impl CloseOnExit {
 
 impl Drop for CloseOnExit {
     fn drop(&mut self) {
-        /// The clerks of a runtime are dropped one by one, and share one timeout.
-        static BEGUN: Mutex<Option<std::time::Instant>> = Mutex::new(None);
+        /// The clerks of a runtime are dropped one by one, and share one timeout: when the first
+        /// began to wait, and how much of it is left.
+        static BUDGET: Mutex<Option<(std::time::Instant, Duration)>> = Mutex::new(None);
         let (done, finished) = mpsc::sync_channel(1);
         let closer = locked(&self.closer).take();
         if self.session.acquisitions.has_any() && closer.is_some_and(|it| it.send(done).is_ok()) {
-            locked(&BEGUN).take_if(|begun| begun.elapsed() > CALL_TIMEOUT);
-            let begun = *locked(&BEGUN).get_or_insert_with(std::time::Instant::now);
-            let _ = finished.recv_timeout(EXIT_TIMEOUT.saturating_sub(begun.elapsed()));
+            let now = std::time::Instant::now();
+            let recent = locked(&BUDGET).filter(|(begun, _)| now - *begun < CALL_TIMEOUT);
+            let (begun, left) = recent.unwrap_or((now, EXIT_TIMEOUT));
+            let _ = finished.recv_timeout(left);
+            *locked(&BUDGET) = Some((begun, left.saturating_sub(now.elapsed())));
         }
     }
 }

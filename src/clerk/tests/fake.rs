@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use tarpc::server::{BaseChannel, Channel};
 use tarpc::trace;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -71,6 +72,8 @@ struct State {
 }
 
 struct Script {
+    /// The version of the protocol, if it is not the newest.
+    version: Option<u16>,
     /// For the next calls of `lock` and `unlock`, one each.
     next: VecDeque<Reply>,
     /// For all later calls.
@@ -147,6 +150,7 @@ impl Script {
 impl Fake {
     pub(super) fn new(server: ServerId) -> Self {
         let script = Script {
+            version: None,
             next: VecDeque::new(),
             then: Reply::Yes,
             others: Reply::Yes,
@@ -362,6 +366,10 @@ impl Fake {
     /// Closes all connections.
     pub(super) fn hang_up(&self) {
         self.0.hang_up.notify_waiters();
+    }
+
+    pub(super) fn speaks(&self, version: u16) {
+        self.script().version = Some(version);
     }
 
     pub(super) fn connections(&self) -> usize {
@@ -587,7 +595,16 @@ async fn serve(fake: Fake, mut listener: Listener) {
 
 async fn serve_connection(fake: Fake, mut stream: Stream) {
     let cluster = fake.script().status.cluster;
-    if rpc::greet(&mut stream).await.is_err() || rpc::welcome(&mut stream, cluster).await.is_err() {
+    let version = fake.script().version;
+    let is_greeted = match version {
+        None => rpc::greet(&mut stream).await.is_ok(),
+        Some(version) => {
+            let greeting = [&b"lockserv"[..], &version.to_be_bytes()].concat();
+            stream.read_exact(&mut [0; 22]).await.is_ok()
+                && stream.write_all(&greeting).await.is_ok()
+        }
+    };
+    if !is_greeted || rpc::welcome(&mut stream, cluster).await.is_err() {
         return;
     }
     fake.script().connections += 1;

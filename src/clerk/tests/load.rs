@@ -149,6 +149,10 @@ async fn a_call_follows_the_release_of_a_dropped_guard_of_its_lock() {
         (clerk.try_acquire("y").map(drop).boxed(), Duration::ZERO),
     ] {
         drop(clerk.acquire("x").await.expect("granted"));
+        if expected.is_zero() {
+            // Otherwise it shares a batch with the release.
+            pair.a.was_asked_to(Kind::Release, 4).await;
+        }
         let ((), elapsed) = timed(call).await;
         assert!(is_about(elapsed, expected), "{elapsed:?}");
     }

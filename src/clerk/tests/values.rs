@@ -1,4 +1,4 @@
-//! Values and weights, against real servers.
+//! Values and weights.
 
 use super::*;
 use crate::testkit;
@@ -37,4 +37,18 @@ async fn a_holder_publishes_a_value_and_takes_several_permits() {
     }
     let refused = request().value("c".repeat(1_025)).campaign().await;
     assert!(matches!(refused, Err(AcquireError::InvalidValue(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_server_ends_a_campaign_only_if_no_other_can_answer() {
+    for is_other_old in [false, true] {
+        let pair = Pair::up().await;
+        pair.a.speaks(12);
+        if is_other_old {
+            pair.b.speaks(12);
+        }
+        let clerk = pair.clerk().await;
+        let elected = clerk.request("x").value("a").campaign().await;
+        assert_eq!(elected.is_err(), is_other_old, "{elected:?}");
+    }
 }

@@ -67,7 +67,7 @@ impl Journal {
             page.extend(unread.map(|(_, update)| update.clone()));
         } else if let Some(scan) = cursor.scan.take_if(|_| request.hold.is_zero()) {
             let (entries, next) = machine.scan(&request.scope, scan, cursor.next.op);
-            page.extend(entries.into_iter().map(Arc::new));
+            page.extend(entries.into_iter().map(Update::frozen));
             cursor.scan = next;
         }
         Updates {

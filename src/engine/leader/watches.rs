@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::deadlines::Deadlines;
@@ -175,7 +174,7 @@ impl<T> Watches<T> {
                 continue;
             }
             let update =
-                update.get_or_insert_with(|| Arc::new(machine.update(name.clone(), touched)));
+                update.get_or_insert_with(|| machine.update(name.clone(), touched).frozen());
             let bytes = RECORD_BYTES + update.max_encoded_bytes();
             feed.journal.push(machine.op(), update.clone());
             self.records.push_back((*id, bytes));

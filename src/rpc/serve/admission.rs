@@ -14,6 +14,7 @@ use std::task::{Context, Poll};
 use futures::{Sink, SinkExt as _, Stream, StreamExt as _};
 use serde::Serialize;
 
+use super::Cost;
 use crate::rpc::Transport;
 use crate::rpc::framing::Incoming;
 
@@ -36,6 +37,8 @@ pub(crate) struct PendingRequests(Arc<PendingCount>);
 struct PendingCount {
     admission: AdmissionControl,
     unanswered: AtomicUsize,
+    /// How many of them are watches.
+    watches: AtomicUsize,
 }
 
 impl AdmissionControl {
@@ -51,6 +54,7 @@ impl AdmissionControl {
         PendingRequests(Arc::new(PendingCount {
             admission: self.clone(),
             unanswered: AtomicUsize::default(),
+            watches: AtomicUsize::default(),
         }))
     }
 }
@@ -59,12 +63,12 @@ impl PendingRequests {
     /// Whether another request may be read. If not, check again after a request of this connection
     /// is answered.
     fn has_room(&self) -> bool {
-        let PendingCount {
-            admission,
-            unanswered,
-        } = &*self.0;
-        unanswered.load(Ordering::Relaxed) < FEW
-            || admission.unanswered.load(Ordering::Relaxed) < admission.most
+        self.count() < FEW + self.0.watches.load(Ordering::Relaxed) || self.has_room_for_watch()
+    }
+
+    pub(super) fn has_room_for_watch(&self) -> bool {
+        let AdmissionControl { unanswered, most } = &self.0.admission;
+        self.count() < FEW || unanswered.load(Ordering::Relaxed) < *most
     }
 
     /// How many requests are unanswered.
@@ -73,7 +77,9 @@ impl PendingRequests {
     }
 
     /// Notes that requests have been read.
-    pub(super) fn add(&self, count: usize) {
+    pub(super) fn add(&self, cost: Cost) {
+        let (count, watches) = (cost.requests(), usize::from(cost == Cost::Watch));
+        self.0.watches.fetch_add(watches, Ordering::Relaxed);
         self.0.unanswered.fetch_add(count, Ordering::Relaxed);
         self.0
             .admission
@@ -82,7 +88,9 @@ impl PendingRequests {
     }
 
     /// Notes that requests have been answered.
-    pub(super) fn remove(&self, count: usize) {
+    pub(super) fn remove(&self, cost: Cost) {
+        let (count, watches) = (cost.requests(), usize::from(cost == Cost::Watch));
+        self.0.watches.fetch_sub(watches, Ordering::Relaxed);
         self.0.unanswered.fetch_sub(count, Ordering::Relaxed);
         self.0
             .admission
@@ -149,19 +157,19 @@ mod tests {
         let admission = AdmissionControl::new(5);
         let (greedy, modest) = (admission.connection(), admission.connection());
         while greedy.has_room() {
-            greedy.add(1);
+            greedy.add(Cost::Requests(1));
         }
         assert_eq!(admission.unanswered.load(Ordering::Relaxed), 10);
         for _ in 0..FEW {
             assert!(modest.has_room());
-            modest.add(1);
+            modest.add(Cost::Requests(1));
         }
         assert!(!modest.has_room());
 
-        modest.remove(1);
+        modest.remove(Cost::Requests(1));
         assert!(modest.has_room() && !greedy.has_room());
         drop(greedy);
-        modest.add(1);
+        modest.add(Cost::Requests(1));
         assert!(modest.has_room());
         drop(modest);
         assert_eq!(admission.unanswered.load(Ordering::Relaxed), 0);

@@ -98,7 +98,7 @@ async fn a_connection_that_may_not_read_still_writes_ready_answers() {
     }
     // From now on other connections use up the whole limit.
     let others = admission.connection();
-    others.add(IN_FLIGHT);
+    others.add(Cost::Requests(IN_FLIGHT));
     gate.add_permits(1);
     let answers = calls.await.expect("it does not panic");
     assert!(answers.iter().all(Result::is_ok), "{answers:?}");
@@ -167,4 +167,20 @@ async fn each_request_of_a_batch_counts_against_the_limit_of_its_connection() {
     gate.add_permits(1);
     assert!(batches.await.expect("no panic").iter().all(Result::is_ok));
     assert_eq!(client.call(context::current(), 3).await.ok(), Some(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn watches_that_fill_a_server_keep_no_other_request_from_being_read() {
+    let cost = |n: &u64| {
+        if *n == 99 {
+            Cost::Requests(1)
+        } else {
+            Cost::Watch
+        }
+    };
+    let (client, begun, _gate) = gated(cost, AdmissionControl::new(5).connection());
+    let _watches = call_all(&client, 0..20);
+    let other = call_all(&client, 99..100).await.expect("no panic");
+    assert_eq!(other.first().map(Result::is_ok), Some(true));
+    assert_eq!(begun.load(Ordering::Relaxed), 10);
 }

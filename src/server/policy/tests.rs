@@ -20,10 +20,10 @@ fn expected(method: &str) -> Option<Right> {
     match method {
         "Lock" | "Unlock" | "Acquire" => Some(Right::Lock),
         "BreakLock" => Some(Right::Break),
-        "Show" => Some(Right::Look),
+        "Show" | "Observe" => Some(Right::Look),
         // A listing has only what the client may look at. The others are about its own session.
         "List" | "OpenSession" | "Release" | "Retain" | "Poll" | "Holdings" | "FindEntry"
-        | "KeepAlive" | "CloseSession" => None,
+        | "KeepAlive" | "CloseSession" | "SetValue" => None,
         other => panic!("who may send `{other}`?"),
     }
 }
@@ -43,7 +43,11 @@ fn case_35_each_request_needs_its_right_to_its_lock() {
         };
         for right in [None].into_iter().chain(Right::ALL.map(Some)) {
             for (mut request, _) in exchanges(&name(lock)) {
-                let method = LockServiceRequest::from(request.clone()).kind();
+                let method = match &request {
+                    Request::Watch(_) => "Observe",
+                    Request::SetValue { .. } => "SetValue",
+                    other => LockServiceRequest::from(other.clone()).kind(),
+                };
                 let checked = having(right).check(&mut request);
                 let expected = match expected(method) {
                     Some(needed) if !includes || right != Some(needed) => {

@@ -7,8 +7,8 @@ use tarpc::server::Serve as _;
 use super::*;
 use crate::config::LEASE;
 use crate::inspect::samples::free;
-use crate::service::{LockMode, SessionEntry};
-use crate::types::{Lease, ServerId};
+use crate::service::{LockMode, Position, Scope, SessionEntry, Updates, WatchCursor, WatchRequest};
+use crate::types::{ClusterId, Lease, OpNumber, ServerId};
 
 /// Notes each request, and gives all of them the same answer.
 #[derive(Debug, Clone)]
@@ -53,6 +53,47 @@ const ID: CallId = CallId {
     seq: Seq(4),
     first_incomplete: Seq(3),
 };
+
+fn value_set() -> (Request, Answer) {
+    let (id, acquired, value) = (ID, Seq(1), "v".parse().expect("a value"));
+    (
+        Request::SetValue {
+            id,
+            acquired,
+            value,
+        },
+        Answer::Call(true),
+    )
+}
+
+fn watched(name: LockName) -> (Request, Answer) {
+    let request = WatchRequest {
+        scope: Scope::Holders(name),
+        from: None,
+        hold: Duration::ZERO,
+    };
+    let end = Position {
+        op: OpNumber(1),
+        index: 0,
+    };
+    let history = (ClusterId(1), View::first(ServerId::A));
+    let cursor = WatchCursor {
+        history,
+        scope: 0,
+        next: end,
+        scan: None,
+    };
+    let updates = Updates {
+        is_reset: true,
+        page: Vec::new(),
+        cursor,
+        end,
+    };
+    (
+        Request::Watch(request.into()),
+        Answer::Updates(updates.into()),
+    )
+}
 
 /// A request for the session's queue entry, with its answer.
 fn found(name: LockName) -> (Request, Answer) {
@@ -157,6 +198,8 @@ pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
         (retain, Answer::Call(false)),
         (broken, Answer::Call(true)),
         found(name.clone()),
+        watched(name.clone()),
+        value_set(),
         (Request::Show { name }, Answer::Lock(free("x").into())),
         (list, Answer::Page(page.into())),
         (poll, Answer::Notifications(notifications.into())),

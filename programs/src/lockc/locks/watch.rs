@@ -9,8 +9,8 @@ use crate::exit::{Exit, complain};
 use crate::lockc::lazy_client::LazyClient;
 use crate::output::answer::{self, Unwritten};
 use crate::signals::StopSignals;
-use lockservice::WatchEvent;
 use lockservice::clerk::InspectError;
+use lockservice::clerk::WatchEvent;
 
 /// How many events to print by one write, if they are ready.
 const EVENTS_PER_WRITE: usize = 1_024;

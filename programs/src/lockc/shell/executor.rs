@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::command::{HELP, ShellCommand};
-use super::watches::{MAX_WATCHES, Watches};
+use super::refused::Refused;
+use super::watches::Watches;
 use crate::exit::Exit;
 use crate::lockc::lazy_client::{Failure, LazyClient};
 use crate::view::locks::{Listing, LockView, WhyView};
@@ -18,19 +19,6 @@ pub(in crate::lockc) struct Executor {
     watches: Watches,
     was_answered: bool,
     was_unanswered: bool,
-}
-
-/// Why a command was not executed.
-#[derive(Debug, thiserror::Error)]
-pub(in crate::lockc) enum Refused {
-    #[error("this shell does not own the lock; nothing has changed")]
-    NotOwned,
-    #[error("this shell watches {MAX_WATCHES} prefixes already; nothing was inspected")]
-    TooManyWatches,
-    #[error(transparent)]
-    Failed(#[from] Failure),
-    #[error("cannot encode the answer: {0}")]
-    Json(#[from] serde_json::Error),
 }
 
 impl Executor {

@@ -2,6 +2,7 @@
 
 mod command;
 mod executor;
+mod refused;
 #[cfg(test)]
 mod tests;
 mod watches;

@@ -9,15 +9,12 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::executor::Refused;
+use super::refused::{MAX_WATCHES, Refused};
 use crate::lockc::lazy_client::{Failure, LazyClient};
 use crate::lockc::locks::changes_json;
 use lockservice::clerk::Watch;
 use lockservice::config::WATCH_EVERY;
 use lockservice::inspect::LockChange;
-
-/// The most prefixes that a shell watches. It keeps all locks of each.
-pub(super) const MAX_WATCHES: usize = 64;
 
 /// The fewest heartbeats within a timeout.
 const HEARTBEATS_IN_TIMEOUT: u32 = 4;
