@@ -138,3 +138,14 @@ pub(crate) fn is_exposed(file: &std::fs::Metadata) -> bool {
         }
     }
 }
+
+/// The name of this machine.
+pub(crate) fn host_name() -> String {
+    #[cfg(unix)]
+    return rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned();
+    #[cfg(not(unix))]
+    std::env::var("COMPUTERNAME").unwrap_or_default()
+}

@@ -139,7 +139,7 @@ impl ClerkBuilder {
 
     /// Names the clerk for people who ask who holds a lock or waits for it, for example
     /// "deploy@web-3, pid 4711". At most 256 bytes, any characters. If empty: no name. Default:
-    /// `program@host, pid 4711`.
+    /// `program@host[pid]`.
     ///
     /// The servers keep it with the clerk's session. It identifies nothing: clerks may share a
     /// name.
@@ -265,9 +265,8 @@ impl ClerkBuilder {
 fn process_name() -> Arc<str> {
     let path = PathBuf::from(env::args_os().next().unwrap_or_default());
     let program = path.file_name().unwrap_or_default().to_string_lossy();
-    let system = rustix::system::uname();
-    let host = system.nodename().to_string_lossy();
+    let host = crate::platform::host_name();
     let most = SessionName::MAX_BYTES / 3;
-    let [program, host] = [&program, &host].map(|it| &it[..it.floor_char_boundary(most)]);
-    format!("{program}@{host}, pid {}", process::id()).into()
+    let [program, host] = [&*program, &*host].map(|it| &it[..it.floor_char_boundary(most)]);
+    format!("{program}@{host}[{}]", process::id()).into()
 }

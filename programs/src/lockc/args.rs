@@ -26,11 +26,11 @@ use lockservice::types::LockName;
 const EXAMPLES: &str = "\
 Examples:
   lockc run jobs/nightly -- ./nightly       wait for it, run the job, release it
-  lockc run -n jobs/nightly -- ./nightly    only if nobody else runs it
   lockc show jobs/nightly                   who holds it, and who waits
   lockc status                              check the health of the servers";
 
 const MORE_HELP: &str = "
+  lockc run -n jobs/nightly -- ./nightly    only if nobody else runs it
   lockc elect leaders/mail                  be the leader until interrupted
   lockc observe leaders/mail                print each new leader and its value
   lockc lock flags/frozen                   an unowned lock: it stays held until

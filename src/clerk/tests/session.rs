@@ -232,7 +232,7 @@ async fn an_unnamed_clerk_is_named_after_its_process() {
         .nodename()
         .to_string_lossy()
         .into_owned();
-    let end = format!("@{host}, pid {}", std::process::id());
+    let end = format!("@{host}[{}]", std::process::id());
     assert!(
         name.starts_with("lockservice") && name.ends_with(&end),
         "{name}"

@@ -67,7 +67,11 @@ async fn print(
             (Ok(WatchEvent::Change(change)), true) => to_string(&ChangeView::new(&change))?,
             (Ok(WatchEvent::Change(change)), false) => Sentence(&change).to_string(),
             (Ok(WatchEvent::Missed), true) => to_string(&ChangeView::missed(&options.prefix))?,
-            (Ok(WatchEvent::Missed), false) => "changes may have been missed".to_owned(),
+            (Ok(WatchEvent::Missed), false) => {
+                // Scripts take each line of the output for a change.
+                complain("lockc", &"changes may have been missed");
+                continue;
+            }
             (Ok(_), _) => continue,
             (Err(error), _) => {
                 complain("lockc", &error);

@@ -264,6 +264,7 @@ async fn a_shell_that_sees_nothing_change_says_so_and_one_that_sees_nothing_at_a
     assert_eq!(shell.answer("watch").await, "[]");
     assert_eq!(shell.answer("watch").await, "[]");
     assert_eq!(shell.answer("lock a").await, "true");
+    assert_eq!(events(&mut shell, "watch").await, [event("locked", "a")]);
     for server in ServerId::BOTH {
         fixture.pair.kill(server);
     }
