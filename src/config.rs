@@ -190,9 +190,13 @@ pub const WAITER_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// ten round trips or more, and the keepalives triple the requests of an idle holder.
 pub const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(80);
 
-/// The longest time for which a clerk leaves a spare connection unused, or a lost one closed.
+/// The longest time for which a clerk leaves a spare connection unused.
 /// 4 min: by default, a server closes a connection that is idle for ten.
 pub const SPARE_PROBE_INTERVAL: Duration = Duration::from_mins(4);
+
+/// How often in that time a clerk dials a spare that it has lost. Four: it is back within a minute,
+/// and 10,000 clerks dial a server that is down some 200 times a second.
+pub const SPARE_REDIALS: u32 = 4;
 
 /// How many calls a clerk has in flight; others wait. 512: enough for full batches, and the rest of
 /// [`CALLS_PER_CONNECTION`] is left for renewals and held requests.
@@ -246,7 +250,7 @@ pub const MAX_REMEMBERED_LOCKS: usize = 1_024;
 
 /// How much of a lease is left, in percent, when the standby thread checks that the clerk's runtime
 /// runs. 47: while renewals arrive in time, half is left, less [`LEASE_MARGIN`].
-pub const LEASE_LEFT_TO_PING: u32 = 47;
+pub const LEASE_LEFT_TO_CHECK: u32 = 47;
 
 /// How much is left when that thread renews it, because the runtime has not responded. 40: 4 s of
 /// the default lease are enough to dial twice.

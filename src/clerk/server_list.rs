@@ -21,7 +21,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::backoff::jittered;
 use super::connection::{Connection, Live};
 use super::single_flight::locked;
-use crate::config::{ATTEMPT_TIMEOUT, CALLS_IN_FLIGHT, MAX_SERVERS, SPARE_PROBE_INTERVAL};
+use crate::config::{
+    ATTEMPT_TIMEOUT, CALLS_IN_FLIGHT, MAX_SERVERS, SPARE_PROBE_INTERVAL, SPARE_REDIALS,
+};
 use crate::service::ServerStatus;
 use crate::transport::{Addr, Network, Servers};
 use crate::types::ClusterId;
@@ -165,6 +167,15 @@ impl ServerList {
         outdated.inspect(AbortHandle::abort);
     }
 
+    /// The same after a `pause`.
+    pub(super) fn refresh_after(self: &Arc<Self>, pause: Duration) {
+        if pause.is_zero() {
+            return self.refresh();
+        }
+        let list = Arc::downgrade(self);
+        tokio::spawn(sleep(pause).map(move |()| list.upgrade().map(|list| list.refresh())));
+    }
+
     async fn prefer_leader(self: Arc<Self>) -> Option<()> {
         let asked = self.preferred();
         let (_, status) = self
@@ -231,7 +242,13 @@ impl ServerList {
 /// Keeps the servers from closing unused connections, and reopens those that were lost.
 async fn keep_spares(list: Weak<ServerList>) {
     loop {
-        sleep(jittered(SPARE_PROBE_INTERVAL)).await;
+        for _ in 0..SPARE_REDIALS {
+            sleep(jittered(SPARE_PROBE_INTERVAL / SPARE_REDIALS)).await;
+            let Some(list) = list.upgrade() else { return };
+            for server in &list.given {
+                let _ = server.connect().now_or_never();
+            }
+        }
         let Some(list) = list.upgrade() else { return };
         join_all(list.given.iter().map(|server| list.read_status(server))).await;
         list.refresh();

@@ -97,7 +97,11 @@ impl<'a> Attempts<'a> {
     /// Begins with the others, if a server has just `failed` another request.
     pub(in crate::clerk) fn avoiding(mut self, failed: Option<&Arc<Connection>>) -> Self {
         if let Some(index) = failed.and_then(|server| self.position(server)) {
-            self.tracks[index].state = State::Idle(self.limit.now + self.pace.retry_pause);
+            // If it is down, the others need time for an election, and a dial is wasted.
+            let is_open = |track: &Track| track.server.open().is_some();
+            let has_spare = !is_open(&self.tracks[index]) && self.tracks.iter().any(is_open);
+            let pause = self.pace.retry_pause * if has_spare { 5 } else { 1 };
+            self.tracks[index].state = State::Idle(self.limit.now + pause);
         }
         self
     }
@@ -257,7 +261,9 @@ impl<'a> Attempts<'a> {
                 .as_ref()
                 .is_some_and(|it| it.overload().is_none())
         {
-            self.servers.refresh();
+            // A relayed renewal is good enough until the rest of the fleet has renewed too.
+            self.servers
+                .refresh_after(jittered(12 * self.pace.retry_pause));
         } else if self.pace.hold.is_zero() {
             server.note_slow(now, now - self.limit.now);
         }

@@ -194,7 +194,8 @@ impl Renewal<'_> {
             self.check()?;
             let begun = Sent::now();
             let limit = TimeLimit::between(begun.at, life.safe_until());
-            let attempts = Attempts::new(self.servers, request, self.pace(), limit);
+            let pace = failed.map_or_else(|| self.pace(), |_| self.pace_after_failure());
+            let attempts = Attempts::new(self.servers, request, pace, limit);
             match Box::pin(attempts.avoiding(failed).run()).await {
                 Ok(answer) => {
                     life.renewed(begun);
@@ -225,6 +226,17 @@ impl Renewal<'_> {
 
     fn hedge_delay(self) -> Duration {
         self.servers.hedge_delay.min(self.hold() / 2)
+    }
+
+    /// When a server has failed, the next one is far more likely to be busy with the fleet than to
+    /// hang as well. Hedges and probes would only add to its load.
+    fn pace_after_failure(self) -> Pace {
+        let mut pace = self.pace();
+        if !self.session.acquisitions.is_waiting() {
+            pace.hedge_delay = pace.attempt_timeout * 3 / 4;
+            pace.attempt_timeout *= 2;
+        }
+        pace
     }
 
     fn pace(self) -> Pace {

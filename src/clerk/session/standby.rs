@@ -3,9 +3,9 @@
 //! A task that blocks its thread, by a long computation or a blocking call, may hold up the
 //! session's own task, which can wait for the same thread. Then the lease would end although its
 //! holder works. So a thread of this library, one for all clerks of the process, watches the
-//! leases. When less of a lease is left than timely renewals ever leave, it pings the session's
-//! task. If that responds, the servers are the cause, and more connections would not help.
-//! Otherwise it renews over its own connections, until the task responds.
+//! leases. When less of a lease is left than timely renewals ever leave, it expects heartbeats from
+//! the session's task. If they come, the servers are the cause, and more connections would not
+//! help. Otherwise it renews over its own connections, until the next heartbeat.
 //!
 //! When the task is gone with its runtime, the renewals end, and [`CloseOnExit`] frees the locks.
 
@@ -17,52 +17,79 @@ use std::{io, thread};
 
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::LeasedSession;
 use super::renewal::Renewal;
 use crate::clerk::single_flight::locked;
-use crate::config::{CALL_TIMEOUT, EXIT_TIMEOUT, LEASE_LEFT_TO_PING, LEASE_LEFT_TO_STANDBY};
+use crate::config::{CALL_TIMEOUT, EXIT_TIMEOUT, LEASE_LEFT_TO_CHECK, LEASE_LEFT_TO_STANDBY};
 
 /// The runtime of the thread. It is started with the first session, and then stays.
 static THREAD: Mutex<Option<Handle>> = Mutex::new(None);
 
-/// Has the thread stand by for the session, and responds to its pings, until this is dropped.
+#[derive(Default)]
+struct Signals {
+    heartbeat: Notify,
+    /// Asks for a heartbeat although the lease is fresh, because the thread renews it.
+    takeover: Notify,
+}
+
+/// Has the thread stand by for the session, and sends it heartbeats, until this is dropped.
+///
+/// They follow a timer: a busy runtime is slow to run a task that another thread has woken.
 pub(super) async fn watched(session: &Arc<LeasedSession>) {
-    let signals = Arc::<[Notify; 2]>::default();
-    let spawn = |runtime: Handle| runtime.spawn(stand_by(session.clone(), signals.clone()));
-    let _standby = runtime_for(session).map(spawn).map(AbortOnDropHandle::new);
-    let [ping, response] = &*signals;
+    let Some(runtime) = runtime_for(session) else {
+        return pending().await;
+    };
+    let signals = Arc::<Signals>::default();
+    let standby = runtime.spawn(stand_by(session.clone(), signals.clone()));
+    let _standby = AbortOnDropHandle::new(standby);
     loop {
-        ping.notified().await;
-        // A runtime may run tasks while the thread that drives its timers and sockets is blocked.
-        sleep(Duration::from_millis(1)).await;
-        response.notify_one();
+        tokio::select! {
+            biased;
+            // A runtime may run tasks while the thread that drives its timers is blocked.
+            () = signals.takeover.notified() => sleep(Duration::from_millis(1)).await,
+            () = renewal_late(session) => {}
+        }
+        signals.heartbeat.notify_one();
+        sleep(patience(session)).await;
     }
 }
 
-async fn stand_by(session: Arc<LeasedSession>, signals: Arc<[Notify; 2]>) {
-    let (session, [ping, response]) = (&*session, &*signals);
-    let percent = session.life.lease / 100;
-    let patience = percent * (LEASE_LEFT_TO_PING - LEASE_LEFT_TO_STANDBY);
-    while session.life.loss().is_none() {
-        let late = session.life.safe_until() - percent * LEASE_LEFT_TO_PING;
-        if Instant::now() < late {
-            sleep_until(late).await;
-            continue;
+async fn renewal_late(session: &LeasedSession) {
+    loop {
+        let late = session.life.safe_until() - session.life.lease / 100 * LEASE_LEFT_TO_CHECK;
+        if Instant::now() >= late {
+            return;
         }
-        let renew = Box::pin(async {
-            sleep(patience).await;
+        sleep_until(late).await;
+    }
+}
+
+/// The interval of heartbeats, and how late one may be.
+fn patience(session: &LeasedSession) -> Duration {
+    session.life.lease / 100 * (LEASE_LEFT_TO_CHECK - LEASE_LEFT_TO_STANDBY)
+}
+
+async fn stand_by(session: Arc<LeasedSession>, signals: Arc<Signals>) {
+    let (session, patience) = (&*session, patience(&session));
+    while session.life.loss().is_none() {
+        renewal_late(session).await;
+        let renewed = session.life.renewed_at();
+        let is_silent = timeout(patience, signals.heartbeat.notified())
+            .await
+            .is_err();
+        // A renewal just in time leaves the task no reason for a heartbeat.
+        if is_silent && session.life.renewed_at() == renewed {
             tracing::debug!(session = %session.opened.id, "renewing on the standby thread");
+            signals.takeover.notify_one();
             let servers = &session.shared.servers.reconnected();
-            Renewal { session, servers }.run().await
-        });
-        ping.notify_one();
-        tokio::select! {
-            biased;
-            () = response.notified() => {}
-            _ = renew => return,
+            tokio::select! {
+                biased;
+                () = signals.heartbeat.notified() => {}
+                _ = Box::pin(Renewal { session, servers }.run()) => return,
+            }
         }
         sleep(patience).await;
     }
