@@ -10,6 +10,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
@@ -30,7 +31,8 @@ use tracing::Span;
 use super::{Checked, Failure, unhurried};
 use crate::config::MAX_REQUEST_BYTES;
 use crate::service::{
-    Answer, BATCHES_SINCE, Class, Envelope, Fits, MAX_BATCH_REQUESTS, Refusal, Request, sole_answer,
+    Answer, Answers, BATCHES_SINCE, Class, Envelope, Fits, MAX_BATCH_REQUESTS, Refusal, Request,
+    sole_answer,
 };
 use crate::transport::Stream;
 
@@ -173,8 +175,8 @@ async fn send_batches<E: Envelope>(
     mut queue: mpsc::Receiver<Queued>,
 ) {
     let (mut ready, mut in_flight) = (Vec::new(), FuturesUnordered::new());
+    let (mut answered, mut has_yielded) = (VecDeque::new(), false);
     poll_fn(|cx| {
-        let has_yielded = !ready.is_empty();
         while let Poll::Ready(count) = queue.poll_recv_many(cx, &mut ready, usize::MAX) {
             if count == 0 {
                 return Poll::Ready(());
@@ -192,11 +194,18 @@ async fn send_batches<E: Envelope>(
                 let (requests, callers) = batch.unzip();
                 in_flight.push(send(&stub, requests, callers).boxed());
             }
-        } else if !ready.is_empty() {
-            // Tokio may run this task right after the first caller, before others that are ready.
+        }
+        while let Poll::Ready(Some(replies)) = in_flight.poll_next_unpin(cx) {
+            answered.push_back(replies);
+        }
+        // Only some, so that their callers' next requests leave before the other callers run.
+        // Otherwise all calls move as one, and each side waits while the other one works.
+        answered.drain(..answered.len().div_ceil(4));
+        // Tokio may run this task right after the first caller, before others that are ready.
+        has_yielded = !ready.is_empty() || !answered.is_empty();
+        if has_yielded {
             cx.waker().wake_by_ref();
         }
-        while in_flight.poll_next_unpin(cx) == Poll::Ready(Some(())) {}
         Poll::Pending
     })
     .await;
@@ -219,7 +228,7 @@ async fn send<E: Envelope>(
     stub: &Checked<E, E::Response>,
     requests: Vec<Request>,
     mut callers: Vec<(Fits, oneshot::Sender<Reply>)>,
-) {
+) -> Option<Replies> {
     let abandoned = async {
         for (_, to) in &mut callers {
             to.closed().await;
@@ -228,19 +237,31 @@ async fn send<E: Envelope>(
     let response = tokio::select! {
         biased;
         response = stub.call(unhurried(), E::batch(requests)) => response,
-        () = abandoned => return,
+        () = abandoned => return None,
     };
-    let failure = match response.map(E::answers) {
-        Ok(answers) if answers.len() == callers.len() => {
-            for ((fits, to), answer) in callers.into_iter().zip(answers) {
-                let _ = to.send(checked(fits, answer));
+    let answers = match response.map(E::answers) {
+        Ok(answers) if answers.len() != callers.len() => Err(Failure::Disconnected),
+        answers => answers.map_err(Failure::from),
+    };
+    Some(Replies { callers, answers })
+}
+
+/// What came of a batch. Its callers get it when this is dropped, so also if the connection ends.
+struct Replies {
+    callers: Vec<(Fits, oneshot::Sender<Reply>)>,
+    answers: Result<Answers, Failure>,
+}
+
+impl Drop for Replies {
+    fn drop(&mut self) {
+        let callers = self.callers.drain(..);
+        match &mut self.answers {
+            Ok(answers) => {
+                for ((fits, to), answer) in callers.zip(answers.drain(..)) {
+                    let _ = to.send(checked(fits, answer));
+                }
             }
-            return;
+            Err(failure) => callers.for_each(|(_, to)| drop(to.send(Err(failure.clone())))),
         }
-        Ok(_) => Failure::Disconnected,
-        Err(error) => error.into(),
-    };
-    for (_, to) in callers {
-        let _ = to.send(Err(failure.clone()));
     }
 }

@@ -66,6 +66,9 @@ const LARGE_BUFFER: usize = 8 * 1024;
 /// next.
 const MESSAGES_IN_WRITE: usize = 24;
 
+/// From how many bytes on a flush is not deferred: a batch of some twenty requests.
+const WORTH_A_WRITE: usize = 1024;
+
 /// The state of a deferred flush.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Flush {
@@ -237,12 +240,12 @@ impl<In, Out: Serialize> Sink<Out> for Transport<In, Out> {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.flush {
             Flush::Clean => Poll::Ready(Ok(())),
-            Flush::Written => {
+            Flush::Written if self.frames.write_buffer().len() < WORTH_A_WRITE => {
                 self.flush = Flush::Deferred;
                 cx.waker().wake_by_ref();
                 Poll::Pending
             }
-            Flush::AtOnce | Flush::Deferred => self.poll_write_all(cx),
+            Flush::Written | Flush::AtOnce | Flush::Deferred => self.poll_write_all(cx),
         }
     }
 

@@ -41,7 +41,7 @@ pub(super) async fn serve(
         () = greeting.cancelled() => {
             return tracing::debug!(%who, "closed a connection without a preface to accept another");
         }
-        greeted = timeout(preface_timeout, greet(&mut stream)) => match greeted {
+        greeted = Box::pin(timeout(preface_timeout, greet(&mut stream))) => match greeted {
             Ok(Ok(greeted)) => greeted,
             Ok(Err(error)) => return log_refusal(&shared, &who, &error),
             Err(_) => {
@@ -146,7 +146,7 @@ fn log_old_version(shared: &Shared, who: &str, version: u16) {
 async fn turn_away(shared: &Shared, stream: &mut Stream, who: &str, why: Rejection) {
     let caller = shared.trust.caller(stream);
     log_rejection(shared, caller.as_ref(), who, why);
-    let _ = reject(stream, why).await;
+    let _ = Box::pin(reject(stream, why)).await;
 }
 
 /// Counts and logs that a connection was refused.

@@ -129,7 +129,8 @@ impl RequestHandler for ClientHandler {
 
     async fn status(&self) -> Box<ServerStatus> {
         let access = self.caller.as_deref().map(Caller::status);
-        Box::new(self.shared.status(access).await)
+        // Boxed, because the handler of each held poll is as large as the largest one.
+        self.shared.status(access).map(Box::new).boxed().await
     }
 }
 

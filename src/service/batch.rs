@@ -8,8 +8,9 @@ use super::{Answer, Kind, LockServiceRequest, LockServiceResponse, Refusal, Requ
 /// The first version of the protocol that has batches.
 pub(crate) const BATCHES_SINCE: u16 = 13;
 
-/// The maximum number of requests in a batch. 64: with short names they fill a client's frame.
-pub const MAX_BATCH_REQUESTS: usize = 64;
+/// The maximum number of requests in a batch. 32: enough to make a message cheap, and few enough
+/// that a busy client works on one batch while the servers work on another.
+pub const MAX_BATCH_REQUESTS: usize = 32;
 
 /// The result of each request of a batch, in their order.
 pub type Answers = Vec<Result<Answer, Refusal>>;

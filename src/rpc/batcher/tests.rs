@@ -8,9 +8,7 @@ use tokio::time::Instant;
 use super::*;
 use crate::config::MAX_FRAME_BYTES;
 use crate::rpc::{ServerTransport, server_transport};
-use crate::service::{
-    Answers, Detailed, Kind as _, LockServiceRequest, LockServiceResponse, exchanges,
-};
+use crate::service::{Detailed, Kind as _, LockServiceRequest, LockServiceResponse, exchanges};
 use crate::types::LockName;
 
 struct Link {
