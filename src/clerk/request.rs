@@ -263,7 +263,7 @@ impl LockRequest {
         loop {
             match request.acquire(&name).await {
                 Err(AcquireError::SessionLost | AcquireError::Ended) => {}
-                Err(AcquireError::Unavailable(reason)) if !reason.is_permanent() => {
+                Err(AcquireError::Unavailable(reason)) if reason.is_outage() => {
                     let retry_at = Instant::now() + jittered(REDIAL_DELAY_MAX);
                     if request.limit.is_some_and(|it| it.deadline <= retry_at) {
                         return Err(reason.into());

@@ -157,6 +157,10 @@ pub(super) fn log_rejection(shared: &Shared, caller: Option<&Caller>, who: &str,
         Rejection::Plaintext => "tls",
         _ => "other",
     });
+    // Its text is for the dialer, and the pair reports the cause.
+    if matches!(why, Rejection::Version { .. }) {
+        return;
+    }
     let identity = caller.and_then(Caller::name);
     let warnings = match caller {
         // What others are refused does not hide it.

@@ -291,10 +291,14 @@ impl<'a> Attempts<'a> {
         // An old server speaks only for itself.
         let may_answer = |track: &Track| {
             use AttemptError::{Dial, NoConnection, NotAMember, Outdated};
-            !matches!(
-                track.report.last,
-                Some(Outdated(_) | Dial(_) | NoConnection | NotAMember)
-            )
+            match track.report.last {
+                Some(Outdated(_) | NotAMember) => false,
+                // A watch of a prefix can make do with the old one.
+                Some(Dial(_) | NoConnection) => {
+                    !matches!(self.request, Request::Watch(it) if it.scope.has_waiters())
+                }
+                _ => true,
+            }
         };
         let permanent = permanent.filter(|_| !is_old || !self.tracks.iter().any(may_answer));
         permanent.map_or(Ok(()), |reason| {

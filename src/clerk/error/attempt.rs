@@ -130,6 +130,20 @@ impl ServerAttempts {
 }
 
 impl AttemptReport {
+    /// Whether every server was reached, and none agreed on TLS and the protocol.
+    pub(in crate::clerk) fn is_rejected_by_all(&self) -> bool {
+        use DialError::{NotALockServer, Rejected, Tls};
+        self.0.iter().all(|server| match &server.last {
+            Some(AttemptError::Dial(error)) => matches!(
+                **error,
+                Tls(_)
+                    | NotALockServer
+                    | Rejected(Rejection::Version { .. } | Rejection::Plaintext)
+            ),
+            _ => false,
+        })
+    }
+
     pub(in crate::clerk) fn new(servers: impl Iterator<Item = ServerAttempts>) -> Self {
         Self(servers.collect())
     }

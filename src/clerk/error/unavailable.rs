@@ -54,6 +54,14 @@ impl Unavailable {
         )
     }
 
+    /// Whether the servers are down or busy, rather than unwilling.
+    pub(in crate::clerk) fn is_outage(&self) -> bool {
+        match self {
+            Self::Unanswered { attempts, .. } => !attempts.is_rejected_by_all(),
+            _ => !self.is_permanent(),
+        }
+    }
+
     /// Adds what this means for the operation.
     pub(super) fn with(&self, meaning: &'static str) -> impl Display {
         fmt::from_fn(move |f| self.fmt_with(meaning, f))

@@ -52,3 +52,16 @@ async fn an_old_server_ends_a_campaign_only_if_no_other_can_answer() {
         assert_eq!(elected.is_err(), is_other_old, "{elected:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_campaign_ends_if_no_server_speaks_its_protocol() {
+    let pair = Pair::up().await;
+    pair.a.speaks(1);
+    pair.b.speaks(1);
+    let clerk = pair.builder().connect_lazily().expect("valid options");
+    let ended = tokio::time::timeout(Duration::from_mins(1), clerk.campaign("x")).await;
+    assert!(
+        matches!(ended, Ok(Err(AcquireError::Unavailable(_)))),
+        "{ended:?}"
+    );
+}
