@@ -93,6 +93,8 @@ pub(super) struct Pace {
     pub(super) attempt_timeout: Duration,
     /// The pause after a failed attempt, on top of the backoff. Zero if a caller waits.
     pub(super) retry_pause: Duration,
+    /// How much longer than usual a slow dial is awaited before another begins.
+    pub(super) dial_patience: Duration,
 }
 
 /// Returns at most a year. The clock overflows if [`Duration::MAX`] is added to it.
@@ -297,6 +299,7 @@ impl ServerList {
             hedge_delay: self.hedge_delay,
             attempt_timeout: ATTEMPT_TIMEOUT,
             retry_pause: Duration::ZERO,
+            dial_patience: Duration::ZERO,
         }
     }
 }

@@ -192,7 +192,16 @@ impl<'a> Attempts<'a> {
         track.report.attempts += 1;
         track.enter(State::Connecting, now + self.pace.hedge_delay);
         let (servers, server) = (self.servers, track.server.clone());
-        let connected = async move { (index, Event::Connected(servers.connect(&server).await)) };
+        let patience = self.pace.dial_patience;
+        let connected = async move {
+            let mut live = servers.connect(&server).await;
+            if matches!(live, Err(AttemptError::NoConnection))
+                && server.opens_within(patience).await
+            {
+                live = servers.connect(&server).await;
+            }
+            (index, Event::Connected(live))
+        };
         self.running.push(connected.boxed());
     }
 
@@ -278,7 +287,8 @@ impl<'a> Attempts<'a> {
         match error {
             AttemptError::NoConnection => retry_at = now,
             // A dial costs as much as several requests.
-            AttemptError::Dial(_) => retry_at += 6 * pause,
+            AttemptError::Dial(_) if self.running.is_empty() => retry_at += 6 * pause,
+            AttemptError::Dial(_) => retry_at += self.pace.dial_patience.max(6 * pause),
             _ if error.overload().is_some() => self.paused_until = retry_at + pause,
             _ => self.paused_until = now + pause,
         }

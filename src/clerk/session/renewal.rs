@@ -30,8 +30,8 @@ use crate::clerk::connection::Connection;
 use crate::clerk::error::{AttemptError, LossReason};
 use crate::clerk::server_list::{Route, ServerList};
 use crate::config::{
-    ATTEMPT_TIMEOUT, DISTANT_ROUND_TRIP, HOLDER_RETRY_PAUSE, MIN_RENEWAL_PAUSE, RENEWALS_IN_LEASE,
-    WAITER_PROBE_INTERVAL, WAITER_RETRY_PAUSE,
+    ATTEMPT_TIMEOUT, CALL_TIMEOUT, DISTANT_ROUND_TRIP, HOLDER_RETRY_PAUSE, MIN_RENEWAL_PAUSE,
+    RENEWALS_IN_LEASE, WAITER_PROBE_INTERVAL, WAITER_RETRY_PAUSE,
 };
 use crate::service::{Answer, Refusal, Request};
 
@@ -240,7 +240,8 @@ impl Renewal<'_> {
     }
 
     fn pace(self) -> Pace {
-        let retry_pause = if self.session.acquisitions.is_waiting() {
+        let is_waiting = self.session.acquisitions.is_waiting();
+        let retry_pause = if is_waiting {
             WAITER_RETRY_PAUSE
         } else {
             HOLDER_RETRY_PAUSE
@@ -250,6 +251,13 @@ impl Renewal<'_> {
             hedge_delay: self.hedge_delay(),
             attempt_timeout: ATTEMPT_TIMEOUT.min(self.hold()),
             retry_pause: retry_pause.min(self.hold() / 5),
+            // A fleet queues for handshakes. But a sole address may be a load balancer, where
+            // another dial reaches another server.
+            dial_patience: if is_waiting || self.servers.given.len() == 1 {
+                Duration::ZERO
+            } else {
+                self.hold().min(CALL_TIMEOUT)
+            },
         }
     }
 }

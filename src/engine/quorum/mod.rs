@@ -34,6 +34,7 @@ mod protocol;
 mod raft;
 mod raft_state;
 mod relay;
+mod renewals;
 mod serve;
 mod status;
 mod storage;
@@ -97,6 +98,7 @@ struct Shared {
     address: Addr,
     network: Arc<dyn Network>,
     requests: Requests,
+    renewals: renewals::Renewals,
     metrics: Arc<Metrics>,
     timeouts: Timeouts,
     load: Arc<LoadCounter>,
@@ -187,6 +189,7 @@ impl QuorumHandle {
             consensus: consensus.clone(),
             last_seen: watch::Sender::new(None),
             is_removed: AtomicBool::new(false),
+            renewals: renewals::Renewals::new(),
             changing: Semaphore::new(1),
         }));
         let mut tasks = JoinSet::new();
