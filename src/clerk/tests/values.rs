@@ -59,7 +59,7 @@ async fn a_campaign_ends_if_no_server_speaks_its_protocol() {
     pair.a.speaks(1);
     pair.b.speaks(1);
     let clerk = pair.builder().connect_lazily().expect("valid options");
-    let ended = tokio::time::timeout(Duration::from_mins(1), clerk.campaign("x")).await;
+    let ended = timeout(Duration::from_mins(1), clerk.campaign("x")).await;
     assert!(
         matches!(ended, Ok(Err(AcquireError::Unavailable(_)))),
         "{ended:?}"
