@@ -1,13 +1,8 @@
 //! A stream as a transport for tarpc.
 //!
-//! tarpc flushes whenever it has nothing more to write at the moment. With many calls in flight,
-//! that is after nearly every message, and each flush is a system call, the most expensive part of
-//! a message. So a flush is deferred once: the connection's task is woken immediately, and one
-//! write sends everything that is ready by then. A task with nothing else to do is polled
-//! immediately, so a single call loses little. A server does not defer.
-//!
-//! But one write does not send hundreds of messages. Otherwise the calls of a busy connection move
-//! as one batch, and each side waits while the other one works.
+//! Messages that are ready together share a write, the most expensive part of each. But one write
+//! does not send hundreds of them. Otherwise the calls of a busy connection move as one batch, and
+//! each side waits while the other one works.
 //!
 //! A server does not read from a client that does not read its answers. Otherwise such a client
 //! could fill the server's memory with answers. (A client always reads, or two ends with full
@@ -38,7 +33,6 @@ pub use super::codec::Incoming;
 pub struct Transport<In, Out> {
     frames: Framed<Stream, Codec<In, Out>>,
     is_roomy: bool,
-    flush: Flush,
     /// The number of messages that were written since the last flush.
     unflushed: usize,
     backpressure: Backpressure,
@@ -65,22 +59,6 @@ const LARGE_BUFFER: usize = 8 * 1024;
 /// How many messages share a write at most. The other side processes them while this one writes the
 /// next.
 const MESSAGES_IN_WRITE: usize = 24;
-
-/// From how many bytes on a flush is not deferred: a batch of some twenty requests.
-const WORTH_A_WRITE: usize = 1024;
-
-/// The state of a deferred flush.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Flush {
-    /// Nothing has been written since the last flush.
-    Clean,
-    /// A message has been written, and no flush requested.
-    Written,
-    /// A message has been written, and the next flush is not deferred.
-    AtOnce,
-    /// A flush was requested and deferred.
-    Deferred,
-}
 
 /// The transport of a server: reads requests, writes responses.
 pub type ServerTransport<Req, Resp> = Transport<ClientMessage<Req>, Response<Resp>>;
@@ -122,7 +100,6 @@ impl<In: Incoming, Out> Transport<In, Out> {
         Self {
             frames,
             is_roomy: false,
-            flush: Flush::Clean,
             unflushed: 0,
             backpressure,
         }
@@ -157,25 +134,6 @@ impl<In, Out> Transport<In, Out> {
         self
     }
 
-    /// Does not defer the next flush, because no other message will follow soon.
-    pub fn flush_at_once(&mut self) {
-        if self.flush == Flush::Written {
-            self.flush = Flush::AtOnce;
-        }
-    }
-
-    /// Writes all messages.
-    fn poll_write_all(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>>
-    where
-        Out: Serialize,
-    {
-        let flushed = self.frames.poll_flush_unpin(cx);
-        ready!(self.note(flushed, cx))?;
-        self.flush = Flush::Clean;
-        self.unflushed = 0;
-        Poll::Ready(Ok(()))
-    }
-
     /// Notes whether the other side reads. When it starts again, this side reads its messages
     /// again.
     fn note<T>(&mut self, written: Poll<T>, cx: &Context<'_>) -> Poll<T> {
@@ -195,7 +153,7 @@ impl<In, Out> Transport<In, Out> {
 impl<In, Out> fmt::Debug for Transport<In, Out> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Transport")
-            .field("flush", &self.flush)
+            .field("unflushed", &self.unflushed)
             .finish_non_exhaustive()
     }
 }
@@ -207,8 +165,7 @@ impl<In: Incoming, Out> Messages for Transport<In, Out> {
         if self.backpressure == Backpressure::On {
             return Poll::Pending;
         }
-        // One read can bring hundreds of messages, and tarpc refuses those above its limit in a
-        // loop.
+        // One read can bring hundreds of messages.
         let turn = ready!(poll_proceed(cx));
         let next = ready!(self.frames.poll_next_unpin(cx));
         self.make_room();
@@ -222,7 +179,7 @@ impl<In, Out: Serialize> Sink<Out> for Transport<In, Out> {
 
     fn poll_ready(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.unflushed >= MESSAGES_IN_WRITE {
-            return self.poll_write_all(cx);
+            return self.poll_flush(cx);
         }
         let ready = self.frames.poll_ready_unpin(cx);
         self.note(ready, cx)
@@ -231,22 +188,16 @@ impl<In, Out: Serialize> Sink<Out> for Transport<In, Out> {
     fn start_send(mut self: Pin<&mut Self>, message: Out) -> io::Result<()> {
         self.frames.start_send_unpin(message)?;
         self.unflushed += 1;
-        if self.flush == Flush::Clean {
-            self.flush = Flush::Written;
-        }
         Ok(())
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.flush {
-            Flush::Clean => Poll::Ready(Ok(())),
-            Flush::Written if self.frames.write_buffer().len() < WORTH_A_WRITE => {
-                self.flush = Flush::Deferred;
-                cx.waker().wake_by_ref();
-                Poll::Pending
-            }
-            Flush::Written | Flush::AtOnce | Flush::Deferred => self.poll_write_all(cx),
+        if self.unflushed > 0 {
+            let flushed = self.frames.poll_flush_unpin(cx);
+            ready!(self.note(flushed, cx))?;
+            self.unflushed = 0;
         }
+        Poll::Ready(Ok(()))
     }
 
     fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -3,28 +3,30 @@
 //! Each connection has one task. It does not spawn handlers, but polls them itself, in the order of
 //! their requests. So requests reach the engine in order, and answers that are ready together share
 //! a write.
+//!
+//! This takes the place of tarpc's `BaseChannel`, whose timer wheel alone needs 6 KiB for each
+//! connection.
 
 mod admission;
+mod handler;
 mod idle;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::io;
-use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::task::{Context, Poll};
 
-use futures::future::{Abortable, poll_fn};
+use foldhash::fast::RandomState;
+use futures::future::{AbortHandle, AbortRegistration, poll_fn};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
 use serde::Serialize;
-use tarpc::server::{BaseChannel, Serve, TrackedRequest};
-use tarpc::{ChannelError, ClientMessage, RequestName, Response, ServerError};
+use tarpc::server::Serve;
+use tarpc::{ClientMessage, Request, Response, ServerError};
 use tokio_util::sync::CancellationToken;
-use tracing::Instrument as _;
 
-use self::admission::Gated;
 pub(crate) use self::admission::{AdmissionControl, PendingRequests};
 pub(crate) use self::idle::Idle;
 use super::ServerTransport;
@@ -76,7 +78,10 @@ where
 {
     // Not an async function, which would hold the transport twice, for each of many connections.
     let mut connection = Connection {
-        channel: BaseChannel::with_defaults(Gated { transport, pending }),
+        transport,
+        pending,
+        has_ended: false,
+        in_flight: HashMap::default(),
         cost,
         most,
         idle,
@@ -88,24 +93,38 @@ where
         let mut stopping = pin!(stopping.cancelled());
         let mut is_stopping = false;
         // Boxed, because an empty `FuturesUnordered` already takes the memory of one future.
-        let start = move |request, cost| Box::pin(execute(serve.clone(), request, cost));
+        let start = move |request: Request<_>, cost, cancelled| {
+            let id = request.id;
+            let handler = handler::execute(serve.clone(), request, cancelled);
+            Box::pin(handler.map(move |message| Answered { id, cost, message }))
+        };
         let served = poll_fn(|cx| {
             is_stopping = is_stopping || stopping.poll_unpin(cx).is_ready();
             connection.poll(cx, &start, is_stopping)
         });
         match served.await {
-            Ok(()) if is_stopping => drop(connection.channel.close().await),
+            Ok(()) if is_stopping => drop(connection.transport.close().await),
             Ok(()) => {}
             Err(error) => tracing::debug!("a connection ended: {error}"),
         }
     }
 }
 
-/// The response to a message, unless it was cancelled.
-type Answered<Resp> = (Cost, Option<Response<Resp>>);
+/// A message whose handler has ended.
+struct Answered<Resp> {
+    id: u64,
+    cost: Cost,
+    /// None if its client has given it up.
+    message: Option<Result<Resp, ServerError>>,
+}
 
 struct Connection<Req, Resp, Handler> {
-    channel: BaseChannel<Req, Resp, Gated<ClientMessage<Req>, Response<Resp>>>,
+    transport: ServerTransport<Req, Resp>,
+    pending: PendingRequests,
+    /// Whether the client has closed its side. It may still read.
+    has_ended: bool,
+    /// Cancels each message, by its id.
+    in_flight: HashMap<u64, AbortHandle, RandomState>,
     cost: fn(&Req) -> Cost,
     most: usize,
     idle: Idle,
@@ -121,27 +140,33 @@ where
     ClientMessage<Req>: Incoming,
     Handler: Future<Output = Answered<Resp>>,
 {
-    fn pending(&self) -> &PendingRequests {
-        &self.channel.get_ref().pending
-    }
-
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        start: &impl Fn(TrackedRequest<Req>, Cost) -> Handler,
+        start: &impl Fn(Request<Req>, Cost, AbortRegistration) -> Handler,
         is_stopping: bool,
-    ) -> Poll<Result<(), ChannelError<io::Error>>> {
+    ) -> Poll<io::Result<()>> {
         loop {
             self.write(cx)?;
-            match self.channel.poll_next_unpin(cx)? {
-                Poll::Ready(Some(_late)) if is_stopping => {}
-                Poll::Ready(Some(request)) => self.accept(request, start),
-                Poll::Ready(None) => return self.channel.poll_flush_unpin(cx),
-                Poll::Pending => break,
+            if self.has_ended || !self.pending.has_room() {
+                break;
+            }
+            let Poll::Ready(message) = self.transport.poll_next_unpin(cx)? else {
+                break;
+            };
+            match message {
+                Some(ClientMessage::Request(request)) if !is_stopping => {
+                    self.accept(request, start)
+                }
+                Some(ClientMessage::Cancel { request_id, .. }) => {
+                    self.in_flight.get(&request_id).inspect(|it| it.abort());
+                }
+                Some(_) => {}
+                None => self.has_ended = true,
             }
         }
-        let _ = self.channel.poll_flush_unpin(cx)?;
-        if is_stopping && self.pending().count() == 0 {
+        let is_flushed = self.transport.poll_flush_unpin(cx)?.is_ready();
+        if self.pending.count() == 0 && (is_stopping || self.has_ended && is_flushed) {
             return Poll::Ready(Ok(()));
         }
         if self.handlers.is_empty() && pin!(self.idle.is_over()).poll(cx).is_ready() {
@@ -153,24 +178,25 @@ where
 
     fn accept(
         &mut self,
-        request: TrackedRequest<Req>,
-        start: &impl Fn(TrackedRequest<Req>, Cost) -> Handler,
+        request: Request<Req>,
+        start: &impl Fn(Request<Req>, Cost, AbortRegistration) -> Handler,
     ) {
-        let cost = (self.cost)(&request.request.message);
-        let is_shed = cost == Cost::Watch && !self.pending().has_room_for_watch();
-        if is_shed || self.pending().count() >= self.most {
-            let refusal = Response {
-                request_id: request.request.id,
-                message: Err(ServerError::new(
-                    io::ErrorKind::WouldBlock,
-                    THROTTLED.into(),
-                )),
-            };
-            self.pending().add(Cost::Requests(1));
-            return self.answered.push_back((Cost::Requests(1), Some(refusal)));
+        let (id, cost) = (request.id, (self.cost)(&request.message));
+        // One response answers both.
+        if self.in_flight.contains_key(&id) {
+            return;
         }
-        self.pending().add(cost);
-        let handler = start(request, cost);
+        let is_shed = cost == Cost::Watch && !self.pending.has_room_for_watch();
+        if is_shed || self.pending.count() >= self.most {
+            let refusal = ServerError::new(io::ErrorKind::WouldBlock, THROTTLED.into());
+            let (cost, message) = (Cost::Requests(1), Some(Err(refusal)));
+            self.pending.add(cost);
+            return self.answered.push_back(Answered { id, cost, message });
+        }
+        self.pending.add(cost);
+        let (cancel, cancelled) = AbortHandle::new_pair();
+        self.in_flight.insert(id, cancel);
+        let handler = start(request, cost, cancelled);
         match (cost, &mut self.large) {
             (Cost::Large, Some(waiting)) => return waiting.push_back(handler),
             (Cost::Large, None) => self.large = Some(VecDeque::new()),
@@ -180,21 +206,26 @@ where
     }
 
     /// Polls the handlers, and passes their responses to the transport while it has room.
-    fn write(&mut self, cx: &mut Context<'_>) -> Result<(), ChannelError<io::Error>> {
+    fn write(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         loop {
             // Also without room: a client that does not read must not keep permits of the engine.
             while let Poll::Ready(Some(answered)) = self.handlers.poll_next_unpin(cx) {
                 self.idle.note();
+                self.in_flight.remove(&answered.id);
                 self.answered.push_back(answered);
             }
             let has_room =
-                !self.answered.is_empty() && self.channel.poll_ready_unpin(cx)?.is_ready();
-            let Some((cost, response)) = self.answered.pop_front_if(|_| has_room) else {
+                !self.answered.is_empty() && self.transport.poll_ready_unpin(cx)?.is_ready();
+            let Some(Answered { id, cost, message }) = self.answered.pop_front_if(|_| has_room)
+            else {
                 return Ok(());
             };
-            self.pending().remove(cost);
-            if let Some(response) = response {
-                self.channel.start_send_unpin(response)?;
+            self.pending.remove(cost);
+            if let Some(message) = message {
+                self.transport.start_send_unpin(Response {
+                    request_id: id,
+                    message,
+                })?;
             }
             if cost == Cost::Large {
                 match self.large.as_mut().and_then(VecDeque::pop_front) {
@@ -204,36 +235,4 @@ where
             }
         }
     }
-}
-
-/// Runs the handler of a message until tarpc aborts it: when its client cancels it, or its deadline
-/// passes. A panic is answered at once; with tarpc alone, the caller would wait for the deadline.
-fn execute<S: Serve>(
-    serve: S,
-    tracked: TrackedRequest<S::Req>,
-    cost: Cost,
-) -> impl Future<Output = Answered<S::Resp>> {
-    let (request, span) = (tracked.request, tracked.span);
-    span.record("otel.name", request.message.name());
-    let request_id = request.id;
-    let handler = AssertUnwindSafe(serve.serve(request.context, request.message)).catch_unwind();
-    let handler = Abortable::new(handler, tracked.abort_registration).instrument(span);
-    handler.map(move |served| {
-        let message = served
-            .ok()
-            .map(|served| served.unwrap_or_else(|_| Err(panicked())));
-        (
-            cost,
-            message.map(|message| Response {
-                request_id,
-                message,
-            }),
-        )
-    })
-}
-
-fn panicked() -> ServerError {
-    tracing::error!("a handler panicked; its caller gets an error");
-    let detail = "the handler of this request panicked".to_owned();
-    ServerError::new(io::ErrorKind::Other, detail)
 }

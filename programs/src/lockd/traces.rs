@@ -1,7 +1,7 @@
 //! Sends traces to an OpenTelemetry collector.
 //!
-//! tarpc takes the trace of each request over from its client, and makes a span for it. Only traces
-//! that clients have begun are sent: what the servers say to each other would be far more.
+//! Each request has a span in the trace of its client. Only traces that clients have begun are
+//! sent: what the servers say to each other would be far more.
 
 use std::env;
 use std::sync::OnceLock;

@@ -1,9 +1,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use futures::future::{join_all, poll_fn};
+use futures::future::poll_fn;
 use futures::{FutureExt, StreamExt};
-use tarpc::server::{BaseChannel, Channel, serve};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
 
 use super::*;
@@ -62,28 +61,6 @@ fn response(id: u64) -> Response<u64> {
 type Near = Transport<Response<u64>, Response<u64>>;
 
 #[tokio::test]
-async fn a_flush_is_deferred_once() {
-    let (near, _far) = duplex(1024);
-    let (stream, writes) = counted(near);
-    let mut near = Near::new(stream, 1024, Backpressure::Off);
-    let mut polls = 0;
-    near.start_send_unpin(response(1)).expect("it fits");
-    poll_fn(|cx| {
-        polls += 1;
-        near.start_send_unpin(response(2)).expect("it fits");
-        near.poll_flush_unpin(cx)
-    })
-    .await
-    .expect("flushed");
-    assert_eq!(polls, 2);
-    assert_eq!(
-        writes.load(Ordering::Relaxed),
-        1,
-        "three messages share a write"
-    );
-}
-
-#[tokio::test]
 async fn a_long_batch_takes_several_writes() {
     let (near, _far) = duplex(64 * 1024);
     let (stream, writes) = counted(near);
@@ -95,62 +72,14 @@ async fn a_long_batch_takes_several_writes() {
 }
 
 #[tokio::test]
-async fn a_flush_is_not_deferred_when_nothing_follows() {
+async fn a_flush_sends_its_messages_at_once_in_one_write() {
     let (near, _far) = duplex(1024);
     let (stream, writes) = counted(near);
     let mut near = Near::new(stream, 1024, Backpressure::Off);
     near.start_send_unpin(response(1)).expect("it fits");
-    near.flush_at_once();
+    near.start_send_unpin(response(2)).expect("it fits");
     assert!(near.flush().now_or_never().is_some());
     assert_eq!(writes.load(Ordering::Relaxed), 1);
-}
-
-#[tokio::test]
-async fn a_flush_without_a_message_wakes_no_task() {
-    let (near, _far) = duplex(1024);
-    let mut near = Near::new(Stream::new(near), 1024, Backpressure::Off);
-    assert!(near.flush().now_or_never().is_some());
-    near.send(response(1)).await.expect("sent");
-    assert!(near.flush().now_or_never().is_some());
-}
-
-/// Lets every other ready task run.
-async fn next_round() {
-    let mut again = false;
-    poll_fn(|cx| {
-        if again {
-            return Poll::Ready(());
-        }
-        again = true;
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
-}
-
-/// One answer becomes ready in each round of the scheduler.
-#[tokio::test]
-async fn answers_that_become_ready_one_by_one_share_writes() {
-    let (near, far) = duplex(64 * 1024);
-    let (far, writes) = counted(far);
-    let channel = BaseChannel::with_defaults(server_transport(far, 1024));
-    let handler = serve(|_, n: u64| async move {
-        for _ in 0..n {
-            next_round().await;
-        }
-        Ok(n)
-    });
-    tokio::spawn(channel.execute(handler).for_each(async |call| {
-        tokio::spawn(call);
-    }));
-    let transport = client_transport::<u64, u64>(Stream::new(near), 1024);
-    let client = tarpc::client::new(tarpc::client::Config::default(), transport).spawn();
-    let calls = (0..64).map(|n| client.call(tarpc::context::current(), n));
-    for answer in join_all(calls).await {
-        answer.expect("answered");
-    }
-    let writes = writes.load(Ordering::Relaxed);
-    assert!(writes <= 36, "{writes} writes");
 }
 
 /// Returns two transports. The second one has filled the buffers between them.
@@ -159,16 +88,7 @@ async fn stuffed(backpressure: Backpressure) -> (Near, Near) {
     let mut near = Near::new(Stream::new(near), 1024, Backpressure::Ignored);
     let mut far = Near::new(Stream::new(far), 1024, backpressure);
     near.send(response(7)).await.expect("it fits");
-    // A flush is deferred once. If it is pending after that, the other side does not read.
-    poll_fn(|cx| {
-        while far.flush == Flush::Clean {
-            far.start_send_unpin(response(1)).expect("it fits");
-            let _put_off = far.poll_flush_unpin(cx);
-            let _flushed = far.poll_flush_unpin(cx);
-        }
-        Poll::Ready(())
-    })
-    .await;
+    while far.send(response(1)).now_or_never().is_some() {}
     (near, far)
 }
 

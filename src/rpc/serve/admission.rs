@@ -5,18 +5,10 @@
 //! connections that have more than a few unanswered requests. A client that floods the server then
 //! waits, and others do not.
 
-use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Poll};
-
-use futures::{Sink, SinkExt as _, Stream, StreamExt as _};
-use serde::Serialize;
 
 use super::Cost;
-use crate::rpc::Transport;
-use crate::rpc::framing::Incoming;
 
 /// How many unanswered requests a connection may always have.
 const FEW: usize = 4;
@@ -28,17 +20,13 @@ pub(crate) struct AdmissionControl {
     most: usize,
 }
 
-/// The unanswered requests of a connection. Clones share the counter.
-#[derive(Debug, Clone)]
-pub(crate) struct PendingRequests(Arc<PendingCount>);
-
-/// Its requests count as answered when it is dropped.
+/// The unanswered requests of a connection. They count as answered when this is dropped.
 #[derive(Debug)]
-struct PendingCount {
+pub(crate) struct PendingRequests {
     admission: AdmissionControl,
-    unanswered: AtomicUsize,
+    unanswered: usize,
     /// How many of them are watches.
-    watches: AtomicUsize,
+    watches: usize,
 }
 
 impl AdmissionControl {
@@ -51,100 +39,52 @@ impl AdmissionControl {
     }
 
     pub(crate) fn connection(&self) -> PendingRequests {
-        PendingRequests(Arc::new(PendingCount {
+        PendingRequests {
             admission: self.clone(),
-            unanswered: AtomicUsize::default(),
-            watches: AtomicUsize::default(),
-        }))
+            unanswered: 0,
+            watches: 0,
+        }
     }
 }
 
 impl PendingRequests {
     /// Whether another request may be read. If not, check again after a request of this connection
     /// is answered.
-    fn has_room(&self) -> bool {
-        self.count() < FEW + self.0.watches.load(Ordering::Relaxed) || self.has_room_for_watch()
+    pub(super) fn has_room(&self) -> bool {
+        self.unanswered < FEW + self.watches || self.has_room_for_watch()
     }
 
     pub(super) fn has_room_for_watch(&self) -> bool {
-        let AdmissionControl { unanswered, most } = &self.0.admission;
-        self.count() < FEW || unanswered.load(Ordering::Relaxed) < *most
+        let AdmissionControl { unanswered, most } = &self.admission;
+        self.unanswered < FEW || unanswered.load(Ordering::Relaxed) < *most
     }
 
     /// How many requests are unanswered.
-    pub(super) fn count(&self) -> usize {
-        self.0.unanswered.load(Ordering::Relaxed)
+    pub(super) const fn count(&self) -> usize {
+        self.unanswered
     }
 
     /// Notes that requests have been read.
-    pub(super) fn add(&self, cost: Cost) {
-        let (count, watches) = (cost.requests(), usize::from(cost == Cost::Watch));
-        self.0.watches.fetch_add(watches, Ordering::Relaxed);
-        self.0.unanswered.fetch_add(count, Ordering::Relaxed);
-        self.0
-            .admission
-            .unanswered
-            .fetch_add(count, Ordering::Relaxed);
+    pub(super) fn add(&mut self, cost: Cost) {
+        self.watches += usize::from(cost == Cost::Watch);
+        self.unanswered += cost.requests();
+        let all = &self.admission.unanswered;
+        all.fetch_add(cost.requests(), Ordering::Relaxed);
     }
 
     /// Notes that requests have been answered.
-    pub(super) fn remove(&self, cost: Cost) {
-        let (count, watches) = (cost.requests(), usize::from(cost == Cost::Watch));
-        self.0.watches.fetch_sub(watches, Ordering::Relaxed);
-        self.0.unanswered.fetch_sub(count, Ordering::Relaxed);
-        self.0
-            .admission
-            .unanswered
-            .fetch_sub(count, Ordering::Relaxed);
+    pub(super) fn remove(&mut self, cost: Cost) {
+        self.watches -= usize::from(cost == Cost::Watch);
+        self.unanswered -= cost.requests();
+        let all = &self.admission.unanswered;
+        all.fetch_sub(cost.requests(), Ordering::Relaxed);
     }
 }
 
-impl Drop for PendingCount {
+impl Drop for PendingRequests {
     fn drop(&mut self) {
-        let own = *self.unanswered.get_mut();
-        self.admission.unanswered.fetch_sub(own, Ordering::Relaxed);
-    }
-}
-
-/// A transport that reads only while another request is admitted, but always writes. Poll it again
-/// whenever a request has been answered.
-#[derive(Debug)]
-pub(super) struct Gated<In, Out> {
-    pub(super) transport: Transport<In, Out>,
-    pub(super) pending: PendingRequests,
-}
-
-impl<In: Incoming, Out> Stream for Gated<In, Out> {
-    type Item = io::Result<In>;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if self.pending.has_room() {
-            self.transport.poll_next_unpin(cx)
-        } else {
-            Poll::Pending
-        }
-    }
-}
-
-impl<In, Out: Serialize> Sink<Out> for Gated<In, Out> {
-    type Error = io::Error;
-
-    fn poll_ready(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.transport.poll_ready_unpin(cx)
-    }
-
-    fn start_send(mut self: Pin<&mut Self>, message: Out) -> io::Result<()> {
-        self.transport.start_send_unpin(message)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // The driver has answered all that it could before this task ran.
-        self.transport.flush_at_once();
-        self.transport.poll_flush_unpin(cx)
-    }
-
-    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.transport.poll_close_unpin(cx)
+        let all = &self.admission.unanswered;
+        all.fetch_sub(self.unanswered, Ordering::Relaxed);
     }
 }
 
@@ -155,7 +95,7 @@ mod tests {
     #[test]
     fn above_the_limit_only_connections_with_few_requests_may_send_more() {
         let admission = AdmissionControl::new(5);
-        let (greedy, modest) = (admission.connection(), admission.connection());
+        let (mut greedy, mut modest) = (admission.connection(), admission.connection());
         while greedy.has_room() {
             greedy.add(Cost::Requests(1));
         }

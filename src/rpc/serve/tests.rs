@@ -97,7 +97,7 @@ async fn a_connection_that_may_not_read_still_writes_ready_answers() {
         yield_now().await;
     }
     // From now on other connections use up the whole limit.
-    let others = admission.connection();
+    let mut others = admission.connection();
     others.add(Cost::Requests(IN_FLIGHT));
     gate.add_permits(1);
     let answers = calls.await.expect("it does not panic");
