@@ -165,9 +165,6 @@ impl Engine {
         #[cfg(feature = "quorum")]
         match self {
             // Boxed, so that each waiting request at a leader stays small.
-            Self::Quorum(quorum) if matches!(batch[..], [Ok(Request::KeepAlive { .. })]) => {
-                Either::Left(quorum.renew(batch, trace).boxed())
-            }
             Self::Quorum(quorum) if !quorum.leads() => {
                 Either::Left(quorum.relay(batch, trace).boxed())
             }

@@ -1,5 +1,6 @@
 //! One connection: its preface, and the service that answers its requests.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use tokio::time::{Instant, timeout};
@@ -65,7 +66,13 @@ pub(super) async fn serve(
             let caller = shared.trust.caller(&stream).map(Arc::new);
             match permit(&shared, caller.as_deref()) {
                 Ok(_permits) => {
-                    serve_client(&shared, stream, ClientAddress::new(&who), caller).await;
+                    let serving = pin!(serve_client(
+                        &shared,
+                        stream,
+                        ClientAddress::new(&who),
+                        caller
+                    ));
+                    shared.scheduler.in_turns(serving).await;
                 }
                 Err(why) => turn_away(&shared, &mut stream, &who, why).await,
             }

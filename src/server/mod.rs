@@ -20,6 +20,7 @@ mod permits;
 mod policy;
 mod request_timer;
 mod rpc;
+mod scheduler;
 mod tenant;
 #[cfg(test)]
 mod tests;
@@ -58,6 +59,7 @@ pub use self::observer::{Observer, SomeLocks};
 use self::permits::ConnectionPermits;
 #[doc(hidden)]
 pub use self::policy::{Credential, Identity, Policy, PolicyError};
+use self::scheduler::Scheduler;
 #[doc(hidden)]
 pub use self::trust::Trust;
 use crate::engine::{Engine, EngineConfig, PairConfig};
@@ -324,6 +326,7 @@ impl Server {
             engine: engine.clone(),
             timing: self.timing,
             admission: AdmissionControl::new(self.limits.calls),
+            scheduler: Scheduler::new(),
             limits: self.limits,
             busy_poll: window,
             warnings: self.warnings,
@@ -336,6 +339,8 @@ impl Server {
             servers: ConnectionPermits::default(),
         });
         self.observer.begin(&shared);
+        let scheduled = shared.clone();
+        tasks.spawn(async move { match scheduled.scheduler.run().await {} });
         let mut acceptor = Acceptor::new(self.listener, shared);
         tokio::select! {
             biased;
@@ -377,6 +382,7 @@ struct Shared {
     timing: Timing,
     limits: Limits,
     admission: AdmissionControl,
+    scheduler: Scheduler,
     busy_poll: Window,
     warnings: Arc<Warnings>,
     trust: Trust,

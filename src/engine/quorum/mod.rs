@@ -34,7 +34,6 @@ mod protocol;
 mod raft;
 mod raft_state;
 mod relay;
-mod renewals;
 mod serve;
 mod status;
 mod storage;
@@ -98,7 +97,6 @@ struct Shared {
     address: Addr,
     network: Arc<dyn Network>,
     requests: Requests,
-    renewals: renewals::Renewals,
     metrics: Arc<Metrics>,
     timeouts: Timeouts,
     load: Arc<LoadCounter>,
@@ -189,7 +187,6 @@ impl QuorumHandle {
             consensus: consensus.clone(),
             last_seen: watch::Sender::new(None),
             is_removed: AtomicBool::new(false),
-            renewals: renewals::Renewals::new(),
             changing: Semaphore::new(1),
         }));
         let mut tasks = JoinSet::new();

@@ -6,8 +6,8 @@ use tokio::sync::watch;
 use super::link::Link;
 use super::raft_state::RaftState;
 use super::{QuorumHandle, Shared};
+use crate::engine::RequestTrace;
 use crate::engine::requests::{Batch, refuse_all};
-use crate::engine::{RequestTrace, Via};
 use crate::rpc::Failure;
 use crate::service::{Answers, Outdated, Refusal};
 use crate::types::MemberId;
@@ -16,19 +16,6 @@ impl QuorumHandle {
     /// Whether this member executes requests itself.
     pub(crate) fn leads(&self) -> bool {
         self.0.raft_state.borrow().leader == Some(self.0.me)
-    }
-
-    /// Executes or relays a keepalive, which may wait for an election.
-    pub(crate) async fn renew(&self, batch: Batch, trace: RequestTrace) -> Answers {
-        let attempt = || async {
-            let (batch, trace) = (batch.clone(), trace.clone());
-            if self.leads() {
-                self.requests().submit(Via::Client, batch, trace).await
-            } else {
-                self.relay(batch, trace).await
-            }
-        };
-        self.0.renewals.paced(attempt).await
     }
 
     /// Sends requests to the leader, and returns its answers. If another member becomes leader

@@ -135,6 +135,7 @@ impl Node {
             engine: engine.clone(),
             timing: server.timing,
             limits: server.limits,
+            scheduler: crate::server::Scheduler::new(),
             admission: AdmissionControl::new(server.limits.calls),
             busy_poll: Window::default(),
             warnings: server.warnings,
