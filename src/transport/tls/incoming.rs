@@ -1,5 +1,6 @@
 //! Connections that a server accepts, with TLS or without.
 
+use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -9,6 +10,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::task::JoinHandle;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -21,28 +23,51 @@ use crate::transport::{Accept, Addr, Listener, Stream, farewell};
 /// The first byte of a TLS connection: the type of its first record, a handshake.
 const HANDSHAKE: u8 = 0x16;
 
+/// By how many connections a listener may be ahead of the thread for handshakes. Others wait in the
+/// kernel's queue, where their timeout does not run. If a whole fleet were accepted, each handshake
+/// would time out half done. A silent connection gives the thread no work, and so delays nobody.
+const MAX_AHEAD: usize = 256;
+
 /// A thread for handshakes, and for certificates that are checked again. Each takes up to half a
 /// millisecond of processor time, which is long for the thread that answers requests and other
 /// servers.
 #[derive(Debug)]
-pub(super) struct Handshakes(Option<Runtime>);
+pub(super) struct Handshakes {
+    runtime: Option<Runtime>,
+    /// An empty task for each recent connection, which ends when the thread has come that far.
+    markers: VecDeque<JoinHandle<()>>,
+}
 
 impl Handshakes {
     pub(super) fn new() -> io::Result<Self> {
         let mut runtime = Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).thread_name("tls").build()?;
-        Ok(Self(Some(runtime)))
+        Ok(Self {
+            runtime: Some(runtime),
+            markers: VecDeque::new(),
+        })
     }
 
-    fn handle(&self) -> Handle {
-        let runtime = self.0.as_ref().expect("it is there until the drop");
+    /// Waits until another connection may be accepted.
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.markers.len() >= MAX_AHEAD {
+            let _ = ready!(self.markers[0].poll_unpin(cx));
+            self.markers.pop_front();
+        }
+        Poll::Ready(())
+    }
+
+    /// Counts a connection, and returns where its handshake runs.
+    fn admit(&mut self) -> Handle {
+        let runtime = self.runtime.as_ref().expect("it is there until the drop");
+        self.markers.push_back(runtime.spawn(async {}));
         runtime.handle().clone()
     }
 }
 
 impl Drop for Handshakes {
     fn drop(&mut self) {
-        if let Some(runtime) = self.0.take() {
+        if let Some(runtime) = self.runtime.take() {
             // To wait for its thread is not allowed in async code.
             runtime.shutdown_background();
         }
@@ -68,9 +93,10 @@ impl Incoming {
 
 impl Accept for Incoming {
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Stream, String)>> {
+        ready!(self.handshakes.poll_ready(cx));
         let (stream, who) = ready!(self.listener.poll_accept(cx))?;
         let security = Arc::new(OnceLock::new());
-        let handshakes = self.handshakes.handle();
+        let handshakes = self.handshakes.admit();
         let opening = open(stream, self.tls.clone(), handshakes, security.clone());
         let accepted = Accepted {
             opening: opening.boxed(),
@@ -142,12 +168,16 @@ struct Accepted {
 
 impl Accepted {
     fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut dyn Bytes>>> {
-        let stream = match self.stream.take() {
-            Some(stream) => stream,
-            None => ready!(self.opening.poll_unpin(cx)).inspect_err(|error| {
-                // A caller may still flush or shut down, and a finished future must not be polled.
-                self.opening = std::future::ready(Err(error.kind().into())).boxed();
-            })?,
+        let stream = if let Some(stream) = self.stream.take() {
+            stream
+        } else {
+            let opened = ready!(self.opening.poll_unpin(cx));
+            // The finished future is large, and must not be polled by a flush after a failure.
+            let kind = opened
+                .as_ref()
+                .map_or_else(io::Error::kind, |_| io::ErrorKind::Other);
+            self.opening = std::future::ready(Err(kind.into())).boxed();
+            opened?
         };
         Poll::Ready(Ok(Pin::new(&mut **self.stream.insert(stream))))
     }
@@ -218,5 +248,30 @@ impl AsyncWrite for Begun {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::sync::mpsc::sync_channel;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn connections_wait_while_the_thread_for_handshakes_is_behind() {
+        let mut handshakes = Handshakes::new().expect("a thread");
+        let (step, steps) = sync_channel(0);
+        handshakes
+            .admit()
+            .spawn(async move { steps.iter().count() });
+        step.send(()).expect("the thread is busy from now on");
+        for _ in 0..MAX_AHEAD {
+            poll_fn(|cx| handshakes.poll_ready(cx)).await;
+            handshakes.admit();
+        }
+        assert_eq!(poll_fn(|cx| handshakes.poll_ready(cx)).now_or_never(), None);
+        drop(step);
+        poll_fn(|cx| handshakes.poll_ready(cx)).await;
     }
 }

@@ -189,7 +189,13 @@ pub(super) fn for_http(server: &ServerConfig) -> Arc<ServerConfig> {
 
 /// Begins the configuration of a client that trusts these CAs.
 fn client(servers: &Authorities) -> ConfigBuilder<ClientConfig, WantsClientCert> {
-    ClientConfig::builder_with_provider(servers.provider.clone())
+    // A server picks P-384 whenever it is offered, which in ring takes longer than all the rest of
+    // the handshake. A fleet that reconnects cannot afford that.
+    let provider = CryptoProvider {
+        kx_groups: vec![ring::kx_group::X25519, ring::kx_group::SECP256R1],
+        ..provider()
+    };
+    ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&[&TLS13])
         .expect("ring has cipher suites for TLS 1.3")
         .dangerous() // it runs the standard verifier first

@@ -7,6 +7,10 @@ use futures::{StreamExt as _, stream};
 use lockservice::Addr;
 use lockservice::rpc::dial_as_client;
 use lockservice::transport::SystemNetwork;
+use rustls::NamedGroup;
+use rustls::server::Acceptor;
+use tokio::net::TcpListener;
+use tokio_rustls::LazyConfigAcceptor;
 
 use super::pair::Pair;
 use super::torture::Torture;
@@ -32,4 +36,22 @@ async fn case_15_thousands_of_handshakes_cause_no_failover() {
     torture.is_served().await;
     torture.end().await;
     assert_eq!(view(), before);
+}
+
+#[tokio::test]
+async fn a_client_offers_only_cheap_key_exchanges() {
+    let pair = Pair::whole().await;
+    let network = pair
+        .ca
+        .client("app")
+        .tls()
+        .over(Arc::new(SystemNetwork::default()));
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("it is bound").into();
+    tokio::spawn(async move { network.connect(&address).await });
+    let (stream, _) = listener.accept().await.expect("it dials");
+    let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await;
+    let begun = begun.expect("a client hello");
+    let expected = [NamedGroup::X25519, NamedGroup::secp256r1];
+    assert_eq!(begun.client_hello().named_groups(), Some(&expected[..]));
 }
