@@ -1,0 +1,241 @@
+//! Requests and their answers as data.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+#[cfg(doc)]
+use super::LockService;
+use super::{
+    AcquireOptions, Acquired, CallId, Claim, Cursor, FoundEntry, Holdings, InView, LockInfo,
+    Notifications, Opened, Page, Revision, SessionTerms, Updates, Verb, Versions, WatchRequest,
+};
+use crate::types::{
+    ClientAddress, ClientId, LockName, LockPatterns, LockValue, Retention, Seq, SessionId, Token,
+    View,
+};
+
+/// A client's request, as it is batched and relayed.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Request {
+    /// See [`LockService::open_session`].
+    OpenSession {
+        /// The client that opens it.
+        client: ClientId,
+        /// The terms of a session with a lease; `None` for one without.
+        terms: Option<Arc<SessionTerms>>,
+    },
+    /// See [`LockService::lock`] and [`LockService::unlock`].
+    Call {
+        /// The id of the call.
+        id: CallId,
+        /// Whether to lock or unlock.
+        verb: Verb,
+        /// The name of the lock.
+        name: LockName,
+    },
+    /// See [`LockService::acquire`].
+    Acquire {
+        /// The id of the call.
+        id: CallId,
+        /// The name of the lock.
+        name: LockName,
+        /// The mode, and whether to wait.
+        options: AcquireOptions,
+    },
+    /// See [`LockService::release`].
+    Release {
+        /// The id of the call.
+        id: CallId,
+        /// The call that acquired.
+        acquired: Seq,
+    },
+    /// See [`LockService::break_lock`].
+    Break {
+        /// The id of the call.
+        id: CallId,
+        /// The name of the lock.
+        name: LockName,
+        /// The token of the holder.
+        token: Token,
+        /// The reason, for the log.
+        reason: String,
+        /// The address of the client, for the log.
+        address: Option<ClientAddress>,
+    },
+    /// See [`LockService::show`].
+    Show {
+        /// The name of the lock.
+        name: LockName,
+    },
+    /// See [`LockService::list`].
+    List {
+        /// The start of the names to list.
+        prefix: String,
+        /// Where the listing continues.
+        from: Cursor,
+        /// The locks that the client may see; `None` for all.
+        visible: Option<LockPatterns>,
+    },
+    /// See [`LockService::poll`].
+    Poll {
+        /// The client.
+        client: ClientId,
+        /// The client's session.
+        session: SessionId,
+        /// The last revision that the client knows.
+        since: Revision,
+        /// The view in which the client learned of that revision.
+        view: View,
+    },
+    /// See [`LockService::keep_alive`].
+    KeepAlive {
+        /// The client.
+        client: ClientId,
+        /// The client's session.
+        session: SessionId,
+    },
+    /// See [`LockService::close_session`].
+    CloseSession {
+        /// The client.
+        client: ClientId,
+        /// The client's session.
+        session: SessionId,
+    },
+    /// See [`LockService::retain`].
+    Retain {
+        /// The id of the call.
+        id: CallId,
+        /// The call that acquired.
+        acquired: Seq,
+        /// How long the lock stays held, at least.
+        retention: Retention,
+    },
+    /// See [`LockService::holdings`].
+    Holdings {
+        /// The client.
+        client: ClientId,
+        /// The client's session.
+        session: SessionId,
+        /// The first call to include.
+        from: Seq,
+    },
+    /// See [`LockService::find_entry`].
+    FindEntry {
+        /// The client.
+        client: ClientId,
+        /// The client's session.
+        session: SessionId,
+        /// The name of the lock.
+        name: LockName,
+    },
+    /// `Acquire` with a weight or a value.
+    AcquireWith {
+        /// The id of the call.
+        id: CallId,
+        /// The name of the lock.
+        name: LockName,
+        /// The mode, and whether to wait.
+        options: AcquireOptions,
+        /// The weight and the value.
+        claim: Arc<Claim>,
+    },
+    /// Replaces the value of a lock that the session holds: true if it does. The token stays.
+    SetValue {
+        /// The id of the call.
+        id: CallId,
+        /// The call that acquired.
+        acquired: Seq,
+        /// The new value.
+        value: LockValue,
+    },
+    /// `Show` by a method whose answer has no weights and values. They must not crowd out entries
+    /// then, because the client could not tell that some are missing.
+    ShowReleased {
+        /// The name of the lock.
+        name: LockName,
+    },
+    /// Returns the next updates of some locks, and may wait for them.
+    Watch(Box<WatchRequest>),
+}
+
+impl Request {
+    /// What the request means if it has arrived outside a batch.
+    pub(crate) fn unbatched(self) -> Self {
+        match self {
+            Self::Show { name } => Self::ShowReleased { name },
+            request => request,
+        }
+    }
+
+    /// Returns the request that acquires a lock, in the oldest form that can express `claim`.
+    #[must_use]
+    pub fn acquire(id: CallId, name: LockName, options: AcquireOptions, claim: Claim) -> Self {
+        if claim.is_default() {
+            return Self::Acquire { id, name, options };
+        }
+        Self::AcquireWith {
+            id,
+            name,
+            options,
+            claim: claim.into(),
+        }
+    }
+
+    /// The oldest version of the protocol that has it.
+    pub(crate) const fn since(&self) -> u16 {
+        match self {
+            Self::AcquireWith { .. } | Self::SetValue { .. } | Self::Watch(_) => 13,
+            Self::FindEntry { .. } => 12,
+            _ => Versions::OURS.oldest,
+        }
+    }
+
+    /// The client that sends it, if it matters.
+    pub const fn client_mut(&mut self) -> Option<&mut ClientId> {
+        match self {
+            Self::Call { id, .. }
+            | Self::Acquire { id, .. }
+            | Self::AcquireWith { id, .. }
+            | Self::SetValue { id, .. }
+            | Self::Release { id, .. }
+            | Self::Retain { id, .. }
+            | Self::Break { id, .. } => Some(&mut id.client),
+            Self::OpenSession { client, .. }
+            | Self::Poll { client, .. }
+            | Self::Holdings { client, .. }
+            | Self::FindEntry { client, .. }
+            | Self::KeepAlive { client, .. }
+            | Self::CloseSession { client, .. } => Some(client),
+            Self::Show { .. } | Self::ShowReleased { .. } | Self::List { .. } | Self::Watch(_) => {
+                None
+            }
+        }
+    }
+}
+
+/// The answer to a [`Request`].
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Answer {
+    /// To `OpenSession`.
+    Opened(Opened),
+    /// To `Call`: whether it locked or unlocked. To `Release`, `Retain`, `SetValue` and `Break`:
+    /// whether the lock was held.
+    Call(bool),
+    /// To `Acquire` and `AcquireWith`.
+    Acquired(Acquired),
+    /// To `Poll`.
+    Notifications(Box<InView<Notifications>>),
+    /// To `Show`.
+    Lock(Box<LockInfo>),
+    /// To `List`.
+    Page(Box<Page>),
+    /// To `KeepAlive` and `CloseSession`.
+    Done,
+    /// To `Holdings`.
+    Holdings(Box<InView<Holdings>>),
+    /// To `FindEntry`.
+    Entry(Box<InView<FoundEntry>>),
+    /// To `Watch`.
+    Updates(Box<Updates>),
+}
