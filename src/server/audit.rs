@@ -1,7 +1,7 @@
 //! Log events that say who did something, or tried to, for an audit log.
 
 use super::access::Caller;
-use crate::service::{Answer, Refusal, Request, Resource};
+use crate::service::{Answer, Denial, Refusal, Request, Resource};
 use crate::types::{ClientAddress, LockName, Token};
 
 /// The target of these events.
@@ -16,11 +16,8 @@ pub(super) fn denied(
     caller: &Caller,
     client: &ClientAddress,
     lock: Option<&LockName>,
-    why: Refusal,
+    denial: Denial,
 ) {
-    let Refusal::Denied(denial) = why else {
-        return exceeded(caller, client, why);
-    };
     let lock = lock.map(LockName::as_str);
     let (identity, credentials) = (caller.name(), caller.credentials());
     let kind = format!("{credentials} {denial} {lock:?}");

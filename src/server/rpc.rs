@@ -52,9 +52,9 @@ impl ClientHandler {
         caller.check(request).inspect_err(|refusal| {
             self.shared.metrics.count_denial(*refusal);
             // An exceeded quota is logged with the answer, as the leader enforces some.
-            if let Refusal::Denied(_) = refusal {
+            if let Refusal::Denied(denial) = refusal {
                 let lock = needed(request).map(|(_, name)| name);
-                audit::denied(caller, &self.address, lock, *refusal);
+                audit::denied(caller, &self.address, lock, *denial);
             }
         })
     }

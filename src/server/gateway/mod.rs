@@ -147,12 +147,12 @@ impl GatewayClient {
 
     /// The same, and counts and audits a denial.
     fn authorize(&self, right: Right, name: &LockName) -> Result<(), Refusal> {
-        let allowed = self.may(right, name).map_err(Refusal::from);
-        if let (Some(caller), Err(refusal)) = (&self.caller, allowed) {
-            self.shared.metrics.count_denial(refusal);
-            audit::denied(caller, &self.address, Some(name), refusal);
+        let allowed = self.may(right, name);
+        if let (Some(caller), Err(denial)) = (&self.caller, allowed) {
+            self.shared.metrics.count_denial(denial.into());
+            audit::denied(caller, &self.address, Some(name), denial);
         }
-        allowed
+        Ok(allowed?)
     }
 
     /// The holders and waiters of a lock, whether or not the client may see them.
