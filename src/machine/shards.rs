@@ -31,6 +31,7 @@ pub(super) struct Table<K: Hash + Eq, V> {
 impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
     /// Creates an empty table. Its shards are shared until they are written to.
     pub(super) fn new(shards: usize) -> Self {
+        assert!(shards.is_power_of_two(), "an index is a mask");
         Self {
             shards: vec![Arc::default(); shards].into_boxed_slice(),
             len: 0,
@@ -105,7 +106,7 @@ impl<K: Hash + Eq + Clone, V: Clone> Table<K, V> {
             clippy::cast_possible_truncation,
             reason = "less than the number of shards"
         )]
-        let index = (slot.0 % self.shards.len() as u64) as usize;
+        let index = (slot.0 & (self.shards.len() as u64 - 1)) as usize;
         index
     }
 

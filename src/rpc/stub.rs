@@ -4,7 +4,7 @@
 //! malicious server must not cause that: with this stub it only breaks the connection.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use serde::Serialize;
 use tarpc::client::stub::Stub;
@@ -109,7 +109,13 @@ impl From<RpcError> for Failure {
 /// The context of a call whose caller decides what is late. tarpc wants a deadline.
 #[must_use]
 pub fn unhurried() -> Context {
-    let mut context = tarpc::context::current();
+    // tarpc looks the trace up again when it sends, and that is costly.
+    static UNTRACED: LazyLock<Context> = LazyLock::new(|| {
+        let mut context = tarpc::context::current();
+        context.trace_context = tarpc::trace::Context::default();
+        context
+    });
+    let mut context = *UNTRACED;
     context.deadline = std::time::Instant::now() + crate::config::LONGEST_WAIT;
     context
 }

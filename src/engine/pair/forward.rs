@@ -61,7 +61,6 @@ async fn run(
     let Ok(Connection {
         client,
         mut running,
-        ..
     }) = peer.connect("replication", FRAMES_IN_FLIGHT).await
     else {
         return;

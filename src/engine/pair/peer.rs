@@ -15,7 +15,7 @@ use crate::engine::pair::protocol::{ReplicationClient, ReplicationRequest, Repli
 use crate::metrics::Metrics;
 use crate::rpc::{Batcher, Checked, DialError, Purpose, RunId, dial_for_relay};
 use crate::throttle::Warnings;
-use crate::transport::{Addr, Fingerprint, Network, Redial, SmallSegments};
+use crate::transport::{Addr, Fingerprint, Network, Redial, SmallSegments, Stream};
 use crate::types::ServerId;
 
 /// How this server reaches its peer.
@@ -40,9 +40,8 @@ type Client = ReplicationClient<Checked<ReplicationRequest, ReplicationResponse>
 
 /// A connection to the peer. `running` transfers its bytes and ends with it, so its owner polls
 /// both.
-pub(super) struct Connection {
-    pub(super) client: Client,
-    pub(super) batcher: Batcher<ReplicationRequest>,
+pub(super) struct Connection<C = Client> {
+    pub(super) client: C,
     pub(super) running: BoxFuture<'static, ()>,
 }
 
@@ -97,6 +96,24 @@ impl Peer {
         what: &'static str,
         max_in_flight: usize,
     ) -> Result<Connection, DialError> {
+        let (stream, _) = self.dial().await?;
+        let (stub, dispatch) = Checked::over(stream, max_in_flight);
+        let (client, running) = (stub.into(), self.logging_end(what, dispatch));
+        Ok(Connection { client, running })
+    }
+
+    /// The same for the requests of clients, which travel in batches.
+    pub(super) async fn connect_for_relays(
+        &self,
+        max_in_flight: usize,
+    ) -> Result<Connection<Batcher<ReplicationRequest>>, DialError> {
+        let (stream, version) = self.dial().await?;
+        let (client, dispatch) = Batcher::over(stream, version, max_in_flight);
+        let running = self.logging_end("relayed requests", dispatch);
+        Ok(Connection { client, running })
+    }
+
+    async fn dial(&self) -> Result<(Stream, u16), DialError> {
         let purpose = Purpose::Peer {
             from: self.me,
             servers: self.servers,
@@ -110,16 +127,16 @@ impl Peer {
         };
         let (stream, version) = dial_for_relay(network, &self.address, purpose).await?;
         self.versions.note_peer(version);
-        let (batcher, dispatch) = Batcher::over(stream, version, max_in_flight);
+        Ok((stream, version))
+    }
+
+    fn logging_end<E: fmt::Display>(
+        &self,
+        what: &'static str,
+        dispatch: impl Future<Output = Result<(), E>> + Send + 'static,
+    ) -> BoxFuture<'static, ()> {
         let peer = self.clone();
-        let running = dispatch
-            .map(move |ended| peer.warn_of_end(what, ended))
-            .boxed();
-        Ok(Connection {
-            client: batcher.stub().into(),
-            batcher,
-            running,
-        })
+        Box::pin(dispatch.map(move |ended| peer.warn_of_end(what, ended)))
     }
 
     /// Logs why a connection ended. tarpc's own message does not name the connection.

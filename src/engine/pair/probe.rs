@@ -72,9 +72,7 @@ pub(super) async fn ask(peer: &Peer, request: ProbeRequest) -> ProbeResult {
                 continue;
             }
         }
-        let Connection {
-            client, running, ..
-        } = match peer.connect("a probe", 1).await {
+        let Connection { client, running } = match peer.connect("a probe", 1).await {
             Ok(connection) => connection,
             Err(DialError::Refused(_)) => return ProbeResult::Refused,
             Err(DialError::Unreachable(_)) => {

@@ -104,12 +104,11 @@ impl Relaying {
         let connection = tokio::select! {
             biased;
             () = hang_up.cancelled() => None,
-            connection = peer.connect("relayed requests", capacity) => connection.ok(),
+            connection = peer.connect_for_relays(capacity) => connection.ok(),
         };
         if let Some(Connection {
-            batcher,
+            client: batcher,
             mut running,
-            ..
         }) = connection
         {
             loop {

@@ -5,13 +5,13 @@
 //! is processed before anything is proposed, so the requests of many clients share an entry of the
 //! log, and a write to the disk.
 
-use std::future::pending;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use tokio::sync::{SetOnce, mpsc, oneshot, watch};
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::belonging::Belonging;
 use super::core::{Core, Effect, Fault, Input, Reply, Settings};
@@ -94,22 +94,20 @@ impl Driver {
 
     /// Runs until the member must stop. The server drops it to end it.
     pub(super) async fn run(mut self) -> DriverError {
+        let mut timer = pin!(sleep_until(self.started));
         loop {
-            let Err(error) = self.round().await else {
+            let Err(error) = self.round(timer.as_mut()).await else {
                 continue;
             };
             return error;
         }
     }
 
-    async fn round(&mut self) -> Result<(), DriverError> {
+    async fn round(&mut self, mut timer: Pin<&mut Sleep>) -> Result<(), DriverError> {
         let wake_at = self.wake_at();
-        let wake = async {
-            match wake_at {
-                Some(moment) => sleep_until(moment).await,
-                None => pending().await,
-            }
-        };
+        if let Some(moment) = wake_at.filter(|it| *it != timer.deadline()) {
+            timer.as_mut().reset(moment);
+        }
         tokio::select! {
             biased;
             Some(message) = self.sources.log.recv() => self.take_from_log(message)?,
@@ -117,7 +115,7 @@ impl Driver {
             Ok(()) = self.sources.versions.changed() => self.take_versions(),
             Some(input) = self.told.recv() => self.step(input)?,
             Some(message) = self.sources.requests.recv() => self.arrived = Some(message),
-            () = wake => {}
+            () = timer, if wake_at.is_some() => {}
         }
         self.core.tell_time(SystemTime::now().into());
         self.take_what_is_ready()?;

@@ -48,9 +48,9 @@ impl LoadCounters {
         }
     }
 
-    fn add(&mut self, asked: Instant, failure: Option<Failure>) {
+    fn add(&mut self, took: Duration, failure: Option<Failure>) {
         if failure.is_none() {
-            self.latencies.record(asked.elapsed());
+            self.latencies.record(took);
         } else {
             self.failed += 1;
             self.last_failure = failure;
@@ -89,6 +89,7 @@ impl Load {
                 let caller = Caller {
                     clerk: clerk.clone(),
                     lock,
+                    asked: Instant::now(),
                     counters: running.counters.clone(),
                     stop: running.stop.clone(),
                 };
@@ -124,13 +125,16 @@ impl Running {
 struct Caller {
     clerk: Clerk,
     lock: String,
+    /// When the previous call ended, and so this one began.
+    asked: Instant,
     counters: Arc<Mutex<LoadCounters>>,
     stop: CancellationToken,
 }
 
 impl Caller {
     /// Calls until it is stopped.
-    async fn call(self, operations: Operations) {
+    async fn call(mut self, operations: Operations) {
+        self.asked = Instant::now();
         while !self.stop.is_cancelled() {
             match operations {
                 Operations::Unowned => self.lock_and_unlock().await,
@@ -139,25 +143,21 @@ impl Caller {
         }
     }
 
-    async fn lock_and_unlock(&self) {
-        let asked = Instant::now();
+    async fn lock_and_unlock(&mut self) {
         let answer = self.clerk.lock(&self.lock).await;
-        self.add(asked, answer);
-        let asked = Instant::now();
+        self.add(answer);
         let answer = self.clerk.unlock(&self.lock).await;
-        self.add(asked, answer);
+        self.add(answer);
     }
 
-    async fn acquire_and_release(&self) {
-        let asked = Instant::now();
+    async fn acquire_and_release(&mut self) {
         let answer = self.clerk.try_acquire(&self.lock).await;
-        if let Some(TryAcquired::Acquired(guard)) = self.add(asked, answer) {
-            let asked = Instant::now();
-            self.add(asked, guard.release().await);
+        if let Some(TryAcquired::Acquired(guard)) = self.add(answer) {
+            self.add(guard.release().await);
         }
     }
 
-    fn add<T, E>(&self, asked: Instant, answer: Result<T, E>) -> Option<T>
+    fn add<T, E>(&mut self, answer: Result<T, E>) -> Option<T>
     where
         Failure: From<E>,
     {
@@ -165,7 +165,8 @@ impl Caller {
             Ok(answer) => (Some(answer), None),
             Err(failure) => (None, Some(Failure::from(failure))),
         };
-        counters(&self.counters).add(asked, failure);
+        let asked = std::mem::replace(&mut self.asked, Instant::now());
+        counters(&self.counters).add(self.asked - asked, failure);
         answer
     }
 }

@@ -12,8 +12,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// How much is written at a time: 256 KiB. More would hold up the syncs of others.
-const PIECE: &[u8] = &[0; 256 * 1024];
+/// How much is synced at a time: 256 KiB. More would hold up the syncs of others.
+const SYNC_BYTES: u64 = 256 * 1024;
+
+/// What is written at a time. Linux caches a larger write as one folio, and then visits all its
+/// blocks for each small write and sync of the log.
+const PAGE: &[u8] = &[0; 4096];
 
 /// How long a drop waits for the thread. 5 s: longer than a disk takes that works.
 const FILL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -80,9 +84,11 @@ fn fill(path: &Path, size: u64) -> io::Result<()> {
 
 fn write_zeros(path: &Path, size: u64) -> io::Result<()> {
     let file = File::create(path)?;
-    for offset in (0..size).step_by(PIECE.len()) {
-        file.write_all_at(PIECE, offset)?;
-        file.sync_data()?;
+    for offset in (0..size).step_by(PAGE.len()) {
+        file.write_all_at(PAGE, offset)?;
+        if (offset + PAGE.len() as u64).is_multiple_of(SYNC_BYTES) {
+            file.sync_data()?;
+        }
     }
     file.set_len(size)?;
     file.sync_all()
