@@ -13,7 +13,7 @@ pub use self::server::{BUSY_POLL, Limits, MAX_VISIBLE_BYTES, MIN_MEMORY, Quotas,
 /// [`HEDGE_DELAY`], before it gives up on the first ([`ATTEMPT_TIMEOUT`]).
 pub const MAX_SERVERS: usize = 10;
 
-/// The default limit of unanswered calls on a connection. 1,024: tarpc refuses more.
+/// The default limit of unanswered calls on a connection. 1,024: a server refuses more.
 pub const CALLS_PER_CONNECTION: usize = 1_024;
 
 /// The maximum size of a frame on any connection, in bytes. A malicious length cannot cost more
@@ -176,6 +176,10 @@ pub const REDIAL_DELAY_MIN: Duration = Duration::from_millis(100);
 /// The longest pause before a clerk dials a server again. 1 s: it finds a restarted server well
 /// within a call's timeout.
 pub const REDIAL_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// The same for a server that is full, or that may have queued the last dial behind those of a
+/// crowd. 8 s: enough for 10,000 handshakes, and it leaves a call the time for another dial.
+pub const CROWDED_REDIAL_DELAY: Duration = Duration::from_secs(8);
 
 /// The longest pause before a holder repeats a failed renewal; at most a 20th of its lease.
 ///

@@ -1,8 +1,6 @@
 //! What this crate relies on in tarpc, or guards against. If an upgrade changes one of these facts,
 //! a test fails; then review the code that the test names.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::{FutureExt, SinkExt, StreamExt};
@@ -124,92 +122,4 @@ async fn a_request_over_the_limit_is_a_server_error() {
         std::io::ErrorKind::WouldBlock,
         "the kind that was sent"
     );
-}
-
-/// So a graceful stop can answer what is in flight, and a client may close its half early.
-#[tokio::test]
-async fn a_clients_fin_does_not_stop_its_handlers() {
-    let (near, far) = duplex(1024);
-    let mut near = rpc::client_transport::<u64, u64>(Stream::new(near), 1024);
-    let (go, gone) = oneshot::channel::<()>();
-    let gone = gone.map(|_| ()).shared();
-    let handler = server::serve(move |_, n: u64| gone.clone().map(move |()| Ok(n)));
-    let mut calls = Box::pin(channel_on(far).execute(handler));
-    near.send(request(7)).await.expect("sent");
-    let call = tokio::spawn(calls.next().await.expect("a request"));
-    near.close().await.expect("closed");
-    let drained = tokio::spawn(calls.for_each(async |_| ()));
-    go.send(()).expect("somebody waits");
-    call.await.expect("not dropped");
-    let answer = near.next().await.expect("an answer").expect("well-formed");
-    assert!(
-        matches!(answer, Response { message: Ok(7), .. }),
-        "{answer:?}"
-    );
-    drained.await.expect("it ends when all is answered");
-}
-
-/// So a handler must not own work that must not stop halfway.
-#[tokio::test]
-async fn a_call_that_is_dropped_drops_its_handler() {
-    let (near, far) = duplex(1024);
-    let client = client_on(near);
-    let started = Arc::new(tokio::sync::Notify::new());
-    let dropped = Arc::new(tokio::sync::Notify::new());
-    let handler = {
-        let (started, dropped) = (started.clone(), dropped.clone());
-        server::serve(move |_, _: u64| async move {
-            let _guard = scopeguard(dropped);
-            started.notify_one();
-            std::future::pending().await
-        })
-    };
-    tokio::spawn(channel_on(far).execute(handler).for_each(async |call| {
-        tokio::spawn(call);
-    }));
-    let call = tokio::spawn(async move { client.call(context::current(), 1).await });
-    started.notified().await;
-    call.abort();
-    dropped.notified().await;
-}
-
-/// So the server answers for a handler that panicked.
-#[tokio::test(start_paused = true)]
-async fn a_panic_in_a_handler_is_silent_until_the_deadline() {
-    let (near, far) = duplex(1024);
-    let client = client_on(near);
-    let panicked = Arc::new(AtomicBool::new(false));
-    let handler = {
-        let panicked = panicked.clone();
-        server::serve(move |_, n: u64| async move {
-            panicked.store(true, Ordering::Relaxed);
-            if n == 1 { panic!("on purpose") } else { Ok(n) }
-        })
-    };
-    tokio::spawn(channel_on(far).execute(handler).for_each(async |call| {
-        tokio::spawn(call);
-    }));
-    let result = client.call(within(Duration::from_secs(1)), 1).await;
-    assert!(panicked.load(Ordering::Relaxed));
-    assert!(
-        matches!(result, Err(RpcError::DeadlineExceeded)),
-        "{result:?}"
-    );
-}
-
-fn request(message: u64) -> ClientMessage<u64> {
-    let trace = ([0_u8; 16], 0_u64, 1_u32);
-    let wait = Duration::from_secs(10);
-    let bytes = postcard::to_stdvec(&(0_u32, wait, trace, 1_u64, message)).expect("it encodes");
-    postcard::from_bytes(&bytes).expect("it decodes")
-}
-
-fn scopeguard(notify: Arc<tokio::sync::Notify>) -> impl Drop {
-    struct Guard(Arc<tokio::sync::Notify>);
-    impl Drop for Guard {
-        fn drop(&mut self) {
-            self.0.notify_one();
-        }
-    }
-    Guard(notify)
 }

@@ -5,7 +5,8 @@
 //!
 //! A connection to a machine that vanished, or through a router that forgot it, looks like one to a
 //! slow server. So a late reply only prompts a status request, which a server answers by itself.
-//! The connection is replaced if that goes unanswered too.
+//! The connection is replaced if that goes unanswered too, unless it delivers a reply first, or the
+//! server has no room for another.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -19,10 +20,12 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backoff::Backoff;
 use super::error::AttemptError;
+use super::orphans::open_session;
 use super::single_flight::{SingleFlight, locked};
 use crate::config::{
-    ATTEMPT_TIMEOUT, CALLS_PER_CONNECTION, DEADLINE_SLACK, DIAL_TIMEOUT, LONGEST_WAIT,
-    REDIAL_DELAY_MAX, REDIAL_DELAY_MIN, RETRY_DELAY_MAX, RETRY_DELAY_MIN, TCP_USER_TIMEOUT,
+    ATTEMPT_TIMEOUT, CALLS_PER_CONNECTION, CROWDED_REDIAL_DELAY, DEADLINE_SLACK, DIAL_TIMEOUT,
+    LONGEST_WAIT, REDIAL_DELAY_MAX, REDIAL_DELAY_MIN, RETRY_DELAY_MAX, RETRY_DELAY_MIN,
+    TCP_USER_TIMEOUT,
 };
 use crate::rpc::{self, Batcher, Failure};
 use crate::service::{
@@ -39,6 +42,8 @@ pub(super) struct Connection {
     /// The cluster that advertised the address, which from here may lead elsewhere, or nowhere.
     /// None if the user gave it.
     pub(super) advertised_by: Option<ClusterId>,
+    /// Whether it is the only address that the user gave, and so may be that of a load balancer.
+    is_sole: bool,
     /// The cluster that the server named last, for [`clusters`](super::clusters).
     pub(super) named: Mutex<Option<ClusterId>>,
     state: Mutex<State>,
@@ -67,6 +72,8 @@ pub(super) struct Live {
     pub(super) cluster: Option<ClusterId>,
     pub(super) dial_time: Duration,
     is_broken: AtomicBool,
+    /// Whether a probe has gone unanswered, and no reply has come since.
+    is_suspect: AtomicBool,
     status: SingleFlight<ServerStatus, AttemptError>,
 }
 
@@ -75,11 +82,13 @@ impl Connection {
         network: Arc<dyn Network>,
         addr: Addr,
         advertised_by: Option<ClusterId>,
+        is_sole: bool,
     ) -> Arc<Self> {
         Arc::new(Self {
             network,
             addr,
             advertised_by,
+            is_sole,
             named: Mutex::default(),
             state: Mutex::default(),
             dial_ended: Notify::new(),
@@ -88,7 +97,8 @@ impl Connection {
 
     /// A new connection to the same server.
     pub(super) fn reconnected(self: &Arc<Self>) -> Arc<Self> {
-        let new = Self::new(self.network.clone(), self.addr.clone(), self.advertised_by);
+        let (network, addr) = (self.network.clone(), self.addr.clone());
+        let new = Self::new(network, addr, self.advertised_by, self.is_sole);
         *locked(&new.named) = *locked(&self.named);
         new
     }
@@ -145,8 +155,8 @@ impl Connection {
     /// Returns the connection, and dials if that is due.
     ///
     /// A slow dial may have lost its packets, or have reached a hung server behind a load balancer.
-    /// So it is reported as `NoConnection`, and the next caller dials again. It may also just be
-    /// slow, so it continues meanwhile.
+    /// So it is reported as `NoConnection`, and once it is overdue the next caller dials again. It
+    /// may also just be slow, so it continues meanwhile.
     ///
     /// # Cancel safety
     ///
@@ -163,10 +173,10 @@ impl Connection {
                 _ => self.begin_dial(&mut state, now),
             }
         };
-        let _ = timeout_at(overdue, ended).await;
+        let _ = timeout_at(overdue.min(Instant::now() + DIAL_TIMEOUT), ended).await;
         let state = locked(&self.state);
         match (&state.live, &state.dial) {
-            (Some(live), None) => Ok(live.clone()),
+            (Some(live), dial) if dial.is_none() || live.is_open() => Ok(live.clone()),
             (_, Some((_, Some(error)))) => Err(error.clone()),
             _ => Err(AttemptError::NoConnection),
         }
@@ -200,11 +210,15 @@ impl Connection {
                 });
             }
         });
-        // An advertised address has no load balancer, and a fleet may be queueing for handshakes.
-        let overdue = now
-            + self
-                .advertised_by
-                .map_or(DIAL_TIMEOUT, |_| 4 * DIAL_TIMEOUT);
+        // A crowd that arrives, or that moves to an advertised address, queues for handshakes.
+        let is_first = state.live.is_none();
+        let is_patient = self.advertised_by.is_some() || (is_first && !self.is_sole);
+        let patience = if is_patient {
+            CROWDED_REDIAL_DELAY
+        } else {
+            DIAL_TIMEOUT
+        };
+        let overdue = now + patience;
         state.dial = Some((overdue, None));
         overdue
     }
@@ -212,11 +226,20 @@ impl Connection {
     fn end_dial(&self, dialled: Result<Arc<Live>, AttemptError>) {
         let (mut state, now) = (locked(&self.state), Instant::now());
         match dialled {
-            Ok(live) => (state.live, state.dial, state.dials) = (Some(live), None, JoinSet::new()),
+            _ if state.live.as_ref().is_some_and(|it| it.is_open()) => state.dial = None,
+            Ok(live) => {
+                // A dial takes at least two round trips.
+                state.slow = Some((now, live.dial_time / 2));
+                (state.live, state.dial, state.dials) = (Some(live), None, JoinSet::new());
+            }
             Err(error) => {
-                let until = state
-                    .redials
-                    .failed(now, REDIAL_DELAY_MIN, REDIAL_DELAY_MAX);
+                let (min, max) = if error.is_connection_limit() {
+                    state.live.as_ref().inspect(|it| it.set_suspect(false));
+                    (CROWDED_REDIAL_DELAY / 2, CROWDED_REDIAL_DELAY)
+                } else {
+                    (REDIAL_DELAY_MIN, REDIAL_DELAY_MAX)
+                };
+                let until = state.redials.failed(now, min, max);
                 state.dial = Some((until, Some(error)));
             }
         }
@@ -241,6 +264,7 @@ impl Live {
             cluster,
             dial_time: begun.elapsed().min(DIAL_TIMEOUT),
             is_broken: AtomicBool::new(false),
+            is_suspect: AtomicBool::new(false),
             status: SingleFlight::default(),
         });
         // The task ends when the batcher is dropped, so it must not hold the batcher.
@@ -255,7 +279,11 @@ impl Live {
     }
 
     pub(super) fn is_open(&self) -> bool {
-        !self.is_broken.load(Ordering::Relaxed)
+        !self.is_broken.load(Ordering::Relaxed) && !self.is_suspect.load(Ordering::Relaxed)
+    }
+
+    fn set_suspect(&self, is_suspect: bool) {
+        self.is_suspect.store(is_suspect, Ordering::Relaxed);
     }
 
     fn break_off(&self) {
@@ -275,8 +303,14 @@ impl Live {
         if request.since() > self.batcher.version() {
             return Err(AttemptError::Outdated(self.addr.clone()));
         }
-        let asked = self.batcher.ask(request.clone(), || until(ends)).await;
-        Ok(asked.map_err(|failure| self.judge(failure))??)
+        let asked = if let Request::OpenSession { client, .. } = request {
+            Box::pin(open_session(&self.batcher, *client, request, until(ends))).await
+        } else {
+            self.batcher.ask(request.clone(), || until(ends)).await
+        };
+        let reply = asked.map_err(|failure| self.judge(failure))?;
+        self.set_suspect(false);
+        Ok(reply?)
     }
 
     async fn status(self: Arc<Self>) -> Result<ServerStatus, AttemptError> {
@@ -297,7 +331,7 @@ impl Live {
         let ask = || self.clone().status().map(|it| it.map(Arc::new)).boxed();
         let asked = timeout(limit, self.status.get(|_| false, ask)).await;
         self.status.take();
-        asked.inspect_err(|_| self.break_off()).ok()?.ok()
+        asked.inspect_err(|_| self.set_suspect(true)).ok()?.ok()
     }
 
     /// Converts a failure to what it says about the attempt, and notes what it says about the

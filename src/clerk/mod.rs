@@ -37,6 +37,7 @@ mod connection;
 mod error;
 mod guard;
 mod open_session;
+mod orphans;
 mod own;
 mod server_list;
 mod session;

@@ -101,7 +101,8 @@ impl Clerk {
     /// there is another candidate.
     ///
     /// It waits through outages and overload of any length. If the servers may be down when the
-    /// program starts, create the clerk with [`connect_lazily`](super::ClerkBuilder::connect_lazily).
+    /// program starts, create the clerk with
+    /// [`connect_lazily`](super::ClerkBuilder::connect_lazily).
     ///
     /// # Errors
     ///

@@ -73,7 +73,8 @@ impl ServerList {
         hedge_delay: Duration,
         discovers: bool,
     ) -> Arc<Self> {
-        let connect = |addr: &Addr| Connection::new(network.clone(), addr.clone(), None);
+        let is_sole = servers.addresses().len() == 1;
+        let connect = |addr: &Addr| Connection::new(network.clone(), addr.clone(), None, is_sole);
         Arc::new(Self {
             given: servers.addresses().iter().map(connect).collect(),
             network,
@@ -232,7 +233,9 @@ impl ServerList {
         addresses.retain(|addr| self.given.iter().all(|given| given.addr != *addr));
         let connect = |addr: Addr| {
             let known = state.learned.iter().find(|it| it.addr == addr).cloned();
-            known.unwrap_or_else(|| Connection::new(self.network.clone(), addr, Some(cluster)))
+            known.unwrap_or_else(|| {
+                Connection::new(self.network.clone(), addr, Some(cluster), false)
+            })
         };
         state.learned = addresses.into_iter().map(connect).collect();
         state.source = Some((cluster, applied));

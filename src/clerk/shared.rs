@@ -135,7 +135,7 @@ impl Shared {
     ///
     /// # Cancel safety
     ///
-    /// Safe: a session that nobody waits for any more expires.
+    /// Safe: a session that nobody waits for any more is closed, or expires.
     pub(super) async fn open_once<T>(
         &self,
         current: &SingleFlight<T, AskError>,
@@ -156,7 +156,7 @@ impl Shared {
     }
 
     /// Opens a session, with a lease if there are `terms`, unless the list mixes clusters.
-    pub(super) async fn open(
+    async fn open(
         self: Arc<Self>,
         terms: Option<Arc<SessionTerms>>,
         limit: TimeLimit,
@@ -180,12 +180,26 @@ impl Shared {
         Ok(opened)
     }
 
-    /// Closes the session without a lease, in the background, if only `connect` has needed it.
-    pub(super) fn close_unused(self: &Arc<Self>) {
-        if let Some(session) = self.session.take_if(|| !self.has_called.load(SeqCst)) {
-            let shared = self.clone();
-            tokio::spawn(async move { shared.close_session(&shared.servers, session.id).await });
+    /// Opens a session with a lease. It replaces one that only `connect` has needed.
+    pub(super) async fn open_leased(
+        self: Arc<Self>,
+        mut limit: TimeLimit,
+    ) -> Result<Opened, AskError> {
+        let open = |limit| self.clone().open(Some(self.terms.clone()), limit);
+        let opened = open(limit).await;
+        let Some(unused) = self.session.take_if(|| !self.has_called.load(SeqCst)) else {
+            return opened;
+        };
+        let shared = self.clone();
+        let closed =
+            tokio::spawn(async move { shared.close_session(&shared.servers, unused.id).await });
+        if !matches!(opened, Err(AskError::Overloaded(_))) {
+            return opened;
         }
+        // Otherwise clerks that fill the servers by connecting would keep each other out.
+        let _ = closed.await;
+        limit.resume(None);
+        open(limit).await
     }
 
     async fn close_current(&self) {

@@ -135,7 +135,7 @@ pub async fn status_at(
 ) -> Result<ServerStatus, AttemptError> {
     expect_runtime();
     let deadline = Instant::now() + clamp(timeout);
-    let connection = Connection::new(network.clone(), address.clone(), None);
+    let connection = Connection::new(network.clone(), address.clone(), None, true);
     connection.status(deadline).await
 }
 

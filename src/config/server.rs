@@ -209,10 +209,10 @@ pub const MIN_MEMORY: u64 = 24 * 1024 * 1024;
 /// and what the allocator keeps.
 const PROGRAM_BYTES: u64 = 12 * 1024 * 1024;
 
-/// The memory of an idle client's connection, in bytes, as measured (`docs/performance.md`).
+/// The memory of an idle client's connection with TLS, in bytes (`docs/performance.md`).
 const CONNECTION_BYTES: u64 = 16 * 1024;
 
-/// The memory of an unanswered call, in bytes: the longest name, its handler, and tarpc's entry.
+/// The memory of an unanswered call, in bytes: the longest name, and its handler.
 const CALL_BYTES: u64 = 4 * 1024;
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ use crate::transport::Stream;
 const MAX_BATCH_BYTES: usize = MAX_REQUEST_BYTES - 128;
 
 /// What the server replied, or why there is no reply.
-type Reply = Result<Result<Answer, Refusal>, Failure>;
+pub(crate) type Reply = Result<Result<Answer, Refusal>, Failure>;
 
 type Queued = (Request, oneshot::Sender<Reply>);
 
@@ -213,6 +213,9 @@ async fn send_batches<E: Envelope>(
 
 /// How many of these requests fit into the next batch.
 fn batch_length(ready: &[Queued]) -> usize {
+    if ready.len() == 1 {
+        return 1;
+    }
     let mut bytes = 0;
     let fitting = ready
         .iter()

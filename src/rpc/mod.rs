@@ -12,6 +12,7 @@ pub(crate) mod serve;
 mod stub;
 
 pub use batcher::Batcher;
+pub(crate) use batcher::Reply;
 pub use framing::{
     ClientTransport, ServerTransport, Transport, client_transport, server_transport,
 };

@@ -447,6 +447,10 @@ pub async fn welcome(stream: &mut Stream, cluster: Option<ClusterId>) -> io::Res
 ///
 /// Safe: the dialer may see a broken connection instead of the reason.
 pub async fn reject(stream: &mut Stream, why: Rejection) -> io::Result<()> {
+    if why == Rejection::Busy {
+        // It has no room to linger. The dialer waits for the verdict, so nothing is unread.
+        return send(stream, &why.to_bytes()).await;
+    }
     farewell(stream, &why.to_bytes()).await
 }
 

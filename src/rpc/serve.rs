@@ -156,7 +156,7 @@ where
             };
             match message {
                 Some(ClientMessage::Request(request)) if !is_stopping => {
-                    self.accept(request, start)
+                    self.accept(request, start);
                 }
                 Some(ClientMessage::Cancel { request_id, .. }) => {
                     self.in_flight.get(&request_id).inspect(|it| it.abort());

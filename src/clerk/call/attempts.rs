@@ -229,6 +229,12 @@ impl<'a> Attempts<'a> {
     fn handle(&mut self, index: usize, event: Event<'a>) -> Result<Option<Answer>, AskError> {
         let now = Instant::now();
         match event {
+            // Another server was dialled sooner, and its reply is not late yet.
+            Event::Connected(Ok(_)) if self.tracks.iter().any(|it| it.is_awaited(now)) => {
+                let track = &mut self.tracks[index];
+                (track.state, track.hedge_at) = (State::Idle(now), None);
+                track.report.attempts -= 1;
+            }
             Event::Connected(Ok(live)) => {
                 let (request, ends, sender) = (self.request, self.limit.deadline, live.clone());
                 let reply = async move { sender.ask(request, ends).await };
@@ -320,7 +326,7 @@ impl<'a> Attempts<'a> {
     }
 
     fn end(&mut self, index: usize, error: AttemptError, retry_at: Instant) {
-        self.may_have_happened |= error.may_have_executed();
+        self.may_have_happened |= self.is_binding() && error.may_have_executed();
         let track = &mut self.tracks[index];
         (track.state, track.hedge_at) = (State::Idle(retry_at), None);
         if matches!(error, AttemptError::Refused(_) | AttemptError::Busy) {
@@ -331,7 +337,13 @@ impl<'a> Attempts<'a> {
 
     /// Whether an attempt may have been executed, or may still be.
     fn is_uncertain(&self) -> bool {
-        self.may_have_happened || self.tracks.iter().any(|it| it.state == State::Sent)
+        let is_sent = self.tracks.iter().any(|it| it.state == State::Sent);
+        self.may_have_happened || (is_sent && self.is_binding())
+    }
+
+    /// Whether an unanswered attempt matters to the caller. A surplus session does not.
+    const fn is_binding(&self) -> bool {
+        !matches!(self.request, Request::OpenSession { .. })
     }
 
     /// What the servers have too many of, if that is why the request was not executed.
@@ -374,6 +386,10 @@ impl<'a> Attempts<'a> {
 }
 
 impl Track {
+    fn is_awaited(&self, now: Instant) -> bool {
+        self.state == State::Sent && self.hedge_at > Some(now)
+    }
+
     fn enter(&mut self, state: State, hedge_at: Instant) {
         use AttemptError::{NoAnswer, NoConnection};
         let was_silent = matches!(self.report.last, Some(NoAnswer | NoConnection));

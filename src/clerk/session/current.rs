@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::stream::{self, StreamExt};
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::acquisitions::Acquisitions;
 use super::life::{Life, Sent};
@@ -40,11 +40,12 @@ impl CurrentSession {
         limit: &mut TimeLimit,
     ) -> Result<Arc<SessionHandle>, AcquireError> {
         while !shared.is_closed() {
-            if let Some(handle) = self.current.peek().filter(|it| it.is_usable()) {
+            if let Some(handle) = self.current.peek().filter(|it| it.is_usable(limit.now)) {
                 return Ok(handle);
             }
             let open = |limit| SessionHandle::open(shared.clone(), limit).boxed();
-            let opened = shared.open_once(&self.current, SessionHandle::is_usable, open, limit);
+            let is_usable = |it: &SessionHandle| it.is_usable(Instant::now());
+            let opened = shared.open_once(&self.current, is_usable, open, limit);
             let opened = Box::pin(opened).await;
             opened.map_err(|error| error.unavailable(limit.after))?;
             if shared.is_closed() {
@@ -88,9 +89,8 @@ pub(in crate::clerk) struct SessionHandle {
 impl SessionHandle {
     /// Opens a session at the servers.
     async fn open(shared: Arc<Shared>, limit: TimeLimit) -> Result<Arc<Self>, AskError> {
-        let (begun, terms) = (Sent::now(), Some(shared.terms.clone()));
-        let opened = shared.clone().open(terms, limit).await?;
-        shared.close_unused();
+        let begun = Sent::now();
+        let opened = shared.clone().open_leased(limit).await?;
         // Polls report only the membership changes after this view.
         shared.servers.refresh();
         let lease = shared.terms.lease.duration().min(opened.time_to_live);
@@ -117,8 +117,8 @@ impl SessionHandle {
         shared::close(&self.task).await;
     }
 
-    fn is_usable(&self) -> bool {
-        self.session.life.loss().is_none() && !self.task.is_closed()
+    fn is_usable(&self, now: Instant) -> bool {
+        self.session.life.loss_at(now).is_none() && !self.task.is_closed()
     }
 }
 

@@ -129,7 +129,12 @@ impl Life {
 
     /// Why the session has ended, if it has.
     pub(super) fn loss(&self) -> Option<LossReason> {
-        self.state.borrow().loss(Instant::now())
+        self.loss_at(Instant::now())
+    }
+
+    /// The same for a caller that has just read the clock.
+    pub(super) fn loss_at(&self, now: Instant) -> Option<LossReason> {
+        self.state.borrow().loss(now)
     }
 
     pub(super) fn guard_state(&self) -> GuardState {

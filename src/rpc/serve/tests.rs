@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES};
-use crate::rpc::{Failure, client_transport, server_transport};
+use crate::rpc::{ClientTransport, Failure, client_transport, server_transport};
 use crate::transport::Stream;
 
 #[tokio::test]
@@ -183,4 +183,66 @@ async fn watches_that_fill_a_server_keep_no_other_request_from_being_read() {
     let other = call_all(&client, 99..100).await.expect("no panic");
     assert_eq!(other.first().map(Result::is_ok), Some(true));
     assert_eq!(begun.load(Ordering::Relaxed), 10);
+}
+
+/// The client's transport, and the server's task. Request `n` takes `n` seconds; one is admitted.
+fn sleepy() -> (ClientTransport<u64, u64>, JoinHandle<()>) {
+    let (near, far) = duplex(MAX_FRAME_BYTES);
+    let server = tokio::spawn(async move {
+        let transport = server_transport(Stream::new(far), MAX_FRAME_BYTES);
+        let handler =
+            tarpc::server::serve(|_, n| sleep(Duration::from_secs(n)).map(move |()| Ok(n)));
+        let (pending, idle) = (AdmissionControl::new(10).connection(), Idle::new(IDLE));
+        let stop = CancellationToken::new();
+        answer_requests(transport, handler, Cost::uniform, 1, pending, idle, &stop).await;
+    });
+    (client_transport(Stream::new(near), MAX_FRAME_BYTES), server)
+}
+
+/// Sends the messages, closes the client's side, and returns all responses.
+async fn responses(messages: Vec<ClientMessage<u64>>) -> Vec<(u64, Option<u64>)> {
+    let (mut client, server) = sleepy();
+    for message in messages {
+        client.send(message).await.expect("it reads");
+    }
+    client.close().await.expect("it is open");
+    let ended = tokio::time::timeout(IDLE / 2, server).await;
+    ended.expect("nothing is in flight").expect("no panic");
+    let responses = client.map(|it| it.expect("a response"));
+    responses
+        .map(|it| (it.request_id, it.message.ok()))
+        .collect()
+        .await
+}
+
+/// A request with a deadline of a minute.
+fn request(id: u64, message: u64) -> ClientMessage<u64> {
+    let mut context = context::current();
+    context.deadline = std::time::Instant::now() + Duration::from_mins(1);
+    ClientMessage::Request(Request {
+        context,
+        id,
+        message,
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_has_closed_its_side_gets_one_response_for_each_id() {
+    let sent = vec![request(7, 5), request(7, 1)];
+    assert_eq!(responses(sent).await, [(7, Some(5))]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_request_is_dropped_and_makes_room() {
+    let cancel = ClientMessage::Cancel {
+        trace_context: tarpc::trace::Context::default(),
+        request_id: 1,
+    };
+    let sent = vec![request(1, 5), cancel, request(2, 6)];
+    assert_eq!(responses(sent).await, [(2, Some(6))]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_is_dropped_at_its_deadline() {
+    assert_eq!(responses(vec![request(1, 61)]).await, []);
 }

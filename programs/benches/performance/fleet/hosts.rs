@@ -14,7 +14,7 @@ use super::{Setup, network};
 use crate::deployment::Deployment;
 use crate::{TIMEOUT, process};
 
-pub(super) const CLERKS_PER_HOST: usize = 1_000;
+const CLERKS_PER_HOST: usize = 1_000;
 
 /// How many clerks of a host connect at a time while the fleet starts.
 const GENTLY: usize = 16;

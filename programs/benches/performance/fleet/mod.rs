@@ -14,7 +14,7 @@ use lockservice::config::{LEASE, RENEWALS_IN_LEASE};
 use lockservice::service::ServerStatus;
 use tokio::time::sleep;
 
-use self::hosts::{CLERKS_PER_HOST, Fleet};
+use self::hosts::Fleet;
 use crate::calls::Bystander;
 use crate::deployment::{Fault, Plan};
 use crate::process::{CpuMeter, resident_bytes};
@@ -32,6 +32,9 @@ pub(crate) struct Options {
     /// How many clerks hold a lock [default: 10,000]
     #[arg(long)]
     holders: Option<usize>,
+    /// How many of each thousand newcomers connect at a time to full servers
+    #[arg(long, default_value_t = 128)]
+    at_once: usize,
     /// Use TLS
     #[arg(long)]
     tls: bool,
@@ -116,10 +119,20 @@ async fn run_scenarios(setup: &Setup, options: &Options, runs: u32) {
         }
     }
     if wants(Scenario::MaxClients) {
-        overload(setup, &format!("--max-clients={}", setup.holders)).await;
+        overload(
+            setup,
+            &format!("--max-clients={}", setup.holders),
+            options.at_once,
+        )
+        .await;
     }
     if wants(Scenario::MaxConnections) {
-        overload(setup, &format!("--max-connections={}", setup.holders)).await;
+        overload(
+            setup,
+            &format!("--max-connections={}", setup.holders),
+            options.at_once,
+        )
+        .await;
     }
     if wants(Scenario::Sessions) {
         for factor in [1, 10] {
@@ -147,9 +160,13 @@ async fn cost(setup: &Setup, fleet: &Fleet) {
 
 async fn expiry(setup: &Setup, mut fleet: Fleet) {
     let (_, before) = fleet.deployment.leader().await;
-    let bystander = Bystander::start(fleet.deployment.clerk().await).await;
+    let clerk = fleet.deployment.clerk().await;
+    let bystander = Bystander::start(clerk.clone()).await;
     let killed = Instant::now();
     fleet.kill_holders();
+    sleep(setup.renewal_period()).await;
+    let while_closing = bystander.slowest_call().await;
+    let later = Bystander::start(clerk).await;
     let after = wait_for("the expiry of all locks", async || {
         let (_, status) = fleet.deployment.leader().await;
         // The bystander may hold one.
@@ -157,34 +174,42 @@ async fn expiry(setup: &Setup, mut fleet: Fleet) {
     })
     .await;
     println!(
-        "{setup}, all die: {} locks freed after {:.1?}; {}; a bystander's slowest call took {:.1?}",
+        "{setup}, all die: {} locks freed after {:.1?}; {}; a bystander's slowest call took \
+         {while_closing:.1?} while connections closed, and {:.1?} while leases ended",
         before.locks,
         killed.elapsed(),
         terms(&before, &after),
-        bystander.slowest_call().await,
+        later.slowest_call().await,
     );
 }
 
 /// Fills servers whose `limit` admits `setup.holders` to a third. Then the rest of twice that
-/// number arrives at once.
-async fn overload(setup: &Setup, limit: &str) {
+/// number arrives, as fast as it is answered.
+async fn overload(setup: &Setup, limit: &str, at_once: usize) {
     let mut early = setup.clone();
     early.holders /= 3;
     early.plan.options.push(limit.to_owned());
     let mut fleet = Fleet::start(&early).await;
     let newcomers = 2 * setup.holders - early.holders;
-    let arrived = fleet.arrive(newcomers, CLERKS_PER_HOST).await;
+    let (_, before) = fleet.deployment.leader().await;
+    let (dials, begun) = (fleet.dials(), Instant::now());
+    let arrived = fleet.arrive(newcomers, at_once).await;
+    let (dials, took) = ((fleet.dials() - dials) / newcomers as f64, begun.elapsed());
     let all = fleet.wait_renewed(SystemTime::now()).await;
     // Makes room for the connection that asks. The locks outlive their holders.
     fleet.kill_holders();
+    let (_, after) = fleet.deployment.leader().await;
     println!(
-        "{early}, {limit}: of {newcomers} newcomers {} were admitted, errors {:?}; {} locks lost, \
-         {} held, {} by the servers' count",
+        "{early}, {limit}: {newcomers} newcomers in {took:.1?}, {dials:.1} dials each; {} \
+         admitted, errors {:?}; {} locks lost, {} held; the servers count {} locks and {} \
+         sessions; {}",
         arrived.held + arrived.lost,
         arrived.errors,
         all.lost,
         all.held,
-        fleet.deployment.leader().await.1.locks,
+        after.locks,
+        after.clients,
+        terms(&before, &after),
     );
 }
 

@@ -1,0 +1,88 @@
+//! A clerk at servers that a crowd has made slow or full.
+
+use super::fake::Kind;
+use super::*;
+use crate::config::{DIAL_TIMEOUT, SPARE_PROBE_INTERVAL, SPARE_REDIALS};
+use crate::rpc::{greet, reject};
+
+#[tokio::test(start_paused = true)]
+async fn a_newcomer_at_slow_servers_dials_each_once_and_opens_one_session() {
+    let pair = Pair::up().await;
+    for fake in [&pair.a, &pair.b] {
+        fake.on_others(Reply::Late(3 * HEDGE_DELAY));
+    }
+    let network = Distant::new(&pair.network, |_, _| DIAL_TIMEOUT * 7 / 2);
+    let clerk = pair.builder().network(network.clone()).connect().await;
+    assert!(clerk.is_ok(), "{clerk:?}");
+    assert_eq!(network.dials().len(), 2);
+    assert_eq!(pair.a.asked().len() + pair.b.asked().len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_newcomer_is_refused_as_overloaded_while_another_server_is_silent() {
+    let pair = Pair::up().await;
+    pair.a.on_others(Reply::Never);
+    pair.b
+        .on_others(Reply::No(Refusal::Overloaded(Resource::Clients)));
+    let (clerk, elapsed) = timed(pair.builder().connect()).await;
+    let reason = reason(clerk.expect_err("no room"));
+    assert!(matches!(reason, Unavailable::Overloaded { .. }), "{reason}");
+    assert!(is_about(elapsed, HEDGE_DELAY), "{elapsed:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_session_of_a_hedge_that_lost_is_closed() {
+    let pair = Pair::up().await;
+    pair.a.lose_the_unleased_session();
+    pair.a.on_others(Reply::Late(2 * HEDGE_DELAY));
+    let _clerk = pair.clerk().await;
+    sleep(TIMEOUT).await;
+    let closed = |fake: &Fake| match fake.asked().pop() {
+        Some(Request::CloseSession { session, .. }) => Some(session),
+        _ => None,
+    };
+    assert_eq!([&pair.a, &pair.b].map(closed), [Some(SessionId(2)), None]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_calls_do_not_redial_a_server_that_is_full() {
+    let mut pair = Pair::down();
+    pair.start(ServerId::A).await;
+    let listener = pair.network.listen(pair.servers.address(ServerId::B)).await;
+    let mut listener = listener.expect("it is free");
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            greet(&mut stream).await.expect("a preface");
+            let _ = reject(&mut stream, Rejection::Busy).await;
+        }
+    });
+    let network = Distant::new(&pair.network, |_, _| Duration::ZERO);
+    let clerk = pair.builder().network(network.clone()).connect().await;
+    pair.a.on_every_call(Reply::Late(5 * HEDGE_DELAY));
+    clerk.expect("answered").lock("x").await.expect("answered");
+    assert_eq!(network.dials().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_answers_after_a_failed_probe_stays_in_use() {
+    let pair = Pair::up().await;
+    let network = Distant::new(&pair.network, |_, earlier| {
+        TIME_TO_LIVE * u32::from(earlier >= 2)
+    });
+    let clerk = pair.builder().network(network).connect().await;
+    let clerk = clerk.expect("answered");
+    pair.b.on_every_call(Reply::Never);
+    pair.a.set_role(None);
+    pair.a.on_calls([Reply::Late(2 * ATTEMPT_TIMEOUT)]);
+    clerk.lock("x").await.expect("answered");
+    assert_eq!(timed(clerk.unlock("x")).await, (Ok(true), Duration::ZERO));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_spare_connection_is_back_within_a_minute() {
+    let pair = Pair::up().await;
+    let _guard = pair.clerk().await.acquire("x").await.expect("granted");
+    pair.b.hang_up();
+    sleep(SPARE_PROBE_INTERVAL / SPARE_REDIALS + HEDGE_DELAY).await;
+    assert_eq!((pair.b.connections(), pair.b.count(Kind::Poll)), (2, 0));
+}
