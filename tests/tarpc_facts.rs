@@ -9,7 +9,7 @@ use lockservice::rpc::ServerTransport;
 use lockservice::transport::Stream;
 use tarpc::client::{Config, RpcError};
 use tarpc::server::{self, BaseChannel, Channel};
-use tarpc::{ClientMessage, Response, context};
+use tarpc::{ClientMessage, context};
 use tokio::io::{AsyncWriteExt, DuplexStream, duplex};
 use tokio::sync::oneshot;
 

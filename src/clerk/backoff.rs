@@ -19,7 +19,7 @@ impl Backoff {
     pub(super) fn failed(&mut self, now: Instant, min: Duration, max: Duration) -> Instant {
         self.pause = match self.retry_at {
             Some(at) if now < at => return at,
-            Some(at) if now < at + 2 * max => (2 * self.pause).clamp(min, max),
+            Some(at) if now < at + 2 * max => max.min(2 * self.pause),
             _ => min,
         };
         *self.retry_at.insert(now + jittered(self.pause))

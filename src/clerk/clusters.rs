@@ -69,7 +69,7 @@ impl ServerList {
     pub(super) async fn check_given(&self, begun: Instant) -> Result<(), MixedClusters> {
         let dial_time = self.preferred().open().map(|live| live.dial_time);
         let deadline = begun + self.hedge_delay + 2 * dial_time.unwrap_or_default();
-        for server in &self.given {
+        for server in self.given.iter().filter(|it| !it.is_full(begun)) {
             if let Ok(Ok(_)) = timeout_at(deadline, server.connect()).await
                 && let Err(AttemptError::MixedClusters(mix)) = self.connect(server).await
             {

@@ -42,8 +42,8 @@ pub(super) struct Connection {
     /// The cluster that advertised the address, which from here may lead elsewhere, or nowhere.
     /// None if the user gave it.
     pub(super) advertised_by: Option<ClusterId>,
-    /// Whether it is the only address that the user gave, and so may be that of a load balancer.
-    is_sole: bool,
+    /// Whether a slow dial is awaited for long until the first one succeeds.
+    is_patient: bool,
     /// The cluster that the server named last, for [`clusters`](super::clusters).
     pub(super) named: Mutex<Option<ClusterId>>,
     state: Mutex<State>,
@@ -82,13 +82,13 @@ impl Connection {
         network: Arc<dyn Network>,
         addr: Addr,
         advertised_by: Option<ClusterId>,
-        is_sole: bool,
+        is_patient: bool,
     ) -> Arc<Self> {
         Arc::new(Self {
             network,
             addr,
             advertised_by,
-            is_sole,
+            is_patient,
             named: Mutex::default(),
             state: Mutex::default(),
             dial_ended: Notify::new(),
@@ -98,7 +98,7 @@ impl Connection {
     /// A new connection to the same server.
     pub(super) fn reconnected(self: &Arc<Self>) -> Arc<Self> {
         let (network, addr) = (self.network.clone(), self.addr.clone());
-        let new = Self::new(network, addr, self.advertised_by, self.is_sole);
+        let new = Self::new(network, addr, self.advertised_by, false);
         *locked(&new.named) = *locked(&self.named);
         new
     }
@@ -106,6 +106,12 @@ impl Connection {
     /// Whether the address was only advertised, and has never led to the cluster.
     pub(super) fn is_unproven(&self) -> bool {
         self.advertised_by.is_some() && locked(&self.state).live.is_none()
+    }
+
+    /// Whether the server has lately refused a connection for lack of room.
+    pub(super) fn is_full(&self, now: Instant) -> bool {
+        matches!(&locked(&self.state).dial, Some((until, Some(error)))
+            if error.is_connection_limit() && now < *until + CROWDED_REDIAL_DELAY)
     }
 
     /// Returns the connection if it needs no dial.
@@ -212,7 +218,7 @@ impl Connection {
         });
         // A crowd that arrives, or that moves to an advertised address, queues for handshakes.
         let is_first = state.live.is_none();
-        let is_patient = self.advertised_by.is_some() || (is_first && !self.is_sole);
+        let is_patient = self.advertised_by.is_some() || (is_first && self.is_patient);
         let patience = if is_patient {
             CROWDED_REDIAL_DELAY
         } else {
@@ -233,13 +239,12 @@ impl Connection {
                 (state.live, state.dial, state.dials) = (Some(live), None, JoinSet::new());
             }
             Err(error) => {
-                let (min, max) = if error.is_connection_limit() {
+                if error.is_connection_limit() {
                     state.live.as_ref().inspect(|it| it.set_suspect(false));
-                    (CROWDED_REDIAL_DELAY / 2, CROWDED_REDIAL_DELAY)
-                } else {
-                    (REDIAL_DELAY_MIN, REDIAL_DELAY_MAX)
-                };
-                let until = state.redials.failed(now, min, max);
+                }
+                let until = state
+                    .redials
+                    .failed(now, REDIAL_DELAY_MIN, REDIAL_DELAY_MAX);
                 state.dial = Some((until, Some(error)));
             }
         }

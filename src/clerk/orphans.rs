@@ -4,9 +4,8 @@
 //! cancellations, so these would use up the limit of sessions just when a crowd needs it.
 
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use tarpc::context::Context;
-use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::config::CALL_TIMEOUT;
@@ -26,37 +25,30 @@ pub(super) async fn open_session(
     context: Context,
 ) -> Reply {
     let (sender, request) = (batcher.clone(), request.clone());
-    let asked = async move { sender.ask(request, || context).await };
-    let mut attempt = Attempt {
-        batcher,
-        client,
-        reply: None,
+    let asked = async move { sender.ask(request, || context).await }.shared();
+    let (batcher, late) = (batcher.clone(), asked.clone());
+    let closed = async move {
+        if let Ok(Ok(Answer::Opened(opened))) = late.await {
+            let session = opened.session;
+            let close = Request::CloseSession { client, session };
+            let _ = batcher.ask(close, unhurried).await;
+        }
     };
-    let reply = attempt.reply.insert(asked.boxed()).await;
-    attempt.reply = None;
-    reply
+    on_cancel(asked, closed).await
 }
 
-struct Attempt<'a> {
-    batcher: &'a Batcher<LockServiceRequest>,
-    client: ClientId,
-    /// None once the caller has it.
-    reply: Option<BoxFuture<'static, Reply>>,
-}
-
-impl Drop for Attempt<'_> {
-    fn drop(&mut self) {
-        let (Some(reply), Ok(runtime)) = (self.reply.take(), Handle::try_current()) else {
-            return;
-        };
-        let (batcher, client) = (self.batcher.clone(), self.client);
-        let closed = async move {
-            if let Ok(Ok(Answer::Opened(opened))) = reply.await {
-                let session = opened.session;
-                let close = Request::CloseSession { client, session };
-                let _ = batcher.ask(close, unhurried).await;
-            }
-        };
-        runtime.spawn(async { timeout(CALL_TIMEOUT, closed).await });
-    }
+/// Runs `work`. If this is dropped before that is done, a task runs `cleanup`.
+pub(super) async fn on_cancel<T>(
+    work: impl Future<Output = T>,
+    cleanup: impl Future<Output = ()> + Send + 'static,
+) -> T {
+    let (done, finished) = oneshot::channel();
+    tokio::spawn(async {
+        if finished.await.is_err() {
+            let _ = timeout(CALL_TIMEOUT, cleanup).await;
+        }
+    });
+    let output = work.await;
+    let _ = done.send(());
+    output
 }

@@ -73,8 +73,10 @@ impl ServerList {
         hedge_delay: Duration,
         discovers: bool,
     ) -> Arc<Self> {
-        let is_sole = servers.addresses().len() == 1;
-        let connect = |addr: &Addr| Connection::new(network.clone(), addr.clone(), None, is_sole);
+        // A sole address may be a load balancer, where another dial reaches another server.
+        let is_patient = servers.addresses().len() > 1;
+        let connect =
+            |addr: &Addr| Connection::new(network.clone(), addr.clone(), None, is_patient);
         Arc::new(Self {
             given: servers.addresses().iter().map(connect).collect(),
             network,
@@ -233,9 +235,8 @@ impl ServerList {
         addresses.retain(|addr| self.given.iter().all(|given| given.addr != *addr));
         let connect = |addr: Addr| {
             let known = state.learned.iter().find(|it| it.addr == addr).cloned();
-            known.unwrap_or_else(|| {
-                Connection::new(self.network.clone(), addr, Some(cluster), false)
-            })
+            known
+                .unwrap_or_else(|| Connection::new(self.network.clone(), addr, Some(cluster), true))
         };
         state.learned = addresses.into_iter().map(connect).collect();
         state.source = Some((cluster, applied));

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::call::{AskError, TimeLimit, expect_runtime};
 use super::error::{CallError, Unavailable};
 use super::open_session::OpenSession;
+use super::orphans::on_cancel;
 use super::own::OwnLocks;
 use super::server_list::ServerList;
 use super::single_flight::{SingleFlight, Work};
@@ -170,7 +171,11 @@ impl Shared {
             Answer::Opened(opened) => opened,
             answer => unreachable!("open was answered with {answer:?}"),
         };
-        if is_first && let Err(mix) = self.servers.check_given(limit.now).await {
+        let (checked, close) = (
+            self.servers.check_given(limit.now),
+            self.clone().discard(opened.session),
+        );
+        if is_first && let Err(mix) = on_cancel(checked, close).await {
             return Err(AskError::Permanent {
                 reason: Unavailable::MixedClusters(mix),
                 may_have_happened: false,
@@ -190,9 +195,7 @@ impl Shared {
         let Some(unused) = self.session.take_if(|| !self.has_called.load(SeqCst)) else {
             return opened;
         };
-        let shared = self.clone();
-        let closed =
-            tokio::spawn(async move { shared.close_session(&shared.servers, unused.id).await });
+        let closed = tokio::spawn(self.clone().discard(unused.id));
         if !matches!(opened, Err(AskError::Overloaded(_))) {
             return opened;
         }
@@ -200,6 +203,10 @@ impl Shared {
         let _ = closed.await;
         limit.resume(None);
         open(limit).await
+    }
+
+    async fn discard(self: Arc<Self>, session: SessionId) {
+        self.close_session(&self.servers, session).await;
     }
 
     async fn close_current(&self) {

@@ -135,7 +135,7 @@ pub async fn status_at(
 ) -> Result<ServerStatus, AttemptError> {
     expect_runtime();
     let deadline = Instant::now() + clamp(timeout);
-    let connection = Connection::new(network.clone(), address.clone(), None, true);
+    let connection = Connection::new(network.clone(), address.clone(), None, false);
     connection.status(deadline).await
 }
 

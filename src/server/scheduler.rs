@@ -46,10 +46,12 @@ impl Scheduler {
         loop {
             let mut turn = self.turns.try_acquire().ok();
             if turn.is_none() {
-                self.exhausted.notify_one();
                 turn = self.turns.acquire().await.ok();
             }
             turn.expect("the semaphore is never closed").forget();
+            if self.turns.available_permits() == 0 {
+                self.exhausted.notify_one();
+            }
             if let Poll::Ready(output) = poll!(work.as_mut()) {
                 return output;
             }

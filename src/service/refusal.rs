@@ -85,6 +85,8 @@ pub enum Resource {
     Memory,
     /// What all clients of one identity may use together, by the access policy.
     Quota(Quota),
+    /// Connections of clients. No refusal carries this: a clerk concludes it from rejected dials.
+    Connections,
 }
 
 impl Resource {
@@ -100,6 +102,7 @@ impl std::fmt::Display for Resource {
         f.write_str(match self {
             Self::Calls => "calls in flight",
             Self::Clients => "clients",
+            Self::Connections => "connections",
             Self::Locks => "held locks",
             Self::Broken => "broken locks of one session",
             Self::Memory => "locks and clients for their memory",

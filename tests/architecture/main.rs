@@ -486,7 +486,11 @@ fn a_server_reads_the_wall_clock_when_it_starts_and_to_say_what_time_it_is() {
         lines.any(|(_, line)| has_word(line, "SystemTime::now"))
     });
     // They tell people the time.
-    let told = ["programs/src/lockc/", "programs/src/lockd/admin/"];
+    let told = [
+        "programs/src/lockc/",
+        "programs/src/lockd/admin/",
+        "src/rpc/serve/handler.rs",
+    ];
     readers.retain(|source| !told.iter().any(|place| source.path.starts_with(place)));
     let readers: Vec<_> = readers.iter().map(|source| source.path.as_str()).collect();
     assert_eq!(

@@ -26,11 +26,10 @@ use crate::output::file::{self, Reports};
 use crate::output::stderr;
 use lockservice::server::{AUDIT, AUDITED};
 
-/// The default log filter. tarpc logs each request at `info`, broken channels at `warn`, without
-/// naming them, and each request whose deadline passes at `error`: any client could fill the disk
-/// with those. openraft logs each step at `info`, and members that it cannot reach at `warn`.
-const DEFAULT_FILTER: &str =
-    "info,tarpc=error,tarpc::server::in_flight_requests=off,openraft=error";
+/// The default log filter. tarpc has a span for each request at `info`, and logs broken channels at
+/// `warn`, without naming them. openraft logs each step at `info`, and members that it cannot reach
+/// at `warn`.
+const DEFAULT_FILTER: &str = "info,tarpc=error,openraft=error";
 
 /// The filter of the logs on stderr, which can change while the server runs.
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();

@@ -116,7 +116,7 @@ impl<'a> Attempts<'a> {
             let now = Instant::now();
             let is_final = |resource: Resource| resource.is_lasting() || now >= last_retry;
             let is_refused = self.overload().is_some_and(is_final);
-            if now >= deadline || (is_refused && !self.is_uncertain()) {
+            if now >= deadline || (is_refused && !self.is_sent()) {
                 return Err(self.failed(now));
             }
             self.track_all();
@@ -175,11 +175,14 @@ impl<'a> Attempts<'a> {
                 return None;
             };
             let delays = |other: &&Track| track.server.is_unproven() || !other.server.is_unproven();
+            // Only a renewal is worth a dial that will probably be refused.
+            let is_futile = self.pace.retry_pause.is_zero() && track.server.is_full(now);
+            let reluctance = self.pace.attempt_timeout * u32::from(is_futile);
             let hedges = self
                 .tracks
                 .iter()
                 .filter(delays)
-                .filter_map(|it| it.hedge_at);
+                .filter_map(|it| Some(it.hedge_at? + reluctance));
             let at = hedges.fold(ready.max(self.paused_until).max(now), Instant::max);
             let needs_dial = track.server.open().is_none();
             Some((at, track.report.attempts, needs_dial, index < first, index))
@@ -292,6 +295,7 @@ impl<'a> Attempts<'a> {
         let (mut retry_at, pause) = (server.retry_at(now), jittered(self.pace.retry_pause));
         match error {
             AttemptError::NoConnection => retry_at = now,
+            _ if error.is_connection_limit() => retry_at += pause,
             // A dial costs as much as several requests.
             AttemptError::Dial(_) if self.running.is_empty() => retry_at += 6 * pause,
             AttemptError::Dial(_) => retry_at += self.pace.dial_patience.max(6 * pause),
@@ -337,8 +341,11 @@ impl<'a> Attempts<'a> {
 
     /// Whether an attempt may have been executed, or may still be.
     fn is_uncertain(&self) -> bool {
-        let is_sent = self.tracks.iter().any(|it| it.state == State::Sent);
-        self.may_have_happened || (is_sent && self.is_binding())
+        self.may_have_happened || (self.is_sent() && self.is_binding())
+    }
+
+    fn is_sent(&self) -> bool {
+        self.tracks.iter().any(|it| it.state == State::Sent)
     }
 
     /// Whether an unanswered attempt matters to the caller. A surplus session does not.
@@ -354,7 +361,7 @@ impl<'a> Attempts<'a> {
             && last()
                 .all(|it| matches!(it, Some(AttemptError::Dial(_) | AttemptError::NoConnection)));
         let refused = last().flatten().find_map(AttemptError::overload);
-        let resource = refused.or_else(|| is_shut_out.then_some(Resource::Clients));
+        let resource = refused.or_else(|| is_shut_out.then_some(Resource::Connections));
         resource.filter(|_| !self.may_have_happened)
     }
 
@@ -392,7 +399,10 @@ impl Track {
 
     fn enter(&mut self, state: State, hedge_at: Instant) {
         use AttemptError::{NoAnswer, NoConnection};
-        let was_silent = matches!(self.report.last, Some(NoAnswer | NoConnection));
+        let was_silent = matches!(
+            (&self.report.last, state),
+            (Some(NoAnswer), _) | (Some(NoConnection), State::Connecting)
+        );
         (self.state, self.hedge_at) = (state, (!was_silent).then_some(hedge_at));
     }
 }

@@ -27,7 +27,7 @@ async fn a_newcomer_is_refused_as_overloaded_while_another_server_is_silent() {
     let (clerk, elapsed) = timed(pair.builder().connect()).await;
     let reason = reason(clerk.expect_err("no room"));
     assert!(matches!(reason, Unavailable::Overloaded { .. }), "{reason}");
-    assert!(is_about(elapsed, HEDGE_DELAY), "{elapsed:?}");
+    assert!(is_about(elapsed, ATTEMPT_TIMEOUT), "{elapsed:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -45,17 +45,47 @@ async fn the_session_of_a_hedge_that_lost_is_closed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_calls_do_not_redial_a_server_that_is_full() {
+async fn the_session_is_closed_if_the_caller_leaves_while_the_list_is_checked() {
+    let pair = Pair::up().await;
+    let network = Distant::new(&pair.network, |addr, _| {
+        TIMEOUT * u32::from(addr == "memory:b")
+    });
+    let clerk = timeout(HEDGE_DELAY / 2, pair.builder().network(network).connect()).await;
+    clerk.expect_err("it waits for the second server");
+    timed(pair.a.was_asked(2)).await;
+    assert!(matches!(pair.a.asked()[1], Request::CloseSession { .. }));
+}
+
+async fn with_full_backup() -> Pair {
     let mut pair = Pair::down();
     pair.start(ServerId::A).await;
     let listener = pair.network.listen(pair.servers.address(ServerId::B)).await;
     let mut listener = listener.expect("it is free");
-    tokio::spawn(async move {
+    pair.listening.push(tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             greet(&mut stream).await.expect("a preface");
             let _ = reject(&mut stream, Rejection::Busy).await;
         }
-    });
+    }));
+    pair
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_that_must_fail_over_soon_retries_a_server_that_is_full() {
+    let mut pair = with_full_backup().await;
+    let guard = pair.clerk().await.acquire("x").await.expect("granted");
+    pair.listening[0].abort();
+    sleep(Duration::from_secs(4)).await;
+    pair.kill().await;
+    pair.start(ServerId::B).await;
+    let ((), elapsed) = timed(pair.b.was_asked_to(Kind::KeepAlive, 1)).await;
+    assert!(elapsed < DIAL_TIMEOUT, "{elapsed:?}");
+    assert_eq!(guard.state(), GuardState::Held);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_calls_do_not_redial_a_server_that_is_full() {
+    let pair = with_full_backup().await;
     let network = Distant::new(&pair.network, |_, _| Duration::ZERO);
     let clerk = pair.builder().network(network.clone()).connect().await;
     pair.a.on_every_call(Reply::Late(5 * HEDGE_DELAY));

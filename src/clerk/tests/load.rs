@@ -78,6 +78,7 @@ async fn servers_at_their_connection_limit_are_reported_at_once_and_not_redialle
     let (clerk, elapsed) = timed(pair.builder().network(network.clone()).connect()).await;
     let reason = reason(clerk.expect_err("no room"));
     assert!(matches!(reason, Unavailable::Overloaded { .. }), "{reason}");
+    assert!(reason.to_string().contains("too many connections"));
     assert!(elapsed < SOON, "{elapsed:?}");
     sleep(TIME_TO_LIVE).await;
     assert_eq!(network.dials().len(), 2);

@@ -176,6 +176,7 @@ const fn limit_of(resource: Resource) -> &'static str {
         Resource::Clients => "clients",
         Resource::Locks => "held locks",
         Resource::Broken => "broken locks of a session",
+        Resource::Connections => "connections",
         Resource::Memory => "memory for locks and clients",
         Resource::Quota(_) => "quotas",
     }

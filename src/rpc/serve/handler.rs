@@ -20,10 +20,12 @@ pub(super) fn execute<S: Serve>(
     cancelled: AbortRegistration,
 ) -> impl Future<Output = Option<Result<S::Resp, ServerError>>> {
     let span = continue_trace(&mut request);
+    tracing::debug!(parent: &span, "received a request");
     let limit = request.context.deadline - Instant::now();
     let handler = AssertUnwindSafe(serve.serve(request.context, request.message)).catch_unwind();
     timeout(limit, Abortable::new(handler, cancelled))
         .map(|served| Some(served.ok()?.ok()?.unwrap_or_else(|_| Err(panicked()))))
+        .inspect(|reply| tracing::debug!(is_answered = reply.is_some(), "finished a request"))
         .instrument(span)
 }
 

@@ -1,7 +1,8 @@
 //! Fails the leader of a fleet again and again, and counts lost locks and dials.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
+use lockservice::config::LEASE;
 use tokio::time::sleep;
 
 use super::hosts::Fleet;
@@ -9,12 +10,6 @@ use super::{Setup, network, terms};
 use crate::deployment::{Fault, port};
 use crate::name;
 use crate::process::CpuMeter;
-
-/// Dials are counted until all holders have renewed, and then until there was none for this long,
-const QUIET: Duration = Duration::from_secs(1);
-
-/// or until this long after the fault.
-const DIAL_WINDOW: Duration = Duration::from_secs(13);
 
 pub(super) async fn measure(setup: &Setup, mut fleet: Fleet, faults: &[Fault], runs: u32) -> Fleet {
     let (at_first, spare_at_first) = connections(&fleet).await;
@@ -56,7 +51,8 @@ async fn fail_over(setup: &Setup, fleet: &mut Fleet, fault: Fault) -> bool {
     let margin = fleet.wait_renewed(silent_since).await.margin;
     let renewed_after = failed.elapsed();
     let [server_cpu, clerk_cpu] = meters.map(|it| it.used());
-    wait_quiet(fleet, failed + DIAL_WINDOW).await;
+    // Dials are counted for at least 13 s, or less with a shorter lease than the default.
+    sleep((setup.lease.min(LEASE) * 13 / 10).saturating_sub(renewed_after)).await;
 
     let lost = fleet.wait_renewed(silent_since).await.lost;
     let (_, after) = fleet.deployment.leader().await;
@@ -73,12 +69,4 @@ async fn fail_over(setup: &Setup, fleet: &mut Fleet, fault: Fault) -> bool {
     );
     fleet.deployment.restart(leader).await;
     lost == 0 && missing == 0
-}
-
-async fn wait_quiet(fleet: &Fleet, deadline: Instant) {
-    let mut dials = 0.0;
-    while fleet.dials() > dials && Instant::now() < deadline {
-        dials = fleet.dials();
-        sleep(QUIET).await;
-    }
 }

@@ -200,7 +200,8 @@ async fn overload(setup: &Setup, limit: &str, at_once: usize) {
     fleet.kill_holders();
     let (_, after) = fleet.deployment.leader().await;
     println!(
-        "{early}, {limit}: {newcomers} newcomers in {took:.1?}, {dials:.1} dials each; {} \
+        "{early}, {limit}, {at_once} of each thousand at once: \
+         {newcomers} newcomers in {took:.1?}, {dials:.1} dials each; {} \
          admitted, errors {:?}; {} locks lost, {} held; the servers count {} locks and {} \
          sessions; {}",
         arrived.held + arrived.lost,

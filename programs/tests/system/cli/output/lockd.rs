@@ -101,7 +101,7 @@ async fn lines_that_were_lost_are_counted_and_that_is_told_once() {
     let mut pair = Pair::start(Fault::Blocked, &["--log-filter", "trace"]).await;
     let clerk = pair.clerk().await;
     // More lines than the log's queue holds.
-    for _ in 0..1_000 {
+    for _ in 0..3_000 {
         clerk.lock("x").await.expect("an answer");
     }
     let mut reader = pair.primary.reader.take().expect("a pipe");
