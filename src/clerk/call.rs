@@ -97,6 +97,12 @@ pub(super) struct Pace {
     pub(super) dial_patience: Duration,
 }
 
+impl Pace {
+    const fn is_renewal(&self) -> bool {
+        !self.retry_pause.is_zero()
+    }
+}
+
 /// Returns at most a year. The clock overflows if [`Duration::MAX`] is added to it.
 pub(super) fn clamp(duration: Duration) -> Duration {
     duration.min(Duration::from_hours(365 * 24))

@@ -234,6 +234,8 @@ impl Connection {
         match dialled {
             _ if state.live.as_ref().is_some_and(|it| it.is_open()) => state.dial = None,
             Ok(live) => {
+                // Or a late reply would revive it, and the clerk would keep both.
+                state.live.as_ref().inspect(|old| old.break_off());
                 // A dial takes at least two round trips.
                 state.slow = Some((now, live.dial_time / 2));
                 (state.live, state.dial, state.dials) = (Some(live), None, JoinSet::new());

@@ -175,8 +175,9 @@ impl<'a> Attempts<'a> {
                 return None;
             };
             let delays = |other: &&Track| track.server.is_unproven() || !other.server.is_unproven();
+            let needs_dial = track.server.open().is_none();
             // Only a renewal is worth a dial that will probably be refused.
-            let is_futile = self.pace.retry_pause.is_zero() && track.server.is_full(now);
+            let is_futile = needs_dial && !self.pace.is_renewal() && track.server.is_full(now);
             let reluctance = self.pace.attempt_timeout * u32::from(is_futile);
             let hedges = self
                 .tracks
@@ -184,7 +185,6 @@ impl<'a> Attempts<'a> {
                 .filter(delays)
                 .filter_map(|it| Some(it.hedge_at? + reluctance));
             let at = hedges.fold(ready.max(self.paused_until).max(now), Instant::max);
-            let needs_dial = track.server.open().is_none();
             Some((at, track.report.attempts, needs_dial, index < first, index))
         });
         ranks.min().map(|(at, .., index)| (at, index))
@@ -356,8 +356,9 @@ impl<'a> Attempts<'a> {
     /// What the servers have too many of, if that is why the request was not executed.
     fn overload(&self) -> Option<Resource> {
         let last = || self.tracks.iter().map(|it| it.report.last.as_ref());
-        // Each server has its own limit of connections.
-        let is_shut_out = last().flatten().any(AttemptError::is_connection_limit)
+        // Each server has its own limit of connections. A renewal waits for one to become free.
+        let is_shut_out = !self.pace.is_renewal()
+            && last().flatten().any(AttemptError::is_connection_limit)
             && last()
                 .all(|it| matches!(it, Some(AttemptError::Dial(_) | AttemptError::NoConnection)));
         let refused = last().flatten().find_map(AttemptError::overload);

@@ -116,3 +116,18 @@ async fn a_lost_spare_connection_is_back_within_a_minute() {
     sleep(SPARE_PROBE_INTERVAL / SPARE_REDIALS + HEDGE_DELAY).await;
     assert_eq!((pair.b.connections(), pair.b.count(Kind::Poll)), (2, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_late_reply_does_not_revive_a_connection_that_was_replaced() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    let servers = &clerk.shared.servers;
+    let old = Arc::downgrade(&servers.route().expect("connected").live);
+    pair.b.on_every_call(Reply::Never);
+    pair.a.set_role(None);
+    pair.a
+        .on_calls([Reply::Late(ATTEMPT_TIMEOUT * 4 / 3), Reply::Never]);
+    clerk.lock("x").await.expect("answered");
+    clerk.unlock("x").await.expect("answered");
+    assert_eq!((pair.a.connections(), old.strong_count()), (2, 0));
+}

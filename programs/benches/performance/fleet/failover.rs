@@ -54,8 +54,8 @@ async fn fail_over(setup: &Setup, fleet: &mut Fleet, fault: Fault) -> bool {
     // Dials are counted for at least 13 s, or less with a shorter lease than the default.
     sleep((setup.lease.min(LEASE) * 13 / 10).saturating_sub(renewed_after)).await;
 
-    let lost = fleet.wait_renewed(silent_since).await.lost;
     let (_, after) = fleet.deployment.leader().await;
+    let lost = fleet.wait_renewed(silent_since).await.lost;
     let missing = (setup.holders as u64).saturating_sub(after.locks);
     println!(
         "{setup}, {}: {lost} lost, {missing} by the servers' count; {:.2} dials per clerk; renewed \
@@ -67,6 +67,8 @@ async fn fail_over(setup: &Setup, fleet: &mut Fleet, fault: Fault) -> bool {
         margin.unwrap_or_default(),
         terms(&before, &after),
     );
+    // The servers were asked first.
+    assert!(missing <= lost as u64, "a guard has outlived its lock");
     fleet.deployment.restart(leader).await;
     lost == 0 && missing == 0
 }

@@ -45,7 +45,9 @@ async fn a_clerk_that_took_the_last_session_can_acquire() {
     for group in [Group::pair(), Group::cluster()] {
         let mut group = group.with(&["--max-clients=1".to_owned()]);
         group.start_all().await;
-        let clerk = group.clerk().await;
+        // A hedge could take the session for a moment.
+        let clerk = Clerk::builder(group.servers()).hedge_delay(std::time::Duration::MAX);
+        let clerk = clerk.connect().await.expect("there is room");
         let guard = clerk.acquire("x").await.expect("it trades its session");
         guard.release().await.expect("it is held");
     }
