@@ -209,7 +209,8 @@ pub const MIN_MEMORY: u64 = 24 * 1024 * 1024;
 /// and what the allocator keeps.
 const PROGRAM_BYTES: u64 = 12 * 1024 * 1024;
 
-/// The memory of an idle client's connection with TLS, in bytes (`docs/performance.md`).
+/// The memory of an idle client's connection with TLS, in bytes: about that of a holder
+/// (`docs/performance.md`), less its session, its lock and its poll.
 const CONNECTION_BYTES: u64 = 16 * 1024;
 
 /// The memory of an unanswered call, in bytes: the longest name, and its handler.
