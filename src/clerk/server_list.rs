@@ -55,7 +55,8 @@ pub(super) struct Route {
 
 #[derive(Debug, Default)]
 struct State {
-    route: Option<Arc<Route>>,
+    /// Weak, so that a connection which was replaced closes, and frees its place at the server.
+    route: Option<(Arc<Connection>, Weak<Live>)>,
     /// Whether the last check found several clusters. Then each request checks again.
     is_mixed: bool,
     /// The advertised addresses that were not given.
@@ -113,20 +114,19 @@ impl ServerList {
 
     /// The server that answered last, or leads. In the beginning it is the first of the list.
     pub(super) fn preferred(&self) -> Arc<Connection> {
-        let route = locked(&self.state).route.clone();
-        route
-            .as_ref()
-            .map_or(&self.given[0], |it| &it.server)
-            .clone()
+        let route = &locked(&self.state).route;
+        let server = route.as_ref().map(|(server, _)| server);
+        server.unwrap_or_else(|| &self.given[0]).clone()
     }
 
     /// The connection to that server, if it is usable.
-    pub(super) fn route(&self) -> Option<Arc<Route>> {
+    pub(super) fn route(&self) -> Option<Route> {
         let state = locked(&self.state);
-        state
-            .route
-            .clone()
-            .filter(|it| it.live.is_open() && !state.is_mixed)
+        let (server, live) = state.route.as_ref().filter(|_| !state.is_mixed)?;
+        Some(Route {
+            live: live.upgrade().filter(|it| it.is_open())?,
+            server: server.clone(),
+        })
     }
 
     pub(super) fn set_mixed(&self, is_mixed: bool) {
@@ -134,16 +134,12 @@ impl ServerList {
     }
 
     /// Sends requests on this connection from now on. Returns whether that is a change.
-    pub(super) fn prefer(&self, server: &Arc<Connection>, live: Arc<Live>) -> bool {
-        let mut state = locked(&self.state);
-        let is_same = |route: &Arc<Route>| Arc::ptr_eq(&route.live, &live);
-        if state.route.as_ref().is_some_and(is_same) {
+    pub(super) fn prefer(&self, server: &Arc<Connection>, live: &Arc<Live>) -> bool {
+        let (mut state, live) = (locked(&self.state), Arc::downgrade(live));
+        if state.route.as_ref().is_some_and(|(_, it)| it.ptr_eq(&live)) {
             return false;
         }
-        state.route = Some(Arc::new(Route {
-            server: server.clone(),
-            live,
-        }));
+        state.route = Some((server.clone(), live));
         drop(state);
         tracing::debug!(addr = %server.addr, "switched to another server");
         self.moved.notify_waiters();
@@ -195,7 +191,7 @@ impl ServerList {
             if let Some((live, status)) = self.read_status(server).await
                 && status.role.leads()
             {
-                return self.prefer(server, live).then_some(());
+                return self.prefer(server, &live).then_some(());
             }
         }
         None

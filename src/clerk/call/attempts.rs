@@ -170,20 +170,19 @@ impl<'a> Attempts<'a> {
     /// Returns when to ask which server; none while attempts run at all of them.
     fn next(&self, now: Instant) -> Option<(Instant, usize)> {
         let first = self.position(&self.servers.preferred()).unwrap_or(0);
+        let half_time = self.limit.deadline - (self.limit.deadline - self.limit.now) / 2;
         let ranks = self.tracks.iter().enumerate().filter_map(|(index, track)| {
             let State::Idle(ready) = track.state else {
                 return None;
             };
             let delays = |other: &&Track| track.server.is_unproven() || !other.server.is_unproven();
             let needs_dial = track.server.open().is_none();
-            // Only a renewal is worth a dial that will probably be refused.
+            // Only a renewal is worth a dial that will probably be refused, until time runs short.
             let is_futile = needs_dial && !self.pace.is_renewal() && track.server.is_full(now);
             let reluctance = self.pace.attempt_timeout * u32::from(is_futile);
-            let hedges = self
-                .tracks
-                .iter()
-                .filter(delays)
-                .filter_map(|it| Some(it.hedge_at? + reluctance));
+            let hedges = self.tracks.iter().filter(delays);
+            let hedges = hedges.filter_map(|it| it.hedge_at);
+            let hedges = hedges.map(|at| (at + reluctance).min(at.max(half_time)));
             let at = hedges.fold(ready.max(self.paused_until).max(now), Instant::max);
             Some((at, track.report.attempts, needs_dial, index < first, index))
         });
@@ -244,11 +243,11 @@ impl<'a> Attempts<'a> {
                 self.await_reply(index, live, reply.boxed(), now);
             }
             Event::Replied(live, Ok(answer)) => {
-                self.answered(index, live, now);
+                self.answered(index, &live, now);
                 return Ok(Some(answer));
             }
             Event::Replied(live, Err(AttemptError::Refused(refusal))) if is_final(refusal) => {
-                self.answered(index, live, now);
+                self.answered(index, &live, now);
                 self.end(index, refusal.into(), now);
                 return Err(AskError::Refused(refusal, self.report()));
             }
@@ -269,7 +268,7 @@ impl<'a> Attempts<'a> {
         Ok(None)
     }
 
-    fn answered(&self, index: usize, live: Arc<Live>, now: Instant) {
+    fn answered(&self, index: usize, live: &Arc<Live>, now: Instant) {
         let Track { server, report, .. } = &self.tracks[index];
         let has_moved = self.servers.prefer(server, live);
         // After a refusal, another server may lead.

@@ -75,7 +75,7 @@ impl Renewal<'_> {
                     Ok(()) => {}
                     Err(AttemptError::Refused(it @ Refusal::UnknownSession)) => self.lose(it),
                     Err(error) if error.permanent().is_some() => sleep(self.hold()).await,
-                    Err(_) => return Ok(Some(route.server.clone())),
+                    Err(_) => return Ok(Some(route.server)),
                 },
                 () = moved => {}
             }
@@ -101,6 +101,12 @@ impl Renewal<'_> {
             answer => unreachable!("a poll was answered with {answer:?}"),
         };
         session.life.renewed(begun);
+        // Late polls bring on keepalives. Hedging those would add load when load is the cause.
+        let now = Instant::now();
+        let lateness = now - (begun.at + self.hold());
+        if lateness > self.hedge_delay() / 2 {
+            route.server.note_slow(now, lateness);
+        }
         if self.check().is_ok() {
             session.acquisitions.apply_notifications(&notifications);
         }

@@ -2,7 +2,7 @@
 
 use super::fake::Kind;
 use super::*;
-use crate::config::{DIAL_TIMEOUT, SPARE_PROBE_INTERVAL, SPARE_REDIALS};
+use crate::config::{DIAL_TIMEOUT, LEASE, RENEWALS_IN_LEASE, SPARE_PROBE_INTERVAL, SPARE_REDIALS};
 use crate::rpc::{greet, reject};
 
 #[tokio::test(start_paused = true)]
@@ -71,6 +71,52 @@ async fn with_full_backup() -> Pair {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_short_call_still_asks_a_server_that_was_full_a_moment_ago() {
+    let mut pair = with_full_backup().await;
+    pair.a.on_others(Reply::Never);
+    let clerk = tokio::spawn(pair.builder().timeout(Duration::from_secs(1)).connect());
+    sleep(HEDGE_DELAY / 2).await;
+    let full = pair.listening.pop().expect("it listens");
+    full.abort();
+    full.await.expect_err("it is aborted");
+    pair.start(ServerId::B).await;
+    let clerk = clerk.await.expect("no panic");
+    assert!(clerk.is_ok(), "{clerk:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_suspect_connection_is_used_again_if_the_server_has_no_room_for_another() {
+    let pair = with_full_backup().await;
+    let network = Arc::new(Diverted(pair.network.clone(), AtomicBool::new(false)));
+    let clerk = pair.builder().network(network.clone()).connect().await;
+    let clerk = clerk.expect("answered");
+    network.1.store(true, Ordering::Relaxed);
+    pair.a.set_role(None);
+    pair.a.on_calls([Reply::Never]);
+    clerk.lock("x").await.expect("the retry is answered");
+    assert_eq!((pair.a.calls().len(), pair.a.connections()), (2, 1));
+}
+
+/// A network on which, once the flag is set, every dial reaches server B.
+#[derive(Debug)]
+struct Diverted(MemoryNetwork, AtomicBool);
+
+impl Network for Diverted {
+    fn connect<'a>(&'a self, addr: &'a Addr) -> BoxFuture<'a, io::Result<Stream>> {
+        let addr = if self.1.load(Ordering::Relaxed) {
+            "memory:b".parse().expect("an address")
+        } else {
+            addr.clone()
+        };
+        async move { self.0.connect(&addr).await }.boxed()
+    }
+
+    fn listen<'a>(&'a self, addr: &'a Addr) -> BoxFuture<'a, io::Result<Listener>> {
+        self.0.listen(addr)
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_holder_that_must_fail_over_soon_retries_a_server_that_is_full() {
     let mut pair = with_full_backup().await;
     let guard = pair.clerk().await.acquire("x").await.expect("granted");
@@ -130,4 +176,35 @@ async fn a_late_reply_does_not_revive_a_connection_that_was_replaced() {
     clerk.lock("x").await.expect("answered");
     clerk.unlock("x").await.expect("answered");
     assert_eq!((pair.a.connections(), old.strong_count()), (2, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replaced_connection_is_closed_although_no_server_has_answered_since() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    let old = Arc::downgrade(&clerk.shared.servers.route().expect("connected").live);
+    for fake in [&pair.a, &pair.b] {
+        fake.on_every_call(Reply::Never);
+    }
+    pair.a.set_role(None);
+    clerk.lock("x").await.expect_err("nobody answers");
+    assert!(pair.a.connections() > 1);
+    assert_eq!(old.strong_count(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_whose_polls_are_late_does_not_hedge_its_keepalives() {
+    let pair = Pair::up().await;
+    let guard = pair.clerk().await.acquire("x").await.expect("granted");
+    for fake in [&pair.a, &pair.b] {
+        fake.on_session(Reply::Late(3 * HEDGE_DELAY));
+    }
+    // The first late poll takes it by surprise.
+    sleep(LEASE).await;
+    let before = [&pair.a, &pair.b].map(|fake| fake.asked().len());
+    sleep(6 * LEASE).await;
+    assert_eq!(guard.state(), GuardState::Held);
+    assert_eq!(pair.b.asked().len(), before[1]);
+    let (requests, when_fast) = (pair.a.asked().len() - before[0], 6 * RENEWALS_IN_LEASE);
+    assert!(requests <= when_fast as usize * 5 / 4, "{requests}");
 }
