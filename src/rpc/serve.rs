@@ -32,6 +32,7 @@ pub(crate) use self::idle::Idle;
 use super::ServerTransport;
 use super::framing::Incoming;
 use super::stub::THROTTLED;
+use crate::config::CALL_TIMEOUT;
 
 /// What a message costs its server until it is answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -162,14 +163,19 @@ where
                     self.in_flight.get(&request_id).inspect(|it| it.abort());
                 }
                 Some(_) => {}
-                None => self.has_ended = true,
+                None => {
+                    self.has_ended = true;
+                    self.idle.shorten(CALL_TIMEOUT);
+                }
             }
         }
         let is_flushed = self.transport.poll_flush_unpin(cx)?.is_ready();
         if self.pending.count() == 0 && (is_stopping || self.has_ended && is_flushed) {
             return Poll::Ready(Ok(()));
         }
-        if self.handlers.is_empty() && pin!(self.idle.is_over()).poll(cx).is_ready() {
+        // A client that has closed its side has most likely died, and its poll may be held for long.
+        let is_idle = self.has_ended || self.handlers.is_empty();
+        if is_idle && pin!(self.idle.is_over()).poll(cx).is_ready() {
             tracing::debug!("closing a connection that was idle for too long");
             return Poll::Ready(Ok(()));
         }

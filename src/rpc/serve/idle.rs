@@ -29,6 +29,11 @@ impl Idle {
         self.last_seen = Instant::now();
     }
 
+    /// Restarts the timer with a timeout of at most `limit`.
+    pub(super) fn shorten(&mut self, limit: Duration) {
+        *self = Self::new(self.limit.min(limit));
+    }
+
     /// Waits until the connection has been idle for the whole timeout.
     ///
     /// # Cancel safety

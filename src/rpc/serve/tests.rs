@@ -12,7 +12,7 @@ use tokio::task::{JoinHandle, yield_now};
 use tokio::time::sleep;
 
 use super::*;
-use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES};
+use crate::config::{CALL_TIMEOUT, LONGEST_WAIT, MAX_FRAME_BYTES};
 use crate::rpc::{ClientTransport, Failure, client_transport, server_transport};
 use crate::transport::Stream;
 
@@ -243,6 +243,18 @@ async fn a_cancelled_request_is_dropped_and_makes_room() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_held_request_does_not_keep_the_connection_of_a_client_that_has_gone() {
+    let begun = tokio::time::Instant::now();
+    assert_eq!(responses(vec![request(1, 59)]).await, []);
+    assert_eq!(begun.elapsed().as_secs(), CALL_TIMEOUT.as_secs());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_request_is_dropped_at_its_deadline() {
-    assert_eq!(responses(vec![request(1, 61)]).await, []);
+    let (mut client, _server) = sleepy();
+    client.send(request(1, 61)).await.expect("it reads");
+    sleep(Duration::from_mins(2)).await;
+    client.send(request(2, 1)).await.expect("it reads");
+    let response = client.next().await.expect("it is open");
+    assert_eq!(response.expect("a response").request_id, 2);
 }
