@@ -12,7 +12,7 @@ use serde::Serialize;
 use self::timing::Timing;
 use super::table::{Column, table};
 use crate::escape::escaped;
-use lockservice::clerk::{AttemptError, DialError, ServerReport, is_whole, mix};
+use lockservice::clerk::{AttemptError, DialError, Rejection, ServerReport, is_whole, mix};
 use lockservice::service::{MemberStatus, RoleName, ServerStatus};
 
 /// The rows of the table. Each server has a column, so addresses and numbers fit into 80 columns.
@@ -48,6 +48,9 @@ pub(crate) struct ClusterStatus {
     servers: Vec<ServerLine>,
     #[serde(skip)]
     nobody_listens: bool,
+    /// Whether some servers did not answer, and each of them only for its limit of connections.
+    #[serde(skip)]
+    is_full: bool,
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -147,6 +150,10 @@ pub(crate) fn is_refused(error: &AttemptError) -> bool {
     matches!(error, AttemptError::Dial(error) if matches!(**error, DialError::Refused(_)))
 }
 
+fn is_full(error: &AttemptError) -> bool {
+    matches!(error, AttemptError::Dial(error) if **error == DialError::Rejected(Rejection::Busy))
+}
+
 /// The name of a role, without whether a primary is alone.
 pub(crate) const fn role_name(role: RoleName) -> &'static str {
     match role {
@@ -163,6 +170,7 @@ pub(crate) const fn role_name(role: RoleName) -> &'static str {
 impl ClusterStatus {
     pub(crate) fn new(reports: &[ServerReport]) -> Self {
         let mix = mix(reports);
+        let errors = || reports.iter().filter_map(|it| it.status.as_ref().err());
         Self {
             whole: is_whole(reports),
             serves: serves(reports).map(|serves| serves && mix.is_none()),
@@ -173,6 +181,7 @@ impl ClusterStatus {
             nobody_listens: reports
                 .iter()
                 .all(|report| report.status.as_ref().is_err_and(is_refused)),
+            is_full: errors().count() > 0 && errors().all(is_full),
         }
     }
 
@@ -190,6 +199,11 @@ impl ClusterStatus {
         self.nobody_listens
     }
 
+    /// Whether limits of connections are all that kept servers from answering.
+    pub(crate) const fn is_full(&self) -> bool {
+        self.is_full
+    }
+
     pub(crate) fn json(&self) -> serde_json::Result<String> {
         serde_json::to_string_pretty(self)
     }
@@ -203,6 +217,9 @@ impl ClusterStatus {
         };
         let verdict = match (self.whole, self.serves) {
             (true, _) => format!("The {group} is whole: it survives the loss of {any} server."),
+            (false, None | Some(true)) if self.is_full => {
+                "The state of the servers is unknown: `--max-connections` is reached.".to_owned()
+            }
             (false, None) if self.servers.len() == 1 => {
                 "The state of the other servers is unknown.".to_owned()
             }

@@ -41,6 +41,27 @@ async fn newcomers_above_a_limit_get_overloaded_and_holders_keep_their_locks() {
 }
 
 #[tokio::test]
+async fn the_status_of_full_servers_is_reported_as_unknown() {
+    for group in [Group::pair(), Group::cluster()] {
+        let mut group = group.with(&[format!("--max-connections={ROOM}")]);
+        group.start_all().await;
+        let mut guards = Vec::new();
+        let output = loop {
+            guards.push(hold(&group, guards.len()).await);
+            let output = group.lockc().arg("status").output().expect("lockc runs");
+            if !output.status.success() {
+                break output;
+            }
+            assert!(guards.len() < 4 * ROOM, "{output:?}");
+        };
+        let [out, err] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+        assert_eq!(output.status.code(), Some(69));
+        assert!(err.contains("has room for another connection"), "{err}");
+        assert!(out.contains("The state of the servers is unknown"), "{out}");
+    }
+}
+
+#[tokio::test]
 async fn a_clerk_that_took_the_last_session_can_acquire() {
     for group in [Group::pair(), Group::cluster()] {
         let mut group = group.with(&["--max-clients=1".to_owned()]);
