@@ -210,7 +210,9 @@ impl<'a> Attempts<'a> {
     fn await_reply(&mut self, index: usize, live: Arc<Live>, mut reply: Reply<'a>, sent: Instant) {
         let (track, pace) = (&mut self.tracks[index], self.pace);
         let (due, half) = (sent + pace.hold, pace.attempt_timeout / 2);
-        let slowness = track.server.slowness(sent).min(half);
+        // A slow server may hang next, and then the rest of the lease must cover a failover.
+        let most = if pace.is_renewal() { half / 2 } else { half };
+        let slowness = track.server.slowness(sent).min(most);
         track.enter(State::Sent, due + pace.hedge_delay.max(2 * slowness));
         let replied = async move {
             let overdue = async {

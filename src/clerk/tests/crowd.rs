@@ -208,3 +208,22 @@ async fn a_holder_whose_polls_are_late_does_not_hedge_its_keepalives() {
     let (requests, when_fast) = (pair.a.asked().len() - before[0], 6 * RENEWALS_IN_LEASE);
     assert!(requests <= when_fast as usize * 5 / 4, "{requests}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_server_that_then_hangs_is_left_with_over_a_quarter_of_the_lease() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    let guard = clerk.acquire("x").await.expect("granted");
+    let (hold, lateness) = (LEASE / RENEWALS_IN_LEASE, ATTEMPT_TIMEOUT / 2);
+    pair.a.was_asked_to(Kind::Poll, 2).await;
+    pair.a.on_session(Reply::Never);
+    // The server is noted as slow just before the keepalive is due.
+    sleep(2 * hold - lateness).await;
+    pair.a.on_every_call(Reply::Late(lateness));
+    pair.b.on_every_call(Reply::Never);
+    clerk.lock("y").await.expect("answered");
+    pair.b.on_session(Reply::Never);
+    pair.b.was_asked_to(Kind::KeepAlive, 1).await;
+    let left = Instant::from_std(guard.safe_until()) - Instant::now();
+    assert!(left > LEASE * 3 / 10, "{left:?}");
+}
