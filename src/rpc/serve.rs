@@ -216,7 +216,9 @@ where
         loop {
             // Also without room: a client that does not read must not keep permits of the engine.
             while let Poll::Ready(Some(answered)) = self.handlers.poll_next_unpin(cx) {
-                self.idle.note();
+                if !self.has_ended {
+                    self.idle.note();
+                }
                 self.in_flight.remove(&answered.id);
                 self.answered.push_back(answered);
             }

@@ -185,8 +185,8 @@ async fn watches_that_fill_a_server_keep_no_other_request_from_being_read() {
     assert_eq!(begun.load(Ordering::Relaxed), 10);
 }
 
-/// The client's transport, and the server's task. Request `n` takes `n` seconds; one is admitted.
-fn sleepy() -> (ClientTransport<u64, u64>, JoinHandle<()>) {
+/// The client's transport, and the server's task. Request `n` takes `n` seconds.
+fn sleepy(most: usize) -> (ClientTransport<u64, u64>, JoinHandle<()>) {
     let (near, far) = duplex(MAX_FRAME_BYTES);
     let server = tokio::spawn(async move {
         let transport = server_transport(Stream::new(far), MAX_FRAME_BYTES);
@@ -194,14 +194,23 @@ fn sleepy() -> (ClientTransport<u64, u64>, JoinHandle<()>) {
             tarpc::server::serve(|_, n| sleep(Duration::from_secs(n)).map(move |()| Ok(n)));
         let (pending, idle) = (AdmissionControl::new(10).connection(), Idle::new(IDLE));
         let stop = CancellationToken::new();
-        answer_requests(transport, handler, Cost::uniform, 1, pending, idle, &stop).await;
+        answer_requests(
+            transport,
+            handler,
+            Cost::uniform,
+            most,
+            pending,
+            idle,
+            &stop,
+        )
+        .await;
     });
     (client_transport(Stream::new(near), MAX_FRAME_BYTES), server)
 }
 
 /// Sends the messages, closes the client's side, and returns all responses.
-async fn responses(messages: Vec<ClientMessage<u64>>) -> Vec<(u64, Option<u64>)> {
-    let (mut client, server) = sleepy();
+async fn responses(most: usize, messages: Vec<ClientMessage<u64>>) -> Vec<(u64, Option<u64>)> {
+    let (mut client, server) = sleepy(most);
     for message in messages {
         client.send(message).await.expect("it reads");
     }
@@ -229,7 +238,7 @@ fn request(id: u64, message: u64) -> ClientMessage<u64> {
 #[tokio::test(start_paused = true)]
 async fn a_client_that_has_closed_its_side_gets_one_response_for_each_id() {
     let sent = vec![request(7, 5), request(7, 1)];
-    assert_eq!(responses(sent).await, [(7, Some(5))]);
+    assert_eq!(responses(1, sent).await, [(7, Some(5))]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -239,19 +248,20 @@ async fn a_cancelled_request_is_dropped_and_makes_room() {
         request_id: 1,
     };
     let sent = vec![request(1, 5), cancel, request(2, 6)];
-    assert_eq!(responses(sent).await, [(2, Some(6))]);
+    assert_eq!(responses(1, sent).await, [(2, Some(6))]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_held_request_does_not_keep_the_connection_of_a_client_that_has_gone() {
     let begun = tokio::time::Instant::now();
-    assert_eq!(responses(vec![request(1, 59)]).await, []);
+    let sent = vec![request(1, 59), request(2, 9)];
+    assert_eq!(responses(2, sent).await, [(2, Some(9))]);
     assert_eq!(begun.elapsed().as_secs(), CALL_TIMEOUT.as_secs());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_request_is_dropped_at_its_deadline() {
-    let (mut client, _server) = sleepy();
+    let (mut client, _server) = sleepy(1);
     client.send(request(1, 61)).await.expect("it reads");
     sleep(Duration::from_mins(2)).await;
     client.send(request(2, 1)).await.expect("it reads");
