@@ -46,11 +46,9 @@ pub(crate) struct ClusterStatus {
     #[serde(skip_serializing_if = "Not::not")]
     different_access_policies: bool,
     servers: Vec<ServerLine>,
+    /// Why servers did not answer.
     #[serde(skip)]
-    nobody_listens: bool,
-    /// Whether some servers did not answer, and each of them only for its limit of connections.
-    #[serde(skip)]
-    is_full: bool,
+    errors: Vec<AttemptError>,
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -170,7 +168,7 @@ pub(crate) const fn role_name(role: RoleName) -> &'static str {
 impl ClusterStatus {
     pub(crate) fn new(reports: &[ServerReport]) -> Self {
         let mix = mix(reports);
-        let errors = || reports.iter().filter_map(|it| it.status.as_ref().err());
+        let errors = reports.iter().filter_map(|it| it.status.as_ref().err());
         Self {
             whole: is_whole(reports),
             serves: serves(reports).map(|serves| serves && mix.is_none()),
@@ -178,10 +176,7 @@ impl ClusterStatus {
             different_limits: reports.iter().find_map(different_limits),
             different_access_policies: have_different_policies(reports),
             servers: lines(reports),
-            nobody_listens: reports
-                .iter()
-                .all(|report| report.status.as_ref().is_err_and(is_refused)),
-            is_full: errors().count() > 0 && errors().all(is_full),
+            errors: errors.cloned().collect(),
         }
     }
 
@@ -195,13 +190,13 @@ impl ClusterStatus {
     }
 
     /// Whether no server runs at all.
-    pub(crate) const fn is_nobody_there(&self) -> bool {
-        self.nobody_listens
+    pub(crate) fn is_nobody_there(&self) -> bool {
+        !self.is_answered() && self.errors.iter().all(is_refused)
     }
 
     /// Whether limits of connections are all that kept servers from answering.
-    pub(crate) const fn is_full(&self) -> bool {
-        self.is_full
+    pub(crate) fn is_full(&self) -> bool {
+        !self.errors.is_empty() && self.errors.iter().all(is_full)
     }
 
     pub(crate) fn json(&self) -> serde_json::Result<String> {
@@ -217,7 +212,7 @@ impl ClusterStatus {
         };
         let verdict = match (self.whole, self.serves) {
             (true, _) => format!("The {group} is whole: it survives the loss of {any} server."),
-            (false, None | Some(true)) if self.is_full => {
+            (false, None | Some(true)) if self.is_full() => {
                 "The state of the servers is unknown: `--max-connections` is reached.".to_owned()
             }
             (false, None) if self.servers.len() == 1 => {

@@ -218,7 +218,7 @@ async fn a_slow_server_that_then_hangs_is_left_with_over_a_quarter_of_the_lease(
     pair.a.was_asked_to(Kind::Poll, 2).await;
     pair.a.on_session(Reply::Never);
     // The server is noted as slow just before the keepalive is due.
-    sleep(2 * hold - lateness).await;
+    sleep((2 * hold).saturating_sub(lateness)).await;
     pair.a.on_every_call(Reply::Late(lateness));
     pair.b.on_every_call(Reply::Never);
     clerk.lock("y").await.expect("answered");
