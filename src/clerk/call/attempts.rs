@@ -177,8 +177,8 @@ impl<'a> Attempts<'a> {
             };
             let delays = |other: &&Track| track.server.is_unproven() || !other.server.is_unproven();
             let needs_dial = track.server.open().is_none();
-            // Only a renewal is worth a dial that will probably be refused, until time runs short.
-            let is_futile = needs_dial && !self.pace.is_renewal() && track.server.is_full(now);
+            // A hedge is not worth a dial that will probably be refused, until time runs short.
+            let is_futile = needs_dial && track.server.is_full(now);
             let reluctance = self.pace.attempt_timeout * u32::from(is_futile);
             let hedges = self.tracks.iter().filter(delays);
             let hedges = hedges.filter_map(|it| it.hedge_at);
@@ -296,7 +296,7 @@ impl<'a> Attempts<'a> {
         let (mut retry_at, pause) = (server.retry_at(now), jittered(self.pace.retry_pause));
         match error {
             AttemptError::NoConnection => retry_at = now,
-            _ if error.is_connection_limit() => retry_at += pause,
+            _ if error.is_connection_limit() && self.running.is_empty() => retry_at += pause,
             // A dial costs as much as several requests.
             AttemptError::Dial(_) if self.running.is_empty() => retry_at += 6 * pause,
             AttemptError::Dial(_) => retry_at += self.pace.dial_patience.max(6 * pause),

@@ -140,6 +140,34 @@ async fn slow_calls_do_not_redial_a_server_that_is_full() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn slow_renewals_seldom_redial_a_server_that_is_full() {
+    let pair = with_full_backup().await;
+    let network = Distant::new(&pair.network, |_, _| Duration::ZERO);
+    let clerk = pair.builder().network(network.clone()).connect().await;
+    pair.a.on_session(Reply::Late(ATTEMPT_TIMEOUT * 3 / 4));
+    let guard = clerk.expect("answered").acquire("x").await;
+    sleep(6 * LEASE).await;
+    assert_eq!(guard.expect("granted").state(), GuardState::Held);
+    let dials = network.dials().len();
+    assert!(dials <= 12, "{dials}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_leaves_a_hung_server_for_one_that_was_full() {
+    let mut pair = with_full_backup().await;
+    let guard = pair.clerk().await.acquire("x").await.expect("granted");
+    pair.a.on_session(Reply::Never);
+    pair.a.set_role(None);
+    sleep(LEASE / 2).await;
+    let full = pair.listening.pop().expect("it listens");
+    full.abort();
+    full.await.expect_err("it is aborted");
+    pair.start(ServerId::B).await;
+    sleep(2 * LEASE).await;
+    assert_eq!(guard.state(), GuardState::Held);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_connection_that_answers_after_a_failed_probe_stays_in_use() {
     let pair = Pair::up().await;
     let network = Distant::new(&pair.network, |_, earlier| {
