@@ -28,8 +28,9 @@ const SESSIONS_PER_CONNECTION: usize = 500;
 
 pub(super) async fn measure(mut setup: Setup) {
     let count = setup.holders;
-    let limit = format!("--max-clients={}", 2 * count);
-    setup.plan.options.push(limit);
+    // Hundreds of polls on one connection count against the limit of calls, unlike a clerk's one.
+    let limits = ["clients", "calls"].map(|limit| format!("--max-{limit}={}", 2 * count));
+    setup.plan.options.extend(limits);
     let mut deployment = setup.plan.clone().start().await;
     let (leader, before) = deployment.leader().await;
     let mut survivors = deployment.pids();
