@@ -29,6 +29,7 @@ pub(super) struct Fleet {
     /// The first leader comes first, so that it carries all holders.
     servers: Servers,
     lease: Duration,
+    nice: u8,
 }
 
 impl Fleet {
@@ -42,6 +43,7 @@ impl Fleet {
             servers: deployment.leader_first().await,
             deployment,
             lease: setup.lease,
+            nice: setup.nice,
         };
         let arrived = fleet.arrive(setup.holders, GENTLY).await;
         assert_eq!(arrived.held, setup.holders, "{arrived:?}");
@@ -51,7 +53,7 @@ impl Fleet {
 
     /// Adds clerks on new hosts, and returns how they fared. `at_once` is per host.
     pub(super) async fn arrive(&mut self, clerks: usize, at_once: usize) -> Report {
-        let hosts = (0..clerks.div_ceil(CLERKS_PER_HOST)).map(|_| Host::start());
+        let hosts = (0..clerks.div_ceil(CLERKS_PER_HOST)).map(|_| Host::start(self.nice));
         let mut hosts = join_all(hosts).await;
         let reports = hosts.iter_mut().enumerate().map(|(index, host)| {
             host.ask(Order::Arrive(Arrival {
@@ -107,16 +109,16 @@ struct Host {
 }
 
 impl Host {
-    async fn start() -> Self {
-        let mut child = Command::from(process::command("unshare"))
-            .arg("--net")
+    async fn start(nice: u8) -> Self {
+        let mut child = Command::from(process::command("nice"))
+            .args(["-n", &nice.to_string(), "unshare", "--net"])
             .arg(process::this_program())
             .arg("holders")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
-            .expect("unshare is installed");
+            .expect("nice is installed");
         let reports = BufReader::new(child.stdout.take().expect("a pipe")).lines();
         let mut host = Self { child, reports };
         // Once it answers, it is in its namespace.

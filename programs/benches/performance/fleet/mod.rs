@@ -35,6 +35,9 @@ pub(crate) struct Options {
     /// How many of each thousand newcomers connect at a time to full servers
     #[arg(long, default_value_t = 128)]
     at_once: usize,
+    /// Lower the clerks' CPU priority by this much, so that they cannot starve the servers
+    #[arg(long, default_value_t = 0)]
+    nice: u8,
     /// Use TLS
     #[arg(long)]
     tls: bool,
@@ -66,6 +69,7 @@ struct Setup {
     plan: Plan,
     holders: usize,
     lease: Duration,
+    nice: u8,
 }
 
 impl Setup {
@@ -98,6 +102,7 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
             },
             holders: options.holders.unwrap_or(holders),
             lease: options.lease.unwrap_or(lease),
+            nice: options.nice,
         };
         Box::pin(run_scenarios(&setup, options, common.runs(5))).await;
     }
