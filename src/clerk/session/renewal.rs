@@ -200,7 +200,10 @@ impl Renewal<'_> {
             self.check()?;
             let begun = Sent::now();
             let limit = TimeLimit::between(begun.at, life.safe_until());
-            let pace = failed.map_or_else(|| self.pace(), |_| self.pace_after_failure());
+            let pace = match failed {
+                Some(_) => self.pace_after_failure(),
+                None => self.pace_if_slow(begun.at),
+            };
             let attempts = Attempts::new(self.servers, request, pace, limit);
             match Box::pin(attempts.avoiding(failed).run()).await {
                 Ok(answer) => {
@@ -241,6 +244,19 @@ impl Renewal<'_> {
         if !self.session.acquisitions.is_waiting() {
             pace.hedge_delay = pace.attempt_timeout * 3 / 4;
             pace.attempt_timeout *= 2;
+        }
+        pace
+    }
+
+    /// A server that has been slow is probably overloaded, and hedges and probes would keep it so.
+    /// They wait, until the rest of the lease is needed for a failover.
+    fn pace_if_slow(self, now: Instant) -> Pace {
+        let (mut pace, life) = (self.pace(), &self.session.life);
+        if !self.session.acquisitions.is_waiting() {
+            let to_spare = life.renewed_at() + life.lease * 5 / 8 - now;
+            let patience = to_spare.min(2 * self.servers.preferred().slowness(now));
+            pace.hedge_delay = pace.hedge_delay.max(patience);
+            pace.attempt_timeout = pace.attempt_timeout.max(2 * patience);
         }
         pace
     }

@@ -238,6 +238,25 @@ async fn a_holder_whose_polls_are_late_does_not_hedge_its_keepalives() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_newcomer_at_very_slow_servers_neither_hedges_nor_probes_while_its_lease_is_fresh() {
+    let pair = Pair::up().await;
+    for fake in [&pair.a, &pair.b] {
+        fake.on_session(Reply::Late(ATTEMPT_TIMEOUT * 9 / 10));
+    }
+    let guard = pair.clerk().await.acquire("x").await.expect("granted");
+    sleep(LEASE).await;
+    let extra = || (pair.b.asked().len(), pair.a.status_requests());
+    let before = extra();
+    sleep(6 * LEASE).await;
+    assert_eq!((guard.state(), extra()), (GuardState::Held, before));
+    // It still leaves in time when that server hangs.
+    pair.a.on_session(Reply::Never);
+    pair.b.on_session(Reply::Yes);
+    sleep(2 * LEASE).await;
+    assert_eq!(guard.state(), GuardState::Held);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_slow_server_that_then_hangs_is_left_with_over_a_quarter_of_the_lease() {
     let pair = Pair::up().await;
     let clerk = pair.clerk().await;
