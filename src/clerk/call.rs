@@ -95,6 +95,8 @@ pub(super) struct Pace {
     pub(super) retry_pause: Duration,
     /// How much longer than usual a slow dial is awaited before another begins.
     pub(super) dial_patience: Duration,
+    /// From when on nothing is deferred to spare slow or full servers. None: at half of its time.
+    pub(super) urgent_at: Option<Instant>,
 }
 
 impl Pace {
@@ -306,6 +308,7 @@ impl ServerList {
             attempt_timeout: ATTEMPT_TIMEOUT,
             retry_pause: Duration::ZERO,
             dial_patience: Duration::ZERO,
+            urgent_at: None,
         }
     }
 }

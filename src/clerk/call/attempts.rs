@@ -4,6 +4,7 @@
 //!   Meanwhile the next one is asked, unless the cause was overload: all relay to the same leader.
 //! - A silent server is not given up: after the hedge delay the next one is asked as well. The
 //!   delay grows while hedges are in vain.
+//! - What is deferred to spare slow or full servers happens at the latest when it is urgent.
 //! - Connected servers come before those that need a dial. An unproven address, which was
 //!   advertised and never reached, delays only others of its kind.
 //! - An overdue attempt is repeated, but the first such attempt at each server is still awaited.
@@ -170,7 +171,6 @@ impl<'a> Attempts<'a> {
     /// Returns when to ask which server; none while attempts run at all of them.
     fn next(&self, now: Instant) -> Option<(Instant, usize)> {
         let first = self.position(&self.servers.preferred()).unwrap_or(0);
-        let half_time = self.limit.deadline - (self.limit.deadline - self.limit.now) / 2;
         let ranks = self.tracks.iter().enumerate().filter_map(|(index, track)| {
             let State::Idle(ready) = track.state else {
                 return None;
@@ -182,11 +182,18 @@ impl<'a> Attempts<'a> {
             let reluctance = self.pace.attempt_timeout * u32::from(is_futile);
             let hedges = self.tracks.iter().filter(delays);
             let hedges = hedges.filter_map(|it| it.hedge_at);
-            let hedges = hedges.map(|at| (at + reluctance).min(at.max(half_time)));
+            let hedges = hedges.map(|at| self.defer(at, at + reluctance));
             let at = hedges.fold(ready.max(self.paused_until).max(now), Instant::max);
             Some((at, track.report.attempts, needs_dial, index < first, index))
         });
         ranks.min().map(|(at, .., index)| (at, index))
+    }
+
+    /// Defers what is due `at` to spare the servers, but not beyond the time when it is urgent.
+    fn defer(&self, at: Instant, until: Instant) -> Instant {
+        let TimeLimit { now, deadline, .. } = self.limit;
+        let half_time = || now + (deadline - now) / 2;
+        at.max(until.min(self.pace.urgent_at.unwrap_or_else(half_time)))
     }
 
     fn begin(&mut self, index: usize, now: Instant) {
@@ -208,17 +215,25 @@ impl<'a> Attempts<'a> {
     }
 
     fn await_reply(&mut self, index: usize, live: Arc<Live>, mut reply: Reply<'a>, sent: Instant) {
-        let (track, pace) = (&mut self.tracks[index], self.pace);
+        let (pace, slowness) = (self.pace, self.tracks[index].server.slowness(sent));
         let (due, half) = (sent + pace.hold, pace.attempt_timeout / 2);
-        // A slow server may hang next, and then the rest of the lease must cover a failover.
-        let most = if pace.is_renewal() { half / 2 } else { half };
-        let slowness = track.server.slowness(sent).min(most);
-        track.enter(State::Sent, due + pace.hedge_delay.max(2 * slowness));
+        let (hedge_at, overdue_at) = (due + pace.hedge_delay, due + 2 * half);
+        // A slow server is probably overloaded, and a fleet's hedges and probes would keep it so.
+        let (hedge_at, overdue_at) = if pace.is_renewal() {
+            let late = due + 2 * slowness;
+            (
+                self.defer(hedge_at, late),
+                self.defer(overdue_at, late + half),
+            )
+        } else {
+            (hedge_at.max(due + 2 * slowness.min(half)), overdue_at)
+        };
+        self.tracks[index].enter(State::Sent, hedge_at);
         let replied = async move {
             let overdue = async {
-                sleep_until(due + half).await;
+                sleep_until(overdue_at - half).await;
                 live.probe(half).await;
-                sleep_until(due + 2 * half).await;
+                sleep_until(overdue_at).await;
             };
             tokio::select! {
                 biased;
@@ -296,7 +311,10 @@ impl<'a> Attempts<'a> {
         let (mut retry_at, pause) = (server.retry_at(now), jittered(self.pace.retry_pause));
         match error {
             AttemptError::NoConnection => retry_at = now,
-            _ if error.is_connection_limit() && self.running.is_empty() => retry_at += pause,
+            _ if error.is_connection_limit() => {
+                let patience = self.pace.dial_patience * u32::from(!self.running.is_empty());
+                retry_at = self.defer(retry_at + pause, retry_at + patience);
+            }
             // A dial costs as much as several requests.
             AttemptError::Dial(_) if self.running.is_empty() => retry_at += 6 * pause,
             AttemptError::Dial(_) => retry_at += self.pace.dial_patience.max(6 * pause),

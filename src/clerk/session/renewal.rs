@@ -200,10 +200,7 @@ impl Renewal<'_> {
             self.check()?;
             let begun = Sent::now();
             let limit = TimeLimit::between(begun.at, life.safe_until());
-            let pace = match failed {
-                Some(_) => self.pace_after_failure(),
-                None => self.pace_if_slow(begun.at),
-            };
+            let pace = failed.map_or_else(|| self.pace(), |_| self.pace_after_failure());
             let attempts = Attempts::new(self.servers, request, pace, limit);
             match Box::pin(attempts.avoiding(failed).run()).await {
                 Ok(answer) => {
@@ -248,19 +245,6 @@ impl Renewal<'_> {
         pace
     }
 
-    /// A server that has been slow is probably overloaded, and hedges and probes would keep it so.
-    /// They wait, until the rest of the lease is needed for a failover.
-    fn pace_if_slow(self, now: Instant) -> Pace {
-        let (mut pace, life) = (self.pace(), &self.session.life);
-        if !self.session.acquisitions.is_waiting() {
-            let to_spare = life.renewed_at() + life.lease * 5 / 8 - now;
-            let patience = to_spare.min(2 * self.servers.preferred().slowness(now));
-            pace.hedge_delay = pace.hedge_delay.max(patience);
-            pace.attempt_timeout = pace.attempt_timeout.max(2 * patience);
-        }
-        pace
-    }
-
     fn pace(self) -> Pace {
         let is_waiting = self.session.acquisitions.is_waiting();
         let retry_pause = if is_waiting {
@@ -268,10 +252,17 @@ impl Renewal<'_> {
         } else {
             HOLDER_RETRY_PAUSE
         };
+        let (life, attempt_timeout) = (&self.session.life, ATTEMPT_TIMEOUT.min(self.hold()));
+        // The rest of the lease is for a failover, before `lockc run` stops its command.
+        let mut urgent_at = life.renewed_at() + life.lease * 5 / 8;
+        if is_waiting {
+            urgent_at = urgent_at.min(Instant::now() + attempt_timeout);
+        }
         Pace {
+            urgent_at: Some(urgent_at),
             hold: Duration::ZERO,
             hedge_delay: self.hedge_delay(),
-            attempt_timeout: ATTEMPT_TIMEOUT.min(self.hold()),
+            attempt_timeout,
             retry_pause: retry_pause.min(self.hold() / 5),
             // A fleet queues for handshakes. But a sole address may be a load balancer, where
             // another dial reaches another server.

@@ -158,7 +158,7 @@ async fn a_holder_leaves_a_hung_server_for_one_that_was_full() {
     let guard = pair.clerk().await.acquire("x").await.expect("granted");
     pair.a.on_session(Reply::Never);
     pair.a.set_role(None);
-    sleep(LEASE / 2).await;
+    sleep(LEASE * 8 / 10).await;
     let full = pair.listening.pop().expect("it listens");
     full.abort();
     full.await.expect_err("it is aborted");
@@ -241,7 +241,7 @@ async fn a_holder_whose_polls_are_late_does_not_hedge_its_keepalives() {
 async fn a_newcomer_at_very_slow_servers_neither_hedges_nor_probes_while_its_lease_is_fresh() {
     let pair = Pair::up().await;
     for fake in [&pair.a, &pair.b] {
-        fake.on_session(Reply::Late(ATTEMPT_TIMEOUT * 9 / 10));
+        fake.on_session(Reply::Late(ATTEMPT_TIMEOUT * 4 / 5));
     }
     let guard = pair.clerk().await.acquire("x").await.expect("granted");
     sleep(LEASE).await;
@@ -272,5 +272,22 @@ async fn a_slow_server_that_then_hangs_is_left_with_over_a_quarter_of_the_lease(
     pair.b.on_session(Reply::Never);
     pair.b.was_asked_to(Kind::KeepAlive, 1).await;
     let left = Instant::from_std(guard.safe_until()) - Instant::now();
-    assert!(left > LEASE * 3 / 10, "{left:?}");
+    assert!(left > LEASE * 7 / 20, "{left:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_with_one_address_redials_in_time_when_its_slow_server_hangs() {
+    let pair = Pair::up().await;
+    let servers: Servers = "memory:a".parse().expect("an address");
+    let clerk = Clerk::builder(servers).network(Arc::new(pair.network.clone()));
+    pair.a.on_session(Reply::Late(ATTEMPT_TIMEOUT * 2 / 3));
+    let clerk = clerk.connect().await.expect("answered");
+    let guard = clerk.acquire("x").await.expect("granted");
+    pair.a.was_asked_to(Kind::KeepAlive, 3).await;
+    pair.a.on_session(Reply::Never);
+    pair.a.set_role(None);
+    pair.a.was_asked_to(Kind::KeepAlive, 5).await;
+    let left = Instant::from_std(guard.safe_until()) - Instant::now();
+    assert!(left > LEASE * 7 / 20, "{left:?}");
+    assert_eq!(pair.a.connections(), 2);
 }
