@@ -173,7 +173,7 @@ where
         if self.pending.count() == 0 && (is_stopping || self.has_ended && is_flushed) {
             return Poll::Ready(Ok(()));
         }
-        // A client that has closed its side has most likely died, and its poll may be held for long.
+        // A client that has closed its side has probably died, and its poll may be held for long.
         let is_idle = self.has_ended || self.handlers.is_empty();
         if is_idle && pin!(self.idle.is_over()).poll(cx).is_ready() {
             tracing::debug!("closing a connection that was idle for too long");
