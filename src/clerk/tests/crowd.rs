@@ -70,16 +70,20 @@ async fn with_full_backup() -> Pair {
     pair
 }
 
+async fn make_room_at_backup(pair: &mut Pair) {
+    let full = pair.listening.pop().expect("it listens");
+    full.abort();
+    full.await.expect_err("it is aborted");
+    pair.start(ServerId::B).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_short_call_still_asks_a_server_that_was_full_a_moment_ago() {
     let mut pair = with_full_backup().await;
     pair.a.on_others(Reply::Never);
     let clerk = tokio::spawn(pair.builder().timeout(Duration::from_secs(1)).connect());
     sleep(HEDGE_DELAY / 2).await;
-    let full = pair.listening.pop().expect("it listens");
-    full.abort();
-    full.await.expect_err("it is aborted");
-    pair.start(ServerId::B).await;
+    make_room_at_backup(&mut pair).await;
     let clerk = clerk.await.expect("no panic");
     assert!(clerk.is_ok(), "{clerk:?}");
 }
@@ -159,10 +163,7 @@ async fn a_holder_leaves_a_hung_server_for_one_that_was_full() {
     pair.a.on_session(Reply::Never);
     pair.a.set_role(None);
     sleep(LEASE * 8 / 10).await;
-    let full = pair.listening.pop().expect("it listens");
-    full.abort();
-    full.await.expect_err("it is aborted");
-    pair.start(ServerId::B).await;
+    make_room_at_backup(&mut pair).await;
     sleep(2 * LEASE).await;
     assert_eq!(guard.state(), GuardState::Held);
 }
