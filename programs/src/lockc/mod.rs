@@ -208,7 +208,7 @@ async fn status(client: LazyClient, wait: Wait, json: bool) -> Exit {
         let mut message = format!("no server of {servers} answered within {timeout}");
         if status.is_nobody_there() {
             message = format!("{message}; {NOBODY_LISTENS}");
-        } else if status.is_full() {
+        } else if status.has_full_server() {
             message = format!("no server of {servers} has room for another connection");
         }
         complain("lockc", &message);

@@ -12,7 +12,7 @@ use serde::Serialize;
 use self::timing::Timing;
 use super::table::{Column, table};
 use crate::escape::escaped;
-use lockservice::clerk::{AttemptError, DialError, Rejection, ServerReport, is_whole, mix};
+use lockservice::clerk::{AttemptError, DialError, ServerReport, is_whole, mix};
 use lockservice::service::{MemberStatus, RoleName, ServerStatus};
 
 /// The rows of the table. Each server has a column, so addresses and numbers fit into 80 columns.
@@ -148,10 +148,6 @@ pub(crate) fn is_refused(error: &AttemptError) -> bool {
     matches!(error, AttemptError::Dial(error) if matches!(**error, DialError::Refused(_)))
 }
 
-fn is_full(error: &AttemptError) -> bool {
-    matches!(error, AttemptError::Dial(error) if **error == DialError::Rejected(Rejection::Busy))
-}
-
 /// The name of a role, without whether a primary is alone.
 pub(crate) const fn role_name(role: RoleName) -> &'static str {
     match role {
@@ -194,9 +190,13 @@ impl ClusterStatus {
         !self.is_answered() && self.errors.iter().all(is_refused)
     }
 
+    pub(crate) fn has_full_server(&self) -> bool {
+        self.errors.iter().any(AttemptError::is_connection_limit)
+    }
+
     /// Whether limits of connections are all that kept servers from answering.
-    pub(crate) fn is_full(&self) -> bool {
-        !self.errors.is_empty() && self.errors.iter().all(is_full)
+    fn is_full(&self) -> bool {
+        self.has_full_server() && self.errors.iter().all(AttemptError::is_connection_limit)
     }
 
     pub(crate) fn json(&self) -> serde_json::Result<String> {

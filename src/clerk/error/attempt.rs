@@ -79,7 +79,10 @@ impl AttemptError {
         }
     }
 
-    pub(in crate::clerk) fn is_connection_limit(&self) -> bool {
+    /// Whether the server has no room for another connection.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_connection_limit(&self) -> bool {
         matches!(self, Self::Dial(error) if **error == DialError::Rejected(Rejection::Busy))
     }
 

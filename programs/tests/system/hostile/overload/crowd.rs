@@ -58,6 +58,11 @@ async fn the_status_of_full_servers_is_reported_as_unknown() {
         assert_eq!(output.status.code(), Some(69));
         assert!(err.contains("has room for another connection"), "{err}");
         assert!(out.contains("The state of the servers is unknown"), "{out}");
+
+        group.server(1).kill();
+        let output = group.lockc().arg("status").output().expect("lockc runs");
+        let err = String::from_utf8_lossy(&output.stderr);
+        assert!(err.contains("has room for another connection"), "{err}");
     }
 }
 
