@@ -107,6 +107,11 @@ pub const DEADLINE_SLACK: Duration = Duration::from_secs(10);
 /// s: the slowest failover takes one or two `peer_timeout`s.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a server still answers a client that has closed its side of the connection. 10 s: its
+/// calls have timed out by then, and a held poll would keep the connection for up to 15 min.
+#[cfg(feature = "server")]
+pub(crate) const HALF_CLOSED_TIMEOUT: Duration = CALL_TIMEOUT;
+
 /// How long a clerk waits for one server, by default, before it asks the next one as well.
 ///
 /// Too low: a slow answer costs two calls. Too high: a client waits that long when a server hangs.
@@ -190,10 +195,6 @@ pub const HOLDER_RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The same for a session that waits for a lock. 100 ms: the next leader may have granted it.
 pub const WAITER_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// From this round trip on, a session sends keepalives beside its polls. 80 ms: a failover takes
-/// ten round trips or more, and the keepalives triple the requests of an idle holder.
-pub const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(80);
-
 /// The longest time for which a clerk leaves a spare connection unused.
 /// 4 min: by default, a server closes a connection that is idle for ten.
 pub const SPARE_PROBE_INTERVAL: Duration = Duration::from_mins(4);
@@ -226,10 +227,18 @@ pub const WATCH_EVERY: Duration = Duration::from_secs(1);
 /// and three renewals in a row can fail.
 pub const LEASE: Duration = Duration::from_secs(10);
 
-/// How many times a session is renewed within a lease. A server answers a poll after that part of
-/// the lease at the latest, and the next poll follows immediately. Four: a renewal that fails is
-/// repeated, also at another server, while half of the lease is left.
+/// How many times a session is renewed within a lease. A server also answers a `poll` after that
+/// part of the lease at the latest. Four: a holder can wait as long for a slow server, and still
+/// has half of the lease for a failover.
 pub const RENEWALS_IN_LEASE: u32 = 4;
+
+/// How long a server holds the poll of a session that renews by keepalives. 1 min: it adds a 24th
+/// to the requests of an idle holder with the default lease.
+pub const LONG_POLL_HOLD: Duration = Duration::from_mins(1);
+
+/// How much of a lease is left, in percent, when a holder stops sparing slow or full servers. 37:
+/// time for a failover, before `lockc run` stops its command at 25.
+pub const LEASE_LEFT_TO_HURRY: u32 = 37;
 
 /// How often a session that waits for a lock checks that its server still reaches a leader. 2 s:
 /// with [`HEDGE_DELAY`] on top, it learns of a grant by the next leader within 3 s.
@@ -245,7 +254,7 @@ pub const MIN_RENEWAL_PAUSE: Duration = Duration::from_millis(10);
 pub const LEASE_MARGIN: u32 = 64;
 
 /// A lease is at risk when less than this part of it is left. A third: while renewals arrive in
-/// time, at least half is left.
+/// time, three quarters are left.
 pub const LEASE_AT_RISK: u32 = 3;
 
 /// How many locks that it took by `lock` a clerk remembers, to warn a task that waits to acquire
@@ -253,7 +262,7 @@ pub const LEASE_AT_RISK: u32 = 3;
 pub const MAX_REMEMBERED_LOCKS: usize = 1_024;
 
 /// How much of a lease is left, in percent, when the standby thread checks that the clerk's runtime
-/// runs. 47: while renewals arrive in time, half is left, less [`LEASE_MARGIN`].
+/// runs. 47: a clerk waits for a slow server until half is left, less [`LEASE_MARGIN`].
 pub const LEASE_LEFT_TO_CHECK: u32 = 47;
 
 /// How much is left when that thread renews it, because the runtime has not responded. 40: 4 s of

@@ -93,9 +93,10 @@ pub(super) struct Pace {
     pub(super) attempt_timeout: Duration,
     /// The pause after a failed attempt, on top of the backoff. Zero if a caller waits.
     pub(super) retry_pause: Duration,
-    /// How much longer than usual a slow dial is awaited before another begins.
-    pub(super) dial_patience: Duration,
-    /// From when on nothing is deferred to spare slow or full servers. None: at half of its time.
+    /// How long a server may be slow to reply or to accept, and is still not asked twice.
+    pub(super) patience: Duration,
+    /// From when on nothing is deferred to spare slow or full servers. None: nothing is deferred by
+    /// more than half of the remaining time.
     pub(super) urgent_at: Option<Instant>,
 }
 
@@ -307,7 +308,7 @@ impl ServerList {
             hedge_delay: self.hedge_delay,
             attempt_timeout: ATTEMPT_TIMEOUT,
             retry_pause: Duration::ZERO,
-            dial_patience: Duration::ZERO,
+            patience: Duration::ZERO,
             urgent_at: None,
         }
     }

@@ -36,7 +36,7 @@ const fn method(request: &Request) -> &'static str {
         Request::Acquire { .. } | Request::AcquireWith { .. } => "acquire",
         Request::SetValue { .. } => "set_value",
         Request::Release { .. } => "release",
-        Request::Poll { .. } => "poll",
+        Request::Poll { .. } | Request::LongPoll { .. } => "poll",
         Request::KeepAlive { .. } => "keep_alive",
         Request::OpenSession { .. } => "open_session",
         Request::CloseSession { .. } => "close_session",

@@ -140,6 +140,17 @@ impl<E: Envelope> Batcher<E> {
             {
                 E::batch(vec![request])
             }
+            Request::LongPoll {
+                client,
+                session,
+                since,
+                view,
+            } if self.version < BATCHES_SINCE => E::single(Request::Poll {
+                client,
+                session,
+                since,
+                view,
+            }),
             request => E::single(request),
         };
         let response = self.stub.call(context, message).await?;

@@ -32,7 +32,7 @@ pub(crate) use self::idle::Idle;
 use super::ServerTransport;
 use super::framing::Incoming;
 use super::stub::THROTTLED;
-use crate::config::CALL_TIMEOUT;
+use crate::config::HALF_CLOSED_TIMEOUT;
 
 /// What a message costs its server until it is answered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -165,7 +165,7 @@ where
                 Some(_) => {}
                 None => {
                     self.has_ended = true;
-                    self.idle.shorten(CALL_TIMEOUT);
+                    self.idle.shorten(HALF_CLOSED_TIMEOUT);
                 }
             }
         }

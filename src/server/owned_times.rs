@@ -51,7 +51,9 @@ impl OwnedRequest {
                 (id.session, Kind::Acquire(id.seq))
             }
             Request::Release { id, acquired } => (id.session, Kind::Release(*acquired)),
-            Request::Poll { session, .. } => (*session, Kind::Poll),
+            Request::Poll { session, .. } | Request::LongPoll { session, .. } => {
+                (*session, Kind::Poll)
+            }
             _ => return None,
         };
         Some(Self { session, kind })

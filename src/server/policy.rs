@@ -138,6 +138,7 @@ pub(super) const fn needed(request: &Request) -> Option<(Right, &LockName)> {
         | Request::Retain { .. }
         | Request::SetValue { .. }
         | Request::Poll { .. }
+        | Request::LongPoll { .. }
         | Request::Holdings { .. }
         | Request::FindEntry { .. }
         | Request::KeepAlive { .. }

@@ -65,6 +65,7 @@ const fn counts(request: &Request) -> bool {
     match request {
         Request::Release { .. }
         | Request::Poll { .. }
+        | Request::LongPoll { .. }
         | Request::Holdings { .. }
         | Request::FindEntry { .. }
         | Request::KeepAlive { .. }

@@ -48,7 +48,7 @@ impl Request {
             | Self::List { .. }
             | Self::Holdings { .. } => Class::Large,
             Self::Watch(watch) if watch.hold.is_zero() => Class::Large,
-            Self::Poll { .. } | Self::Watch(_) => Class::Held,
+            Self::Poll { .. } | Self::LongPoll { .. } | Self::Watch(_) => Class::Held,
         }
     }
 
@@ -57,7 +57,10 @@ impl Request {
     pub(crate) const fn is_renewal(&self) -> bool {
         matches!(
             self,
-            Self::Poll { .. } | Self::KeepAlive { .. } | Self::Holdings { .. }
+            Self::Poll { .. }
+                | Self::LongPoll { .. }
+                | Self::KeepAlive { .. }
+                | Self::Holdings { .. }
         )
     }
 
@@ -76,7 +79,9 @@ impl Request {
             Self::Show { .. } | Self::ShowReleased { .. } => |it| matches!(it, Answer::Lock(_)),
             Self::List { .. } => |it| matches!(it, Answer::Page(_)),
             Self::Watch(_) => |it| matches!(it, Answer::Updates(_)),
-            Self::Poll { .. } => |it| matches!(it, Answer::Notifications(_)),
+            Self::Poll { .. } | Self::LongPoll { .. } => {
+                |it| matches!(it, Answer::Notifications(_))
+            }
             Self::Holdings { .. } => |it| matches!(it, Answer::Holdings(_)),
             Self::FindEntry { .. } => |it| matches!(it, Answer::Entry(_)),
             Self::KeepAlive { .. } | Self::CloseSession { .. } => |it| matches!(it, Answer::Done),

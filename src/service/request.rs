@@ -157,6 +157,18 @@ pub enum Request {
     },
     /// Returns the next updates of some locks, and may wait for them.
     Watch(Box<WatchRequest>),
+    /// `Poll` by a session that renews by keepalives, so it is held for at least
+    /// [`LONG_POLL_HOLD`](crate::config::LONG_POLL_HOLD). An older server is sent a `Poll`.
+    LongPoll {
+        /// The client.
+        client: ClientId,
+        /// The client's session.
+        session: SessionId,
+        /// The last revision that the client knows.
+        since: Revision,
+        /// The view in which the client learned of that revision.
+        view: View,
+    },
 }
 
 impl Request {
@@ -182,7 +194,7 @@ impl Request {
         }
     }
 
-    /// The oldest version of the protocol that has it.
+    /// The oldest version of the protocol that can express it.
     pub(crate) const fn since(&self) -> u16 {
         match self {
             Self::AcquireWith { .. } | Self::SetValue { .. } | Self::Watch(_) => 13,
@@ -203,6 +215,7 @@ impl Request {
             | Self::Break { id, .. } => Some(&mut id.client),
             Self::OpenSession { client, .. }
             | Self::Poll { client, .. }
+            | Self::LongPoll { client, .. }
             | Self::Holdings { client, .. }
             | Self::FindEntry { client, .. }
             | Self::KeepAlive { client, .. }

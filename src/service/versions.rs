@@ -51,7 +51,7 @@ pub struct Versions {
 
 impl Versions {
     /// Those of this release. Version 12 adds the request `FindEntry`, and a preface that names a
-    /// range. Version 13 adds batches, values, weights and pushed changes.
+    /// range. Version 13 adds batches, values, weights, pushed changes and `LongPoll`.
     pub const OURS: Self = Self {
         oldest: 11,
         newest: 13,

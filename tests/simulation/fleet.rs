@@ -26,7 +26,7 @@ use super::owners::Owners;
 use super::rng::Rng;
 use super::run::{Software, run_script};
 
-/// They begin at different times, so that a fault finds them in each phase of a poll.
+/// They begin at different times, so that a fault finds them in each phase of a renewal.
 const HOLDERS: u32 = 8;
 
 type Fault = fn(ServerId) -> HostAction;
@@ -43,7 +43,7 @@ enum Engine {
 #[derive(Debug, Clone, Copy)]
 struct Cost {
     dials: usize,
-    /// Requests and cancellations. Without a fault there are four polls.
+    /// Requests and cancellations. Without a fault there are four keepalives.
     messages: usize,
     lease_used: Duration,
 }
@@ -51,8 +51,7 @@ struct Cost {
 const NEARBY: Cost = Cost {
     dials: 2,
     messages: 16,
-    // With a quarter left, `lockc run` stops its command.
-    lease_used: Duration::from_millis(7_500),
+    lease_used: Duration::from_millis(5_500),
 };
 
 #[test]
@@ -69,7 +68,7 @@ fn a_failover_of_a_cluster_costs_a_holder_little() {
 fn a_holder_with_one_address_also_dials_the_other_members() {
     let limit = Cost {
         dials: 4,
-        messages: 22,
+        messages: 18,
         ..NEARBY
     };
     fails_over(Engine::Cluster { round_trip_ms: 0 }, 1, limit);
@@ -79,8 +78,9 @@ fn a_holder_with_one_address_also_dials_the_other_members() {
 fn the_default_lease_outlasts_a_failover_between_regions() {
     let limit = Cost {
         dials: 5,
-        messages: 36,
-        ..NEARBY
+        messages: 22,
+        // With a quarter left, `lockc run` stops its command.
+        lease_used: Duration::from_millis(7_500),
     };
     fails_over(Engine::Cluster { round_trip_ms: 300 }, 3, limit);
 }

@@ -191,9 +191,14 @@ impl<'a> Attempts<'a> {
 
     /// Defers what is due `at` to spare the servers, but not beyond the time when it is urgent.
     fn defer(&self, at: Instant, until: Instant) -> Instant {
-        let TimeLimit { now, deadline, .. } = self.limit;
-        let half_time = || now + (deadline - now) / 2;
+        let half_time = || at + (self.limit.deadline - at) / 2;
         at.max(until.min(self.pace.urgent_at.unwrap_or_else(half_time)))
+    }
+
+    /// How much longer than usual a dial is awaited, as a fleet queues for handshakes. But a sole
+    /// address may be a load balancer, where another dial reaches another server.
+    fn dial_patience(&self) -> Duration {
+        self.pace.patience * u32::from(self.servers.given.len() > 1)
     }
 
     fn begin(&mut self, index: usize, now: Instant) {
@@ -201,7 +206,7 @@ impl<'a> Attempts<'a> {
         track.report.attempts += 1;
         track.enter(State::Connecting, now + self.pace.hedge_delay);
         let (servers, server) = (self.servers, track.server.clone());
-        let patience = self.pace.dial_patience;
+        let patience = self.dial_patience();
         let connected = async move {
             let mut live = servers.connect(&server).await;
             if matches!(live, Err(AttemptError::NoConnection))
@@ -217,17 +222,10 @@ impl<'a> Attempts<'a> {
     fn await_reply(&mut self, index: usize, live: Arc<Live>, mut reply: Reply<'a>, sent: Instant) {
         let (pace, slowness) = (self.pace, self.tracks[index].server.slowness(sent));
         let (due, half) = (sent + pace.hold, pace.attempt_timeout / 2);
-        let (hedge_at, overdue_at) = (due + pace.hedge_delay, due + 2 * half);
         // A slow server is probably overloaded, and a fleet's hedges and probes would keep it so.
-        let (hedge_at, overdue_at) = if pace.is_renewal() {
-            let late = due + 2 * slowness;
-            (
-                self.defer(hedge_at, late),
-                self.defer(overdue_at, late + half),
-            )
-        } else {
-            (hedge_at.max(due + 2 * slowness.min(half)), overdue_at)
-        };
+        let late = due + pace.patience.max(2 * slowness.min(half));
+        let hedge_at = self.defer(due + pace.hedge_delay, late);
+        let overdue_at = self.defer(due + 2 * half, late + half);
         self.tracks[index].enter(State::Sent, hedge_at);
         let replied = async move {
             let overdue = async {
@@ -312,12 +310,12 @@ impl<'a> Attempts<'a> {
         match error {
             AttemptError::NoConnection => retry_at = now,
             _ if error.is_connection_limit() => {
-                let patience = self.pace.dial_patience * u32::from(!self.running.is_empty());
+                let patience = self.dial_patience() * u32::from(!self.running.is_empty());
                 retry_at = self.defer(retry_at + pause, retry_at + patience);
             }
             // A dial costs as much as several requests.
             AttemptError::Dial(_) if self.running.is_empty() => retry_at += 6 * pause,
-            AttemptError::Dial(_) => retry_at += self.pace.dial_patience.max(6 * pause),
+            AttemptError::Dial(_) => retry_at += self.dial_patience().max(6 * pause),
             _ if error.overload().is_some() => self.paused_until = retry_at + pause,
             _ => self.paused_until = now + pause,
         }

@@ -19,7 +19,7 @@ use crate::clerk::error::{AcquireError, LossReason, ReleaseError, Unavailable};
 use crate::clerk::open_session::OpenSession;
 use crate::clerk::shared::{self, Close, Shared};
 use crate::clerk::single_flight::SingleFlight;
-use crate::config::{DISTANT_ROUND_TRIP, RELEASES_IN_FLIGHT, RENEWALS_IN_LEASE, RETRY_DELAY_MAX};
+use crate::config::{RELEASES_IN_FLIGHT, RENEWALS_IN_LEASE, RETRY_DELAY_MAX};
 use crate::types::{LockName, Seq, SessionId};
 
 /// The clerk's current session.
@@ -99,7 +99,6 @@ impl SessionHandle {
             opened: Arc::new(OpenSession::new(&opened)),
             life: Life::new(lease, begun),
             acquisitions: Acquisitions::new(opened.view),
-            is_distant: (begun.at.elapsed() >= DISTANT_ROUND_TRIP).into(),
             inside: opened.inside,
         });
         let (task, handles) = mpsc::channel(1);

@@ -13,7 +13,6 @@ mod renewal;
 mod standby;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use tokio::sync::SemaphorePermit;
 
@@ -38,8 +37,6 @@ struct LeasedSession {
     opened: Arc<OpenSession>,
     life: Life,
     acquisitions: Acquisitions,
-    /// Whether every round trip so far was slow.
-    is_distant: AtomicBool,
     /// The sessions that it runs inside, the nearest first.
     inside: Vec<SessionId>,
 }

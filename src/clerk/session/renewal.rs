@@ -1,23 +1,21 @@
-//! Renews a session's lease, and learns what happens to its locks, by one poll after another.
+//! Renews a session's lease by keepalives, and learns what happens to its locks by polls.
 //!
-//! A server holds a poll until it has notifications, or for a quarter of the lease. So a poll is no
-//! use for finding a server, and is only sent to one that has answered. Keepalives, which are
-//! answered at once, do the failover. A session sends one
+//! A renewal counts from when it was sent, so one that a server holds would waste the lease. A
+//! keepalive is answered at once, and also does the failover. A session sends one
 //!
-//! - when a poll has failed, before anything else, or is overdue;
+//! - [`RENEWALS_IN_LEASE`] times in a lease;
+//! - when a poll has failed, before anything else;
 //! - every [`WAITER_PROBE_INTERVAL`] while it waits for a lock: a held poll does not show that its
-//!   server hangs or is cut off, and the next leader may grant the lock;
-//! - all the time if the servers are distant. A renewal counts from when it was sent, so polls
-//!   alone leave only half of the lease for a failover, which takes many round trips.
+//!   server hangs or is cut off, and the next leader may grant the lock.
+//!
+//! A holder sends nothing else while a keepalive is less than one interval late. So the slower a
+//! server is, the fewer requests it gets from a fleet.
 //!
 //! If the servers' view has changed, the session reconciles before it polls again: see
 //! [`acquisitions`](super::acquisitions).
 
 use std::convert::Infallible;
-use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -30,8 +28,8 @@ use crate::clerk::connection::Connection;
 use crate::clerk::error::{AttemptError, LossReason};
 use crate::clerk::server_list::{Route, ServerList};
 use crate::config::{
-    ATTEMPT_TIMEOUT, CALL_TIMEOUT, DISTANT_ROUND_TRIP, HOLDER_RETRY_PAUSE, MIN_RENEWAL_PAUSE,
-    RENEWALS_IN_LEASE, WAITER_PROBE_INTERVAL, WAITER_RETRY_PAUSE,
+    ATTEMPT_TIMEOUT, CALL_TIMEOUT, HOLDER_RETRY_PAUSE, LEASE_LEFT_TO_HURRY, LONG_POLL_HOLD,
+    MIN_RENEWAL_PAUSE, RENEWALS_IN_LEASE, WAITER_PROBE_INTERVAL, WAITER_RETRY_PAUSE,
 };
 use crate::service::{Answer, Refusal, Request};
 
@@ -74,7 +72,7 @@ impl Renewal<'_> {
                 polled = self.poll(&route) => match polled {
                     Ok(()) => {}
                     Err(AttemptError::Refused(it @ Refusal::UnknownSession)) => self.lose(it),
-                    Err(error) if error.permanent().is_some() => sleep(self.hold()).await,
+                    Err(error) if error.permanent().is_some() => sleep(self.interval()).await,
                     Err(_) => return Ok(Some(route.server)),
                 },
                 () = moved => {}
@@ -84,15 +82,15 @@ impl Renewal<'_> {
 
     /// Polls, and applies the notifications to the session's acquisitions.
     async fn poll(self, route: &Route) -> Result<(), AttemptError> {
-        let (session, begun) = (self.session, Sent::now());
+        let (session, begun) = (self.session, Instant::now());
         let (since, view) = session.acquisitions.revision();
-        let request = Request::Poll {
+        let request = Request::LongPoll {
             client: session.shared.client,
             session: session.opened.id,
             since,
             view,
         };
-        let ends = begun.at + session.life.lease;
+        let ends = begun + LONG_POLL_HOLD + session.life.lease;
         let Ok(answer) = timeout_at(ends, route.live.ask(&request, ends)).await else {
             return Ok(());
         };
@@ -100,18 +98,11 @@ impl Renewal<'_> {
             Answer::Notifications(notifications) => notifications,
             answer => unreachable!("a poll was answered with {answer:?}"),
         };
-        session.life.renewed(begun);
-        // Late polls bring on keepalives. Hedging those would add load when load is the cause.
-        let now = Instant::now();
-        let lateness = now - (begun.at + self.hold());
-        if lateness > self.hedge_delay() / 2 {
-            route.server.note_slow(now, lateness);
-        }
         if self.check().is_ok() {
             session.acquisitions.apply_notifications(&notifications);
         }
         if notifications.answer.changes.is_empty() && notifications.answer.broken.is_empty() {
-            sleep_until(begun.at + MIN_RENEWAL_PAUSE).await;
+            sleep_until(begun + MIN_RENEWAL_PAUSE).await;
         }
         Ok(())
     }
@@ -137,7 +128,7 @@ impl Renewal<'_> {
         }
     }
 
-    /// Sends a keepalive whenever polls are not enough.
+    /// Sends a keepalive whenever one is due.
     async fn keepalives(self) -> Result<Infallible, LossReason> {
         let acquisitions = &self.session.acquisitions;
         loop {
@@ -156,23 +147,12 @@ impl Renewal<'_> {
         }
     }
 
-    /// Waits until the last renewal is too old. The polls run in the same task, so each answer
-    /// moves the timer, and it never wakes an idle holder.
+    /// Waits until the last renewal, by any request and on any thread, is one interval old.
     async fn renewal_due(self) {
-        let age = if self.session.is_distant.load(Relaxed) {
-            self.hold() / 2
-        } else {
-            2 * self.hold() + self.hedge_delay()
-        };
-        let mut timer = pin!(sleep(age));
-        poll_fn(|context| {
-            let due = self.session.life.renewed_at() + age;
-            if timer.deadline() != due {
-                timer.as_mut().reset(due);
-            }
-            timer.as_mut().poll(context)
-        })
-        .await;
+        let due = || self.session.life.renewed_at() + self.interval();
+        while Instant::now() < due() {
+            sleep_until(due()).await;
+        }
     }
 
     async fn keep_alive(self, failed: Option<&Arc<Connection>>) -> Result<(), LossReason> {
@@ -180,13 +160,7 @@ impl Renewal<'_> {
             client: self.session.shared.client,
             session: self.session.opened.id,
         };
-        let begun = Instant::now();
-        self.renew_by(&request, failed).await?;
-        // Never the other way: overload must not add keepalives.
-        if begun.elapsed() < DISTANT_ROUND_TRIP {
-            self.session.is_distant.store(false, Relaxed);
-        }
-        Ok(())
+        self.renew_by(&request, failed).await.map(drop)
     }
 
     /// Asks until a server answers, which renews the lease, or until the session ends.
@@ -200,8 +174,7 @@ impl Renewal<'_> {
             self.check()?;
             let begun = Sent::now();
             let limit = TimeLimit::between(begun.at, life.safe_until());
-            let pace = failed.map_or_else(|| self.pace(), |_| self.pace_after_failure());
-            let attempts = Attempts::new(self.servers, request, pace, limit);
+            let attempts = Attempts::new(self.servers, request, self.pace(), limit);
             match Box::pin(attempts.avoiding(failed).run()).await {
                 Ok(answer) => {
                     life.renewed(begun);
@@ -210,7 +183,7 @@ impl Renewal<'_> {
                 Err(AskError::Refused(refusal, _)) => self.lose(refusal),
                 Err(AskError::Unanswered(_)) => {}
                 Err(AskError::Overloaded(_) | AskError::Permanent { .. }) => {
-                    sleep(self.hold() / 4).await;
+                    sleep(self.interval() / 4).await;
                 }
             }
         }
@@ -225,52 +198,28 @@ impl Renewal<'_> {
         self.session.life.end(LossReason::SessionLost);
     }
 
-    /// How long a server holds a poll.
-    fn hold(self) -> Duration {
+    /// The time between two renewals.
+    fn interval(self) -> Duration {
         self.session.life.lease / RENEWALS_IN_LEASE
     }
 
-    fn hedge_delay(self) -> Duration {
-        self.servers.hedge_delay.min(self.hold() / 2)
-    }
-
-    /// When a server has failed, the next one is far more likely to be busy with the fleet than to
-    /// hang as well. Hedges and probes would only add to its load.
-    fn pace_after_failure(self) -> Pace {
-        let mut pace = self.pace();
-        if !self.session.acquisitions.is_waiting() {
-            pace.hedge_delay = pace.attempt_timeout * 3 / 4;
-            pace.attempt_timeout *= 2;
-        }
-        pace
-    }
-
     fn pace(self) -> Pace {
-        let is_waiting = self.session.acquisitions.is_waiting();
-        let retry_pause = if is_waiting {
-            WAITER_RETRY_PAUSE
-        } else {
-            HOLDER_RETRY_PAUSE
-        };
-        let (life, attempt_timeout) = (&self.session.life, ATTEMPT_TIMEOUT.min(self.hold()));
-        // The rest of the lease is for a failover, before `lockc run` stops its command.
-        let mut urgent_at = life.renewed_at() + life.lease * 5 / 8;
-        if is_waiting {
+        let (life, interval) = (&self.session.life, self.interval());
+        let attempt_timeout = ATTEMPT_TIMEOUT.min(interval);
+        let mut urgent_at = life.renewed_at() + life.lease / 100 * (100 - LEASE_LEFT_TO_HURRY);
+        let (retry_pause, patience) = if self.session.acquisitions.is_waiting() {
             urgent_at = urgent_at.min(Instant::now() + attempt_timeout);
-        }
+            (WAITER_RETRY_PAUSE, Duration::ZERO)
+        } else {
+            (HOLDER_RETRY_PAUSE, interval.min(CALL_TIMEOUT))
+        };
         Pace {
-            urgent_at: Some(urgent_at),
             hold: Duration::ZERO,
-            hedge_delay: self.hedge_delay(),
+            hedge_delay: self.servers.hedge_delay.min(interval / 2),
             attempt_timeout,
-            retry_pause: retry_pause.min(self.hold() / 5),
-            // A fleet queues for handshakes. But a sole address may be a load balancer, where
-            // another dial reaches another server.
-            dial_patience: if is_waiting || self.servers.given.len() == 1 {
-                Duration::ZERO
-            } else {
-                self.hold().min(CALL_TIMEOUT)
-            },
+            retry_pause: retry_pause.min(interval / 5),
+            patience,
+            urgent_at: Some(urgent_at),
         }
     }
 }

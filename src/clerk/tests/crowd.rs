@@ -222,39 +222,42 @@ async fn a_replaced_connection_is_closed_although_no_server_has_answered_since()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_whose_polls_are_late_does_not_hedge_its_keepalives() {
-    let pair = Pair::up().await;
-    let guard = pair.clerk().await.acquire("x").await.expect("granted");
-    for fake in [&pair.a, &pair.b] {
-        fake.on_session(Reply::Late(3 * HEDGE_DELAY));
+async fn slow_servers_get_no_more_requests_from_a_holder_than_fast_ones() {
+    for (opening, millis) in [(false, 400), (false, 2_400), (true, 100), (true, 2_400)] {
+        let pair = Pair::up().await;
+        let slow_down = || {
+            for fake in [&pair.a, &pair.b] {
+                fake.on_session(Reply::Late(Duration::from_millis(millis)));
+            }
+        };
+        opening.then(slow_down);
+        let guard = pair.clerk().await.acquire("x").await.expect("granted");
+        sleep(LEASE).await;
+        let sent = || [&pair.a, &pair.b].map(|it| it.asked().len() + it.status_requests());
+        let before = sent();
+        slow_down();
+        sleep(6 * LEASE).await;
+        let [at_a, at_b] = [0, 1].map(|server| sent()[server] - before[server]);
+        assert_eq!((guard.state(), at_b), (GuardState::Held, 0), "{millis}");
+        let renewals = 6 * RENEWALS_IN_LEASE as usize;
+        assert!(at_a <= renewals + 2, "{millis}: {at_a}");
+        // It still leaves in time when that server hangs.
+        pair.a.on_session(Reply::Never);
+        pair.b.on_session(Reply::Yes);
+        sleep(2 * LEASE).await;
+        assert_eq!(guard.state(), GuardState::Held);
     }
-    // The first late poll takes it by surprise.
-    sleep(LEASE).await;
-    let before = [&pair.a, &pair.b].map(|fake| fake.asked().len());
-    sleep(6 * LEASE).await;
-    assert_eq!(guard.state(), GuardState::Held);
-    assert_eq!(pair.b.asked().len(), before[1]);
-    let (requests, when_fast) = (pair.a.asked().len() - before[0], 6 * RENEWALS_IN_LEASE);
-    assert!(requests <= when_fast as usize * 5 / 4, "{requests}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_newcomer_at_very_slow_servers_neither_hedges_nor_probes_while_its_lease_is_fresh() {
+async fn an_older_server_renews_a_holder_and_reports_a_break() {
     let pair = Pair::up().await;
-    for fake in [&pair.a, &pair.b] {
-        fake.on_session(Reply::Late(ATTEMPT_TIMEOUT * 4 / 5));
-    }
+    pair.a.speaks(12);
     let guard = pair.clerk().await.acquire("x").await.expect("granted");
-    sleep(LEASE).await;
-    let extra = || (pair.b.asked().len(), pair.a.status_requests());
-    let before = extra();
-    sleep(6 * LEASE).await;
-    assert_eq!((guard.state(), extra()), (GuardState::Held, before));
-    // It still leaves in time when that server hangs.
-    pair.a.on_session(Reply::Never);
-    pair.b.on_session(Reply::Yes);
-    sleep(2 * LEASE).await;
-    assert_eq!(guard.state(), GuardState::Held);
+    sleep(3 * LEASE).await;
+    assert_eq!((guard.state(), pair.b.asked()), (GuardState::Held, vec![]));
+    pair.a.break_lock(0);
+    assert!(timed(guard.lost()).await.1 < HEDGE_DELAY);
 }
 
 #[tokio::test(start_paused = true)]
@@ -262,11 +265,11 @@ async fn a_slow_server_that_then_hangs_is_left_with_over_a_quarter_of_the_lease(
     let pair = Pair::up().await;
     let clerk = pair.clerk().await;
     let guard = clerk.acquire("x").await.expect("granted");
-    let (hold, lateness) = (LEASE / RENEWALS_IN_LEASE, ATTEMPT_TIMEOUT / 2);
-    pair.a.was_asked_to(Kind::Poll, 2).await;
+    let (interval, lateness) = (LEASE / RENEWALS_IN_LEASE, ATTEMPT_TIMEOUT / 2);
+    pair.a.was_asked_to(Kind::KeepAlive, 1).await;
     pair.a.on_session(Reply::Never);
     // The server is noted as slow just before the keepalive is due.
-    sleep((2 * hold).saturating_sub(lateness)).await;
+    sleep(interval.saturating_sub(lateness)).await;
     pair.a.on_every_call(Reply::Late(lateness));
     pair.b.on_every_call(Reply::Never);
     clerk.lock("y").await.expect("answered");

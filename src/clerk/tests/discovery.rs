@@ -30,7 +30,7 @@ async fn it_fails_over_to_an_advertised_member_unless_discovery_is_off() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_dials_only_the_leader_and_then_sends_only_its_polls() {
+async fn a_holder_dials_only_the_leader_and_then_only_renews_and_polls() {
     let pair = members(&[B, A, "memory:c"]).await;
     pair.a.set_role(RoleName::Follower);
     let network = Distant::new(&pair.network, |_, _| Duration::ZERO);
@@ -39,11 +39,12 @@ async fn a_holder_dials_only_the_leader_and_then_sends_only_its_polls() {
     sleep(SOON).await;
     let _guard = clerk.acquire("x").await.expect("granted");
     sleep(SOON).await;
-    let others = |it: &Fake| it.status_requests() + it.asked().len() - it.count(Kind::Poll);
+    let expected = |it: &Fake| it.count(Kind::Poll) + it.count(Kind::KeepAlive);
+    let others = |it: &Fake| it.status_requests() + it.asked().len() - expected(it);
     let before = [&pair.a, &pair.b].map(others);
     sleep(LEASE * 10).await;
     assert_eq!([&pair.a, &pair.b].map(others), before);
-    assert!((40..=41).contains(&pair.b.count(Kind::Poll)));
+    assert_eq!([&pair.a, &pair.b].map(expected), [0, 42]);
     assert_eq!(*network.dials(), [A, B]);
 }
 

@@ -423,6 +423,10 @@ impl Fake {
                 session: session_id,
                 ..
             }
+            | Request::LongPoll {
+                session: session_id,
+                ..
+            }
             | Request::Holdings {
                 session: session_id,
                 ..
@@ -452,14 +456,24 @@ impl Fake {
 
     async fn answer(&self, request: &Request) -> Result<Answer, Refusal> {
         if let Request::Poll {
-            session: session_id,
+            session,
+            since,
+            view,
+            ..
+        }
+        | Request::LongPoll {
+            session,
             since,
             view,
             ..
         } = request
         {
+            let hold = match request {
+                Request::Poll { .. } => self.script().lease / 4,
+                _ => crate::config::LONG_POLL_HOLD,
+            };
             return self
-                .notifications(*session_id, *since, *view)
+                .notifications(*session, *since, *view, Instant::now() + hold)
                 .await
                 .map(Box::new)
                 .map(Answer::Notifications);
@@ -501,14 +515,14 @@ impl Fake {
         })
     }
 
-    /// Waits for notifications after `since`, for a quarter of the lease.
+    /// Waits for notifications after `since`, until the poll `ends`.
     async fn notifications(
         &self,
         session: SessionId,
         since: Revision,
         view: View,
+        ends: Instant,
     ) -> Result<InView<Notifications>, Refusal> {
-        let ends = Instant::now() + self.script().lease / 4;
         loop {
             let pushed = self.0.changed.notified();
             {
@@ -563,7 +577,7 @@ fn kind_of(request: &Request) -> Option<Kind> {
         Request::Release { .. } | Request::Retain { .. } | Request::SetValue { .. } => {
             Kind::Release
         }
-        Request::Poll { .. } => Kind::Poll,
+        Request::Poll { .. } | Request::LongPoll { .. } => Kind::Poll,
         Request::Holdings { .. } | Request::FindEntry { .. } => Kind::Holdings,
         Request::KeepAlive {
             session: session_id,

@@ -42,7 +42,6 @@ async fn a_guard_is_lost_before_its_lease_is_over_when_no_server_answers() {
                 fake.on(Kind::Poll, reply);
                 fake.on(Kind::KeepAlive, reply);
             }
-            // The poll that was sent before is still answered, at a quarter of the lease.
             assert_eq!(guard.lost().await, LossReason::Expired);
             let elapsed = start.elapsed();
             let longest = lease + Duration::from_millis(5);
@@ -63,30 +62,27 @@ async fn a_guard_is_held_for_as_long_as_renewals_are_answered() {
         let (_clerk, guard) = held(&pair, lease).await;
         for _ in 0..1_000 {
             sleep(lease / 50).await;
-            assert_eq!(guard.state(), GuardState::Held, "{lease:?}");
+            assert!(left(&guard) > lease * 7 / 10, "{lease:?}");
         }
-        let polls = pair.a.count(Kind::Poll);
-        assert!((70..=90).contains(&polls), "{lease:?}: {polls}");
-        assert_eq!(pair.a.count(Kind::KeepAlive), 0, "{lease:?}");
+        let renewals = pair.a.count(Kind::KeepAlive);
+        assert!((70..=90).contains(&renewals), "{lease:?}: {renewals}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_renewal_that_is_answered_late_counts_from_its_sending() {
     let pair = Pair::up().await;
-    pair.a.on(Kind::Poll, Reply::Late(SOON));
+    pair.a.on(Kind::KeepAlive, Reply::Late(2 * SOON));
     let start = Instant::now();
     let (_clerk, guard) = held(&pair, LEASE).await;
     let safe_until = |guard: &LockGuard| Instant::from_std(guard.safe_until());
     let counted_from = |guard: &LockGuard| safe_until(guard) + margin(LEASE) - LEASE - start;
-    let first_answer = LEASE / 4 + SOON;
-    sleep(first_answer + SOON).await;
-    assert_eq!(pair.a.count(Kind::Poll), 2);
+    sleep(LEASE / 4 + SOON).await;
+    assert_eq!(pair.a.count(Kind::KeepAlive), 1);
     assert!(is_about(counted_from(&guard), Duration::ZERO));
-    sleep(first_answer).await;
-    assert_eq!(pair.a.count(Kind::Poll), 3);
+    sleep(2 * SOON).await;
     let from = counted_from(&guard);
-    assert!(is_about(from, first_answer), "{from:?}");
+    assert!(is_about(from, LEASE / 4), "{from:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -370,7 +366,7 @@ async fn a_notification_that_got_lost_is_repeated() {
     // Nobody reads the answer to the poll that reports the grant.
     pair.a.on(Kind::Poll, Reply::HangUp);
     pair.b.on(Kind::Poll, Reply::HangUp);
-    sleep(LEASE / 4).await;
+    pair.a.was_asked_to(Kind::Poll, 2).await;
     pair.a.tell(0, 7, false);
     sleep(SOON).await;
     pair.a.on(Kind::Poll, Reply::Yes);

@@ -141,8 +141,15 @@ impl<T> Leader<T> {
                 session,
                 since,
                 view,
+            }
+            | Request::LongPoll {
+                client,
+                session,
+                since,
+                view,
             } => {
                 let request = PollRequest {
+                    is_long: matches!(request, Request::LongPoll { .. }),
                     client: *client,
                     session: *session,
                     since: *since,

@@ -1,4 +1,4 @@
-//! Polls of sessions without notifications. They wait for some, for at most a quarter of the lease.
+//! Polls of sessions without notifications. They wait for some, for a limited time.
 //!
 //! Each session has at most one waiting poll. So thousands of sessions that wait for locks cost one
 //! poll each, and no calls in flight.
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::Moments;
 use super::deadlines::Deadlines;
 use super::{Now, PendingRequest};
-use crate::config::RENEWALS_IN_LEASE;
+use crate::config::{LONG_POLL_HOLD, RENEWALS_IN_LEASE};
 use crate::engine::Via;
 use crate::service::{Request, Revision};
 use crate::types::{ClientId, Lease, SessionId, View};
@@ -21,6 +21,8 @@ pub(crate) struct PollRequest {
     pub(crate) session: SessionId,
     pub(crate) since: Revision,
     pub(crate) view: View,
+    /// Whether its session renews by keepalives. Otherwise the next poll must renew it in time.
+    pub(crate) is_long: bool,
 }
 
 /// A waiting poll.
@@ -46,12 +48,22 @@ impl<T> Poll<T> {
             session,
             since,
             view,
+            is_long,
         } = self.request;
-        let request = Request::Poll {
-            client,
-            session,
-            since,
-            view,
+        let request = if is_long {
+            Request::LongPoll {
+                client,
+                session,
+                since,
+                view,
+            }
+        } else {
+            Request::Poll {
+                client,
+                session,
+                since,
+                view,
+            }
         };
         PendingRequest {
             to: self.to,
@@ -73,7 +85,8 @@ impl<T> Polls<T> {
     pub(super) fn insert(&mut self, poll: Poll<T>, lease: Lease, now: Now) -> Option<Poll<T>> {
         let session = poll.request.session;
         let before = self.take(session);
-        let due = now.after(lease.duration() / RENEWALS_IN_LEASE);
+        let least = LONG_POLL_HOLD * u32::from(poll.request.is_long);
+        let due = now.after(least.max(lease.duration() / RENEWALS_IN_LEASE));
         self.waiting.insert(session, (due, poll));
         self.deadlines.insert(due, session);
         before

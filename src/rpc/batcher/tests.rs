@@ -156,3 +156,15 @@ async fn an_older_server_gets_no_batch() {
         assert_eq!(link.message().await.1.kind(), "Lock");
     }
 }
+
+#[tokio::test]
+async fn an_older_server_gets_a_plain_poll_for_a_long_one() {
+    let mut all = exchanges(&"x".parse().expect("a name")).into_iter();
+    let long = all.find(|(it, _)| matches!(it, Request::LongPoll { .. }));
+    let (long, _) = long.expect("a long poll");
+    for (version, kind) in [(BATCHES_SINCE - 1, "Poll"), (BATCHES_SINCE, "Batch")] {
+        let mut link = Link::new(version);
+        let _poll = link.ask(long.clone());
+        assert_eq!(link.message().await.1.kind(), kind);
+    }
+}

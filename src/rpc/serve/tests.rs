@@ -12,7 +12,7 @@ use tokio::task::{JoinHandle, yield_now};
 use tokio::time::sleep;
 
 use super::*;
-use crate::config::{CALL_TIMEOUT, LONGEST_WAIT, MAX_FRAME_BYTES};
+use crate::config::{HALF_CLOSED_TIMEOUT, LONGEST_WAIT, MAX_FRAME_BYTES};
 use crate::rpc::{ClientTransport, Failure, client_transport, server_transport};
 use crate::transport::Stream;
 
@@ -256,7 +256,7 @@ async fn a_held_request_does_not_keep_the_connection_of_a_client_that_has_gone()
     let begun = tokio::time::Instant::now();
     let sent = vec![request(1, 59), request(2, 9)];
     assert_eq!(responses(2, sent).await, [(2, Some(9))]);
-    assert_eq!(begun.elapsed().as_secs(), CALL_TIMEOUT.as_secs());
+    assert_eq!(begun.elapsed().as_secs(), HALF_CLOSED_TIMEOUT.as_secs());
 }
 
 #[tokio::test(start_paused = true)]

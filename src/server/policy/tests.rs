@@ -46,6 +46,7 @@ fn case_35_each_request_needs_its_right_to_its_lock() {
                 let method = match &request {
                     Request::Watch(_) => "Observe",
                     Request::SetValue { .. } => "SetValue",
+                    Request::LongPoll { .. } => "Poll",
                     other => LockServiceRequest::from(other.clone()).kind(),
                 };
                 let checked = having(right).check(&mut request);

@@ -117,6 +117,28 @@ fn found(name: LockName) -> (Request, Answer) {
     (request, Answer::Entry(InView { view, answer }.into()))
 }
 
+fn polls() -> [(Request, Answer); 2] {
+    let (client, session) = (CLIENT, SESSION);
+    let (since, view) = (Revision(8), View::first(ServerId::A));
+    let answer = Notifications::default();
+    let answer = Answer::Notifications(InView { view, answer }.into());
+    let polls = [
+        Request::Poll {
+            client,
+            session,
+            since,
+            view,
+        },
+        Request::LongPoll {
+            client,
+            session,
+            since,
+            view,
+        },
+    ];
+    polls.map(|poll| (poll, answer.clone()))
+}
+
 /// Each request about the lock `name`, or none in particular, with an answer to it.
 pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
     let (id, client, session, acquired) = (ID, CLIENT, SESSION, Seq(1));
@@ -166,16 +188,6 @@ pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
         locks: vec![free("x")],
         next: None,
     };
-    let poll = Request::Poll {
-        client,
-        session,
-        since: Revision(8),
-        view,
-    };
-    let notifications = InView {
-        view,
-        answer: Notifications::default(),
-    };
     let compare = Request::Holdings {
         client,
         session,
@@ -189,6 +201,7 @@ pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
             next: Some(Seq(5)),
         },
     };
+    let [polled, long_polled] = polls();
     vec![
         (open, Answer::Opened(opened)),
         (call(Verb::Lock), Answer::Call(true)),
@@ -202,7 +215,8 @@ pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
         value_set(),
         (Request::Show { name }, Answer::Lock(free("x").into())),
         (list, Answer::Page(page.into())),
-        (poll, Answer::Notifications(notifications.into())),
+        polled,
+        long_polled,
         (compare, Answer::Holdings(holdings.into())),
         (Request::KeepAlive { client, session }, Answer::Done),
         (Request::CloseSession { client, session }, Answer::Done),

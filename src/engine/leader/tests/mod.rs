@@ -211,6 +211,25 @@ fn an_expired_session_is_not_renewed_and_its_poll_waits_for_the_outcome() {
 }
 
 #[test]
+fn a_long_poll_waits_for_a_minute_and_stays_long_at_the_next_leader() {
+    let (mut engine, [session, _]) = Engine::new();
+    let long = Request::LongPoll {
+        client: client(),
+        session,
+        since: Revision(0),
+        view: view(),
+    };
+    let Plan::Park(request, lease) = engine.plan(at(1), &long) else {
+        panic!("it does not wait");
+    };
+    let (to, via) = ((), crate::engine::Via::Client);
+    engine.leader.park(at(1), Poll { to, via, request }, lease);
+    assert_eq!(engine.leader.pop_due_poll(at(60)), None);
+    let poll = engine.leader.pop_due_poll(at(61)).expect("it is due");
+    assert_eq!(poll.into_request().request, long);
+}
+
+#[test]
 fn case_38_nobody_else_uses_a_session_or_keeps_it_alive() {
     let thieves = [client().seen_as(Some("thief")), ClientId::from_u128(7)];
     for thief in thieves {

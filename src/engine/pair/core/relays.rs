@@ -44,7 +44,10 @@ impl<T> RelayTable<T> {
     /// Removes the polls and watches, and returns where their answers go.
     pub(super) fn take_polls(&mut self) -> impl Iterator<Item = T> {
         let is_poll = |_: &RelayId, relay: &mut RelayedRequest<T>| {
-            matches!(relay.request, Request::Poll { .. } | Request::Watch(_))
+            matches!(
+                relay.request,
+                Request::Poll { .. } | Request::LongPoll { .. } | Request::Watch(_)
+            )
         };
         let polls = self.outstanding.extract_if(.., is_poll);
         polls.map(|(_, relay)| relay.to)

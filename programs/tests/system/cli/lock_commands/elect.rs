@@ -113,7 +113,7 @@ async fn a_leader_whose_lock_is_broken_ends_with_75_and_the_next_is_elected() {
 async fn a_leader_with_a_short_lease_outlives_a_primary_that_is_asked_to_end() {
     let mut fixture = Fixture::new().await;
     // So all clients call the backup, which relays polls to the primary. The primary may hold the
-    // next candidate's poll for a quarter of a minute.
+    // next candidate's poll for a minute.
     fixture.pair.cut_client(ServerId::A);
     let mut leader = fixture.start("elect boss --lease 2s");
     let token = elected(&mut leader).await;
