@@ -310,10 +310,15 @@ impl Live {
         if request.since() > self.batcher.version() {
             return Err(AttemptError::Outdated(self.addr.clone()));
         }
-        let asked = if let Request::OpenSession { client, .. } = request {
-            Box::pin(open_session(&self.batcher, *client, request, until(ends))).await
-        } else {
-            self.batcher.ask(request.clone(), || until(ends)).await
+        let asked = match request {
+            Request::OpenSession { client, .. } => {
+                Box::pin(open_session(&self.batcher, *client, request, until(ends))).await
+            }
+            // In a batch, it would wait for the disks of a cluster.
+            Request::KeepAlive { .. } => {
+                Box::pin(self.batcher.ask_alone(request.clone(), until(ends))).await
+            }
+            _ => self.batcher.ask(request.clone(), || until(ends)).await,
         };
         let reply = asked.map_err(|failure| self.judge(failure))?;
         self.set_suspect(false);

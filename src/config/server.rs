@@ -173,11 +173,12 @@ impl Limits {
             .map_or(u64::MAX, |memory| left(memory) / 16 * sixteenths)
     }
 
-    /// How many requests a backup may relay at a time: every call, and one poll for each session.
+    /// How many requests a backup may relay at a time: every call, and for each session a poll and
+    /// a keepalive.
     #[must_use]
     pub(crate) fn relays(&self) -> usize {
-        let polls = usize::try_from(self.clients).unwrap_or(usize::MAX);
-        let relays = self.calls.saturating_add(polls);
+        let sessions = usize::try_from(self.clients).unwrap_or(usize::MAX);
+        let relays = self.calls.saturating_add(sessions.saturating_mul(2));
         relays.min(Semaphore::MAX_PERMITS)
     }
 }

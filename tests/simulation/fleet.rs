@@ -82,7 +82,9 @@ fn the_default_lease_outlasts_a_failover_between_regions() {
         // With a quarter left, `lockc run` stops its command.
         lease_used: Duration::from_millis(7_500),
     };
-    fails_over(Engine::Cluster { round_trip_ms: 300 }, 3, limit);
+    for addresses in [3, 1] {
+        fails_over(Engine::Cluster { round_trip_ms: 300 }, addresses, limit);
+    }
 }
 
 /// Runs each fault of the leader, under holders that are given this many `addresses`.

@@ -8,8 +8,8 @@
 //! - every [`WAITER_PROBE_INTERVAL`] while it waits for a lock: a held poll does not show that its
 //!   server hangs or is cut off, and the next leader may grant the lock.
 //!
-//! A holder sends nothing else while a keepalive is less than one interval late. So the slower a
-//! server is, the fewer requests it gets from a fleet.
+//! A session that waits for no lock hedges a keepalive only when it is one interval late. So a slow
+//! server gets no more requests from a fleet of holders than a fast one.
 //!
 //! If the servers' view has changed, the session reconciles before it polls again: see
 //! [`acquisitions`](super::acquisitions).

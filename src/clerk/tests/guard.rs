@@ -234,16 +234,15 @@ async fn a_dropped_lock_is_released_though_its_client_was_denied_that_for_a_whil
 #[tokio::test(start_paused = true)]
 async fn a_client_that_is_denied_its_polls_does_not_ask_in_a_loop() {
     let pair = Pair::up().await;
-    let (_clerk, guard) = held(&pair, LEASE).await;
     for kind in [Kind::Poll, Kind::KeepAlive] {
         pair.a.on(kind, Reply::No(Refusal::Denied(Denial::Unknown)));
     }
+    let (_clerk, guard) = held(&pair, LEASE).await;
     guard.lost().await;
-    assert!(
-        pair.a.count(Kind::Poll) < 10,
-        "{}",
-        pair.a.count(Kind::Poll)
-    );
+    for kind in [Kind::Poll, Kind::KeepAlive] {
+        let count = pair.a.count(kind);
+        assert!((2..16).contains(&count), "{kind:?}: {count}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,6 +3,7 @@
 use super::fake::Kind;
 use super::*;
 use crate::config::DIAL_TIMEOUT;
+use crate::config::{LEASE, LEASE_MARGIN};
 use crate::service::Acquired;
 
 #[tokio::test(start_paused = true)]
@@ -70,4 +71,20 @@ async fn a_waiter_learns_of_a_grant_by_the_next_leader_within_three_seconds_what
             }
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_keepalive_does_not_wait_for_a_call_that_is_sent_with_it() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    clerk.lock("first").await.expect("answered");
+    let guard = clerk.acquire("x").await.expect("granted");
+    let before = guard.safe_until();
+    pair.a.on_every_call(Reply::Never);
+    let due = Instant::from_std(before) + LEASE / LEASE_MARGIN - LEASE * 3 / 4;
+    tokio::time::sleep_until(due).await;
+    timeout(HEDGE_DELAY / 2, clerk.lock("y"))
+        .await
+        .expect_err("it hangs");
+    assert!(guard.safe_until() > before);
 }

@@ -249,6 +249,11 @@ impl<T> Leader<T> {
         self.polls.pop_due(now)
     }
 
+    /// Removes all polls, because they must report a new view.
+    pub(crate) fn take_polls(&mut self) -> impl Iterator<Item = Poll<T>> + use<T> {
+        std::mem::replace(&mut self.polls, Polls::new()).into_all()
+    }
+
     /// Makes a watch wait.
     pub(crate) fn hold(&mut self, hold: Hold, pending: PendingRequest<T>) {
         self.watches.hold(hold, pending);

@@ -1,17 +1,18 @@
 //! Takes more sessions through a failover than a process has descriptors, over shared connections.
 //!
-//! Each session makes the requests of a clerk: it acquires a lock and polls. At the new leader it
-//! renews, reads what it holds, and polls again.
+//! Each session makes the requests of a clerk: it acquires a lock, renews and polls. At the new
+//! leader it renews, reads what it holds, and continues.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::TryFutureExt as _;
 use futures::future::join_all;
-use lockservice::config::MAX_FRAME_BYTES;
+use lockservice::config::{MAX_FRAME_BYTES, RENEWALS_IN_LEASE};
 use lockservice::rpc::{Purpose, client_transport, dial, unhurried};
 use lockservice::service::{
-    AcquireOptions, Acquired, CallId, HoldingState, LockMode, LockServiceClient, Refusal, Revision,
-    SessionTerms,
+    AcquireOptions, Acquired, Answer, CallId, HoldingState, LockMode, LockServiceClient, Refusal,
+    Request, Revision, SessionTerms,
 };
 use lockservice::types::{ClientId, Lease, Seq, SessionId, View};
 use tarpc::client::{Config, RpcError};
@@ -23,8 +24,8 @@ use crate::TIMEOUT;
 use crate::deployment::{Deployment, Fault};
 use crate::process::{CpuMeter, resident_bytes};
 
-/// Half of the calls that a connection may have in flight.
-const SESSIONS_PER_CONNECTION: usize = 500;
+/// With a poll and a keepalive each, they stay below the calls that a connection may have in flight.
+const SESSIONS_PER_CONNECTION: usize = 400;
 
 pub(super) async fn measure(mut setup: Setup) {
     let count = setup.holders;
@@ -88,6 +89,7 @@ async fn connect(deployment: &Deployment, sessions: usize) -> Vec<LockServiceCli
 struct Session {
     client: ClientId,
     id: SessionId,
+    lease: Duration,
 }
 
 impl Session {
@@ -110,8 +112,9 @@ impl Session {
             server.acquire(unhurried(), call, format!("fleet/{number}"), options)
         });
         assert!(matches!(acquired.await, Some(Acquired::Granted(_))));
-        let session = Self { client, id };
-        tokio::spawn(session.poll(server, Revision::default(), opened.view));
+        let lease = terms.lease.duration();
+        let session = Self { client, id, lease };
+        tokio::spawn(session.run(server, Revision::default(), opened.view));
         session
     }
 
@@ -119,15 +122,45 @@ impl Session {
     async fn resume(self, server: LockServiceClient) -> Option<()> {
         retry(|| server.keep_alive(unhurried(), self.client, self.id)).await?;
         let found = retry(|| server.holdings(unhurried(), self.client, self.id, Seq(0))).await?;
-        tokio::spawn(self.poll(server, found.answer.through, found.view));
+        tokio::spawn(self.run(server, found.answer.through, found.view));
         let lock = found.answer.holdings.first()?;
         matches!(lock.state, HoldingState::Held { .. }).then_some(())
     }
 
-    /// Polls until the connection or the session ends.
-    async fn poll(self, server: LockServiceClient, mut since: Revision, mut view: View) {
-        let Self { client, id } = self;
-        while let Some(news) = retry(|| server.poll(unhurried(), client, id, since, view)).await {
+    /// Renews and polls until the connection or the session ends.
+    async fn run(self, server: LockServiceClient, since: Revision, view: View) {
+        tokio::select! {
+            () = self.renew(&server) => {}
+            () = self.poll(&server, since, view) => {}
+        }
+    }
+
+    async fn renew(self, server: &LockServiceClient) {
+        let keep_alive = || server.keep_alive(unhurried(), self.client, self.id);
+        loop {
+            sleep(self.lease / RENEWALS_IN_LEASE).await;
+            if retry(keep_alive).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    async fn poll(self, server: &LockServiceClient, mut since: Revision, mut view: View) {
+        let (client, session) = (self.client, self.id);
+        loop {
+            let poll = || {
+                let request = Request::LongPoll {
+                    client,
+                    session,
+                    since,
+                    view,
+                };
+                let answers = server.batch(unhurried(), vec![request]);
+                answers.map_ok(|mut answers| answers.0.remove(0))
+            };
+            let Some(Answer::Notifications(news)) = retry(poll).await else {
+                return;
+            };
             (since, view) = (news.answer.through, news.view);
         }
     }

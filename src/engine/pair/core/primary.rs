@@ -139,6 +139,13 @@ impl<T> Primary<T> {
         self.answer(next_frame, poll.into_request(), result, effects);
     }
 
+    /// Tells the sessions of a new view, so that they compare their locks with this server's.
+    pub(super) fn end_polls(&mut self, next_frame: FrameNumber, effects: &mut Vec<Effect<T>>) {
+        for poll in self.leader.take_polls() {
+            self.answer_poll(Some(next_frame), poll, effects);
+        }
+    }
+
     /// Answers the polls that the last commands have notifications for.
     fn answer_notified_polls(&mut self, effects: &mut Vec<Effect<T>>) {
         for poll in self.leader.take_notified_polls() {

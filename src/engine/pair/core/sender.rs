@@ -119,6 +119,7 @@ impl<T> Core<T> {
             queue,
             waiting: Waiting::new(),
         };
+        primary.end_polls(self.next_frame, effects);
         self.detector.restart(now);
         effects.push(Effect::Event(Event::BackupJoining { view }));
         true

@@ -94,6 +94,7 @@ impl<T> Core<T> {
         effects.push(Effect::Event(Event::WentStandalone { view, cause }));
         let replies = waiting.into_all().map(PendingAnswer::into_reply);
         effects.extend(replies.map(Effect::Reply));
+        primary.end_polls(self.next_frame, effects);
         self.detector.restart(now);
         self.detector.back_off(now);
     }

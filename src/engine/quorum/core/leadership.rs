@@ -14,7 +14,7 @@ use crate::engine::quorum::entry::{Batch, Entry, Round};
 use crate::engine::{Now, Via};
 use crate::machine::{Command, Machine};
 use crate::service::{Answer, Refusal, Request, Resource};
-use crate::types::{Digest, Lease, OpNumber, Term, UnixTime, View};
+use crate::types::{Digest, OpNumber, Term, UnixTime, View};
 
 /// If a leader wakes later than this, it did not run, and renewals may lie unread. So it counts
 /// every lease as renewed. 250 ms: a busy machine is rarely as late, and the shortest leases still
@@ -147,14 +147,9 @@ impl<T> Leadership<T> {
     }
 
     /// Begins a new view, and ends all polls with it: their clerks then ask for the members.
-    pub(super) fn members_changed(
-        &mut self,
-        now: Now,
-        machine: &Machine,
-        effects: &mut Vec<Effect<T>>,
-    ) {
+    pub(super) fn members_changed(&mut self, machine: &Machine, effects: &mut Vec<Effect<T>>) {
         self.view = self.view.next(VIEW.primary);
-        while let Some(poll) = self.leader.pop_due_poll(now.after(Lease::MAX)) {
+        for poll in self.leader.take_polls() {
             self.answer_poll(machine, poll, effects);
         }
     }

@@ -335,7 +335,7 @@ impl<T> Core<T> {
             Entry::Blank => {}
             Entry::Membership(_) => {
                 if let Role::Leading(leadership) = &mut self.role {
-                    leadership.members_changed(now, &self.machine, effects);
+                    leadership.members_changed(&self.machine, effects);
                 }
             }
             Entry::Genesis { cluster, base } => {

@@ -1,7 +1,7 @@
 //! Answers that wait until the leader is confirmed.
 //!
 //! A leader that was replaced may not know it yet. If it answered a read then, the answer could be
-//! old. If it answered a poll, a client would rely on a lease that the new leader counts from an
+//! old. If it answered a renewal, a client would rely on a lease that the new leader counts from an
 //! earlier moment. So an answer without an entry of its own waits for a *round* that began after
 //! its request arrived. In a round, a majority confirms that it still follows this leader, which
 //! proves that no other leader had answered anything before ("read index", Ongaro 2014, section

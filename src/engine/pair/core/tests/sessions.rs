@@ -178,6 +178,39 @@ fn a_poll_without_notifications_is_answered_after_a_quarter_of_the_lease() {
     );
 }
 
+#[test]
+fn a_poll_is_answered_when_the_backup_leaves_or_joins() {
+    let (mut world, alice, _) = contended();
+    for change in [World::halt, World::start] {
+        let before = world.view(A).expect("a view");
+        let Request::Poll {
+            client,
+            session,
+            since,
+            view,
+        } = alice.poll_in(before, u64::MAX)
+        else {
+            unreachable!("it is a poll");
+        };
+        let poll = world.ask(
+            A,
+            Request::LongPoll {
+                client,
+                session,
+                since,
+                view,
+            },
+        );
+        assert_eq!(world.reply_to(poll), None);
+        change(&mut world, B);
+        world.run(LEASE / 2);
+        let Some(Ok(Answer::Notifications(told))) = world.reply_to(poll) else {
+            panic!("it is not answered");
+        };
+        assert_ne!(told.view, before);
+    }
+}
+
 /// Alice's poll waits at A, and then she is granted the lock `job` at once.
 fn granted_beside_a_poll() -> (World, TestSession, Request, u32, Token) {
     let mut world = World::new().whole();
@@ -356,7 +389,7 @@ fn a_primary_that_stepped_down_renews_nothing() {
 #[test]
 fn no_poll_waits_at_a_server_that_is_asked_to_stop() {
     for ends in [A, B] {
-        let (mut world, mut alice, bob) = contended();
+        let (mut world, alice, bob) = contended();
         let relayed = world.ask(B, bob.poll(0));
         let direct = world.ask(A, alice.poll(u64::MAX));
         world.run_to_rest();
@@ -364,15 +397,8 @@ fn no_poll_waits_at_a_server_that_is_asked_to_stop() {
         world.run_to_rest();
         let gone = if ends == A { direct } else { relayed };
         assert_eq!(world.reply_to(gone), Some(Err(Refusal::NotReady)));
-        if ends == A {
-            // Nor does it wait at the other server, which has another view.
-            notifications(world.reply_to(relayed));
-            continue;
-        }
-        assert_eq!(world.reply_to(direct), None, "it waits at A");
-        world.answer(A, alice.release(0)).expect("it was held");
-        world.run(LEASE / 4);
-        notifications(world.reply_to(direct));
+        // Nor does it wait at the other server, which has another view.
+        notifications(world.reply_to(if ends == A { relayed } else { direct }));
     }
 }
 

@@ -9,9 +9,9 @@
 //! - A read that comes after a `lock` was answered with true sees the lock held.
 //!
 //! In the second scope, a session with a lease waits for a lock, which its holder is releasing. The
-//! waiter polls, and time passes. What must hold:
+//! waiter polls or sends a keepalive, and time passes. What must hold:
 //!
-//! - The waiter's session lives for a whole lease after it sent a poll, if the answer came before
+//! - The waiter's session lives for a whole lease after it sent either, if the answer came before
 //!   the last lease had ended.
 //! - A poll that comes after the release was answered names the lock.
 
@@ -48,6 +48,7 @@ const LOCKS: [u32; 2] = [0, 1];
 const READ: u32 = 2;
 const RELEASE: u32 = 3;
 const POLL: u32 = 4;
+const KEEPALIVE: u32 = 5;
 
 /// The request that is made while the cluster is prepared.
 const SETUP: u32 = 9;
@@ -270,6 +271,10 @@ impl State {
                 id: id(self.leased[0], 2),
                 acquired: Seq(1),
             },
+            KEEPALIVE => Request::KeepAlive {
+                client: client(),
+                session: self.leased[1],
+            },
             POLL => Request::Poll {
                 client: client(),
                 session: self.leased[1],
@@ -293,7 +298,7 @@ impl State {
         for effect in effects {
             match effect {
                 Effect::Reply(Reply { to, result }) => {
-                    let is_renewal = matches!(result, Ok(Answer::Notifications(_)));
+                    let is_renewal = matches!(to, POLL | KEEPALIVE) && result.is_ok();
                     if is_renewal && self.now < self.renewed + LEASE {
                         self.renewed = self.asked[&to].at;
                     }
@@ -407,11 +412,13 @@ fn no_order_of_events_loses_an_answer_or_gives_an_old_one() {
 #[test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn no_order_of_events_ends_a_lease_that_its_session_relies_on() {
-    explore(State::with_leases(Scope {
-        requests: &[POLL],
-        terms: 2,
-        ticks: 2,
-    }));
+    for requests in [&[POLL], &[KEEPALIVE]] {
+        explore(State::with_leases(Scope {
+            requests,
+            terms: 2,
+            ticks: 2,
+        }));
+    }
 }
 
 fn explore(start: State) {

@@ -15,12 +15,9 @@ fn a_backup_relays_up_to_its_limit_and_never_relays_a_relayed_request() {
     let circling = effects_of(&world, B, Input::Request { to, via, request });
     assert_eq!(replies(&circling), [Err(Refusal::NotReady)]);
 
-    let opened = world.ask(B, open_request());
-    let refused = world.ask(B, open_request());
-    assert_eq!(
-        (world.reply_to(opened), world.reply_to(refused)),
-        (None, None)
-    );
+    // As many as a call, a poll and a keepalive.
+    let relayed @ [opened, refused, _] = [(); 3].map(|()| world.ask(B, open_request()));
+    assert_eq!(relayed.map(|it| world.reply_to(it)), [None, None, None]);
     let over = world.ask(B, open_request());
     let full = |resource| Some(Err(Refusal::Overloaded(resource)));
     assert_eq!(world.reply_to(over), full(Resource::Calls));
