@@ -44,6 +44,8 @@ pub(crate) enum Cost {
     /// It has one request, which waits at the server. It is refused rather than left unread, so
     /// that a connection's watches never keep its renewals from being read.
     Watch,
+    /// It has one request of a session, which waits at the server.
+    Poll,
 }
 
 impl Cost {
@@ -55,14 +57,15 @@ impl Cost {
     fn requests(self) -> usize {
         match self {
             Self::Requests(count) => count.max(1),
-            Self::Large | Self::Watch => 1,
+            Self::Large | Self::Watch | Self::Poll => 1,
         }
     }
 }
 
 /// Answers requests until the connection ends, its `idle` timer expires, or the server stops and
-/// has answered all requests in flight. Later requests are not answered; their clients ask another
-/// server. A message is refused while `most` requests are unanswered.
+/// has answered all requests in flight but polls and watches. These and later requests are not
+/// answered; their clients ask another server. A message is refused while `most` requests are
+/// unanswered.
 pub(crate) fn answer_requests<S>(
     transport: ServerTransport<S::Req, S::Resp>,
     serve: S,
@@ -170,7 +173,8 @@ where
             }
         }
         let is_flushed = self.transport.poll_flush_unpin(cx)?.is_ready();
-        if self.pending.count() == 0 && (is_stopping || self.has_ended && is_flushed) {
+        let is_done = self.pending.count() == 0 && self.has_ended && is_flushed;
+        if is_done || (is_stopping && self.pending.are_all_held()) {
             return Poll::Ready(Ok(()));
         }
         // A client that has closed its side has probably died, and its poll may be held for long.
@@ -206,7 +210,7 @@ where
         match (cost, &mut self.large) {
             (Cost::Large, Some(waiting)) => return waiting.push_back(handler),
             (Cost::Large, None) => self.large = Some(VecDeque::new()),
-            (Cost::Requests(_) | Cost::Watch, _) => {}
+            (Cost::Requests(_) | Cost::Watch | Cost::Poll, _) => {}
         }
         self.handlers.push(handler);
     }

@@ -217,9 +217,11 @@ async fn serve_client(
 fn cost(message: &LockServiceRequest) -> Cost {
     match message {
         LockServiceRequest::Show { .. } | LockServiceRequest::List { .. } => Cost::Large,
+        LockServiceRequest::Poll { .. } => Cost::Poll,
         LockServiceRequest::Batch { requests } => match &requests[..] {
             [request] if request.class() == Class::Large => Cost::Large,
             [Request::Watch(_)] => Cost::Watch,
+            [request] if request.class() == Class::Held => Cost::Poll,
             requests => Cost::Requests(requests.len()),
         },
         _ => Cost::Requests(1),

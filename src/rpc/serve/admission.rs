@@ -27,6 +27,8 @@ pub(crate) struct PendingRequests {
     unanswered: usize,
     /// How many of them are watches.
     watches: usize,
+    /// How many of them are polls.
+    polls: usize,
 }
 
 impl AdmissionControl {
@@ -43,6 +45,7 @@ impl AdmissionControl {
             admission: self.clone(),
             unanswered: 0,
             watches: 0,
+            polls: 0,
         }
     }
 }
@@ -64,9 +67,15 @@ impl PendingRequests {
         self.unanswered
     }
 
+    /// Whether all unanswered requests wait for something to happen.
+    pub(super) const fn are_all_held(&self) -> bool {
+        self.unanswered == self.watches + self.polls
+    }
+
     /// Notes that requests have been read.
     pub(super) fn add(&mut self, cost: Cost) {
         self.watches += usize::from(cost == Cost::Watch);
+        self.polls += usize::from(cost == Cost::Poll);
         self.unanswered += cost.requests();
         let all = &self.admission.unanswered;
         all.fetch_add(cost.requests(), Ordering::Relaxed);
@@ -75,6 +84,7 @@ impl PendingRequests {
     /// Notes that requests have been answered.
     pub(super) fn remove(&mut self, cost: Cost) {
         self.watches -= usize::from(cost == Cost::Watch);
+        self.polls -= usize::from(cost == Cost::Poll);
         self.unanswered -= cost.requests();
         let all = &self.admission.unanswered;
         all.fetch_sub(cost.requests(), Ordering::Relaxed);

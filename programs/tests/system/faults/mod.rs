@@ -6,3 +6,4 @@ mod distance;
 mod failures;
 mod members;
 mod scenarios;
+mod stopping;

@@ -1,0 +1,30 @@
+//! A server is asked to stop while clients wait at it.
+
+use lockservice::{Clerk, Servers};
+
+use crate::support::group::{Group, TIMEOUT};
+
+#[tokio::test]
+async fn a_server_stops_without_waiting_for_the_polls_of_its_holders() {
+    for mut group in [Group::pair(), Group::cluster()] {
+        group.start_all().await;
+        let mut guards = Vec::new();
+        for (server, address) in group.servers().addresses().iter().enumerate() {
+            let only = Servers::of(vec![address.clone()]).expect("an address");
+            let clerk = Clerk::builder(only).discovery(false).connect().await;
+            let clerk = clerk.expect("answered");
+            guards.push(clerk.acquire(server.to_string()).await.expect("granted"));
+            // The poll is sent before this.
+            clerk.unlock("x").await.expect("answered");
+        }
+        // Followers first, as they relay. Then the leader has nobody to hand over to.
+        let mut reports = group.clerk().await.status().await;
+        reports.sort_by_key(|it| it.status.as_ref().expect("it runs").role.leads());
+        for server in reports.iter().map(|it| it.server.index()) {
+            group.server(server).terminate();
+            assert!(group.server(server).wait(TIMEOUT).await.success());
+            let log = group.log(server);
+            assert!(!log.contains("stopped with calls unanswered"), "{log}");
+        }
+    }
+}
