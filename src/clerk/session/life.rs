@@ -55,6 +55,7 @@ impl Sent {
 #[derive(Debug)]
 pub(super) struct Life {
     pub(super) lease: Duration,
+    opened: Instant,
     state: watch::Sender<State>,
 }
 
@@ -64,6 +65,8 @@ struct State {
     renewed: Sent,
     /// How long from then on the lease can be relied on.
     reliable: Duration,
+    /// The shortest round trip so far.
+    fastest: Duration,
     ended: Option<LossReason>,
 }
 
@@ -86,10 +89,12 @@ impl Life {
         let state = State {
             renewed: opened,
             reliable: lease.saturating_sub(lease / LEASE_MARGIN),
+            fastest: opened.at.elapsed(),
             ended: None,
         };
         Self {
             lease,
+            opened: opened.at,
             state: watch::Sender::new(state),
         }
     }
@@ -100,7 +105,9 @@ impl Life {
     /// that waits for the end checks again when the lease that it knows would end.
     pub(super) fn renewed(&self, sent: Sent) {
         self.state.send_if_modified(|state| {
-            if state.loss(Instant::now()).is_none() && sent.at > state.renewed.at {
+            let now = Instant::now();
+            state.fastest = state.fastest.min(now - sent.at);
+            if state.loss(now).is_none() && sent.at > state.renewed.at {
                 state.renewed = sent;
             }
             false
@@ -125,6 +132,13 @@ impl Life {
     /// When the last confirmed renewal was sent.
     pub(super) fn renewed_at(&self) -> Instant {
         self.state.borrow().renewed.at
+    }
+
+    /// The round trip to the servers without their load. Zero during the first lease, because a
+    /// session that arrives with a crowd may not have seen a fast one yet.
+    pub(super) fn distance(&self) -> Duration {
+        let state = *self.state.borrow();
+        state.fastest * u32::from(state.renewed.at >= self.opened + self.lease)
     }
 
     /// Why the session has ended, if it has.

@@ -203,10 +203,22 @@ impl Renewal<'_> {
         self.session.life.lease / RENEWALS_IN_LEASE
     }
 
+    /// The age of the last renewal from which the servers are no longer spared. Distance lowers it
+    /// by the four round trips of a TLS dial and a renewal, but a reply is always awaited for two.
+    fn urgent_age(self) -> Duration {
+        let life = &self.session.life;
+        let (latest, distance) = (
+            life.lease / 100 * (100 - LEASE_LEFT_TO_HURRY),
+            life.distance(),
+        );
+        let earliest = latest.min(self.interval() + 2 * distance);
+        latest.saturating_sub(4 * distance).max(earliest)
+    }
+
     fn pace(self) -> Pace {
         let (life, interval) = (&self.session.life, self.interval());
         let attempt_timeout = ATTEMPT_TIMEOUT.min(interval);
-        let mut urgent_at = life.renewed_at() + life.lease / 100 * (100 - LEASE_LEFT_TO_HURRY);
+        let mut urgent_at = life.renewed_at() + self.urgent_age();
         let (retry_pause, patience) = if self.session.acquisitions.is_waiting() {
             urgent_at = urgent_at.min(Instant::now() + attempt_timeout);
             (WAITER_RETRY_PAUSE, Duration::ZERO)

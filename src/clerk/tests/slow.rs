@@ -88,3 +88,28 @@ async fn a_keepalive_does_not_wait_for_a_call_that_is_sent_with_it() {
         .expect_err("it hangs");
     assert!(guard.safe_until() > before);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_holder_whose_connections_go_silent_renews_with_a_quarter_of_the_lease_left() {
+    const ROUND_TRIP: Duration = Duration::from_millis(500);
+    let pair = Pair::up().await;
+    let network = Distant::new(&pair.network, |_, _| 3 * ROUND_TRIP);
+    pair.a.on_session(Reply::Late(ROUND_TRIP));
+    let clerk = pair.builder().network(network.clone()).connect().await;
+    let guard = clerk
+        .expect("answered")
+        .acquire("x")
+        .await
+        .expect("granted");
+    pair.a.was_asked_to(Kind::KeepAlive, 6).await;
+    for fake in [&pair.a, &pair.b] {
+        fake.on_session(Reply::Never);
+        fake.set_role(None);
+    }
+    while pair.a.connections() < 2 {
+        assert_ne!(guard.state(), GuardState::Lost);
+        sleep(HEDGE_DELAY / 10).await;
+    }
+    let left = Instant::from_std(guard.safe_until()) - Instant::now();
+    assert!(left > LEASE / 4 + ROUND_TRIP, "{left:?}");
+}
