@@ -314,7 +314,8 @@ impl Live {
             Request::OpenSession { client, .. } => {
                 Box::pin(open_session(&self.batcher, *client, request, until(ends))).await
             }
-            // In a batch, it would wait for the disks of a cluster.
+            // In a batch, it would wait for the disks of a cluster. A relay still batches it, as a
+            // whole fleet is relayed after a failover.
             Request::KeepAlive { .. } => {
                 Box::pin(self.batcher.ask_alone(request.clone(), until(ends))).await
             }

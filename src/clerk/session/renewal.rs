@@ -8,8 +8,8 @@
 //! - every [`WAITER_PROBE_INTERVAL`] while it waits for a lock: a held poll does not show that its
 //!   server hangs or is cut off, and the next leader may grant the lock.
 //!
-//! A session that waits for no lock hedges a keepalive only when it is one interval late. So a slow
-//! server gets no more requests from a fleet of holders than a fast one.
+//! A session that waits for no lock hedges a keepalive only when it is one interval late, or the
+//! lease runs short. So a slow server gets no more requests from holders than a fast one.
 //!
 //! If the servers' view has changed, the session reconciles before it polls again: see
 //! [`acquisitions`](super::acquisitions).
@@ -204,7 +204,7 @@ impl Renewal<'_> {
     }
 
     /// The age of the last renewal from which the servers are no longer spared. Distance lowers it
-    /// by the four round trips of a TLS dial and a renewal, but a reply is always awaited for two.
+    /// by the four round trips of a TLS dial and a renewal, but leaves a reply two.
     fn urgent_age(self) -> Duration {
         let life = &self.session.life;
         let (latest, distance) = (

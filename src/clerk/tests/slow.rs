@@ -90,7 +90,7 @@ async fn a_keepalive_does_not_wait_for_a_call_that_is_sent_with_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_distant_holder_whose_connections_go_silent_renews_with_a_quarter_of_the_lease_left() {
+async fn a_distant_holder_whose_connections_go_silent_redials_with_a_quarter_of_the_lease_left() {
     const ROUND_TRIP: Duration = Duration::from_millis(500);
     let pair = Pair::up().await;
     let network = Distant::new(&pair.network, |_, _| 3 * ROUND_TRIP);
@@ -102,6 +102,7 @@ async fn a_distant_holder_whose_connections_go_silent_renews_with_a_quarter_of_t
         .await
         .expect("granted");
     pair.a.was_asked_to(Kind::KeepAlive, 6).await;
+    assert_eq!(pair.a.connections(), 1);
     for fake in [&pair.a, &pair.b] {
         fake.on_session(Reply::Never);
         fake.set_role(None);

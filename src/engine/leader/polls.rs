@@ -85,8 +85,8 @@ impl<T> Polls<T> {
     pub(super) fn insert(&mut self, poll: Poll<T>, lease: Lease, now: Now) -> Option<Poll<T>> {
         let session = poll.request.session;
         let before = self.take(session);
-        let least = LONG_POLL_HOLD * u32::from(poll.request.is_long);
-        let due = now.after(least.max(lease.duration() / RENEWALS_IN_LEASE));
+        let shortest = LONG_POLL_HOLD * u32::from(poll.request.is_long);
+        let due = now.after(shortest.max(lease.duration() / RENEWALS_IN_LEASE));
         self.waiting.insert(session, (due, poll));
         self.deadlines.insert(due, session);
         before

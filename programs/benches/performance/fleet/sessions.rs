@@ -24,7 +24,7 @@ use crate::TIMEOUT;
 use crate::deployment::{Deployment, Fault};
 use crate::process::{CpuMeter, resident_bytes};
 
-/// With a poll and a keepalive each, they stay below the calls that a connection may have in flight.
+/// With a poll and a keepalive each, they stay below a connection's limit of calls.
 const SESSIONS_PER_CONNECTION: usize = 400;
 
 pub(super) async fn measure(mut setup: Setup) {
