@@ -234,11 +234,12 @@ async fn slow_servers_get_no_more_requests_from_a_holder_than_fast_ones() {
         let guard = pair.clerk().await.acquire("x").await.expect("granted");
         sleep(LEASE).await;
         let sent = || [&pair.a, &pair.b].map(|it| it.asked().len() + it.status_requests());
-        let before = sent();
+        let (before, probes) = (sent(), pair.a.status_requests());
         slow_down();
         sleep(6 * LEASE).await;
         let [at_a, at_b] = [0, 1].map(|server| sent()[server] - before[server]);
         assert_eq!((guard.state(), at_b), (GuardState::Held, 0), "{millis}");
+        assert_eq!(pair.a.status_requests(), probes, "{millis}");
         let renewals = 6 * RENEWALS_IN_LEASE as usize;
         assert!(at_a <= renewals + 2, "{millis}: {at_a}");
         // It still leaves in time when that server hangs.

@@ -62,6 +62,7 @@ async fn a_guard_is_held_for_as_long_as_renewals_are_answered() {
         let (_clerk, guard) = held(&pair, lease).await;
         for _ in 0..1_000 {
             sleep(lease / 50).await;
+            assert_eq!(guard.state(), GuardState::Held, "{lease:?}");
             assert!(left(&guard) > lease * 7 / 10, "{lease:?}");
         }
         let renewals = pair.a.count(Kind::KeepAlive);
@@ -239,9 +240,9 @@ async fn a_client_that_is_denied_its_polls_does_not_ask_in_a_loop() {
     }
     let (_clerk, guard) = held(&pair, LEASE).await;
     guard.lost().await;
-    for kind in [Kind::Poll, Kind::KeepAlive] {
+    for (kind, expected) in [(Kind::Poll, 2..10), (Kind::KeepAlive, 2..16)] {
         let count = pair.a.count(kind);
-        assert!((2..16).contains(&count), "{kind:?}: {count}");
+        assert!(expected.contains(&count), "{kind:?}: {count}");
     }
 }
 

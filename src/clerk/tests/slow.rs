@@ -2,8 +2,7 @@
 
 use super::fake::Kind;
 use super::*;
-use crate::config::DIAL_TIMEOUT;
-use crate::config::{LEASE, LEASE_MARGIN};
+use crate::config::{DIAL_TIMEOUT, LEASE, LEASE_MARGIN};
 use crate::service::Acquired;
 
 #[tokio::test(start_paused = true)]
