@@ -23,6 +23,10 @@ use crate::clerk::error::LossReason;
 use crate::config::{LEASE_AT_RISK, LEASE_MARGIN};
 use crate::suspension::suspended;
 
+/// The estimate of the distance rises by at most a 32nd of the time that passes, and begins at no
+/// more than a 32nd of the lease. So a crowd that passes within a lease prompts no early hedge.
+const DISTANCE_RISE: u32 = 32;
+
 /// Whether a guard holds its lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum GuardState {
@@ -55,7 +59,6 @@ impl Sent {
 #[derive(Debug)]
 pub(super) struct Life {
     pub(super) lease: Duration,
-    opened: Instant,
     state: watch::Sender<State>,
 }
 
@@ -65,9 +68,28 @@ struct State {
     renewed: Sent,
     /// How long from then on the lease can be relied on.
     reliable: Duration,
-    /// The shortest round trip so far.
-    fastest: Duration,
+    round_trips: RoundTrips,
     ended: Option<LossReason>,
+}
+
+/// How long renewals take.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RoundTrips {
+    /// That of the last one.
+    pub(super) last: Duration,
+    /// The part that is not due to the servers' load. It falls at once but rises slowly, because a
+    /// crowd passes, and a longer route stays.
+    pub(super) distance: Duration,
+}
+
+impl RoundTrips {
+    /// The next estimate, after a renewal that `took` so long, and was sent `since` the last one.
+    fn after(distance: Duration, since: Duration, took: Duration) -> Self {
+        Self {
+            last: took,
+            distance: took.min(distance + since / DISTANCE_RISE),
+        }
+    }
 }
 
 impl State {
@@ -89,12 +111,11 @@ impl Life {
         let state = State {
             renewed: opened,
             reliable: lease.saturating_sub(lease / LEASE_MARGIN),
-            fastest: opened.at.elapsed(),
+            round_trips: RoundTrips::after(Duration::ZERO, lease, opened.at.elapsed()),
             ended: None,
         };
         Self {
             lease,
-            opened: opened.at,
             state: watch::Sender::new(state),
         }
     }
@@ -106,8 +127,9 @@ impl Life {
     pub(super) fn renewed(&self, sent: Sent) {
         self.state.send_if_modified(|state| {
             let now = Instant::now();
-            state.fastest = state.fastest.min(now - sent.at);
             if state.loss(now).is_none() && sent.at > state.renewed.at {
+                let (distance, since) = (state.round_trips.distance, sent.at - state.renewed.at);
+                state.round_trips = RoundTrips::after(distance, since, now - sent.at);
                 state.renewed = sent;
             }
             false
@@ -134,11 +156,8 @@ impl Life {
         self.state.borrow().renewed.at
     }
 
-    /// The round trip to the servers without their load. Zero during the first lease, because a
-    /// session that arrives with a crowd may not have seen a fast one yet.
-    pub(super) fn distance(&self) -> Duration {
-        let state = *self.state.borrow();
-        state.fastest * u32::from(state.renewed.at >= self.opened + self.lease)
+    pub(super) fn round_trips(&self) -> RoundTrips {
+        self.state.borrow().round_trips
     }
 
     /// Why the session has ended, if it has.

@@ -1,7 +1,7 @@
 //! Renews a session's lease by keepalives, and learns what happens to its locks by polls.
 //!
 //! A renewal counts from when it was sent, so one that a server holds would waste the lease. A
-//! keepalive is answered at once, and also does the failover. A session sends one
+//! keepalive is not held, and also does the failover. A session sends one
 //!
 //! - [`RENEWALS_IN_LEASE`] times in a lease;
 //! - when a poll has failed, before anything else;
@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::LeasedSession;
-use super::life::Sent;
+use super::life::{RoundTrips, Sent};
 use crate::clerk::backoff::jittered;
 use crate::clerk::call::{AskError, Attempts, Pace, TimeLimit};
 use crate::clerk::connection::Connection;
@@ -204,14 +204,13 @@ impl Renewal<'_> {
     }
 
     /// The age of the last renewal from which the servers are no longer spared. Distance lowers it
-    /// by the four round trips of a TLS dial and a renewal, but leaves a reply two.
+    /// by the four round trips of a TLS dial and a renewal. But a reply may take twice as long as
+    /// the last one.
     fn urgent_age(self) -> Duration {
         let life = &self.session.life;
-        let (latest, distance) = (
-            life.lease / 100 * (100 - LEASE_LEFT_TO_HURRY),
-            life.distance(),
-        );
-        let earliest = latest.min(self.interval() + 2 * distance);
+        let RoundTrips { last, distance } = life.round_trips();
+        let latest = life.lease / 100 * (100 - LEASE_LEFT_TO_HURRY);
+        let earliest = latest.min(self.interval() + 2 * last);
         latest.saturating_sub(4 * distance).max(earliest)
     }
 

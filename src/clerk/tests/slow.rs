@@ -90,17 +90,33 @@ async fn a_keepalive_does_not_wait_for_a_call_that_is_sent_with_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_distant_holder_whose_connections_go_silent_redials_with_a_quarter_of_the_lease_left() {
-    const ROUND_TRIP: Duration = Duration::from_millis(500);
-    let pair = Pair::up().await;
-    let network = Distant::new(&pair.network, |_, _| 3 * ROUND_TRIP);
-    pair.a.on_session(Reply::Late(ROUND_TRIP));
-    let clerk = pair.builder().network(network.clone()).connect().await;
-    let guard = clerk
-        .expect("answered")
-        .acquire("x")
-        .await
-        .expect("granted");
-    pair.a.was_asked_to(Kind::KeepAlive, 6).await;
+    redials_in_time::<500>(0, 6).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_holder_redials_in_time_for_its_first_renewal() {
+    redials_in_time::<300>(0, 0).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_redials_in_time_after_its_servers_have_become_distant() {
+    redials_in_time::<500>(2, 8).await;
+}
+
+/// Silences all connections after `near` renewals without a delay, and `far` ones with it.
+async fn redials_in_time<const MILLIS: u64>(near: usize, far: usize) {
+    let (pair, round_trip) = (Pair::up().await, Duration::from_millis(MILLIS));
+    let network = Distant::new(&pair.network, |_, _| Duration::from_millis(3 * MILLIS));
+    if near == 0 {
+        pair.a.on_session(Reply::Late(round_trip));
+        pair.a.on_others(Reply::Late(round_trip));
+    }
+    let clerk = pair.builder().network(network).connect().await;
+    let guard = clerk.expect("answered").acquire("x").await;
+    let guard = guard.expect("granted");
+    pair.a.was_asked_to(Kind::KeepAlive, near).await;
+    pair.a.on_session(Reply::Late(round_trip));
+    pair.a.was_asked_to(Kind::KeepAlive, near + far).await;
     assert_eq!(pair.a.connections(), 1);
     for fake in [&pair.a, &pair.b] {
         fake.on_session(Reply::Never);
@@ -111,5 +127,5 @@ async fn a_distant_holder_whose_connections_go_silent_redials_with_a_quarter_of_
         sleep(HEDGE_DELAY / 10).await;
     }
     let left = Instant::from_std(guard.safe_until()) - Instant::now();
-    assert!(left > LEASE / 4 + ROUND_TRIP, "{left:?}");
+    assert!(left > LEASE / 4 + round_trip, "{left:?}");
 }

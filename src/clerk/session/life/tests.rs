@@ -114,3 +114,20 @@ async fn a_waiter_for_the_end_is_woken_by_the_clock_and_the_end_and_by_no_renewa
     let (reason, ()) = tokio::join!(life.lost(), ends);
     assert_eq!(reason, LossReason::Closed);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_distance_rises_slowly_and_falls_at_once() {
+    let opened = Sent::now();
+    advance(LEASE / 4).await;
+    let life = Life::new(LEASE, opened);
+    let mut distances = vec![life.round_trips().distance];
+    for took in [LEASE / 4, LEASE / 4, LEASE / 64] {
+        let sent = Sent::now();
+        advance(took).await;
+        life.renewed(sent);
+        assert_eq!(life.round_trips().last, took);
+        distances.push(life.round_trips().distance);
+    }
+    let expected = [2_000, 2_500, 3_000, 1_000].map(Duration::from_millis);
+    assert_eq!(distances, expected);
+}
