@@ -197,13 +197,21 @@ async fn overload(setup: &Setup, limit: &str, at_once: usize) {
     let mut fleet = Fleet::start(&early).await;
     let newcomers = 2 * setup.holders - early.holders;
     let (_, before) = fleet.deployment.leader().await;
+    // Full servers would refuse a later connection.
+    let operator = fleet.deployment.clerk().await;
     let (dials, begun) = (fleet.dials(), Instant::now());
     let arrived = fleet.arrive(newcomers, at_once).await;
     let (dials, took) = ((fleet.dials() - dials) / newcomers as f64, begun.elapsed());
-    let all = fleet.wait_renewed(SystemTime::now()).await;
-    // Makes room for the connection that asks. The locks outlive their holders.
-    fleet.kill_holders();
-    let (_, after) = fleet.deployment.leader().await;
+    let ended = SystemTime::now();
+    fleet.wait_renewed(ended).await;
+    let after = wait_for("a leader", async || {
+        let reports = operator.status().await.into_iter();
+        let mut statuses = reports.filter_map(|it| it.status.ok());
+        statuses.find(|it| it.role.leads())
+    })
+    .await;
+    // The guards are asked after the servers, so none may be held without its lock.
+    let all = fleet.wait_renewed(ended).await;
     println!(
         "{early}, {limit}, {at_once} of each thousand at once: \
          {newcomers} newcomers in {took:.1?}, {dials:.1} dials each; {} \
@@ -216,6 +224,10 @@ async fn overload(setup: &Setup, limit: &str, at_once: usize) {
         after.locks,
         after.clients,
         terms(&before, &after),
+    );
+    assert!(
+        all.held as u64 <= after.locks,
+        "a guard has outlived its lock"
     );
 }
 
