@@ -300,7 +300,7 @@ impl Server {
     /// and stops listening.
     ///
     /// Clients switch to the peer immediately, even if they wait here. Stopping takes at most
-    /// [`Timing::stop_timeout`].
+    /// [`Timing::stop_timeout`], and 5 s more for a member whose disk stalls.
     ///
     /// # Errors
     ///

@@ -24,7 +24,7 @@ use crate::config::{LEASE_AT_RISK, LEASE_MARGIN};
 use crate::suspension::suspended;
 
 /// The estimate of the distance rises by at most a 32nd of the time that passes, and begins at no
-/// more than a 32nd of the lease. So a crowd that passes within a lease prompts no early hedge.
+/// more than a 32nd of the lease. So a crowd that soon passes takes little of a holder's patience.
 const DISTANCE_RISE: u32 = 32;
 
 /// Whether a guard holds its lock.
@@ -77,8 +77,8 @@ struct State {
 pub(super) struct RoundTrips {
     /// That of the last one.
     pub(super) last: Duration,
-    /// The part that is not due to the servers' load. It falls at once but rises slowly, because a
-    /// crowd passes, and a longer route stays.
+    /// The part that lasts. It falls at once but rises slowly, because a crowd passes, and a longer
+    /// route stays.
     pub(super) distance: Duration,
 }
 

@@ -205,7 +205,7 @@ impl Renewal<'_> {
 
     /// The age of the last renewal from which the servers are no longer spared. Distance lowers it
     /// by the four round trips of a TLS dial and a renewal. But a reply may take twice as long as
-    /// the last one.
+    /// the last one, because lasting load looks like distance, and hedges would add to it.
     fn urgent_age(self) -> Duration {
         let life = &self.session.life;
         let RoundTrips { last, distance } = life.round_trips();
