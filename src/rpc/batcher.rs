@@ -2,7 +2,8 @@
 //!
 //! Most of the cost of a call is per message: tarpc's bookkeeping, wake-ups and system calls. So
 //! callers queue their requests, and the connection's task sends whatever it finds. It never waits
-//! for more, nor for an earlier batch.
+//! for more, nor for an earlier batch. A lone request travels as its own method, such as `lock`,
+//! and several as `batch`.
 //!
 //! A caller that gives up affects no other. Its request is left out if it is still queued, and a
 //! batch is cancelled when its last caller has gone.
@@ -96,6 +97,11 @@ impl<E: Envelope> Batcher<E> {
     #[must_use]
     pub fn stub(&self) -> Checked<E, E::Response> {
         self.stub.clone()
+    }
+
+    /// Whether the future that transfers the bytes is gone, with the connection or its runtime.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.queue.is_closed()
     }
 
     /// The version of the protocol on the connection.
@@ -248,9 +254,10 @@ async fn send<E: Envelope>(
             to.closed().await;
         }
     };
+    let message = <[_; 1]>::try_from(requests).map_or_else(E::batch, |[lone]| E::single(lone));
     let response = tokio::select! {
         biased;
-        response = stub.call(unhurried(), E::batch(requests)) => response,
+        response = stub.call(unhurried(), message) => response,
         () = abandoned => return None,
     };
     let answers = match response.map(E::answers) {

@@ -87,12 +87,14 @@ async fn small_requests_share_a_batch_that_no_other_request_delays() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lone_request_waits_neither_for_company_nor_for_an_earlier_one() {
+async fn a_lone_request_travels_at_once_as_its_own_method() {
     let mut link = Link::new(BATCHES_SINCE);
     let begun = Instant::now();
     for name in ["a", "b"] {
         link.ask(lock(name));
-        assert_eq!(link.batch().await.1, [lock(name)]);
+        let (_, sent) = link.message().await;
+        let is_lock = matches!(&sent, LockServiceRequest::Lock { name: it, .. } if it == name);
+        assert!(is_lock, "{sent:?}");
     }
     assert_eq!(Instant::now(), begun);
 }
@@ -107,7 +109,7 @@ async fn batches_fit_the_limits_of_a_server() {
             .collect();
         assert!(calls.iter_mut().all(|call| call.now_or_never().is_none()));
         assert_eq!(link.batch().await.1.len(), length);
-        assert_eq!(link.batch().await.1.len(), 1);
+        assert_eq!(link.message().await.1.kind(), "Lock");
     }
 }
 
@@ -127,7 +129,7 @@ async fn a_caller_that_gives_up_affects_no_other() {
     assert_eq!(stays.await.expect("no panic"), Ok(LOCKED));
 
     let last = link.ask(lock("last"));
-    link.batch().await;
+    link.message().await;
     last.abort();
     let next = link.server.next().await;
     assert!(
