@@ -269,6 +269,10 @@ pub const LEASE_LEFT_TO_CHECK: u32 = 47;
 /// the default lease are enough to dial twice.
 pub const LEASE_LEFT_TO_STANDBY: u32 = 40;
 
+/// How long a release may be pending before the standby thread pings the clerk's runtime, and how
+/// long that may take to respond. 100 ms: twice that leaves most of [`EXIT_TIMEOUT`].
+pub const RELEASE_OVERDUE: Duration = Duration::from_millis(100);
+
 /// How many locks of dropped guards a session releases at a time. Enough to keep the servers
 /// busy, and to leave room for other calls.
 pub const RELEASES_IN_FLIGHT: usize = CALLS_IN_FLIGHT * 3 / 4;

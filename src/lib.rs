@@ -25,8 +25,9 @@
 //! - Waiters are served first come, first served, also across failovers. Each grant has a higher
 //!   token than all earlier grants of that lock, also when both servers were lost, unless their
 //!   clocks were set back meanwhile.
-//! - A holder learns that it lost its lock, by its own clock, before the servers grant it to
-//!   another, also when no server answers.
+//! - A holder whose lease expires learns of it, by its own clock, before the servers grant the lock
+//!   to another, also when no server answers. Of a [broken](Clerk::break_lock) lock it learns only
+//!   afterwards.
 //! - A server that hung and wakes never answers from its old state.
 //! - A lost server that is started again rejoins by itself while clients continue.
 //!

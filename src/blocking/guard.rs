@@ -12,8 +12,8 @@ use crate::types::{LockName, SessionId, Token};
 /// An owned lock. It is held until the guard is released, dropped or lost.
 ///
 /// A thread that works under it checks its [`state`](Self::state) now and then. Dropping the guard
-/// releases the lock in the background; if the process ends before that, the lock is free when the
-/// lease ends. [`release`](Self::release) waits. See [`clerk::LockGuard`].
+/// releases the lock in the background, and dropping the last guard or clone of the clerk waits for
+/// that. [`release`](Self::release) confirms it. See [`clerk::LockGuard`].
 #[derive(Debug)]
 #[must_use = "a guard that is dropped releases its lock"]
 pub struct LockGuard {

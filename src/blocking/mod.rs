@@ -50,7 +50,8 @@ use crate::types::{ClientPrefix, LockName, NameError, Token};
 /// child does not have the clerk's thread: connect after forking.
 ///
 /// When the last clone and the last guard are dropped, it closes its session in the background,
-/// within a second. [`close`](Self::close) waits for that.
+/// within a second. [`close`](Self::close) waits for that. The last drop waits up to half a second
+/// for the releases of dropped guards, so that a `main` which returns leaves no lock behind.
 #[derive(Debug, Clone)]
 #[must_use = "a clerk that is dropped leaves the servers"]
 pub struct Clerk {
@@ -97,10 +98,11 @@ impl Clerk {
     pub fn connect_with(builder: ClerkBuilder) -> Result<Self, ConnectError> {
         let runtime = RuntimeThread::start();
         let clerk = runtime.block_on(builder.connect())?;
+        runtime.releases.get_or_init(|| clerk.pending_releases());
         Ok(Self { clerk, runtime })
     }
 
-    /// Locks `name` if it is free. Check the result: `false` means that another has it.
+    /// Locks `name` if it is free. Returns a `bool`, not a guard: `false` if it is held already.
     ///
     /// Does not wait. See [`clerk::Clerk::lock`].
     ///

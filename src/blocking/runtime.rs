@@ -2,19 +2,22 @@
 
 use std::convert::Infallible;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
+use crate::clerk::PendingReleases;
 use crate::config::CLOSE_SESSION_TIMEOUT;
 
 /// A thread with a runtime. It ends [`CLOSE_SESSION_TIMEOUT`] after this is dropped: by then, its
 /// tasks have released the guards that were dropped last.
 pub(super) struct RuntimeThread {
     handle: Handle,
+    /// Those of its clerk. Dropping this waits for them, as the process may be about to exit.
+    pub(super) releases: OnceLock<Arc<PendingReleases>>,
     /// Sends nothing. The thread notices when it is dropped.
     _running: oneshot::Sender<Infallible>,
 }
@@ -39,6 +42,7 @@ impl RuntimeThread {
             .expect("the system starts a thread");
         let running = Self {
             handle,
+            releases: OnceLock::new(),
             _running: running,
         };
         (Arc::new(running), thread)
@@ -47,6 +51,12 @@ impl RuntimeThread {
     /// Runs `future` on the caller's thread. The runtime's thread drives connections and timers.
     pub(super) fn block_on<F: Future>(&self, future: F) -> F::Output {
         self.handle.block_on(future)
+    }
+}
+
+impl Drop for RuntimeThread {
+    fn drop(&mut self) {
+        self.releases.get().inspect(|releases| releases.wait());
     }
 }
 

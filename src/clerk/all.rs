@@ -76,7 +76,7 @@ impl Clerk {
 #[derive(Debug, Clone)]
 #[must_use = "nothing happens before `acquire` or `try_acquire`"]
 pub struct AllRequest {
-    clerk: Clerk,
+    pub(super) clerk: Clerk,
     names: Result<BTreeSet<LockName>, NameError>,
     terms: AcquireTerms,
 }

@@ -255,7 +255,7 @@ impl ClerkBuilder {
         tokio::spawn(keep_session(shared.clone(), clerk));
         Ok(Clerk {
             shared,
-            keepalive,
+            _keepalive: keepalive,
             sessions: Arc::default(),
         })
     }

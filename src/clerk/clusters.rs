@@ -29,6 +29,9 @@ impl ServerList {
         &self,
         server: &Arc<Connection>,
     ) -> Result<Arc<Live>, AttemptError> {
+        if self.is_disconnected() {
+            return Err(AttemptError::NotSent("the clerk is closed".to_owned()));
+        }
         let live = server.connect().await?;
         // A server without a cluster executes nothing.
         let Some(cluster) = live.cluster else {
@@ -69,7 +72,8 @@ impl ServerList {
     pub(super) async fn check_given(&self, begun: Instant) -> Result<(), MixedClusters> {
         let dial_time = self.preferred().open().map(|live| live.dial_time);
         let deadline = begun + self.hedge_delay + 2 * dial_time.unwrap_or_default();
-        for server in self.given.iter().filter(|it| !it.is_full(begun)) {
+        let is_due = |it: &&Arc<Connection>| !it.is_full(begun) && !self.is_disconnected();
+        for server in self.given.iter().filter(is_due) {
             if let Ok(Ok(_)) = timeout_at(deadline, server.connect()).await
                 && let Err(AttemptError::MixedClusters(mix)) = self.connect(server).await
             {

@@ -9,11 +9,12 @@
 //! server has no room for another.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::FutureExt;
 use tarpc::context;
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -68,6 +69,8 @@ struct State {
 pub(super) struct Live {
     addr: Addr,
     batcher: Batcher<LockServiceRequest>,
+    /// The runtime that transfers its bytes.
+    pub(super) runtime: Handle,
     /// The server closes the connection when it joins another cluster than this one.
     pub(super) cluster: Option<ClusterId>,
     pub(super) dial_time: Duration,
@@ -101,6 +104,11 @@ impl Connection {
         let new = Self::new(network, addr, self.advertised_by, false);
         *locked(&new.named) = *locked(&self.named);
         new
+    }
+
+    /// Ends the dials, and closes the connection when its last user has gone.
+    pub(super) fn disconnect(&self) {
+        *locked(&self.state) = State::default();
     }
 
     /// Whether the address was only advertised, and has never led to the cluster.
@@ -171,11 +179,12 @@ impl Connection {
         let ended = self.dial_ended.notified();
         let overdue = {
             let (mut state, now) = (locked(&self.state), Instant::now());
+            while state.dials.try_join_next().is_some() {}
             match (&state.live, &state.dial) {
                 (Some(live), _) if live.is_open() => return Ok(live.clone()),
-                (_, Some((until, error))) if now < *until => {
-                    error.clone().map_or(Ok(*until), Err)?
-                }
+                (_, Some((until, Some(error)))) if now < *until => return Err(error.clone()),
+                // A dial may also have ended with its runtime.
+                (_, Some((until, None))) if now < *until && !state.dials.is_empty() => *until,
                 _ => self.begin_dial(&mut state, now),
             }
         };
@@ -188,20 +197,10 @@ impl Connection {
         }
     }
 
-    /// Waits up to `limit` for a dial that is overdue. Returns whether there is a connection then.
-    pub(super) async fn opens_within(&self, limit: Duration) -> bool {
-        let ended = self.dial_ended.notified();
-        if !limit.is_zero() && self.open().is_none() {
-            let _ = timeout(limit, ended).await;
-        }
-        self.open().is_some()
-    }
-
     /// Returns when the dial is overdue.
     fn begin_dial(self: &Arc<Self>, state: &mut State, now: Instant) -> Instant {
         let (network, addr) = (self.network.clone(), self.addr.clone());
         let owner = Arc::downgrade(self);
-        while state.dials.try_join_next().is_some() {}
         state.dials.spawn(async move {
             let dialled = timeout(TCP_USER_TIMEOUT, rpc::dial_as_client(&*network, &addr)).await;
             if let (Ok(dialled), Some(owner)) = (dialled, owner.upgrade()) {
@@ -265,28 +264,22 @@ impl Live {
     ) -> Arc<Self> {
         // A server refuses calls beyond its limit for one connection, so they wait here.
         let (batcher, running) = Batcher::over(stream, version, CALLS_PER_CONNECTION);
-        let live = Arc::new(Self {
+        tokio::spawn(running.map(|ended| tracing::debug!(?ended, "a connection has ended")));
+        Arc::new(Self {
             addr,
             batcher,
+            runtime: Handle::current(),
             cluster,
             dial_time: begun.elapsed().min(DIAL_TIMEOUT),
             is_broken: AtomicBool::new(false),
             is_suspect: AtomicBool::new(false),
             status: SingleFlight::default(),
-        });
-        // The task ends when the batcher is dropped, so it must not hold the batcher.
-        let ending: Weak<Self> = Arc::downgrade(&live);
-        tokio::spawn(running.map(move |ended| {
-            if let Some(live) = ending.upgrade() {
-                live.break_off();
-            }
-            tracing::debug!(?ended, "a connection has ended");
-        }));
-        live
+        })
     }
 
     pub(super) fn is_open(&self) -> bool {
-        !self.is_broken.load(Ordering::Relaxed) && !self.is_suspect.load(Ordering::Relaxed)
+        let is_broken = self.is_broken.load(Ordering::Relaxed) || self.batcher.has_ended();
+        !is_broken && !self.is_suspect.load(Ordering::Relaxed)
     }
 
     fn set_suspect(&self, is_suspect: bool) {

@@ -21,7 +21,10 @@ use crate::types::{LockName, LockValue, Retention, Seq, SessionId, Token};
 /// The clerk's later requests for it wait for the release. If the runtime ends first, as when
 /// `main` returns, it waits for up to half a second.
 ///
-/// The guard keeps the clerk's session alive, even if the clerk is dropped.
+/// A guard that the shutdown of a runtime drops, with the task that owns it, is different: blocking
+/// work of that task may still run. Its lock stays held for one more lease.
+///
+/// The guard keeps the clerk's session alive, even if the clerk is dropped or its runtime ends.
 ///
 /// A guard is lost
 ///
@@ -37,7 +40,7 @@ use crate::types::{LockName, LockValue, Retention, Seq, SessionId, Token};
 ///
 /// A holder that computes for long, or blocks its thread, keeps the lock (see
 /// [`Clerk`](super::Clerk)); it can check [`state`](Self::state) meanwhile. So does a holder that
-/// hangs: only a process that is stopped or cut off loses its locks.
+/// hangs: a lease ends only for a process that is stopped or cut off.
 #[derive(Debug)]
 #[must_use = "a guard that is dropped releases its lock"]
 pub struct LockGuard {
@@ -52,7 +55,7 @@ impl LockGuard {
         mode: LockMode,
         weight: u32,
     ) -> Self {
-        acquisition.attach_guard(mode, weight);
+        acquisition.attach_guard(token, mode, weight);
         Self { acquisition, token }
     }
 
@@ -94,7 +97,9 @@ impl LockGuard {
 
     /// Waits until the guard is lost. Work under the lock must stop then.
     ///
-    /// Returns before the servers can grant the lock to another, also when none of them answers.
+    /// If the lease expires, this returns before the servers can grant the lock to another, also
+    /// when none of them answers. Of other losses it learns only afterwards: when the lock was
+    /// broken, and when a pair was partitioned or lost both servers.
     ///
     /// # Panics
     ///
@@ -161,7 +166,7 @@ impl LockGuard {
     /// ```
     pub async fn retain(&self, time: Duration) -> Result<(), ReleaseError> {
         let retention = Retention::new(time)?;
-        self.change(|id, acquired| Request::Retain {
+        self.change(move |id, acquired| Request::Retain {
             id,
             acquired,
             retention,
@@ -195,7 +200,7 @@ impl LockGuard {
 
     async fn change(
         &self,
-        request: impl FnOnce(CallId, Seq) -> Request,
+        request: impl FnOnce(CallId, Seq) -> Request + Send + 'static,
     ) -> Result<(), ReleaseError> {
         let is_held = self.acquisition.change(request).await?;
         is_held.then_some(()).ok_or(ReleaseError::NotHeld)
@@ -221,7 +226,8 @@ impl LockGuard {
         self.release().await
     }
 
-    /// Releases the lock, and confirms that it was held until then.
+    /// Releases the lock, and confirms that it was held until then. Its [watchers](Self::watcher)
+    /// see the end before the request is sent.
     ///
     /// # Errors
     ///
@@ -255,6 +261,13 @@ pub struct LockGuards(Vec<LockGuard>);
 impl LockGuards {
     pub(super) const fn new(guards: Vec<LockGuard>) -> Self {
         Self(guards)
+    }
+
+    /// Notes that the work under the locks is over, so whatever drops them releases them.
+    pub(super) fn end_work(&mut self) {
+        for guard in &mut self.0 {
+            guard.acquisition.end_guard(tokio::time::Instant::now());
+        }
     }
 
     /// Waits until any of the guards is [lost](LockGuard::lost); for ever if there are none.

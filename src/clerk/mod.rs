@@ -34,7 +34,9 @@ mod backoff;
 mod call;
 mod clusters;
 mod connection;
+mod driven;
 mod error;
+mod exit;
 mod guard;
 mod open_session;
 mod orphans;
@@ -46,10 +48,12 @@ mod single_flight;
 #[cfg(test)]
 mod tests;
 
+use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 
 use futures::future::join;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 pub use self::all::AllRequest;
@@ -76,30 +80,37 @@ pub use crate::service::{
     PeerTiming, Refusal, Resource, Right, RoleName, ServerStatus, StateLimits, Versions,
 };
 
+use self::driven::Driven;
+#[cfg(feature = "blocking")]
+pub(crate) use self::exit::PendingReleases;
 use self::session::CurrentSession;
-use self::shared::{Close, Shared};
+use self::shared::Shared;
 use crate::service::Verb;
 use crate::types::{ClientPrefix, LockName, NameError};
 
 /// A client of the lock servers. Clones are the same client.
 ///
-/// Any task can use it. It needs the Tokio runtime in which it was created, which runs the tasks
-/// that keep its sessions alive. If a task blocks the threads of that runtime, a thread of the
-/// library, one for all clerks of the process, renews the leases meanwhile, provided that [the
-/// network](crate::Network::is_reached_from_any_runtime) allows it; the system's does. A forked
-/// child has neither the runtime nor that thread: connect after forking.
+/// Any task of any Tokio runtime can use it, and a call completes whether or not its future is
+/// polled again. Its connections and its session run in tasks, usually on the runtime that created
+/// it. While that runtime is blocked or idle, and after it has ended, a thread of the library
+/// renews the leases and releases dropped guards. That needs [a network that other runtimes can
+/// use](crate::Network::is_reached_from_any_runtime), as the system's is.
+///
+/// A forked child cannot use its parent's clerk: connect after forking.
 #[derive(Clone)]
 #[must_use = "a clerk that is dropped leaves the servers"]
 pub struct Clerk {
     shared: Arc<Shared>,
-    /// The task that keeps the session of the unowned locks.
-    keepalive: mpsc::Sender<Close>,
+    /// Tells the task that keeps the session of the unowned locks when the last clone is gone.
+    _keepalive: mpsc::Sender<Infallible>,
     /// The session that owns locks.
     sessions: Arc<CurrentSession>,
 }
 
 impl Clerk {
-    /// Locks `name` if it is free. Check the result: `false` means that another has it.
+    /// Locks `name` if it is free. Returns a `bool`, not a guard: `false` if it is held already.
+    ///
+    /// So `let _guard = clerk.lock(name).await?` compiles, but excludes nobody.
     ///
     /// Does not wait. The lock then belongs to nobody: it stays held when its locker ends, until
     /// somebody [`unlock`](Self::unlock)s it. Use [`acquire`](Self::acquire) to wait for a lock and
@@ -148,9 +159,18 @@ impl Clerk {
     }
 
     async fn call(&self, verb: Verb, name: LockName) -> Result<bool, CallError> {
-        let released = self.sessions.released(&name).await;
-        released.map_err(|error| self.shared.failed(error))?;
-        self.shared.call(verb, name).await
+        let (shared, sessions) = (self.shared.clone(), self.sessions.clone());
+        Driven::call(async move {
+            let released = sessions.released(&name).await;
+            released.map_err(|error| shared.failed(error))?;
+            shared.call(verb, name).await
+        })
+        .await
+    }
+
+    #[cfg(feature = "blocking")]
+    pub(crate) fn pending_releases(&self) -> Arc<PendingReleases> {
+        self.shared.exit.releases.clone()
     }
 
     /// The beginning of the id by which the servers know this client. [`show`](Self::show) reports
@@ -160,10 +180,11 @@ impl Clerk {
         self.shared.client.prefix()
     }
 
-    /// Closes the clerk's sessions at the servers. Waits for at most a second.
+    /// Closes the clerk's sessions and connections. Waits for at most a second.
     ///
     /// From now on, calls on other clones fail. Guards that still exist are lost, with
-    /// [`LossReason::Closed`]. Their locks are free when this returns, or when the lease ends.
+    /// [`LossReason::Closed`]. Their locks are free when this returns, or when the lease ends,
+    /// unless they are [retained](LockGuard::retain). So finish the work under them first.
     ///
     /// Dropping a clerk does not affect its guards.
     ///
@@ -172,13 +193,15 @@ impl Clerk {
     /// Safe: the clerk is closed in the background.
     pub async fn close(self) {
         self.shared.close();
-        let session = self.sessions.take();
-        let close_session = async {
-            if let Some(session) = session {
-                session.close().await;
-            }
-        };
-        join(shared::close(&self.keepalive), close_session).await;
+        let closed = self.sessions.close();
+        let runtime = Handle::try_current().unwrap_or_else(|_| self.shared.runtime.clone());
+        let closing = runtime.spawn(async move {
+            join(self.shared.close_current(), closed).await;
+            self.shared.servers.disconnect();
+            drop(self);
+        });
+        // It fails only with its runtime, and then the sessions expire.
+        let _ = closing.await;
     }
 
     /// Whether [`close`](Self::close) was called on a clone. Then every call fails.

@@ -4,9 +4,12 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout_at};
+use tracing::field::Empty;
+use tracing::{Instrument as _, Span};
 
 use super::backoff::jittered;
-use super::call::{TimeLimit, expect_runtime};
+use super::call::TimeLimit;
+use super::driven::Driven;
 use super::error::{AcquireError, LossReason};
 use super::guard::{LockGuard, TryAcquired};
 use super::session::{AcquireAnswer, PendingAcquisition};
@@ -143,7 +146,7 @@ impl Clerk {
 #[derive(Debug, Clone)]
 #[must_use = "nothing happens before `acquire`, `try_acquire` or `campaign`"]
 pub struct LockRequest {
-    clerk: Clerk,
+    pub(super) clerk: Clerk,
     name: Result<LockName, NameError>,
     terms: AcquireTerms,
 }
@@ -345,6 +348,13 @@ impl TimedRequest<'_> {
     ///
     /// Safe: a lock or queue entry that it has is released in the background.
     pub(super) async fn acquire(&self, name: &LockName) -> Result<LockGuard, AcquireError> {
+        let (span, begun) = acquisition_span(name);
+        let guard = self.wait_in_queue(name).instrument(span.clone()).await?;
+        record_grant(&span, begun, &guard);
+        Ok(guard)
+    }
+
+    async fn wait_in_queue(&self, name: &LockName) -> Result<LockGuard, AcquireError> {
         loop {
             let pending = match self.ask(name, true).await? {
                 AcquireAnswer::Granted(pending, token) => {
@@ -391,9 +401,12 @@ impl TimedRequest<'_> {
     ///
     /// Safe: a lock or queue entry that it has is released in the background.
     pub(super) async fn try_acquire(&self, name: &LockName) -> Result<TryAcquired, AcquireError> {
-        match self.ask(name, false).await? {
+        let (span, begun) = acquisition_span(name);
+        match self.ask(name, false).instrument(span.clone()).await? {
             AcquireAnswer::Granted(pending, token) => {
-                Ok(TryAcquired::Acquired(self.guard(pending, token)))
+                let guard = self.guard(pending, token);
+                record_grant(&span, begun, &guard);
+                Ok(TryAcquired::Acquired(guard))
             }
             AcquireAnswer::Queued(_) | AcquireAnswer::Held => Ok(TryAcquired::Held),
         }
@@ -401,19 +414,26 @@ impl TimedRequest<'_> {
 
     /// Asks in the current session, and in another one if that turns out to be lost.
     async fn ask(&self, name: &LockName, waits: bool) -> Result<AcquireAnswer, AcquireError> {
-        expect_runtime();
-        let shared = &self.clerk.shared;
-        let mut limit = self.answer_limit();
         let options = AcquireOptions {
             mode: self.mode,
             waits,
         };
+        let mut limit = self.answer_limit();
         loop {
-            let session = self.clerk.sessions.current(shared, &mut limit).await?;
-            let asked =
-                PendingAcquisition::request(session, name, options, &self.claim, &mut limit);
-            if let Some(answer) = asked.await? {
-                return Ok(answer);
+            let (shared, sessions) = (self.clerk.shared.clone(), self.clerk.sessions.clone());
+            let (name, claim) = (name.clone(), self.claim.clone());
+            let asked = Driven::call(async move {
+                shared.exit.watch_current_runtime(&*shared.servers.network);
+                let session = sessions.current(&shared, &mut limit).await?;
+                PendingAcquisition::request(session, &name, options, claim, &mut limit).await
+            });
+            match asked.await? {
+                // The grant may have waited for this poll for longer than a lease.
+                Some(AcquireAnswer::Granted(pending, _)) if pending.has_lost_session() => {
+                    limit = self.answer_limit();
+                }
+                Some(answer) => return Ok(answer),
+                None => {}
             }
             limit.resume(None);
         }
@@ -428,5 +448,19 @@ impl TimedRequest<'_> {
         let call = TimeLimit::new(self.clerk.shared.timeout);
         let outer = self.limit.filter(|_| self.limits_reply);
         outer.map_or(call, |outer| call.within(outer))
+    }
+}
+
+/// Returns the span of one acquisition, and its start if a subscriber wants it.
+fn acquisition_span(name: &LockName) -> (Span, Option<Instant>) {
+    let span = tracing::info_span!("acquire", ?name, token = Empty, wait = Empty);
+    let begun = (!span.is_disabled()).then(Instant::now);
+    (span, begun)
+}
+
+fn record_grant(span: &Span, begun: Option<Instant>, guard: &LockGuard) {
+    if let Some(begun) = begun {
+        let (token, wait) = (guard.token().0, begun.elapsed());
+        tracing::record_all!(span, token, ?wait);
     }
 }

@@ -59,6 +59,8 @@ struct State {
     route: Option<(Arc<Connection>, Weak<Live>)>,
     /// Whether the last check found several clusters. Then each request checks again.
     is_mixed: bool,
+    /// Whether the clerk is closed. Then nothing dials.
+    is_disconnected: bool,
     /// The advertised addresses that were not given.
     learned: Vec<Arc<Connection>>,
     /// The cluster that advertised them, and how much of its log the server had applied.
@@ -129,6 +131,17 @@ impl ServerList {
         })
     }
 
+    /// Closes each connection as soon as its calls in flight have ended, and dials no more.
+    pub(super) fn disconnect(&self) {
+        locked(&self.state).is_disconnected = true;
+        self.spares.get().inspect(|it| it.abort());
+        self.all().iter().for_each(|server| server.disconnect());
+    }
+
+    pub(super) fn is_disconnected(&self) -> bool {
+        locked(&self.state).is_disconnected
+    }
+
     pub(super) fn set_mixed(&self, is_mixed: bool) {
         locked(&self.state).is_mixed = is_mixed;
     }
@@ -148,6 +161,9 @@ impl ServerList {
 
     /// Dials all given servers, and keeps their connections open from now on.
     pub(super) fn dial_given(self: &Arc<Self>) {
+        if self.is_disconnected() {
+            return;
+        }
         for server in &self.given {
             let _ = server.connect().now_or_never();
         }

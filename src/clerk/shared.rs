@@ -9,16 +9,23 @@
 //! call that was certainly not executed in the lost session continues in a new one. A call that may
 //! have been executed fails, or it could be executed twice.
 
+use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use futures::FutureExt;
-use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
+use tracing::Instrument as _;
 
-use super::call::{AskError, TimeLimit, expect_runtime};
+use super::call::{AskError, TimeLimit};
+use super::driven::Driven;
 use super::error::{CallError, Unavailable};
+use super::exit::Exit;
 use super::open_session::OpenSession;
 use super::orphans::on_cancel;
 use super::own::OwnLocks;
@@ -39,6 +46,9 @@ pub(super) struct Shared {
     /// The terms of its sessions with a lease.
     pub(super) terms: Arc<SessionTerms>,
     pub(super) own: OwnLocks,
+    pub(super) exit: Exit,
+    /// The runtime that created the clerk.
+    pub(super) runtime: Handle,
     /// Limits the held requests of watches and observers, so that renewals have room.
     pub(super) watches: Semaphore,
     session: SingleFlight<OpenSession, AskError>,
@@ -59,6 +69,8 @@ impl Shared {
             timeout,
             terms: Arc::new(terms),
             own: OwnLocks::default(),
+            exit: Exit::default(),
+            runtime: Handle::current(),
             watches: Semaphore::new((CALLS_PER_CONNECTION - CALLS_IN_FLIGHT) * 7 / 8),
             session: SingleFlight::default(),
             changed: Notify::new(),
@@ -137,7 +149,7 @@ impl Shared {
     /// # Cancel safety
     ///
     /// Safe: a session that nobody waits for any more is closed, or expires.
-    pub(super) async fn open_once<T>(
+    pub(super) async fn open_once<T: Send + Sync + 'static>(
         &self,
         current: &SingleFlight<T, AskError>,
         is_usable: fn(&T) -> bool,
@@ -145,7 +157,16 @@ impl Shared {
         limit: &mut TimeLimit,
     ) -> Result<Arc<T>, AskError> {
         loop {
-            let opened = timeout_at(limit.deadline, current.get(is_usable, || open(*limit))).await;
+            let (is_ours, begun) = (AtomicBool::new(false), *limit);
+            let mut opening = pin!(current.get(is_usable, || {
+                is_ours.store(true, SeqCst);
+                self.in_task(open(begun), begun.deadline)
+            }));
+            let opened = match timeout_at(limit.deadline, &mut opening).await {
+                // The task has the same deadline, and its error says what it has tried.
+                Err(_) if is_ours.load(SeqCst) => Ok(opening.await),
+                opened => opened,
+            };
             limit.resume(None);
             match opened {
                 // Another call opened it, with an earlier deadline.
@@ -154,6 +175,22 @@ impl Shared {
                 Err(_) => return Err(self.servers.unanswered()),
             }
         }
+    }
+
+    /// Runs `work` until `deadline`, whether or not a caller polls. If the runtime ends first,
+    /// callers on other runtimes get an error, and begin anew.
+    fn in_task<T: Send + Sync + 'static>(
+        &self,
+        work: Work<T, AskError>,
+        deadline: Instant,
+    ) -> Work<T, AskError> {
+        let task =
+            AbortOnDropHandle::new(tokio::spawn(timeout_at(deadline, work).in_current_span()));
+        let servers = self.servers.clone();
+        Box::pin(task.map(move |ended| match ended {
+            Ok(Ok(opened)) => opened,
+            Ok(Err(_)) | Err(_) => Err(servers.unanswered()),
+        }))
     }
 
     /// Opens a session, with a lease if there are `terms`, unless the list mixes clusters.
@@ -209,7 +246,7 @@ impl Shared {
         self.close_session(&self.servers, session).await;
     }
 
-    async fn close_current(&self) {
+    pub(super) async fn close_current(&self) {
         if let Some(session) = self.session.take() {
             self.close_session(&self.servers, session.id).await;
         }
@@ -219,6 +256,9 @@ impl Shared {
     pub(super) async fn close_session(&self, servers: &Arc<ServerList>, session: SessionId) {
         let (client, limit) = (self.client, TimeLimit::new(CLOSE_SESSION_TIMEOUT));
         let request = Request::CloseSession { client, session };
+        // A session that was being opened when the clerk was closed finds no connection left.
+        let reconnected = servers.is_disconnected().then(|| servers.reconnected());
+        let servers = reconnected.as_ref().unwrap_or(servers);
         if let Err(error) = Box::pin(servers.send(&request, &limit)).await {
             tracing::debug!(%session, ?error, "could not close the session; it will expire");
         }
@@ -259,14 +299,15 @@ impl Shared {
         token: Token,
         reason: &str,
     ) -> Result<bool, CallError> {
-        let request = |id| Request::Break {
+        let (shared, broken, reason) = (self.clone(), name.clone(), reason.to_owned());
+        let request = move |id| Request::Break {
             id,
-            name: name.clone(),
+            name: broken.clone(),
             token,
-            reason: reason.to_owned(),
+            reason: reason.clone(),
             address: None,
         };
-        let was_held = self.execute(request).await?;
+        let was_held = Driven::call(async move { shared.execute(request).await }).await?;
         self.own.unlocked(&name);
         Ok(was_held)
     }
@@ -276,7 +317,6 @@ impl Shared {
         self: &Arc<Self>,
         request: impl Fn(CallId) -> Request,
     ) -> Result<bool, CallError> {
-        expect_runtime();
         if !self.has_called.load(SeqCst) {
             self.has_called.store(true, SeqCst);
         }
@@ -347,34 +387,18 @@ impl Shared {
     }
 }
 
-/// A request to a session's task to close the session. The task answers when that is done.
-pub(super) type Close = oneshot::Sender<()>;
-
-/// Asks a session's task to close the session, and waits until it has.
-pub(super) async fn close(task: &mpsc::Sender<Close>) {
-    let (done, closed) = oneshot::channel();
-    if task.send(done).await.is_ok() {
-        // The task answers, or is gone with its runtime.
-        let _ = closed.await;
-    }
-}
-
-/// Keeps the current session alive, replaces it when the servers have lost it, and closes it when
-/// the clerk is closed or dropped.
+/// Keeps the session without a lease alive, replaces it when the servers have lost it, and closes
+/// it when the clerk is dropped.
 ///
 /// It does not hold the clerk: the channel closes when the last clone is dropped.
-pub(super) async fn keep_session(shared: Arc<Shared>, mut clerk: mpsc::Receiver<Close>) {
-    let close = loop {
+pub(super) async fn keep_session(shared: Arc<Shared>, mut clerk: mpsc::Receiver<Infallible>) {
+    loop {
         tokio::select! {
             biased;
-            close = clerk.recv() => break close,
+            None = clerk.recv() => break,
             () = shared.keep_alive() => {}
         }
-    };
+    }
     shared.close();
     shared.close_current().await;
-    if let Some(done) = close {
-        // The caller may have gone.
-        let _ = done.send(());
-    }
 }

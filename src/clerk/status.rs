@@ -80,7 +80,11 @@ impl Clerk {
         expect_runtime();
         let deadline = Instant::now() + self.shared.timeout;
         let ask = async |server: ServerId| {
-            let connection = &self.shared.servers.given[server.index()];
+            let mut connection = self.shared.servers.given[server.index()].clone();
+            if self.is_closed() {
+                // A closed clerk keeps no connection.
+                connection = connection.reconnected();
+            }
             ServerReport {
                 server,
                 address: connection.addr.clone(),

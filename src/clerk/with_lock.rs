@@ -1,11 +1,16 @@
 //! Work that runs only while a lock is held.
 
+use std::panic::resume_unwind;
+use std::sync::Arc;
+
 use futures::future::join_all;
+use tokio::task::{JoinError, spawn_blocking};
 
 use super::all::AllRequest;
-use super::error::{LossReason, ReleaseError, WithLockError};
+use super::error::{AcquireError, LossReason, ReleaseError, WithLockError};
 use super::guard::{LockGuard, LockGuards};
 use super::request::LockRequest;
+use super::shared::Shared;
 use super::{Clerk, IntoLockName};
 use crate::types::{LockName, NameError};
 
@@ -16,9 +21,14 @@ impl Clerk {
     /// ran under the lock from beginning to end. If the lock is lost first, `work` is dropped at
     /// its current await.
     ///
-    /// The loss does not stop tasks that `work` has spawned, a computation without an await, or a
-    /// process that is suspended. If a late write does harm, use [`with_guard`](Self::with_guard)
-    /// and send the [`token`](LockGuard::token) with each write: see [`fencing`](crate::fencing).
+    /// **`work` must not be running already.** `tokio::spawn(..)` and `spawn_blocking(..)` start at
+    /// once, so passing their handle runs the job before the lock is acquired. The closure of
+    /// [`with_guard`](Self::with_guard) is called only after the grant, and
+    /// [`with_guard_blocking`](Self::with_guard_blocking) is for blocking work.
+    ///
+    /// Neither a loss nor a cancellation stops tasks that `work` has spawned, a computation without
+    /// an await, or a process that is suspended. If a late write does harm, send the guard's
+    /// [`token`](LockGuard::token) with each write: see [`fencing`](crate::fencing).
     ///
     /// # Errors
     ///
@@ -54,7 +64,9 @@ impl Clerk {
         self.request(name).with_lock(work).await
     }
 
-    /// Like [`with_lock`](Self::with_lock), for work that needs the guard, as for its token.
+    /// Acquires `name` as its only owner, then calls `work` with the guard, and releases the lock
+    /// when that has finished. If the lock is lost first, the work is dropped at its current await,
+    /// as in [`with_lock`](Self::with_lock).
     ///
     /// # Errors
     ///
@@ -84,6 +96,45 @@ impl Clerk {
         work: impl AsyncFnOnce(&LockGuard) -> T,
     ) -> Result<T, WithLockError> {
         self.request(name).with_guard(work).await
+    }
+
+    /// Acquires `name` as its only owner, runs `work` on one of Tokio's blocking threads, and
+    /// releases the lock when `work` returns.
+    ///
+    /// Use it instead of `spawn_blocking` under a lock. Nothing can stop a thread, so the thread
+    /// owns the guard: the lock stays held if the caller is cancelled, and if `main` returns. Only
+    /// a [loss](LockGuard) ends it earlier, which `work` can see in the guard's
+    /// [`state`](LockGuard::state).
+    ///
+    /// # Errors
+    ///
+    /// [`WithLockError`]. If the lock was lost before `work` returned, its output is dropped.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `work` panics; then the lock is released in the background.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: before the grant the request leaves the queue, and after it `work` runs to its end
+    /// under the lock.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use lockservice::{Clerk, Token};
+    /// # fn compact(token: Token) -> u64 { 0 }
+    /// # async fn example(clerk: Clerk) -> Result<(), lockservice::Error> {
+    /// let freed = clerk.with_guard_blocking("store", |guard| compact(guard.token())).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn with_guard_blocking<T: Send + 'static>(
+        &self,
+        name: impl IntoLockName,
+        work: impl FnOnce(&LockGuard) -> T + Send + 'static,
+    ) -> Result<T, WithLockError> {
+        self.request(name).with_guard_blocking(work).await
     }
 }
 
@@ -132,6 +183,29 @@ impl LockRequest {
         let output = unless(guard.lost(), work(&guard)).await?;
         guard.release_after_work().await.map(|()| output)
     }
+
+    /// Acquires the lock, runs `work` on one of Tokio's blocking threads, and releases the lock
+    /// when `work` returns. See [`Clerk::with_guard_blocking`].
+    ///
+    /// # Errors
+    ///
+    /// [`WithLockError`].
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `work` panics.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`Clerk::with_guard_blocking`].
+    pub async fn with_guard_blocking<T: Send + 'static>(
+        self,
+        work: impl FnOnce(&LockGuard) -> T + Send + 'static,
+    ) -> Result<T, WithLockError> {
+        let shared = self.clerk.shared.clone();
+        let guards = LockGuards::new(vec![self.acquire().await?]);
+        on_thread(shared, guards, |guards| work(&guards[0])).await
+    }
 }
 
 impl AllRequest {
@@ -156,6 +230,59 @@ impl AllRequest {
         let guards = self.acquire().await?;
         let output = unless(guards.lost(), work(&guards)).await?;
         guards.release_after_work().await.map(|()| output)
+    }
+
+    /// Acquires all of the locks, runs `work` on one of Tokio's blocking threads, and releases them
+    /// when `work` returns. See [`Clerk::with_guard_blocking`].
+    ///
+    /// # Errors
+    ///
+    /// [`WithLockError`].
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `work` panics.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`Clerk::with_guard_blocking`].
+    pub async fn with_guards_blocking<T: Send + 'static>(
+        self,
+        work: impl FnOnce(&LockGuards) -> T + Send + 'static,
+    ) -> Result<T, WithLockError> {
+        let shared = self.clerk.shared.clone();
+        on_thread(shared, self.acquire().await?, work).await
+    }
+}
+
+/// Runs `work` on a blocking thread that owns the `guards`, and begins their release by itself.
+async fn on_thread<T: Send + 'static>(
+    shared: Arc<Shared>,
+    mut guards: LockGuards,
+    work: impl FnOnce(&LockGuards) -> T + Send + 'static,
+) -> Result<T, WithLockError> {
+    let span = tracing::Span::current();
+    let worked = spawn_blocking(move || {
+        // The closure may have waited long for a thread.
+        if let Some(reason) = guards.iter().find_map(LockGuard::loss) {
+            return Err(AcquireError::from(reason));
+        }
+        let output = span.in_scope(|| work(&guards));
+        guards.end_work();
+        let released = tokio::spawn(guards.release_after_work());
+        shared.exit.wait_if_last();
+        Ok((output, released))
+    });
+    let (output, released) = joined(worked.await).unwrap_or(Err(AcquireError::Closed))?;
+    let released = joined(released.await).unwrap_or(Err(WithLockError::Lost(LossReason::Closed)));
+    released.map(|()| output)
+}
+
+/// Returns a task's output, or resumes its panic. None if its runtime has ended.
+fn joined<T>(result: Result<T, JoinError>) -> Option<T> {
+    match result {
+        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+        result => result.ok(),
     }
 }
 
@@ -184,9 +311,6 @@ impl LockGuard {
     /// It is no error if no server answers: the lock was held, and the release is retried in the
     /// background.
     pub(crate) async fn release_after_work(self) -> Result<(), WithLockError> {
-        if let Some(reason) = self.loss() {
-            return Err(WithLockError::Lost(reason));
-        }
         match self.release().await {
             Err(error) if !error.was_held() => Err(match error {
                 ReleaseError::Lost(reason) => WithLockError::Lost(reason),

@@ -131,6 +131,22 @@ fn the_pure_parts_know_no_clock() {
 }
 
 #[test]
+fn the_retry_policy_of_the_clerk_is_pure() {
+    forbid(
+        &["src/clerk/call/policy"],
+        &[
+            "Instant::now",
+            "elapsed",
+            "sleep",
+            "async",
+            "jittered",
+            "Connection",
+        ],
+        "the time, the jitter and the state of the servers are handed to the retry policy",
+    );
+}
+
+#[test]
 fn the_pure_parts_do_no_io() {
     forbid(
         &PURE,

@@ -1,13 +1,10 @@
-//! The slow path of a request: hedging, retries and failover.
+//! The failover of a request: runs the attempts that the [policy](super::policy) schedules.
 //!
-//! - A server that has failed is asked again when its backoff, which all requests share, allows.
-//!   Meanwhile the next one is asked, unless the cause was overload: all relay to the same leader.
-//! - A silent server is not given up: after the hedge delay the next one is asked as well. The
-//!   delay grows while hedges are in vain.
-//! - What is deferred to spare slow or full servers happens at the latest when it is urgent.
-//! - Connected servers come before those that need a dial. An unproven address, which was
-//!   advertised and never reached, delays only others of its kind.
-//! - An overdue attempt is repeated, but the first such attempt at each server is still awaited.
+//! A silent server is not given up. Its attempt is repeated when it is overdue, but the first such
+//! attempt at each server is still awaited, and the first reply of any server ends the request.
+//!
+//! A server at a limit refuses. Most limits do not pass by waiting, so that refusal is final once
+//! no other attempt can still be executed. The limit of calls in flight does pass, and is retried.
 
 use std::future::pending;
 use std::mem;
@@ -18,12 +15,13 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep_until};
 
-use super::{AskError, FailedAttempts, Overload, Pace, TimeLimit};
+use super::policy::{self, Attempt, Candidate, Reach, Retry, RetryPolicy};
+use super::{AskError, FailedAttempts, Overload, TimeLimit};
 use crate::clerk::backoff::jittered;
 use crate::clerk::connection::{Connection, Live};
 use crate::clerk::error::{AttemptError, AttemptReport, ServerAttempts};
 use crate::clerk::server_list::{Route, ServerList};
-use crate::service::{Answer, Refusal, Request, Resource};
+use crate::service::{Answer, Request, Resource};
 use crate::types::ServerId;
 
 type Reply<'a> = BoxFuture<'a, Result<Answer, AttemptError>>;
@@ -32,7 +30,7 @@ type Reply<'a> = BoxFuture<'a, Result<Answer, AttemptError>>;
 pub(in crate::clerk) struct Attempts<'a> {
     servers: &'a Arc<ServerList>,
     request: &'a Request,
-    pace: Pace,
+    policy: RetryPolicy,
     limit: TimeLimit,
     tracks: Vec<Track>,
     /// Each with the index of its track.
@@ -46,19 +44,9 @@ pub(in crate::clerk) struct Attempts<'a> {
 /// The attempts at one server.
 struct Track {
     server: Arc<Connection>,
-    state: State,
-    /// Until when its running attempt delays those at other servers.
-    hedge_at: Option<Instant>,
+    attempt: Attempt,
     was_overdue: bool,
     report: ServerAttempts,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
-    /// The next attempt may begin at this instant.
-    Idle(Instant),
-    Connecting,
-    Sent,
 }
 
 enum Event<'a> {
@@ -71,13 +59,13 @@ impl<'a> Attempts<'a> {
     pub(in crate::clerk) fn new(
         servers: &'a Arc<ServerList>,
         request: &'a Request,
-        pace: Pace,
+        policy: RetryPolicy,
         limit: TimeLimit,
     ) -> Self {
         let mut attempts = Self {
             servers,
             request,
-            pace,
+            policy,
             limit,
             tracks: Vec::new(),
             running: FuturesUnordered::new(),
@@ -98,21 +86,19 @@ impl<'a> Attempts<'a> {
     /// Begins with the others, if a server has just `failed` another request.
     pub(in crate::clerk) fn avoiding(mut self, failed: Option<&Arc<Connection>>) -> Self {
         if let Some(index) = failed.and_then(|server| self.position(server)) {
-            // If it is down, the others need time for an election, and a dial is wasted.
-            let is_open = |track: &Track| track.server.open().is_some();
-            let has_spare = !is_open(&self.tracks[index]) && self.tracks.iter().any(is_open);
-            let pause = self.pace.retry_pause * if has_spare { 5 } else { 1 };
-            self.tracks[index].state = State::Idle(self.limit.now + pause);
+            self.tracks[index].attempt = Attempt::Idle(self.limit.now + self.policy.retry_pause);
         }
         self
     }
 
+    /// Asks one server after the other, until one answers or the time is over.
+    ///
     /// # Cancel safety
     ///
     /// Safe; but the request may be executed, or may have been.
     pub(in crate::clerk) async fn run(mut self) -> Result<Answer, AskError> {
         let deadline = self.limit.deadline;
-        let last_retry = deadline - self.pace.hedge_delay.min(self.limit.after / 4);
+        let last_retry = self.policy.last_retry(deadline, self.limit.after);
         loop {
             let now = Instant::now();
             let is_final = |resource: Resource| resource.is_lasting() || now >= last_retry;
@@ -159,8 +145,7 @@ impl<'a> Attempts<'a> {
             let id = ServerId::at(self.tracks.len()).ok()?;
             self.tracks.push(Track {
                 server: server.clone(),
-                state: State::Idle(self.limit.now),
-                hedge_at: None,
+                attempt: Attempt::Idle(self.limit.now),
                 was_overdue: false,
                 report: ServerAttempts::none(id, server.addr.clone(), None),
             });
@@ -170,68 +155,29 @@ impl<'a> Attempts<'a> {
 
     /// Returns when to ask which server; none while attempts run at all of them.
     fn next(&self, now: Instant) -> Option<(Instant, usize)> {
-        let first = self.position(&self.servers.preferred()).unwrap_or(0);
-        let ranks = self.tracks.iter().enumerate().filter_map(|(index, track)| {
-            let State::Idle(ready) = track.state else {
-                return None;
-            };
-            let delays = |other: &&Track| track.server.is_unproven() || !other.server.is_unproven();
-            let needs_dial = track.server.open().is_none();
-            // A hedge is not worth a dial that will probably be refused, until time runs short.
-            let is_futile = needs_dial && track.server.is_full(now);
-            let reluctance = self.pace.attempt_timeout * u32::from(is_futile);
-            let hedges = self.tracks.iter().filter(delays);
-            let hedges = hedges.filter_map(|it| it.hedge_at);
-            let hedges = hedges.map(|at| self.defer(at, at + reluctance));
-            let at = hedges.fold(ready.max(self.paused_until).max(now), Instant::max);
-            Some((at, track.report.attempts, needs_dial, index < first, index))
-        });
-        ranks.min().map(|(at, .., index)| (at, index))
-    }
-
-    /// Defers what is due `at` to spare the servers, but not beyond the time when it is urgent.
-    fn defer(&self, at: Instant, until: Instant) -> Instant {
-        let half_time = || at + (self.limit.deadline - at) / 2;
-        at.max(until.min(self.pace.urgent_at.unwrap_or_else(half_time)))
-    }
-
-    /// How much longer than usual a dial is awaited, as a fleet queues for handshakes. But a sole
-    /// address may be a load balancer, where another dial reaches another server.
-    fn dial_patience(&self) -> Duration {
-        self.pace.patience * u32::from(self.servers.given.len() > 1)
+        let preferred = self.position(&self.servers.preferred()).unwrap_or(0);
+        let servers: Vec<_> = self.tracks.iter().map(|it| it.candidate(now)).collect();
+        (self.policy).next_attempt(&servers, preferred, now.max(self.paused_until))
     }
 
     fn begin(&mut self, index: usize, now: Instant) {
         let track = &mut self.tracks[index];
         track.report.attempts += 1;
-        track.enter(State::Connecting, now + self.pace.hedge_delay);
+        track.attempt = self.policy.connecting(now);
         let (servers, server) = (self.servers, track.server.clone());
-        let patience = self.dial_patience();
-        let connected = async move {
-            let mut live = servers.connect(&server).await;
-            if matches!(live, Err(AttemptError::NoConnection))
-                && server.opens_within(patience).await
-            {
-                live = servers.connect(&server).await;
-            }
-            (index, Event::Connected(live))
-        };
+        let connected = async move { (index, Event::Connected(servers.connect(&server).await)) };
         self.running.push(connected.boxed());
     }
 
     fn await_reply(&mut self, index: usize, live: Arc<Live>, mut reply: Reply<'a>, sent: Instant) {
-        let (pace, slowness) = (self.pace, self.tracks[index].server.slowness(sent));
-        let (due, half) = (sent + pace.hold, pace.attempt_timeout / 2);
-        // A slow server is probably overloaded, and a fleet's hedges and probes would keep it so.
-        let late = due + pace.patience.max(2 * slowness.min(half));
-        let hedge_at = self.defer(due + pace.hedge_delay, late);
-        let overdue_at = self.defer(due + 2 * half, late + half);
-        self.tracks[index].enter(State::Sent, hedge_at);
+        let track = &mut self.tracks[index];
+        let at = (self.policy).reply_deadlines(sent, track.server.slowness(sent));
+        track.attempt = Attempt::Sent { hedge: at.hedge };
         let replied = async move {
             let overdue = async {
-                sleep_until(overdue_at - half).await;
-                live.probe(half).await;
-                sleep_until(overdue_at).await;
+                sleep_until(at.probe).await;
+                live.probe(at.repeat - at.probe).await;
+                sleep_until(at.repeat).await;
             };
             tokio::select! {
                 biased;
@@ -249,7 +195,7 @@ impl<'a> Attempts<'a> {
             // Another server was dialled sooner, and its reply is not late yet.
             Event::Connected(Ok(_)) if self.tracks.iter().any(|it| it.is_awaited(now)) => {
                 let track = &mut self.tracks[index];
-                (track.state, track.hedge_at) = (State::Idle(now), None);
+                track.attempt = Attempt::Idle(now);
                 track.report.attempts -= 1;
             }
             Event::Connected(Ok(live)) => {
@@ -261,7 +207,9 @@ impl<'a> Attempts<'a> {
                 self.answered(index, &live, now);
                 return Ok(Some(answer));
             }
-            Event::Replied(live, Err(AttemptError::Refused(refusal))) if is_final(refusal) => {
+            Event::Replied(live, Err(AttemptError::Refused(refusal)))
+                if policy::is_final(refusal) =>
+            {
                 self.answered(index, &live, now);
                 self.end(index, refusal.into(), now);
                 return Err(AskError::Refused(refusal, self.report()));
@@ -285,18 +233,20 @@ impl<'a> Attempts<'a> {
 
     fn answered(&self, index: usize, live: &Arc<Live>, now: Instant) {
         let Track { server, report, .. } = &self.tracks[index];
-        let has_moved = self.servers.prefer(server, live);
+        let (first, has_moved) = (self.servers.preferred(), self.servers.prefer(server, live));
+        if !Arc::ptr_eq(&first, server) {
+            let cause = self
+                .position(&first)
+                .and_then(|it| self.tracks[it].last_error());
+            let cause = cause.as_ref().map(tracing::field::display);
+            tracing::info!(from = %first.addr, to = %server.addr, cause, "failed over");
+        }
         // After a refusal, another server may lead.
-        if has_moved
-            || report
-                .last
-                .as_ref()
-                .is_some_and(|it| it.overload().is_none())
-        {
-            // A relayed renewal is good enough until the rest of the fleet has renewed too.
-            self.servers
-                .refresh_after(jittered(12 * self.pace.retry_pause));
-        } else if self.pace.hold.is_zero() {
+        let has_failed = (report.last.as_ref()).is_some_and(|it| it.overload().is_none());
+        if has_moved || has_failed {
+            let delay = jittered(self.policy.leader_search_delay());
+            self.servers.refresh_after(delay);
+        } else if self.policy.measures_latency() {
             server.note_slow(now, now - self.limit.now);
         }
     }
@@ -306,25 +256,14 @@ impl<'a> Attempts<'a> {
         let Track { server, report, .. } = &self.tracks[index];
         // Whoever rejects the client at an unproven address may be a stranger.
         let permanent = error.permanent().filter(|_| !server.is_unproven());
-        let (mut retry_at, pause) = (server.retry_at(now), jittered(self.pace.retry_pause));
-        match error {
-            AttemptError::NoConnection => retry_at = now,
-            _ if error.is_connection_limit() => {
-                let patience = self.dial_patience() * u32::from(!self.running.is_empty());
-                retry_at = self.defer(retry_at + pause, retry_at + patience);
-            }
-            // A dial costs as much as several requests.
-            AttemptError::Dial(_) if self.running.is_empty() => retry_at += 6 * pause,
-            AttemptError::Dial(_) => retry_at += self.dial_patience().max(6 * pause),
-            _ if error.overload().is_some() => self.paused_until = retry_at + pause,
-            _ => self.paused_until = now + pause,
-        }
-        // Longer than a brief election: it may have been removed, and know the members.
-        if error == Refusal::NotReady.into() && report.attempts % 8 == 2 {
+        let pause = jittered(self.policy.retry_pause);
+        let retry = Retry::after(&error, now, server.retry_at(now), pause);
+        self.paused_until = retry.any_server.unwrap_or(self.paused_until);
+        if policy::asks_for_members(&error, report.attempts) {
             self.servers.learn_from(server);
         }
         let is_old = matches!(error, AttemptError::Outdated(_));
-        self.end(index, error, retry_at);
+        self.end(index, error, retry.same_server);
         // An old server speaks only for itself.
         let may_answer = |track: &Track| {
             use AttemptError::{Dial, NoConnection, NotAMember, Outdated};
@@ -349,7 +288,7 @@ impl<'a> Attempts<'a> {
     fn end(&mut self, index: usize, error: AttemptError, retry_at: Instant) {
         self.may_have_happened |= self.is_binding() && error.may_have_executed();
         let track = &mut self.tracks[index];
-        (track.state, track.hedge_at) = (State::Idle(retry_at), None);
+        track.attempt = Attempt::Idle(retry_at);
         if matches!(error, AttemptError::Refused(_) | AttemptError::Busy) {
             track.report.refused = Some(error.clone());
         }
@@ -362,7 +301,9 @@ impl<'a> Attempts<'a> {
     }
 
     fn is_sent(&self) -> bool {
-        self.tracks.iter().any(|it| it.state == State::Sent)
+        self.tracks
+            .iter()
+            .any(|it| matches!(it.attempt, Attempt::Sent { .. }))
     }
 
     /// Whether an unanswered attempt matters to the caller. A surplus session does not.
@@ -374,7 +315,7 @@ impl<'a> Attempts<'a> {
     fn overload(&self) -> Option<Resource> {
         let last = || self.tracks.iter().map(|it| it.report.last.as_ref());
         // Each server has its own limit of connections. A renewal waits for one to become free.
-        let is_shut_out = !self.pace.is_renewal()
+        let is_shut_out = !self.policy.is_renewal()
             && last().flatten().any(AttemptError::is_connection_limit)
             && last()
                 .all(|it| matches!(it, Some(AttemptError::Dial(_) | AttemptError::NoConnection)));
@@ -393,15 +334,9 @@ impl<'a> Attempts<'a> {
     }
 
     fn report(&self) -> FailedAttempts {
-        let reports = self.tracks.iter().map(|track| {
-            let mut report = track.report.clone();
-            report.last = match track.state {
-                State::Idle(_) => report.last,
-                // The attempt before says more.
-                State::Connecting => report.last.or(Some(AttemptError::NoConnection)),
-                State::Sent => Some(AttemptError::NoAnswer),
-            };
-            report
+        let reports = self.tracks.iter().map(|track| ServerAttempts {
+            last: track.last_error(),
+            ..track.report.clone()
         });
         FailedAttempts {
             report: AttemptReport::new(reports),
@@ -412,24 +347,29 @@ impl<'a> Attempts<'a> {
 
 impl Track {
     fn is_awaited(&self, now: Instant) -> bool {
-        self.state == State::Sent && self.hedge_at > Some(now)
+        matches!(self.attempt, Attempt::Sent { hedge } if hedge > now)
     }
 
-    fn enter(&mut self, state: State, hedge_at: Instant) {
-        use AttemptError::{NoAnswer, NoConnection};
-        let was_silent = matches!(
-            (&self.report.last, state),
-            (Some(NoAnswer), _) | (Some(NoConnection), State::Connecting)
-        );
-        (self.state, self.hedge_at) = (state, (!was_silent).then_some(hedge_at));
+    fn candidate(&self, now: Instant) -> Candidate {
+        Candidate {
+            attempt: self.attempt,
+            tries: self.report.attempts,
+            reach: match self.server.open() {
+                Some(_) => Reach::Connected,
+                None if self.server.is_full(now) => Reach::Full,
+                None => Reach::NeedsDial,
+            },
+            is_unproven: self.server.is_unproven(),
+        }
     }
-}
 
-/// Whether another attempt cannot help.
-const fn is_final(refusal: Refusal) -> bool {
-    use Refusal::{GivenUp, InvalidName, NoLease, Owned, UnknownSession};
-    matches!(
-        refusal,
-        UnknownSession | GivenUp | InvalidName(_) | Owned | NoLease
-    )
+    fn last_error(&self) -> Option<AttemptError> {
+        let last = self.report.last.clone();
+        match self.attempt {
+            Attempt::Idle(_) => last,
+            // The attempt before says more.
+            Attempt::Connecting { .. } => last.or(Some(AttemptError::NoConnection)),
+            Attempt::Sent { .. } => Some(AttemptError::NoAnswer),
+        }
+    }
 }

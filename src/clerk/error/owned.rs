@@ -143,11 +143,7 @@ impl ReleaseError {
     /// while the guard's owner still worked.
     #[must_use]
     pub const fn was_held(&self) -> bool {
-        !matches!(
-            self,
-            Self::NotHeld
-                | Self::Lost(LossReason::SessionLost | LossReason::Broken | LossReason::Diverged)
-        )
+        !matches!(self, Self::NotHeld | Self::Lost(_))
     }
 
     /// Whether a server may have executed it by now. A lock that was lost is no longer held in any

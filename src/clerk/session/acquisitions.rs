@@ -6,13 +6,17 @@
 //! effect: its release is on the way.
 
 mod reconciliation;
+mod releases;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
+use self::releases::ReleaseQueue;
 use crate::clerk::error::LossReason;
+use crate::clerk::exit::PendingReleases;
 use crate::service::{Change, InView, Notifications, Revision};
 use crate::types::{LockName, Seq, Token, View};
 
@@ -34,6 +38,8 @@ struct AcquisitionState {
     is_contended: bool,
     /// Why the lock is no longer held or waited for, although the session lives.
     lost: Option<LossReason>,
+    /// The token of its guard, until the guard's end or its loss has been logged.
+    unreported: Option<Token>,
     /// Whether its guard was released or dropped.
     is_over: bool,
     /// Whether it was dropped, and later calls need not wait for its release any more.
@@ -84,9 +90,22 @@ impl Acquisition {
         self.state().is_over
     }
 
+    /// Notes that a guard has it.
+    pub(super) fn begin(&self, token: Token) {
+        self.state().unreported = Some(token);
+    }
+
     /// Notes that its guard was released or dropped.
     pub(super) fn end(&self) {
-        self.change(|state| state.is_over = true);
+        self.change(|state| (state.is_over, state.unreported) = (true, None));
+    }
+
+    /// Logs that its guard is lost, once. Closing the clerk is no accident.
+    pub(super) fn report_loss(&self, reason: LossReason) {
+        let token = self.state().unreported.take();
+        if let Some(token) = token.filter(|_| reason != LossReason::Closed) {
+            tracing::warn!(name = ?self.name, token = token.0, %reason, "the lock is lost");
+        }
     }
 
     /// Why the lock is lost, if it is although the session lives.
@@ -98,6 +117,7 @@ impl Acquisition {
         self.change(|state| {
             state.lost.get_or_insert(reason);
         });
+        self.report_loss(reason);
     }
 
     fn contend(&self, is_contended: bool) {
@@ -141,10 +161,7 @@ pub(super) struct Acquisitions {
 #[derive(Debug)]
 struct AcquisitionTable {
     acquisitions: BTreeMap<Seq, Entry>,
-    /// The calls whose locks or queue entries must be released, with the name if dropped.
-    to_release: VecDeque<(Seq, Option<LockName>)>,
-    /// The acquisitions that were dropped, until they are released.
-    dropped: BTreeMap<(LockName, Seq), Arc<Acquisition>>,
+    to_release: ReleaseQueue,
     /// The last revision whose notifications are known.
     revision: Revision,
     /// The last known view of the servers.
@@ -169,12 +186,11 @@ struct Entry {
 
 impl Acquisitions {
     /// `view`: in which the session was opened.
-    pub(super) fn new(view: View) -> Self {
+    pub(super) fn new(view: View, pending: Arc<PendingReleases>) -> Self {
         Self {
             table: Mutex::new(AcquisitionTable {
                 acquisitions: BTreeMap::new(),
-                to_release: VecDeque::new(),
-                dropped: BTreeMap::new(),
+                to_release: ReleaseQueue::new(pending),
                 revision: Revision::default(),
                 view,
                 times_due: 0,
@@ -252,10 +268,31 @@ impl Acquisitions {
         }
     }
 
-    /// Whether the servers may have a lock or a queue entry of the session.
-    pub(super) fn has_any(&self) -> bool {
-        let table = self.table();
-        !table.acquisitions.is_empty() || !table.dropped.is_empty()
+    /// Logs the loss of each guard.
+    pub(super) fn report_loss(&self, reason: LossReason) {
+        self.all().iter().for_each(|it| it.report_loss(reason));
+    }
+
+    /// Logs that each guard will be lost `at` that time, unless a renewal succeeds.
+    pub(super) fn report_risk(&self, at: Instant) {
+        let left = at.saturating_duration_since(Instant::now());
+        for acquisition in self.all() {
+            let token = acquisition.state().unreported;
+            if let Some(Token(token)) = token {
+                let name = &acquisition.name;
+                tracing::warn!(
+                    ?name,
+                    token,
+                    ?left,
+                    "the lock is at risk: renewals are overdue"
+                );
+            }
+        }
+    }
+
+    fn all(&self) -> Vec<Arc<Acquisition>> {
+        let entries = &self.table().acquisitions;
+        entries.values().map(|it| it.acquisition.clone()).collect()
     }
 
     /// The last known view.
@@ -277,48 +314,6 @@ impl Acquisitions {
         };
         if is_late {
             self.release(acquired);
-        }
-    }
-
-    /// Removes an acquisition, and leaves its release to the session's task.
-    pub(super) fn release(&self, acquired: Seq) {
-        let mut table = self.table();
-        if let Some(Entry { acquisition, .. }) = table.acquisitions.remove(&acquired) {
-            let name = acquisition.name.clone();
-            table.to_release.push_back((acquired, Some(name.clone())));
-            table.dropped.insert((name, acquired), acquisition);
-        }
-        drop(table);
-        self.released.notify_one();
-    }
-
-    /// The dropped acquisitions of the lock `name` that are not released yet.
-    pub(super) fn dropped(&self, name: &LockName) -> Vec<Arc<Acquisition>> {
-        let dropped = &self.table().dropped;
-        if dropped.is_empty() {
-            return Vec::new();
-        }
-        let of_name = dropped.range((name.clone(), Seq(0))..=(name.clone(), Seq(u64::MAX)));
-        of_name.map(|(_, it)| it.clone()).collect()
-    }
-
-    /// Lets the calls continue that wait for the release of a dropped acquisition.
-    pub(super) fn note_released(&self, name: LockName, acquired: Seq) {
-        let dropped = self.table().dropped.remove(&(name, acquired));
-        dropped.inspect(|it| it.change(|state| state.is_released = true));
-    }
-
-    /// Waits for a call whose lock or queue entry must be released.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe: no call is lost.
-    pub(super) async fn next_to_release(&self) -> (Seq, Option<LockName>) {
-        loop {
-            if let Some(acquired) = self.table().to_release.pop_front() {
-                return acquired;
-            }
-            self.released.notified().await;
         }
     }
 
@@ -422,7 +417,7 @@ mod tests {
     /// stood by for it.
     #[test]
     fn an_answer_older_than_what_is_known_has_no_effect() {
-        let acquisitions = Acquisitions::new(View::first(ServerId::A));
+        let acquisitions = Acquisitions::new(View::first(ServerId::A), Arc::default());
         let acquisition = acquisitions.add(Seq(1), LockName::new("x").expect("a name"));
         acquisitions.apply_notifications(&notifications(9, true));
         acquisitions.apply_notifications(&notifications(8, false));

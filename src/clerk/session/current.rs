@@ -1,26 +1,24 @@
-//! The session that a clerk's requests use, and its task.
+//! The session that a clerk's requests use.
 //!
 //! The first request opens the session. After it was lost, the next request opens another one.
 
 use std::sync::Arc;
 
 use futures::FutureExt;
-use futures::stream::{self, StreamExt};
-use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::runtime::Handle;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::acquisitions::Acquisitions;
 use super::life::{Life, Sent};
-use super::renewal::Renewal;
-use super::standby::CloseOnExit;
 use super::{LeasedSession, standby};
 use crate::clerk::call::{AskError, TimeLimit, expect_runtime};
-use crate::clerk::error::{AcquireError, LossReason, ReleaseError, Unavailable};
+use crate::clerk::error::{AcquireError, LossReason};
 use crate::clerk::open_session::OpenSession;
-use crate::clerk::shared::{self, Close, Shared};
+use crate::clerk::shared::Shared;
 use crate::clerk::single_flight::SingleFlight;
-use crate::config::{RELEASES_IN_FLIGHT, RENEWALS_IN_LEASE, RETRY_DELAY_MAX};
-use crate::types::{LockName, Seq, SessionId};
+use crate::config::CLOSE_SESSION_TIMEOUT;
+use crate::types::{LockName, SessionId};
 
 /// The clerk's current session.
 #[derive(Debug, Default)]
@@ -49,7 +47,7 @@ impl CurrentSession {
             let opened = Box::pin(opened).await;
             opened.map_err(|error| error.unavailable(limit.after))?;
             if shared.is_closed() {
-                self.take();
+                self.current.take();
             }
         }
         Err(AcquireError::Closed)
@@ -57,7 +55,7 @@ impl CurrentSession {
 
     /// Waits until the dropped guards and requests of the lock `name` are released.
     pub(in crate::clerk) async fn released(&self, name: &LockName) -> Result<(), AskError> {
-        let Some(handle) = self.current.peek() else {
+        let Some(handle) = self.current.peek().filter(|it| it.is_kept()) else {
             return Ok(());
         };
         expect_runtime();
@@ -72,9 +70,19 @@ impl CurrentSession {
         Some(handle.session.inside.clone())
     }
 
-    /// Removes the current session, for a clerk that is closed.
-    pub(in crate::clerk) fn take(&self) -> Option<Arc<SessionHandle>> {
-        self.current.take()
+    /// Ends the session of a clerk that is closed. The future waits until the servers know, for at
+    /// most a second.
+    pub(in crate::clerk) fn close(&self) -> impl Future<Output = ()> + use<> {
+        let handle = self.current.peek().filter(|it| it.is_kept());
+        let closed = handle.map(|handle| {
+            handle.session.life.end(LossReason::Closed);
+            handle.session.closed.clone()
+        });
+        async {
+            if let Some(closed) = closed {
+                let _ = timeout(CLOSE_SESSION_TIMEOUT, closed.cancelled()).await;
+            }
+        }
     }
 }
 
@@ -82,8 +90,6 @@ impl CurrentSession {
 #[derive(Debug)]
 pub(in crate::clerk) struct SessionHandle {
     pub(super) session: Arc<LeasedSession>,
-    task: mpsc::Sender<Close>,
-    _exit: Arc<CloseOnExit>,
 }
 
 impl SessionHandle {
@@ -94,98 +100,37 @@ impl SessionHandle {
         // Polls report only the membership changes after this view.
         shared.servers.refresh();
         let lease = shared.terms.lease.duration().min(opened.time_to_live);
+        // The caller's runtime may be a short-lived helper. That of the connection has just shown
+        // that it runs, and is usually the one that created the clerk.
+        let route = shared.servers.route();
         let session = Arc::new(LeasedSession {
-            shared,
+            runtime: route.map_or_else(Handle::current, |it| it.live.runtime.clone()),
+            standby: standby::runtime_for(&*shared.servers.network),
             opened: Arc::new(OpenSession::new(&opened)),
             life: Life::new(lease, begun),
-            acquisitions: Acquisitions::new(opened.view),
+            acquisitions: Acquisitions::new(opened.view, shared.exit.releases.clone()),
             inside: opened.inside,
+            task_ended: CancellationToken::new(),
+            closed: CancellationToken::new(),
+            shared,
         });
-        let (task, handles) = mpsc::channel(1);
-        let exit = CloseOnExit::new(session.clone());
-        tokio::spawn(run(session.clone(), handles, exit.clone()));
-        Ok(Arc::new(Self {
-            session,
-            task,
-            _exit: exit,
-        }))
-    }
-
-    /// Closes the session. Waits until the servers know, for at most a second.
-    pub(in crate::clerk) async fn close(&self) {
-        shared::close(&self.task).await;
+        standby::start(&session);
+        Ok(Arc::new(Self { session }))
     }
 
     fn is_usable(&self, now: Instant) -> bool {
-        self.session.life.loss_at(now).is_none() && !self.task.is_closed()
+        self.session.life.loss_at(now).is_none() && self.is_kept()
+    }
+
+    /// Whether somebody still renews the session and releases its locks.
+    fn is_kept(&self) -> bool {
+        self.session.standby.is_some() || !self.session.task_ended.is_cancelled()
     }
 }
 
-/// The task of a session: renews it, releases what was dropped, and closes it.
-async fn run(
-    session: Arc<LeasedSession>,
-    mut handles: mpsc::Receiver<Close>,
-    exit: Arc<CloseOnExit>,
-) {
-    let servers = &session.shared.servers;
-    let renewal = Renewal {
-        session: &session,
-        servers,
-    };
-    let close = tokio::select! {
-        biased;
-        close = handles.recv() => close,
-        _ = renewal.run() => None,
-        () = standby::watched(&session) => None,
-        () = release_dropped(&session) => None,
-    };
-    // Also if its lease has ended here: the servers release its locks a little sooner.
-    if session.life.end(LossReason::Closed) != LossReason::SessionLost {
-        session
-            .shared
-            .close_session(servers, session.opened.id)
-            .await;
+impl Drop for SessionHandle {
+    fn drop(&mut self) {
+        self.session.life.end(LossReason::Closed);
+        self.session.shared.exit.wait_if_last();
     }
-    exit.disarm();
-    if let Some(done) = close {
-        // The caller may have gone.
-        let _ = done.send(());
-    }
-}
-
-/// Releases the locks and queue entries that were dropped, while the session lives.
-async fn release_dropped(session: &LeasedSession) {
-    let next = async |()| Some((session.acquisitions.next_to_release().await, ()));
-    let each = |(acquired, name)| Box::pin(release(session, acquired, name));
-    stream::unfold((), next)
-        .for_each_concurrent(RELEASES_IN_FLIGHT, each)
-        .await;
-}
-
-/// Retries until a server has executed the release.
-async fn release(session: &LeasedSession, acquired: Seq, mut name: Option<LockName>) {
-    let acquisitions = &session.acquisitions;
-    let mut unblock = || {
-        name.take()
-            .map(|it| acquisitions.note_released(it, acquired))
-    };
-    loop {
-        let asked_in = acquisitions.view();
-        match session.release(acquired).await {
-            Err(ReleaseError::Unavailable { reason, .. }) => {
-                tracing::debug!(error = %reason, "a dropped lock is not released yet");
-                if reason.is_permanent() {
-                    // Later calls should report the cause, not a timeout.
-                    unblock();
-                    sleep(session.life.lease / RENEWALS_IN_LEASE).await;
-                } else if matches!(reason, Unavailable::Overloaded { .. }) {
-                    sleep(RETRY_DELAY_MAX).await;
-                }
-            }
-            // The servers may have kept the state of another one than that which answered.
-            Ok(_) if acquisitions.view() != asked_in => {}
-            Ok(_) | Err(_) => break,
-        }
-    }
-    unblock();
 }

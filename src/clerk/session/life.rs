@@ -151,6 +151,11 @@ impl Life {
         self.state.borrow().safe_until()
     }
 
+    /// From when on the lease is at risk, unless it is renewed.
+    pub(super) fn at_risk_from(&self) -> Instant {
+        self.safe_until() - self.lease / LEASE_AT_RISK
+    }
+
     /// When the last confirmed renewal was sent.
     pub(super) fn renewed_at(&self) -> Instant {
         self.state.borrow().renewed.at
@@ -180,6 +185,11 @@ impl Life {
         } else {
             GuardState::Held
         }
+    }
+
+    /// Waits for a call of [`end`](Self::end). Unlike [`lost`](Self::lost), it needs no timer.
+    pub(super) async fn ended(&self) {
+        let _ = (self.state.subscribe().wait_for(|it| it.ended.is_some())).await;
     }
 
     /// Waits until the session ends.

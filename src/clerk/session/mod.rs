@@ -11,10 +11,13 @@ mod life;
 mod pending_acquisition;
 mod renewal;
 mod standby;
+mod task;
 
 use std::sync::Arc;
 
+use tokio::runtime::Handle;
 use tokio::sync::SemaphorePermit;
+use tokio_util::sync::CancellationToken;
 
 pub use self::life::GuardState;
 
@@ -23,9 +26,10 @@ pub(super) use self::pending_acquisition::{AcquireAnswer, GuardView, PendingAcqu
 
 use self::acquisitions::Acquisitions;
 use self::life::Life;
-use super::call::{AskError, TimeLimit, expect_runtime};
+use super::call::{AskError, TimeLimit};
 use super::error::{LossReason, ReleaseError};
 use super::open_session::{NumberedCall, OpenSession};
+use super::server_list::ServerList;
 use super::shared::Shared;
 use crate::service::{Answer, CallId, Request};
 use crate::types::{LockName, Seq, SessionId};
@@ -39,6 +43,14 @@ struct LeasedSession {
     acquisitions: Acquisitions,
     /// The sessions that it runs inside, the nearest first.
     inside: Vec<SessionId>,
+    /// The runtime of its task.
+    runtime: Handle,
+    /// The runtime of the standby thread; none if the network is bound to one runtime.
+    standby: Option<Handle>,
+    /// Cancelled when its task has finished, or is gone with its runtime.
+    task_ended: CancellationToken,
+    /// Cancelled when the servers have been told of its end, or did not answer.
+    closed: CancellationToken,
 }
 
 impl LeasedSession {
@@ -48,8 +60,12 @@ impl LeasedSession {
     /// # Cancel safety
     ///
     /// Safe, but it may or may not be executed. It can be repeated.
-    fn release(&self, acquired: Seq) -> impl Future<Output = Result<bool, ReleaseError>> {
-        self.change(move |id| Request::Release { id, acquired })
+    fn release(
+        &self,
+        servers: &Arc<ServerList>,
+        acquired: Seq,
+    ) -> impl Future<Output = Result<bool, ReleaseError>> {
+        self.change(servers, move |id| Request::Release { id, acquired })
     }
 
     /// Waits until the dropped guards and requests of the lock `name` are released.
@@ -68,25 +84,28 @@ impl LeasedSession {
     }
 
     /// Waits for a call's turn, and numbers it.
-    async fn begin_call(
+    async fn begin_call<'a>(
         &self,
+        servers: &'a ServerList,
         limit: &mut TimeLimit,
-    ) -> Result<(NumberedCall, SemaphorePermit<'_>), AskError> {
-        let turn = self.shared.servers.turn(limit).await?;
+    ) -> Result<(NumberedCall, SemaphorePermit<'a>), AskError> {
+        let turn = servers.turn(limit).await?;
         Ok((self.opened.number_by(limit).await?, turn))
     }
 
     /// Changes the state of a lock that may be held. Returns whether it was.
-    async fn change(&self, request: impl FnOnce(CallId) -> Request) -> Result<bool, ReleaseError> {
-        expect_runtime();
+    async fn change(
+        &self,
+        servers: &Arc<ServerList>,
+        request: impl FnOnce(CallId) -> Request,
+    ) -> Result<bool, ReleaseError> {
         let failed = |error: AskError| ReleaseError::Unavailable {
             may_have_happened: error.may_have_happened(),
             reason: error.unavailable(self.shared.timeout),
         };
         let mut limit = TimeLimit::new(self.shared.timeout);
-        let (call, _turn) = self.begin_call(&mut limit).await.map_err(failed)?;
+        let (call, _turn) = self.begin_call(servers, &mut limit).await.map_err(failed)?;
         let request = request(call.id(self.shared.client));
-        let servers = &self.shared.servers;
         let asked = servers
             .send_unless(&request, &limit, || self.life.lost())
             .await;

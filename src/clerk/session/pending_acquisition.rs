@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::acquisitions::{Acquisition, Known};
 use super::current::SessionHandle;
 use super::{GuardState, LeasedSession};
 use crate::clerk::call::{AskError, TimeLimit};
+use crate::clerk::driven::Driven;
 use crate::clerk::error::{AcquireError, LossReason, ReleaseError};
 use crate::clerk::open_session::NumberedCall;
 use crate::service::{AcquireOptions, Acquired, Answer, CallId, Claim, LockMode, Request};
@@ -20,7 +21,7 @@ pub(in crate::clerk) struct PendingAcquisition {
     acquisition: Arc<Acquisition>,
     /// Set once a server has answered that nothing is left of it: the view in which it was asked.
     released_in: Option<View>,
-    /// Its weight, once a guard has it.
+    /// Its weight, while a guard has it.
     held: Option<u32>,
 }
 
@@ -46,17 +47,17 @@ impl PendingAcquisition {
         handle: Arc<SessionHandle>,
         name: &LockName,
         options: AcquireOptions,
-        claim: &Claim,
+        claim: Claim,
         limit: &mut TimeLimit,
     ) -> Result<Option<AcquireAnswer>, AcquireError> {
         let (session, after) = (&*handle.session, limit.after);
         let failed = |error: AskError| error.unavailable(after);
         session.released(name, limit).await.map_err(failed)?;
-        let (call, _turn) = session.begin_call(limit).await.map_err(failed)?;
+        let servers = &session.shared.servers;
+        let (call, _turn) = session.begin_call(servers, limit).await.map_err(failed)?;
         let pending = Self::new(handle.clone(), &call, name);
         let id = call.id(session.shared.client);
-        let request = Request::acquire(id, name.clone(), options, claim.clone());
-        let servers = &session.shared.servers;
+        let request = Request::acquire(id, name.clone(), options, claim);
         let asked = servers
             .send_unless(&request, limit, || pending.granted())
             .await;
@@ -147,6 +148,11 @@ impl PendingAcquisition {
         self.session().opened.id
     }
 
+    /// Whether its session has ended.
+    pub(in crate::clerk) fn has_lost_session(&self) -> bool {
+        self.session().life.loss().is_some()
+    }
+
     /// Until when the lock is certainly held, unless it is lost.
     pub(in crate::clerk) fn safe_until(&self) -> Instant {
         self.session().life.safe_until()
@@ -194,14 +200,55 @@ impl PendingAcquisition {
     ///
     /// Safe: it is released in the background.
     pub(in crate::clerk) async fn release(mut self) -> Result<bool, ReleaseError> {
-        if let Some(reason) = self.loss() {
+        // Before the request leaves, as the next holder may begin long before its reply arrives.
+        let begun = Instant::now();
+        if let Some(reason) = self.end_guard(begun) {
             return Err(ReleaseError::Lost(reason));
         }
-        let (session, acquired) = (self.session(), self.acquisition.acquired);
-        let asked_in = session.acquisitions.begin_release(acquired);
-        let was_held = session.release(acquired).await?;
-        self.released_in = Some(asked_in);
-        Ok(was_held)
+        Driven::call(async move {
+            let (session, acquired) = (self.session(), self.acquisition.acquired);
+            let servers = &session.shared.servers;
+            let asked_in = session.acquisitions.begin_release(acquired);
+            let was_held = match session.release(servers, acquired).await {
+                // The lock was held until the release began, so only the reply is missing.
+                Err(ReleaseError::Lost(LossReason::Expired | LossReason::Closed)) => {
+                    Err(ReleaseError::Unavailable {
+                        reason: servers.unanswered().unavailable(begun.elapsed()),
+                        may_have_happened: true,
+                    })
+                }
+                released => released,
+            }?;
+            self.released_in = Some(asked_in);
+            drop(self);
+            Ok(was_held)
+        })
+        .await
+    }
+
+    /// Notes that the work under the lock is over. Returns why the lock was lost before `now`.
+    pub(in crate::clerk) fn end_guard(&mut self, now: Instant) -> Option<LossReason> {
+        let loss = (self.acquisition.loss()).or_else(|| self.session().life.loss_at(now));
+        if let Some(weight) = self.held.take() {
+            // The holder may learn of an expiry, and act on it, before the session's task does.
+            loss.inspect(|reason| self.acquisition.report_loss(*reason));
+            self.acquisition.end();
+            let own = &self.session().shared.own;
+            own.released(&self.acquisition.name, weight);
+        }
+        loss
+    }
+
+    /// Keeps the session and the lock for one more lease, or until the process exits.
+    fn release_after_a_lease(&self) {
+        let (handle, acquired) = (self.handle.clone(), self.acquisition.acquired);
+        let session = self.session();
+        let runtime = session.standby.as_ref().unwrap_or(&session.runtime);
+        runtime.spawn(async move {
+            let life = &handle.session.life;
+            let _ = timeout(life.lease, life.ended()).await;
+            handle.session.acquisitions.release(acquired);
+        });
     }
 
     /// Sends a `request` about the call that acquired the lock. Returns whether it is held.
@@ -211,17 +258,19 @@ impl PendingAcquisition {
     /// Safe, but it may or may not be executed.
     pub(in crate::clerk) async fn change(
         &self,
-        request: impl FnOnce(CallId, Seq) -> Request,
+        request: impl FnOnce(CallId, Seq) -> Request + Send + 'static,
     ) -> Result<bool, ReleaseError> {
         if let Some(reason) = self.loss() {
             return Err(ReleaseError::Lost(reason));
         }
-        let acquired = self.acquisition.acquired;
-        self.session().change(|id| request(id, acquired)).await
+        let (session, acquired) = (self.handle.session.clone(), self.acquisition.acquired);
+        let request = move |id| request(id, acquired);
+        Driven::call(async move { session.change(&session.shared.servers, request).await }).await
     }
 
     /// Notes that a guard has it.
-    pub(in crate::clerk) fn attach_guard(&mut self, mode: LockMode, weight: u32) {
+    pub(in crate::clerk) fn attach_guard(&mut self, token: Token, mode: LockMode, weight: u32) {
+        self.acquisition.begin(token);
         self.held = Some(weight);
         let own = &self.session().shared.own;
         own.acquired(&self.acquisition.name, mode, weight);
@@ -238,12 +287,12 @@ impl PendingAcquisition {
 
 impl Drop for PendingAcquisition {
     fn drop(&mut self) {
-        if let Some(weight) = self.held {
-            self.acquisition.end();
-            self.session()
-                .shared
-                .own
-                .released(&self.acquisition.name, weight);
+        if self.held.is_some()
+            && self.end_guard(Instant::now()).is_none()
+            && self.session().shared.exit.is_dropping_tasks()
+        {
+            // The program did not end this work, and a part of it may still run on another thread.
+            return self.release_after_a_lease();
         }
         let (session, acquired) = (&self.handle.session, self.acquisition.acquired);
         match self.released_in {

@@ -23,14 +23,11 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use super::LeasedSession;
 use super::life::{RoundTrips, Sent};
 use crate::clerk::backoff::jittered;
-use crate::clerk::call::{AskError, Attempts, Pace, TimeLimit};
+use crate::clerk::call::{AskError, Attempts, LeaseState, RetryPolicy, TimeLimit};
 use crate::clerk::connection::Connection;
 use crate::clerk::error::{AttemptError, LossReason};
 use crate::clerk::server_list::{Route, ServerList};
-use crate::config::{
-    ATTEMPT_TIMEOUT, CALL_TIMEOUT, HOLDER_RETRY_PAUSE, LEASE_LEFT_TO_HURRY, LONG_POLL_HOLD,
-    MIN_RENEWAL_PAUSE, RENEWALS_IN_LEASE, WAITER_PROBE_INTERVAL, WAITER_RETRY_PAUSE,
-};
+use crate::config::{LONG_POLL_HOLD, MIN_RENEWAL_PAUSE, RENEWALS_IN_LEASE, WAITER_PROBE_INTERVAL};
 use crate::service::{Answer, Refusal, Request};
 
 /// The renewal of a session, over the clerk's connections or those of the standby thread.
@@ -51,7 +48,7 @@ impl Renewal<'_> {
             };
             if failed.is_some() {
                 // A whole fleet learns of it at once, and the servers have an election to hold.
-                let most = self.pace().retry_pause;
+                let most = self.policy().retry_pause;
                 sleep(jittered(2 * most).saturating_sub(most)).await;
             }
             self.keep_alive(failed.as_ref()).await?;
@@ -174,7 +171,7 @@ impl Renewal<'_> {
             self.check()?;
             let begun = Sent::now();
             let limit = TimeLimit::between(begun.at, life.safe_until());
-            let attempts = Attempts::new(self.servers, request, self.pace(), limit);
+            let attempts = Attempts::new(self.servers, request, self.policy(), limit);
             match Box::pin(attempts.avoiding(failed).run()).await {
                 Ok(answer) => {
                     life.renewed(begun);
@@ -203,34 +200,16 @@ impl Renewal<'_> {
         self.session.life.lease / RENEWALS_IN_LEASE
     }
 
-    /// The age of the last renewal from which the servers are no longer spared. Distance lowers it
-    /// by the four round trips of a TLS dial and a renewal. But a reply may take twice as long as
-    /// the last one, because lasting load looks like distance, and hedges would add to it.
-    fn urgent_age(self) -> Duration {
+    fn policy(self) -> RetryPolicy {
         let life = &self.session.life;
         let RoundTrips { last, distance } = life.round_trips();
-        let latest = life.lease / 100 * (100 - LEASE_LEFT_TO_HURRY);
-        let earliest = latest.min(self.interval() + 2 * last);
-        latest.saturating_sub(4 * distance).max(earliest)
-    }
-
-    fn pace(self) -> Pace {
-        let (life, interval) = (&self.session.life, self.interval());
-        let attempt_timeout = ATTEMPT_TIMEOUT.min(interval);
-        let mut urgent_at = life.renewed_at() + self.urgent_age();
-        let (retry_pause, patience) = if self.session.acquisitions.is_waiting() {
-            urgent_at = urgent_at.min(Instant::now() + attempt_timeout);
-            (WAITER_RETRY_PAUSE, Duration::ZERO)
-        } else {
-            (HOLDER_RETRY_PAUSE, interval.min(CALL_TIMEOUT))
+        let state = LeaseState {
+            lease: life.lease,
+            renewed_at: life.renewed_at(),
+            last_round_trip: last,
+            distance,
+            is_waiting: self.session.acquisitions.is_waiting(),
         };
-        Pace {
-            hold: Duration::ZERO,
-            hedge_delay: self.servers.hedge_delay.min(interval / 2),
-            attempt_timeout,
-            retry_pause: retry_pause.min(interval / 5),
-            patience,
-            urgent_at: Some(urgent_at),
-        }
+        RetryPolicy::renewal(self.servers.hedge_delay, state, Instant::now())
     }
 }

@@ -1,151 +1,175 @@
-//! Acts for a session while the runtime of its clerk does not run.
+//! Starts the task of a session, and acts for that task while its runtime does not run.
 //!
-//! A task that blocks its thread, by a long computation or a blocking call, may hold up the
-//! session's own task, which can wait for the same thread. Then the lease would end although its
-//! holder works. So a thread of this library, one for all clerks of the process, watches the
-//! leases. When less of a lease is left than timely renewals ever leave, it expects heartbeats from
-//! the session's task. If they come, the servers are the cause, and more connections would not
-//! help. Otherwise it renews over its own connections, until the next heartbeat.
+//! The runtime may be blocked by a long computation, be idle between two calls of `block_on`, or
+//! have ended. Then the lease would end although its holder works, and a dropped guard would keep
+//! its lock. So a thread of this library, one for all clerks of the process, watches each session.
 //!
-//! When the task is gone with its runtime, the renewals end, and [`CloseOnExit`] frees the locks.
+//! When a renewal or a release is overdue, the thread expects a sign of life from the task. If one
+//! comes, the servers are the cause, and more connections would not help. Otherwise the thread does
+//! [all of the task's work](super::task) over its own connections, until the task responds.
 
 use std::convert::Infallible;
 use std::future::pending;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use std::{io, thread};
+use std::{io, process, thread};
 
 use tokio::runtime::{Builder, Handle};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tokio_util::task::AbortOnDropHandle;
 
 use super::LeasedSession;
-use super::renewal::Renewal;
+use super::task::{release_dropped, renew_and_close};
+use crate::clerk::driven::Driven;
+use crate::clerk::server_list::ServerList;
 use crate::clerk::single_flight::locked;
-use crate::config::{CALL_TIMEOUT, EXIT_TIMEOUT, LEASE_LEFT_TO_CHECK, LEASE_LEFT_TO_STANDBY};
+use crate::config::{LEASE_LEFT_TO_CHECK, LEASE_LEFT_TO_STANDBY, RELEASE_OVERDUE};
+use crate::transport::Network;
 
-/// The runtime of the thread. It is started with the first session, and then stays.
-static THREAD: Mutex<Option<Handle>> = Mutex::new(None);
-
-#[derive(Default)]
-struct Signals {
+/// What the task of a session and the standby thread share.
+struct Handover {
+    session: Arc<LeasedSession>,
+    /// Only one of them releases. A release that stalls with its runtime would stop the session's
+    /// window of calls, so a takeover drops it.
+    releases: Mutex<Option<Driven<()>>>,
+    /// From the task while a renewal is late. It follows a timer, because a busy runtime is slow
+    /// to run a task that another thread has woken.
     heartbeat: Notify,
-    /// Asks for a heartbeat although the lease is fresh, because the thread renews it.
-    takeover: Notify,
+    ping: Notify,
+    pong: Notify,
 }
 
-/// Has the thread stand by for the session, and sends it heartbeats, until this is dropped.
-///
-/// They follow a timer: a busy runtime is slow to run a task that another thread has woken.
-pub(super) async fn watched(session: &Arc<LeasedSession>) {
-    let Some(runtime) = runtime_for(session) else {
-        return pending().await;
-    };
-    let signals = Arc::<Signals>::default();
-    let standby = runtime.spawn(stand_by(session.clone(), signals.clone()));
-    let _standby = AbortOnDropHandle::new(standby);
-    loop {
+/// Starts the task of `session`, and has the thread stand by for it.
+pub(super) fn start(session: &Arc<LeasedSession>) {
+    let handover = Arc::new(Handover {
+        session: session.clone(),
+        releases: Mutex::default(),
+        heartbeat: Notify::new(),
+        ping: Notify::new(),
+        pong: Notify::new(),
+    });
+    handover.release_on(&session.runtime, &session.shared.servers);
+    let (task, running) = (handover.clone(), session.task_ended.clone().drop_guard());
+    session.runtime.spawn(async move {
+        let (session, _running) = (&*task.session, running);
         tokio::select! {
             biased;
+            () = renew_and_close(session, &session.shared.servers) => {}
+            never = task.send_heartbeats(), if session.standby.is_some() => match never {},
+            never = task.answer_pings(), if session.standby.is_some() => match never {},
+        }
+    });
+    if let Some(thread) = &session.standby {
+        let closed = session.closed.clone();
+        thread.spawn(closed.run_until_cancelled_owned(handover.stand_by()));
+    }
+}
+
+impl Handover {
+    fn release_on(&self, runtime: &Handle, servers: &Arc<ServerList>) {
+        let releases = release_dropped(self.session.clone(), servers.clone());
+        *locked(&self.releases) = Some(Driven::on(runtime, releases));
+    }
+
+    async fn send_heartbeats(&self) -> Infallible {
+        loop {
+            self.renewal_late().await;
+            self.heartbeat.notify_one();
+            sleep(self.heartbeat_interval()).await;
+        }
+    }
+
+    async fn answer_pings(&self) -> Infallible {
+        loop {
+            self.ping.notified().await;
             // A runtime may run tasks while the thread that drives its timers is blocked.
-            () = signals.takeover.notified() => sleep(Duration::from_millis(1)).await,
-            () = renewal_late(session) => {}
+            sleep(Duration::from_millis(1)).await;
+            self.pong.notify_waiters();
         }
-        signals.heartbeat.notify_one();
-        sleep(patience(session)).await;
     }
-}
 
-async fn renewal_late(session: &LeasedSession) {
-    loop {
-        let late = session.life.safe_until() - session.life.lease / 100 * LEASE_LEFT_TO_CHECK;
-        if Instant::now() >= late {
-            return;
-        }
-        sleep_until(late).await;
-    }
-}
-
-/// The interval of heartbeats, and how late one may be.
-fn patience(session: &LeasedSession) -> Duration {
-    session.life.lease / 100 * (LEASE_LEFT_TO_CHECK - LEASE_LEFT_TO_STANDBY)
-}
-
-async fn stand_by(session: Arc<LeasedSession>, signals: Arc<Signals>) {
-    let (session, patience) = (&*session, patience(&session));
-    while session.life.loss().is_none() {
-        renewal_late(session).await;
-        let renewed = session.life.renewed_at();
-        let is_silent = timeout(patience, signals.heartbeat.notified())
-            .await
-            .is_err();
-        // A renewal just in time leaves the task no reason for a heartbeat.
-        if is_silent && session.life.renewed_at() == renewed {
-            tracing::debug!(session = %session.opened.id, "renewing on the standby thread");
-            signals.takeover.notify_one();
-            let servers = &session.shared.servers.reconnected();
+    /// Runs on the thread until the session is closed.
+    async fn stand_by(self: Arc<Self>) {
+        let session = &*self.session;
+        loop {
             tokio::select! {
                 biased;
-                () = signals.heartbeat.notified() => {}
-                _ = Box::pin(Renewal { session, servers }.run()) => return,
+                () = session.task_ended.cancelled() => {}
+                () = self.renewals_stall() => {}
+                () = self.releases_stall() => {}
+            }
+            tracing::debug!(session = %session.opened.id, "the standby thread takes over");
+            let servers = &session.shared.servers.reconnected();
+            self.release_on(&Handle::current(), servers);
+            tokio::select! {
+                biased;
+                () = self.task_responds() => {}
+                () = Box::pin(renew_and_close(session, servers)) => return,
+            }
+            self.release_on(&session.runtime, &session.shared.servers);
+        }
+    }
+
+    async fn task_responds(&self) {
+        let pong = self.pong.notified();
+        self.ping.notify_one();
+        pong.await;
+    }
+
+    /// Returns when a renewal is late, and the task sends no heartbeat.
+    async fn renewals_stall(&self) {
+        let (life, interval) = (&self.session.life, self.heartbeat_interval());
+        loop {
+            self.renewal_late().await;
+            let renewed = life.renewed_at();
+            let is_silent = timeout(interval, self.heartbeat.notified()).await.is_err();
+            // A renewal just in time leaves the task no reason for a heartbeat.
+            if is_silent && life.renewed_at() == renewed {
+                return;
+            }
+            sleep(interval).await;
+        }
+    }
+
+    /// Returns when a release, or the closing of the session, is overdue, and the task is silent.
+    async fn releases_stall(&self) {
+        let (life, acquisitions) = (&self.session.life, &self.session.acquisitions);
+        loop {
+            tokio::select! {
+                biased;
+                _ = acquisitions.next_to_release(0) => {}
+                () = life.ended() => {}
+            }
+            sleep(RELEASE_OVERDUE).await;
+            if (acquisitions.has_releases() || life.loss().is_some())
+                && timeout(RELEASE_OVERDUE, self.task_responds())
+                    .await
+                    .is_err()
+            {
+                return;
             }
         }
-        sleep(patience).await;
-    }
-}
-
-/// Closes a session whose runtime ended before its locks were released, as when `main` returns.
-///
-/// The session's task and its handle share it. So when it is dropped, no guard is left, and no task
-/// that could release them.
-#[derive(Debug)]
-pub(super) struct CloseOnExit {
-    session: Arc<LeasedSession>,
-    /// Has the thread close the session, and report when it has.
-    closer: Mutex<Option<oneshot::Sender<mpsc::SyncSender<()>>>>,
-}
-
-impl CloseOnExit {
-    pub(super) fn new(session: Arc<LeasedSession>) -> Arc<Self> {
-        let (shared, id) = (session.shared.clone(), session.opened.id);
-        let (closer, asked) = oneshot::channel::<mpsc::SyncSender<()>>();
-        if let Some(runtime) = runtime_for(&session) {
-            runtime.spawn(async move {
-                let (done, servers) = (asked.await.ok()?, shared.servers.reconnected());
-                shared.close_session(&servers, id).await;
-                done.send(()).ok()
-            });
-        }
-        let closer = Mutex::new(Some(closer));
-        Arc::new(Self { session, closer })
     }
 
-    pub(super) fn disarm(&self) {
-        *locked(&self.closer) = None;
-    }
-}
-
-impl Drop for CloseOnExit {
-    fn drop(&mut self) {
-        /// The clerks of a runtime are dropped one by one, and share one timeout: when the first
-        /// began to wait, and how much of it is left.
-        static BUDGET: Mutex<Option<(std::time::Instant, Duration)>> = Mutex::new(None);
-        let (done, finished) = mpsc::sync_channel(1);
-        let closer = locked(&self.closer).take();
-        if self.session.acquisitions.has_any() && closer.is_some_and(|it| it.send(done).is_ok()) {
-            let now = std::time::Instant::now();
-            let recent = locked(&BUDGET).filter(|(begun, _)| now - *begun < CALL_TIMEOUT);
-            let (begun, left) = recent.unwrap_or((now, EXIT_TIMEOUT));
-            let _ = finished.recv_timeout(left);
-            *locked(&BUDGET) = Some((begun, left.saturating_sub(now.elapsed())));
+    async fn renewal_late(&self) {
+        let life = &self.session.life;
+        loop {
+            let late = life.safe_until() - life.lease / 100 * LEASE_LEFT_TO_CHECK;
+            if Instant::now() >= late {
+                return;
+            }
+            sleep_until(late).await;
         }
     }
+
+    /// It is also how late a heartbeat may be.
+    fn heartbeat_interval(&self) -> Duration {
+        self.session.life.lease / 100 * (LEASE_LEFT_TO_CHECK - LEASE_LEFT_TO_STANDBY)
+    }
 }
 
-/// None for a network that other runtimes cannot use.
-fn runtime_for(session: &LeasedSession) -> Option<Handle> {
-    let network = &session.shared.servers.network;
+/// Returns the thread's runtime; none for a network that other runtimes cannot use.
+pub(super) fn runtime_for(network: &dyn Network) -> Option<Handle> {
     let started = network.is_reached_from_any_runtime().then(thread)?;
     let warn = |error: &io::Error| {
         tracing::warn!(%error, "cannot start the renewal thread: blocking may cost a lease");
@@ -153,10 +177,12 @@ fn runtime_for(session: &LeasedSession) -> Option<Handle> {
     started.inspect_err(warn).ok()
 }
 
-/// Returns the thread's runtime. Starts it if needed.
+/// Starts the thread for the first session of a process. It then stays.
 fn thread() -> io::Result<Handle> {
+    /// With the id of its process, because a forked child has the runtime but not the thread.
+    static THREAD: Mutex<Option<(u32, Handle)>> = Mutex::new(None);
     let mut running = locked(&THREAD);
-    if let Some(handle) = &*running {
+    if let Some((_, handle)) = running.as_ref().filter(|(of, _)| *of == process::id()) {
         return Ok(handle.clone());
     }
     let runtime = Builder::new_current_thread().enable_all().build()?;
@@ -164,5 +190,6 @@ fn thread() -> io::Result<Handle> {
     thread::Builder::new()
         .name("lock-leases".to_owned())
         .spawn(move || runtime.block_on(pending::<Infallible>()))?;
-    Ok(running.insert(handle).clone())
+    *running = Some((process::id(), handle.clone()));
+    Ok(handle)
 }

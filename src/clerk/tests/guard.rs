@@ -311,10 +311,40 @@ async fn a_release_ends_with_the_lease() {
     let (_clerk, guard) = held(&pair, lease).await;
     pair.a.on_session(Reply::Never);
     pair.b.on_session(Reply::Never);
-    let error = guard.release().await.expect_err("lost");
-    let told = matches!(error, ReleaseError::Lost(LossReason::Expired));
-    assert!(told, "{error}");
+    let error = guard.release().await.expect_err("no reply");
+    assert!(matches!(error, ReleaseError::Unavailable { .. }), "{error}");
+    assert!(error.was_held() && error.may_have_happened(), "{error}");
     assert!(start.elapsed() < lease * 5 / 4, "{:?}", start.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guard_that_was_lost_before_its_release_was_not_held() {
+    let pair = Pair::up().await;
+    let (clerk, closed) = held(&pair, LEASE).await;
+    clerk.close().await;
+    let (_clerk, expired) = held(&pair, LEASE).await;
+    pair.a.on_session(Reply::Never);
+    pair.b.on_session(Reply::Never);
+    expired.lost().await;
+    for (guard, reason) in [(expired, LossReason::Expired), (closed, LossReason::Closed)] {
+        let error = guard.release().await.expect_err("lost");
+        assert_eq!(
+            (error.was_held(), error),
+            (false, ReleaseError::Lost(reason))
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watcher_sees_the_end_before_the_release_is_sent() {
+    let pair = Pair::up().await;
+    let (_clerk, guard) = held(&pair, LEASE).await;
+    let (watcher, mut release) = (guard.watcher(), guard.release().boxed());
+    assert!(futures::poll!(&mut release).is_pending());
+    assert_eq!(pair.a.count(Kind::Release), 0);
+    assert_eq!(watcher.state(), GuardState::Lost);
+    assert_eq!(watcher.lost().now_or_never(), Some(None));
+    release.await.expect("it was held");
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,6 +4,9 @@ use tokio::runtime::Runtime;
 
 use super::fake::Kind;
 use super::*;
+use crate::clerk::exit::PendingReleases;
+use crate::config::CROWDED_REDIAL_DELAY;
+use crate::testkit::wait_until;
 
 /// A network that the thread may use.
 #[derive(Debug)]
@@ -40,6 +43,39 @@ fn the_end_of_a_runtime_frees_its_locks_once_no_guard_is_left() {
     drop(guard);
     let closed = async { timeout(6 * TIMEOUT, pair.a.was_asked_to(Kind::CloseSession, 1)).await };
     servers.block_on(closed).expect("the session is closed");
+}
+
+#[test]
+fn a_call_goes_on_when_the_runtime_ends_that_began_to_connect() {
+    let servers = Runtime::new().expect("threads");
+    let pair = servers.block_on(Pair::up());
+    // The first dials hang, and are awaited for longer than the call may take.
+    let network = Distant::new(&pair.network, |_, earlier| TIMEOUT * u32::from(earlier < 2));
+    let builder = pair.builder().network(network.clone());
+    let builder = builder.timeout(CROWDED_REDIAL_DELAY * 3 / 4);
+    let [first, second] = [(); 2].map(|()| Runtime::new().expect("threads"));
+    let clerk = first.block_on(async { builder.connect_lazily() });
+    let clerk = clerk.expect("valid options");
+    let clone = clerk.clone();
+    first.spawn(async move { clone.lock("x").await });
+    second.block_on(async {
+        let has_dialled = async || network.dials().len() == 2;
+        wait_until("the first dials", TIMEOUT, has_dialled).await;
+        let mut call = clerk.lock("y").boxed();
+        assert!(futures::poll!(&mut call).is_pending());
+        first.shutdown_background();
+        assert_eq!(call.await, Ok(true));
+    });
+}
+
+/// Without the limit, this would take 500 s.
+#[tokio::test]
+async fn a_thread_waits_once_for_releases_that_no_server_answers() {
+    let pending = Arc::<PendingReleases>::default();
+    let _unanswered = pending.add();
+    let waits = tokio::task::spawn_blocking(move || (0..1_000).for_each(|_| pending.wait()));
+    let ended = timeout(6 * TIMEOUT, waits).await;
+    ended.expect("it gives up").expect("no panic");
 }
 
 #[tokio::test]

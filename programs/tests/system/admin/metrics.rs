@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::mem::forget;
 use std::ops::Range;
-use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::StreamExt as _;
@@ -14,10 +12,10 @@ use lockservice::testkit::wait_until;
 use rustix::process::{Resource, Signal, getrlimit};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixStream;
-use tokio::runtime::Runtime;
 
 use crate::support::edition::{is_long, rounds};
 use crate::support::group::{Group, TIMEOUT};
+use crate::support::vanish::acquire_and_vanish;
 
 const DOCUMENTATION: &str = include_str!("../../../../docs/monitoring.md");
 
@@ -276,18 +274,8 @@ async fn rare_events_are_counted_too() {
         indexes
     };
     let before = log().await;
-    let servers = cluster.servers();
-    let vanishes = thread::spawn(move || {
-        let runtime = Runtime::new().expect("a runtime");
-        runtime.block_on(async {
-            let builder = Clerk::builder(servers).timeout(TIMEOUT);
-            let builder = builder.lease(Duration::from_millis(100));
-            let clerk = builder.connect().await.expect("a server answers");
-            forget(clerk.acquire("a").await.expect("it is free"));
-        });
-        runtime.shutdown_background();
-    });
-    vanishes.join().expect("it acquires");
+    let builder = Clerk::builder(cluster.servers()).timeout(TIMEOUT);
+    acquire_and_vanish(builder.lease(Duration::from_millis(100)), "a").await;
     let is_expired = async || sum("lockd_sessions_expired_total").await > 0.0;
     wait_until("the session expires", TIMEOUT, is_expired).await;
     let after = log().await;

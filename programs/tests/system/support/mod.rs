@@ -8,6 +8,7 @@ pub(crate) mod program;
 #[cfg(target_os = "linux")]
 pub(crate) mod terminal;
 pub(crate) mod traced;
+pub(crate) mod vanish;
 
 use std::fmt::Display;
 use std::fs;

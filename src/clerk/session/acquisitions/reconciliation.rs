@@ -83,11 +83,9 @@ impl Acquisitions {
             next,
         } = page.answer;
         let unexpected = table.compare(reconciliation, &holdings, next);
-        if !unexpected.is_empty() {
-            table
-                .to_release
-                .extend(unexpected.into_iter().map(|it| (it, None)));
-            self.released.notify_one();
+        for acquired in unexpected {
+            table.to_release.push(acquired, None);
+            self.released.notify_waiters();
         }
         let through = *reconciliation.through.get_or_insert(through);
         if let Some(next) = next.filter(|next| *next > reconciliation.from) {

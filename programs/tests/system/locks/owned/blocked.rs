@@ -1,38 +1,21 @@
 //! Locks of a task that blocks one thread of its runtime, or all of them.
 
 use std::cell::Cell;
-use std::io;
-use std::mem::forget;
 use std::sync::{Arc, Barrier};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
 use lockservice::clerk::{Clerk, GuardState, LossReason};
 use lockservice::testkit::{Pair, PairOptions, wait_until};
-use lockservice::transport::{Addr, Listener, Network, Servers, Stream, SystemNetwork};
+use lockservice::transport::Servers;
 use lockservice::types::Token;
 use tokio::runtime::{Builder, Runtime};
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::fixture::{LONG, clerk};
+use crate::support::vanish::{OneRuntime, acquire_and_vanish};
 
 const LEASE: Duration = Duration::from_secs(1);
-
-/// A network whose sockets, as far as a clerk knows, work on one runtime only.
-#[derive(Debug, Default)]
-struct OneRuntime(SystemNetwork);
-
-impl Network for OneRuntime {
-    fn connect<'a>(&'a self, addr: &'a Addr) -> BoxFuture<'a, io::Result<Stream>> {
-        self.0.connect(addr)
-    }
-
-    fn listen<'a>(&'a self, addr: &'a Addr) -> BoxFuture<'a, io::Result<Listener>> {
-        self.0.listen(addr)
-    }
-}
 
 pub(crate) fn runtime(mut builder: Builder) -> Runtime {
     builder.enable_all().build().expect("a runtime")
@@ -108,15 +91,7 @@ impl Fixture {
 
 /// Waits until a lock with this lease is free, which nobody renews.
 pub(crate) async fn pass(lease: Duration, servers: Servers, observer: &Clerk) {
-    let abandon = move || {
-        let acquired = runtime(Builder::new_current_thread()).block_on(async {
-            let clerk = Clerk::builder(servers).lease(lease).connect().await;
-            let clerk = clerk.expect("a server of the pair answers");
-            clerk.acquire("timer").await
-        });
-        forget(acquired.expect("it is free"));
-    };
-    spawn_blocking(abandon).await.expect("no panic");
+    acquire_and_vanish(Clerk::builder(servers).lease(lease), "timer").await;
     wait_until("a lease to pass", LONG, async || {
         let timer = observer.show("timer").await.expect("an answer");
         !timer.is_held()

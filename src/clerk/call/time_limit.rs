@@ -1,0 +1,61 @@
+//! The time limit of a call.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// How long an operation may take.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::clerk) struct TimeLimit {
+    pub(in crate::clerk) after: Duration,
+    pub(in crate::clerk) deadline: Instant,
+    /// When it began, or resumed after a wait. It saves reading the clock.
+    pub(in crate::clerk) now: Instant,
+    /// The caller's own deadline, which no wait for a turn extends.
+    latest: Option<Instant>,
+}
+
+impl TimeLimit {
+    /// Begins now.
+    pub(in crate::clerk) fn new(after: Duration) -> Self {
+        let now = Instant::now();
+        Self {
+            after,
+            deadline: now + clamp(after),
+            now,
+            latest: None,
+        }
+    }
+
+    pub(in crate::clerk) fn between(now: Instant, deadline: Instant) -> Self {
+        Self {
+            after: deadline - now,
+            deadline,
+            now,
+            latest: None,
+        }
+    }
+
+    /// Ends with `outer` at the latest.
+    pub(in crate::clerk) fn within(mut self, outer: Self) -> Self {
+        self.latest = Some(outer.deadline);
+        if outer.deadline <= self.deadline {
+            (self.after, self.deadline) = (outer.after, outer.deadline);
+        }
+        self
+    }
+
+    /// Continues after a wait. The time counts anew from the last `progress` during it.
+    pub(in crate::clerk) fn resume(&mut self, progress: Option<Instant>) {
+        self.now = Instant::now();
+        if let Some(progress) = progress {
+            let extended = self.deadline.max(progress + clamp(self.after));
+            self.deadline = extended.min(self.latest.unwrap_or(extended));
+        }
+    }
+}
+
+/// Returns at most a year. The clock overflows if [`Duration::MAX`] is added to it.
+pub(in crate::clerk) fn clamp(duration: Duration) -> Duration {
+    duration.min(Duration::from_hours(365 * 24))
+}

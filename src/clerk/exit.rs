@@ -1,0 +1,174 @@
+//! What the end of a runtime does to a clerk's locks.
+//!
+//! A process usually exits right after its runtime, and the releases of dropped guards may not
+//! have been sent by then. So the end of a runtime waits for them, while the
+//! [standby thread](super::session) sends them.
+//!
+//! Tokio has no shutdown hook, but its shutdown has an order: it refuses new tasks, drops all
+//! tasks, fires all timers, and then waits for blocking tasks. So a timer that is never due fires
+//! when the last task is gone. By then all clerks are releasing, and their waits overlap.
+
+use std::cell::Cell;
+use std::future::pending;
+use std::pin::Pin;
+use std::process;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::task::{Context, Wake, Waker};
+use std::time::{Duration, Instant};
+
+use tokio::runtime::{Handle, Id};
+use tokio::task::{self, coop::unconstrained};
+use tokio::time::{Sleep, sleep};
+
+use super::single_flight::locked;
+use crate::config::{CALL_TIMEOUT, EXIT_TIMEOUT};
+use crate::transport::Network;
+
+/// The runtimes on which a clerk has requested locks, and the releases that their ends wait for.
+#[derive(Debug, Default)]
+pub(super) struct Exit {
+    pub(super) releases: Arc<PendingReleases>,
+    runtimes: Mutex<Vec<WatchedRuntime>>,
+}
+
+#[derive(Debug)]
+struct WatchedRuntime {
+    id: Id,
+    hook: Arc<ShutdownHook>,
+    _timer: Pin<Box<Sleep>>,
+}
+
+#[derive(Debug)]
+struct ShutdownHook {
+    has_run: AtomicBool,
+    releases: Arc<PendingReleases>,
+}
+
+impl Wake for ShutdownHook {
+    fn wake(self: Arc<Self>) {
+        self.has_run.store(true, SeqCst);
+        self.releases.wait();
+    }
+}
+
+impl Exit {
+    /// Makes the end of the current runtime wait for the pending releases. That needs a
+    /// `network` on which the standby thread can send them.
+    pub(super) fn watch_current_runtime(&self, network: &dyn Network) {
+        if !network.is_reached_from_any_runtime() {
+            return;
+        }
+        let (id, mut runtimes) = (Handle::current().id(), locked(&self.runtimes));
+        if runtimes.iter().any(|it| it.id == id) {
+            return;
+        }
+        let hook = Arc::new(ShutdownHook {
+            has_run: AtomicBool::new(false),
+            releases: self.releases.clone(),
+        });
+        let (mut timer, waker) = (Box::pin(sleep(Duration::MAX)), Waker::from(hook.clone()));
+        // A task that has used up its budget would be woken at once.
+        let _ = Pin::new(&mut unconstrained(&mut timer)).poll(&mut Context::from_waker(&waker));
+        runtimes.retain(|it| !it.has_ended());
+        runtimes.push(WatchedRuntime {
+            id,
+            hook,
+            _timer: timer,
+        });
+    }
+
+    /// Whether this thread may be dropping a task because its runtime or `LocalSet` ends. Blocking
+    /// work that the task has started goes on then.
+    pub(super) fn is_dropping_tasks(&self) -> bool {
+        if task::try_id().is_none() {
+            return false;
+        }
+        let Ok(runtime) = Handle::try_current() else {
+            return true;
+        };
+        // After the hook, only blocking tasks are left, and those end by themselves.
+        let is_over = |it: &WatchedRuntime| it.id == runtime.id() && it.has_ended();
+        refuses_tasks(&runtime) && !locked(&self.runtimes).iter().any(is_over)
+    }
+
+    /// Waits for the pending releases if the runtimes that would do so have all ended.
+    pub(super) fn wait_if_last(&self) {
+        let runtimes = locked(&self.runtimes);
+        let is_last = !runtimes.is_empty() && runtimes.iter().all(WatchedRuntime::has_ended);
+        drop(runtimes);
+        if is_last {
+            self.releases.wait();
+        }
+    }
+}
+
+impl WatchedRuntime {
+    fn has_ended(&self) -> bool {
+        self.hook.has_run.load(SeqCst)
+    }
+}
+
+fn refuses_tasks(runtime: &Handle) -> bool {
+    let probe = runtime.spawn(pending::<()>());
+    let is_refused = probe.is_finished();
+    probe.abort();
+    is_refused
+}
+
+/// Counts the locks that a clerk has yet to release in the background.
+#[derive(Debug)]
+pub(crate) struct PendingReleases {
+    count: Mutex<usize>,
+    none_left: Condvar,
+    /// A forked child inherits the count, but no thread that would lower it.
+    process: u32,
+}
+
+/// One of the [`PendingReleases`], until it is dropped.
+#[derive(Debug)]
+pub(super) struct PendingRelease(Arc<PendingReleases>);
+
+impl Default for PendingReleases {
+    fn default() -> Self {
+        Self {
+            count: Mutex::new(0),
+            none_left: Condvar::new(),
+            process: process::id(),
+        }
+    }
+}
+
+impl PendingReleases {
+    pub(super) fn add(self: &Arc<Self>) -> PendingRelease {
+        *locked(&self.count) += 1;
+        PendingRelease(self.clone())
+    }
+
+    /// Blocks until none is left, for at most [`EXIT_TIMEOUT`].
+    pub(crate) fn wait(&self) {
+        thread_local! {
+            /// A thread that ends many clerks waits for silent servers once, not once for each.
+            static GAVE_UP: Cell<Option<Instant>> = const { Cell::new(None) };
+        }
+        let has_given_up = GAVE_UP.get().is_some_and(|at| at.elapsed() < CALL_TIMEOUT);
+        if has_given_up || self.process != process::id() {
+            return;
+        }
+        let waited =
+            (self.none_left).wait_timeout_while(locked(&self.count), EXIT_TIMEOUT, |it| *it > 0);
+        if waited.unwrap_or_else(PoisonError::into_inner).1.timed_out() {
+            GAVE_UP.set(Some(Instant::now()));
+        }
+    }
+}
+
+impl Drop for PendingRelease {
+    fn drop(&mut self) {
+        let mut count = locked(&self.0.count);
+        *count -= 1;
+        if *count == 0 {
+            self.0.none_left.notify_all();
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! The work that keeps a session: it renews the lease, releases what was dropped, and closes the
+//! session when that ends.
+//!
+//! A task does this work, on the runtime of the clerk's connection. While that runtime does not
+//! run, or after it has ended, the [standby thread](super::standby) does all of it. Every step may
+//! be repeated, so neither needs to know how far the other one came.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use futures::stream::{self, StreamExt as _};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::LeasedSession;
+use super::renewal::Renewal;
+use crate::clerk::error::{LossReason, ReleaseError, Unavailable};
+use crate::clerk::server_list::ServerList;
+use crate::config::{RELEASES_IN_FLIGHT, RENEWALS_IN_LEASE, RETRY_DELAY_MAX};
+use crate::types::Seq;
+
+/// Renews the session until it ends, and then closes it.
+pub(super) async fn renew_and_close(session: &LeasedSession, servers: &Arc<ServerList>) {
+    let reason = tokio::select! {
+        biased;
+        reason = session.life.lost() => reason,
+        Err(reason) = Renewal { session, servers }.run() => reason,
+        never = warn_of_risk(session) => match never {},
+    };
+    let reason = session.life.end(reason);
+    session.acquisitions.report_loss(reason);
+    // Also if its lease has ended here: the servers release its locks a little sooner.
+    if reason != LossReason::SessionLost {
+        let id = session.opened.id;
+        session.shared.close_session(servers, id).await;
+    }
+    session.acquisitions.close();
+    session.closed.cancel();
+}
+
+/// Logs each time that the lease comes to be at risk while locks are held.
+async fn warn_of_risk(session: &LeasedSession) -> Infallible {
+    let life = &session.life;
+    loop {
+        sleep_until(life.at_risk_from()).await;
+        if life.at_risk_from() <= Instant::now() {
+            session.acquisitions.report_risk(life.safe_until());
+            // A renewal by then ends this risk. Without one, the session ends.
+            sleep_until(life.safe_until()).await;
+        }
+    }
+}
+
+/// Releases the locks and queue entries that were dropped, while the session lives.
+pub(super) async fn release_dropped(session: Arc<LeasedSession>, servers: Arc<ServerList>) {
+    let next = async |from| {
+        let (place, acquired) = session.acquisitions.next_to_release(from).await;
+        Some(((place, acquired), place + 1))
+    };
+    let each = |(place, acquired)| Box::pin(release(&session, &servers, place, acquired));
+    tokio::select! {
+        biased;
+        _ = session.life.lost() => {}
+        () = stream::unfold(0, next).for_each_concurrent(RELEASES_IN_FLIGHT, each) => {}
+    }
+}
+
+/// Retries until a server has executed the release.
+async fn release(session: &LeasedSession, servers: &Arc<ServerList>, place: u64, acquired: Seq) {
+    let acquisitions = &session.acquisitions;
+    loop {
+        let asked_in = acquisitions.view();
+        match session.release(servers, acquired).await {
+            Err(ReleaseError::Unavailable { reason, .. }) => {
+                tracing::debug!(error = %reason, "a dropped lock is not released yet");
+                if reason.is_permanent() {
+                    // Later calls should report the cause, not a timeout.
+                    acquisitions.unblock(place);
+                    sleep(session.life.lease / RENEWALS_IN_LEASE).await;
+                } else if matches!(reason, Unavailable::Overloaded { .. }) {
+                    sleep(RETRY_DELAY_MAX).await;
+                }
+            }
+            // The servers may have kept the state of another one than that which answered.
+            Ok(_) if acquisitions.view() != asked_in => {}
+            Ok(_) => return acquisitions.note_released(place),
+            // The session has ended, and closing it releases the lock.
+            Err(_) => return,
+        }
+    }
+}

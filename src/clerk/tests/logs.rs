@@ -1,0 +1,126 @@
+//! What a clerk logs about its locks and its servers.
+
+use std::fmt::Write as _;
+
+use tracing::field::Field;
+use tracing::span::{Attributes, Id, Record};
+use tracing::subscriber::{DefaultGuard, set_default};
+use tracing::{Event, Level, Metadata, Subscriber};
+
+use super::fake::Kind;
+use super::*;
+use crate::config::LEASE;
+use crate::service::Acquired;
+
+/// Keeps a line for each event of the clerk, for each span, and for what is added to a span.
+#[derive(Debug, Clone)]
+pub(super) struct Log(Level, Arc<Mutex<Vec<String>>>);
+
+impl Log {
+    pub(super) fn keep(level: Level) -> (Self, DefaultGuard) {
+        let log = Self(level, Arc::default());
+        (log.clone(), set_default(log))
+    }
+
+    pub(super) fn take(&self) -> Vec<String> {
+        std::mem::take(&mut self.1.lock().expect("no test panics meanwhile"))
+    }
+
+    fn push(&self, mut line: String, record: impl FnOnce(&mut dyn tracing::field::Visit)) {
+        record(&mut |field: &Field, value: &dyn fmt::Debug| {
+            let _ = match field.name() {
+                "message" => write!(line, "{value:?}"),
+                name => write!(line, " {name}={value:?}"),
+            };
+        });
+        self.1.lock().expect("no test panics meanwhile").push(line);
+    }
+}
+
+impl Subscriber for Log {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        *metadata.level() <= self.0 && metadata.target().starts_with("lockservice::clerk")
+    }
+
+    fn new_span(&self, span: &Attributes<'_>) -> Id {
+        self.push(span.metadata().name().to_owned(), |it| span.record(it));
+        Id::from_u64(1)
+    }
+
+    fn record(&self, _: &Id, values: &Record<'_>) {
+        self.push("...".to_owned(), |it| values.record(it));
+    }
+
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+
+    fn event(&self, event: &Event<'_>) {
+        self.push(String::new(), |it| event.record(it));
+    }
+
+    fn enter(&self, _: &Id) {}
+
+    fn exit(&self, _: &Id) {}
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_acquisition_has_a_span_with_its_name_token_and_wait() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    let (log, _keeps) = Log::keep(Level::INFO);
+    pair.a.on_acquires([Acquired::Queued]);
+    let grant = sleep(Duration::from_secs(1)).map(|()| pair.a.tell(0, 7, false));
+    let (guard, ()) = tokio::join!(clerk.acquire("two\nlines"), grant);
+    guard.expect("granted").release().await.expect("held");
+    let expected = [r#"acquire name="two\nlines""#, "... token=7 wait=1s"];
+    assert_eq!(log.take(), expected);
+    let _tried = clerk.try_acquire("x").await.expect("granted");
+    assert_eq!(log.take(), [r#"acquire name="x""#, "... token=3 wait=0ns"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_at_risk_and_its_expiry_are_one_warning_each() {
+    // The holder sees the expiry first, or does not look.
+    for is_dropped_at_once in [true, false] {
+        let pair = Pair::up().await;
+        let (log, _keeps) = Log::keep(Level::WARN);
+        let guard = pair.clerk().await.acquire("x").await.expect("granted");
+        sleep(3 * LEASE).await;
+        assert_eq!(log.take(), [""; 0]);
+        pair.a.on(Kind::KeepAlive, Reply::Never);
+        pair.b.on(Kind::KeepAlive, Reply::Never);
+        guard.lost().await;
+        let _kept = (!is_dropped_at_once).then_some(guard);
+        sleep(LEASE).await;
+        let [risk, loss] = <[_; 2]>::try_from(log.take()).expect("two warnings");
+        let expected = r#"the lock is at risk: renewals are overdue name="x" token=1 left=3.3"#;
+        assert!(risk.starts_with(expected), "{risk}");
+        let expected = r#"the lock is lost name="x" token=1 reason=the lease expired"#;
+        assert!(loss.starts_with(expected), "{loss}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_break_is_a_warning_and_closing_the_clerk_is_not() {
+    let pair = Pair::up().await;
+    let (log, _keeps) = Log::keep(Level::WARN);
+    let clerk = pair.clerk().await;
+    let guards = clerk.acquire_all(["x", "y"]).await.expect("granted");
+    pair.a.break_lock(0);
+    guards.lost().await;
+    let expected = r#"the lock is lost name="x" token=1 reason=the lock was broken"#;
+    assert_eq!(log.take(), [expected]);
+    clerk.close().await;
+    drop(guards);
+    assert_eq!(log.take(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failover_is_logged_once_with_its_cause() {
+    let pair = Pair::up().await;
+    let (log, _keeps) = Log::keep(Level::INFO);
+    let clerk = pair.clerk().await;
+    pair.a.on_every_call(Reply::HangUp);
+    join_all(["x", "y", "z"].map(|name| clerk.lock(name))).await;
+    let expected = "failed over from=memory:a to=memory:b cause=connection lost before the reply";
+    assert_eq!(log.take(), [expected]);
+}

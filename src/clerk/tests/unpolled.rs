@@ -1,0 +1,51 @@
+//! Calls whose futures are not polled.
+
+use futures::poll;
+
+use super::fake::Kind;
+use super::*;
+use crate::config::{CALLS_IN_FLIGHT, LEASE};
+use crate::types::Token;
+
+#[tokio::test(start_paused = true)]
+async fn calls_of_every_kind_fail_over_and_free_their_turns_unpolled() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    let guards = clerk.acquire_all(["a", "b"]).await.expect("granted");
+    let [kept, released] = <[_; 2]>::try_from(Vec::from_iter(guards)).expect("two");
+    pair.a.on_every_call(Reply::Never);
+    pair.a.on_others(Reply::Never);
+    pair.a.on_session(Reply::Never);
+    let mut calls = [
+        clerk.lock("c").map(|it| it.is_ok()).boxed(),
+        clerk.show("d").map(|it| it.is_ok()).boxed(),
+        clerk.acquire("e").map(|it| it.is_ok()).boxed(),
+        kept.set_value("v").map(|it| it.is_ok()).boxed(),
+        released.release().map(|it| it.is_ok()).boxed(),
+    ];
+    // The fake has no answer to a break, so it is only checked for its turn.
+    let mut broken = clerk.break_lock("f", Token(1), "a test").boxed();
+    assert!(poll!(&mut broken).is_pending());
+    for call in &mut calls {
+        assert!(poll!(call).is_pending());
+    }
+    sleep(2 * TIMEOUT).await;
+    let turns = clerk.shared.servers.turns.available_permits();
+    assert_eq!(turns, CALLS_IN_FLIGHT);
+    assert_eq!(calls.map(FutureExt::now_or_never), [Some(true); 5]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_grant_that_has_outlived_its_session_unpolled_is_requested_again() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    let mut request = clerk.acquire("x").boxed();
+    assert!(poll!(&mut request).is_pending());
+    pair.a.was_asked_to(Kind::Poll, 1).await;
+    sleep(LEASE).await;
+    pair.a.lose_the_leased_session();
+    sleep(2 * TIMEOUT).await;
+    let guard = request.await.expect("granted");
+    assert_eq!(guard.state(), GuardState::Held);
+    assert_eq!(pair.a.count(Kind::Acquire), 2);
+}

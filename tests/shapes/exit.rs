@@ -1,0 +1,218 @@
+//! Programs that end while they hold locks, wait for them, or work under them.
+
+use std::future::pending;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use futures::future::join_all;
+use lockservice::testkit::{Direction, Proxy, wait_until};
+use lockservice::{Clerk, Servers, blocking};
+use tokio::runtime::Runtime;
+use tokio::sync::oneshot::{self, channel};
+use tokio::task::{LocalSet, spawn_blocking};
+
+use crate::program::{A_WHILE, PATIENCE, Program, SHORT_LEASE};
+
+crate::shapes! {
+    a_guard_of_main_is_released_at_exit,
+    a_guard_that_outlives_its_runtime_is_held_and_then_released,
+    a_static_clerk_releases_dropped_guards_at_exit,
+    a_blocking_clerk_releases_dropped_guards_at_exit,
+    a_task_that_the_shutdown_drops_keeps_its_lock_for_its_blocking_work,
+    a_local_task_that_the_shutdown_drops_keeps_its_lock_for_its_blocking_work,
+    a_static_clerk_frees_the_lock_of_a_dropped_task_after_a_lease,
+    a_blocking_task_that_owns_its_guard_outlasts_main_and_its_lease,
+    blocking_work_outlasts_main_and_its_lease_and_then_releases,
+    waiters_that_the_shutdown_drops_leave_the_queue,
+    many_distant_clerks_release_concurrently_at_exit,
+    #[cfg(unix)]
+    a_forked_child_works_as_any_process_and_leaves_its_parents_lock_alone,
+}
+
+fn a_guard_of_main_is_released_at_exit(program: &Program) {
+    program.runtime().block_on(async {
+        let clerk = program.clerk().await;
+        let _guard = clerk.acquire(program.job()).await.expect("it is free");
+    });
+}
+
+fn a_guard_that_outlives_its_runtime_is_held_and_then_released(program: &Program) {
+    let acquire = async |clerk: Clerk, name| clerk.acquire(name).await.expect("it is free");
+    let _guards = program.runtime().block_on(async {
+        let short = acquire(program.clerk_with_short_lease().await, program.job()).await;
+        let long = acquire(program.clerk().await, program.lock("long")).await;
+        [short, long]
+    });
+    program.work_for(SHORT_LEASE + A_WHILE);
+}
+
+static CLERK: OnceLock<Clerk> = OnceLock::new();
+
+fn a_static_clerk_releases_dropped_guards_at_exit(program: &Program) {
+    // The session's task ends with the first runtime, and the process with the second.
+    for _ in 0..2 {
+        program.runtime().block_on(async {
+            let clerk = CLERK.get_or_init(|| program.builder().connect_lazily().expect("valid"));
+            let acquired = clerk.request(program.job()).timeout(PATIENCE).acquire();
+            let _guard = acquired.await.expect("the first guard is gone");
+        });
+    }
+}
+
+fn a_blocking_clerk_releases_dropped_guards_at_exit(program: &Program) {
+    let servers = Runtime::new().expect("a runtime");
+    let distant = servers.block_on(Distant::from(&program.servers));
+    let clerk = blocking::Clerk::connect_with(distant.builder()).expect("a server answers");
+    let _guard = clerk.acquire(program.job()).expect("it is free");
+}
+
+/// Works on a blocking thread under `with_lock`, and reports when the work has begun.
+async fn work_under_lock(program: Program, clerk: Clerk, begun: oneshot::Sender<()>) {
+    let job = program.job();
+    let work = move || {
+        begun.send(()).expect("main waits");
+        program.work_for(A_WHILE);
+    };
+    let _ = (clerk.with_lock(job, async { spawn_blocking(work).await })).await;
+}
+
+fn a_task_that_the_shutdown_drops_keeps_its_lock_for_its_blocking_work(program: &Program) {
+    program.runtime().block_on(async {
+        let (clerk, (begun, has_begun)) = (program.clerk_with_short_lease().await, channel());
+        tokio::spawn(work_under_lock(program.clone(), clerk, begun));
+        has_begun.await.expect("it begins");
+    });
+}
+
+fn a_local_task_that_the_shutdown_drops_keeps_its_lock_for_its_blocking_work(program: &Program) {
+    let (runtime, tasks) = (program.runtime(), LocalSet::new());
+    tasks.block_on(&runtime, async {
+        let (clerk, (begun, has_begun)) = (program.clerk_with_short_lease().await, channel());
+        tasks.spawn_local(work_under_lock(program.clone(), clerk, begun));
+        has_begun.await.expect("it begins");
+    });
+}
+
+fn a_static_clerk_frees_the_lock_of_a_dropped_task_after_a_lease(program: &Program) {
+    program.runtime().block_on(async {
+        let (clerk, (begun, has_begun)) = (program.clerk_with_short_lease().await, channel());
+        let clerk = CLERK.get_or_init(|| clerk).clone();
+        tokio::spawn(work_under_lock(program.clone(), clerk, begun));
+        has_begun.await.expect("it begins");
+    });
+    program.wait_until_free();
+}
+
+fn a_blocking_task_that_owns_its_guard_outlasts_main_and_its_lease(program: &Program) {
+    program.runtime().block_on(async {
+        let (short, long) = (
+            program.clerk_with_short_lease().await,
+            program.clerk().await,
+        );
+        let short = short.acquire(program.job()).await.expect("it is free");
+        let long = long.acquire(program.lock("long")).await.expect("free");
+        let (program, (begun, has_begun)) = (program.clone(), channel());
+        spawn_blocking(move || {
+            let _guards = [short, long];
+            begun.send(()).expect("main waits");
+            program.work_for(SHORT_LEASE + A_WHILE);
+        });
+        has_begun.await.expect("it begins");
+    });
+}
+
+fn blocking_work_outlasts_main_and_its_lease_and_then_releases(program: &Program) {
+    program.runtime().block_on(async {
+        let (short, long) = (
+            program.clerk_with_short_lease().await,
+            program.clerk().await,
+        );
+        let long = CLERK.get_or_init(|| long);
+        for request in [
+            short.request(program.job()),
+            long.request(program.lock("long")),
+        ] {
+            let (program, (begun, has_begun)) = (program.clone(), channel());
+            tokio::spawn(request.with_guard_blocking(move |guard| {
+                begun.send(()).expect("main waits");
+                program.work_under(guard.name().as_str(), SHORT_LEASE + A_WHILE);
+            }));
+            has_begun.await.expect("it begins");
+        }
+    });
+}
+
+fn waiters_that_the_shutdown_drops_leave_the_queue(program: &Program) {
+    const WAITERS: usize = 50;
+    program.runtime().block_on(async {
+        let clerk = program.clerk().await;
+        let clerk = CLERK.get_or_init(|| clerk);
+        assert!(clerk.lock(program.job()).await.expect("an answer"));
+        for _ in 0..WAITERS {
+            let request = clerk.request(program.job());
+            tokio::spawn(async move { (request.acquire().await, pending::<()>().await) });
+        }
+        let waiters = async || clerk.show(program.job()).await.expect("an answer").waiters;
+        let all_wait = async || waiters().await as usize == WAITERS;
+        wait_until("all wait", PATIENCE, all_wait).await;
+    });
+    let unlocked = program.rival(async |rival| rival.unlock(program.job()).await);
+    assert_eq!(unlocked, Ok(true));
+}
+
+fn many_distant_clerks_release_concurrently_at_exit(program: &Program) {
+    let servers = Runtime::new().expect("a runtime");
+    let distant = servers.block_on(Distant::from(&program.servers));
+    program.runtime().block_on(async {
+        let acquire = async |number: u32| {
+            let clerk = distant.builder().connect().await.expect("a server answers");
+            clerk.acquire(program.lock(number)).await.expect("free")
+        };
+        let _guards = join_all((0..30).map(acquire)).await;
+    });
+}
+
+#[cfg(unix)]
+fn a_forked_child_works_as_any_process_and_leaves_its_parents_lock_alone(program: &Program) {
+    let runtime = program.runtime();
+    let guard = runtime.block_on(async {
+        let acquired = program.clerk().await.acquire(program.lock("parent")).await;
+        acquired.expect("it is free")
+    });
+    let fork::Fork::Parent(child) = fork::fork().expect("a process") else {
+        // Tokio cannot drop a runtime whose threads are gone.
+        std::mem::forget(runtime);
+        drop(guard);
+        return program.runtime().block_on(async {
+            let (short, long) = (
+                program.clerk_with_short_lease().await,
+                program.clerk().await,
+            );
+            let _short = short.acquire(program.job()).await.expect("it is free");
+            let _long = long.acquire(program.lock("long")).await.expect("free");
+            program.work_for(SHORT_LEASE + A_WHILE);
+        });
+    };
+    assert_eq!(fork::waitpid(child).expect("it exits"), 0);
+    runtime.block_on(guard.release()).expect("it was held");
+}
+
+/// A path to the servers with a round trip of 50 ms.
+struct Distant(Vec<Proxy>);
+
+impl Distant {
+    async fn from(servers: &Servers) -> Self {
+        let start = async |server: &lockservice::transport::Addr| {
+            let proxy = Proxy::start(server.clone()).await.expect("a port");
+            proxy.delay(Direction::Requests, Duration::from_millis(50));
+            proxy
+        };
+        Self(join_all(servers.addresses().iter().map(start)).await)
+    }
+
+    fn builder(&self) -> lockservice::clerk::ClerkBuilder {
+        let servers = Servers::of(self.0.iter().map(|it| it.addr().clone()));
+        let builder = Clerk::builder(servers.expect("addresses")).discovery(false);
+        builder.lease(20 * PATIENCE)
+    }
+}
