@@ -269,6 +269,10 @@ pub const LEASE_LEFT_TO_CHECK: u32 = 47;
 /// the default lease are enough to dial twice.
 pub const LEASE_LEFT_TO_STANDBY: u32 = 40;
 
+/// How long at most a call depends on its caller's polls, before a task polls it too. 10 ms: few
+/// calls take longer, and a program that stops polling hardly notices it.
+pub const DRIVE_AFTER: Duration = Duration::from_millis(10);
+
 /// How long a release may be pending before the standby thread pings the clerk's runtime, and how
 /// long that may take to respond. 100 ms: twice that leaves most of [`EXIT_TIMEOUT`].
 pub const RELEASE_OVERDUE: Duration = Duration::from_millis(100);

@@ -23,7 +23,8 @@ pub struct LockGuard {
 }
 
 impl LockGuard {
-    pub(super) const fn new(guard: clerk::LockGuard, runtime: Arc<RuntimeThread>) -> Self {
+    pub(super) const fn new(mut guard: clerk::LockGuard, runtime: Arc<RuntimeThread>) -> Self {
+        guard.move_to_thread();
         Self { guard, runtime }
     }
 

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::acquire::{AcquireTerms, TimedRequest};
 use super::error::AcquireError;
 use super::guard::{LockGuard, LockGuards, TryAcquired, any_lost};
-use super::request::{AcquireTerms, TimedRequest};
 use super::{Clerk, checked};
 use crate::service::LockMode;
 use crate::types::{LockName, NameError};
@@ -120,7 +120,7 @@ impl AllRequest {
     ///
     /// Safe: a lock or queue entry that it has is released in the background.
     pub async fn acquire(self) -> Result<LockGuards, AcquireError> {
-        let request = self.terms.begin(&self.clerk)?;
+        let request = self.terms.begin(self.clerk)?;
         let mut guards = Vec::new();
         for name in self.names? {
             let guard = next(&request, &name, &guards).await?;
@@ -144,7 +144,7 @@ impl AllRequest {
     ///
     /// Safe: a lock or queue entry that it has is released in the background.
     pub async fn try_acquire(self) -> Result<TryAcquired<LockGuards>, AcquireError> {
-        let request = self.terms.begin(&self.clerk)?;
+        let request = self.terms.begin(self.clerk)?;
         let mut guards = Vec::new();
         for name in self.names? {
             match request.try_acquire(&name).await? {
@@ -158,7 +158,7 @@ impl AllRequest {
 
 /// Acquires one more lock while the earlier ones are `held`.
 async fn next(
-    request: &TimedRequest<'_>,
+    request: &TimedRequest,
     name: &LockName,
     held: &[LockGuard],
 ) -> Result<LockGuard, AcquireError> {

@@ -1,7 +1,7 @@
 //! One call to the servers, and its failover.
 //!
-//! 1. [`ServerList::send`] sends the request to the server that answered last. Nearly always the
-//!    reply comes soon, and the call is over: that path has one timer, and reads no clock.
+//! 1. The request goes to the server that answered last. Nearly always the reply comes soon, and
+//!    the call is over. [`ServerList::complete`] waits for that.
 //! 2. If that server fails, or is silent for the hedge delay, [`Attempts::run`] sends the same
 //!    request to the next one. In a pair that is the backup, which relays the request to a live
 //!    primary, or has taken over and executes it. It goes on until a reply or the deadline.
@@ -15,13 +15,13 @@
 
 mod attempts;
 mod error;
+mod numbered;
 mod policy;
 mod time_limit;
 mod turns;
 
 use std::convert::Infallible;
 use std::future::pending;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,12 +29,15 @@ use futures::future::{FutureExt, ready};
 use tokio::time::{Instant, timeout_at};
 
 pub(super) use self::attempts::Attempts;
+use self::attempts::Reply;
 pub(super) use self::error::{AskError, FailedAttempts, Overload};
+pub(super) use self::numbered::Call;
 pub(super) use self::policy::{LeaseState, RetryPolicy};
 pub(super) use self::time_limit::{TimeLimit, clamp};
+pub(super) use self::turns::Turn;
 use super::driven::Driven;
 pub(super) use super::driven::expect_runtime;
-use super::server_list::ServerList;
+use super::server_list::{Route, ServerList};
 use crate::service::{Answer, Request};
 
 impl ServerList {
@@ -84,54 +87,51 @@ impl ServerList {
         request: &Request,
         limit: &TimeLimit,
     ) -> Result<Answer, AskError> {
-        let Ok(result) = self
-            .send_unless(request, limit, pending::<Infallible>)
-            .await;
+        let first = self.first_attempt(request, limit);
+        let Ok(result) = (self.complete(request, limit, first, pending::<Infallible>)).await;
         result
     }
 
-    /// As [`send`](Self::send), but errors when `event` happens. It watches for that only once the
-    /// answer is late: nearly every answer comes before, and watching costs more than asking.
-    pub(super) async fn send_unless<F: Future + Send>(
-        self: &Arc<Self>,
-        request: &Request,
+    /// Asks the server that answered last, if its connection is open.
+    fn first_attempt<'a>(
+        &self,
+        request: &'a Request,
         limit: &TimeLimit,
+    ) -> Option<(Route, Reply<'a>)> {
+        let route = self.route()?;
+        let (live, ends) = (route.live.clone(), limit.deadline);
+        Some((route, async move { live.ask(request, ends).await }.boxed()))
+    }
+
+    /// Waits for the `first` attempt, and fails over if that fails or is late. From then on, it
+    /// also errors when `event` happens.
+    async fn complete<'a, F: Future + Send>(
+        self: &'a Arc<Self>,
+        request: &'a Request,
+        limit: &TimeLimit,
+        mut first: Option<(Route, Reply<'a>)>,
         event: impl FnOnce() -> F + Send,
     ) -> Result<Result<Answer, AskError>, F::Output> {
-        let (route, policy) = (
-            self.route(),
-            RetryPolicy::call(self.hedge_delay, limit.deadline),
-        );
-        let first = pin!(
-            route
-                .as_ref()
-                .map(|it| it.live.ask(request, limit.deadline))
-        );
-        let mut reply = None;
-        if let Some(mut first) = first.as_pin_mut() {
-            let late = policy.first_attempt_late(limit.now);
-            reply = Some(
-                match timeout_at(late.min(limit.deadline), first.as_mut()).await {
-                    Ok(Ok(answer)) => {
-                        self.note_answer();
-                        return Ok(Ok(answer));
-                    }
-                    Ok(Err(error)) => ready(Err(error)).boxed(),
-                    Err(_) => first.boxed(),
-                },
-            );
+        let policy = RetryPolicy::call(self.hedge_delay, limit.deadline);
+        if let Some((_, reply)) = &mut first {
+            let late = policy.first_attempt_late(limit.now).min(limit.deadline);
+            match timeout_at(late, &mut *reply).await {
+                Ok(Ok(answer)) => {
+                    self.note_answer();
+                    return Ok(Ok(answer));
+                }
+                Ok(Err(error)) => *reply = ready(Err(error)).boxed(),
+                Err(_) => {}
+            }
         }
-        Box::pin(async {
-            let mut attempts = Attempts::new(self, request, policy, *limit);
-            if let Some((route, reply)) = route.as_ref().zip(reply) {
-                attempts.take_over(route, reply);
-            }
-            tokio::select! {
-                biased;
-                event = event() => Err(event),
-                result = attempts.run() => Ok(result.inspect(|_| self.note_answer())),
-            }
-        })
-        .await
+        let mut attempts = Attempts::new(self, request, policy, *limit);
+        if let Some((route, reply)) = first {
+            attempts.take_over(&route, reply);
+        }
+        tokio::select! {
+            biased;
+            event = event() => Err(event),
+            result = Box::pin(attempts.run()) => Ok(result.inspect(|_| self.note_answer())),
+        }
     }
 }

@@ -28,7 +28,7 @@ use crate::config::{
     LONGEST_WAIT, REDIAL_DELAY_MAX, REDIAL_DELAY_MIN, RETRY_DELAY_MAX, RETRY_DELAY_MIN,
     TCP_USER_TIMEOUT,
 };
-use crate::rpc::{self, Batcher, Failure};
+use crate::rpc::{self, Batcher, Failure, PendingReply, Reply};
 use crate::service::{
     Answer, Extensible, LockServiceClient, LockServiceRequest, Refusal, Request, ServerStatus,
 };
@@ -314,7 +314,17 @@ impl Live {
             }
             _ => self.batcher.ask(request.clone(), || until(ends)).await,
         };
-        let reply = asked.map_err(|failure| self.judge(failure))?;
+        self.received(asked)
+    }
+
+    /// Sends a numbered call, if that needs no waiting.
+    pub(super) fn enqueue(&self, request: &Request) -> Option<PendingReply> {
+        self.batcher.enqueue(request)
+    }
+
+    /// Notes what a reply, or its lack, says about the connection.
+    pub(super) fn received(&self, reply: Reply) -> Result<Answer, AttemptError> {
+        let reply = reply.map_err(|failure| self.judge(failure))?;
         self.set_suspect(false);
         Ok(reply?)
     }

@@ -6,137 +6,190 @@
 //!
 //! A plain task is not enough. It is dropped only when its runtime runs again, which for a runtime
 //! that is used through `block_on` may be never. Here the owner's drop ends the work at once.
+//!
+//! A task would cost a third as much as the call itself, and nearly every call is over within
+//! [`DRIVE_AFTER`]. So only calls that last longer get one.
 
+use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::mem;
 use std::pin::Pin;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::{AcqRel, Release};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
-use futures::future::{BoxFuture, poll_fn};
+use futures::future::{BoxFuture, FutureExt as _, poll_fn};
 use futures::task::AtomicWaker;
-use tokio::runtime::Handle;
-use tracing::Instrument as _;
+use tokio::runtime::{Handle, Id};
+use tokio::time::sleep;
+use tracing::{Instrument as _, Span};
 
 use super::single_flight::locked;
+use crate::config::DRIVE_AFTER;
 
 /// Work that both its owner and a task poll. Dropping it drops the work, or its output.
 #[must_use = "the work ends when this is dropped"]
-pub(super) struct Driven<T>(Arc<Slot<T>>);
+pub(super) struct Driven<F: Future>(Arc<Slot<F>>);
 
-/// It is also the work's waker, which wakes both pollers.
-struct Slot<T> {
-    state: Mutex<State<T>>,
-    /// Whether the work has been woken since its last poll.
-    is_woken: AtomicBool,
+/// Once the work has a task, this is its waker, which wakes both pollers.
+struct Slot<F: Future> {
+    state: Mutex<State<F>>,
     owner: AtomicWaker,
     task: AtomicWaker,
 }
 
-enum State<T> {
-    Running(BoxFuture<'static, T>),
-    Finished(T),
+enum State<F: Future> {
+    Running { work: F, has_task: bool },
+    Finished(F::Output),
     Gone,
 }
 
-impl<T: Send + 'static> Driven<T> {
+/// The calls of one thread and runtime that have no task yet. None while no timer runs for them.
+type Recent = Arc<Mutex<Option<VecDeque<(Arc<dyn Drive>, Span)>>>>;
+
+thread_local! {
+    static RECENT: RefCell<Option<(Id, Recent)>> = const { RefCell::new(None) };
+}
+
+impl<T: Send + 'static> Driven<BoxFuture<'static, T>> {
     /// Runs a call in the caller's runtime and span.
     pub(super) fn call(work: impl Future<Output = T> + Send + 'static) -> Self {
-        expect_runtime();
-        let (driven, task) = Self::new(Box::pin(work.in_current_span()));
-        tokio::spawn(task);
-        driven
+        Self::unboxed(Box::pin(work.in_current_span()))
     }
 
-    /// Runs `work` on `runtime`.
+    /// Runs `work` on `runtime`, from now on.
     pub(super) fn on(runtime: &Handle, work: impl Future<Output = T> + Send + 'static) -> Self {
-        let (driven, task) = Self::new(Box::pin(work));
-        runtime.spawn(task);
+        let driven = Self::new(Box::pin(work));
+        driven.0.clone().drive(runtime, Span::none());
         driven
-    }
-
-    fn new(work: BoxFuture<'static, T>) -> (Self, impl Future<Output = ()>) {
-        let slot = Arc::new(Slot {
-            state: Mutex::new(State::Running(work)),
-            is_woken: AtomicBool::new(true),
-            owner: AtomicWaker::new(),
-            task: AtomicWaker::new(),
-        });
-        let driven = Self(slot.clone());
-        let task = poll_fn(move |cx| {
-            slot.task.register(cx.waker());
-            let state = &mut *locked(&slot.state);
-            slot.advance(state);
-            if matches!(state, State::Running(_)) {
-                return Poll::Pending;
-            }
-            slot.owner.wake();
-            Poll::Ready(())
-        });
-        (driven, task)
     }
 }
 
-impl<T: Send + 'static> Slot<T> {
-    fn advance(self: &Arc<Self>, state: &mut State<T>) {
-        if let State::Running(work) = state
-            && self.is_woken.swap(false, AcqRel)
-        {
-            let waker = Waker::from(self.clone());
-            if let Poll::Ready(output) = work.as_mut().poll(&mut Context::from_waker(&waker)) {
+impl<F: Future<Output: Send> + Send + Unpin + 'static> Driven<F> {
+    /// As [`call`](Driven::call), for work that needs no pinning.
+    pub(super) fn unboxed(work: F) -> Self {
+        let driven = Self::new(work);
+        drive_soon(expect_runtime(), driven.0.clone());
+        driven
+    }
+
+    fn new(work: F) -> Self {
+        let has_task = false;
+        Self(Arc::new(Slot {
+            state: Mutex::new(State::Running { work, has_task }),
+            owner: AtomicWaker::new(),
+            task: AtomicWaker::new(),
+        }))
+    }
+}
+
+/// Gives `call` a task within [`DRIVE_AFTER`], unless it is over by then.
+fn drive_soon(runtime: Handle, call: Arc<dyn Drive>) {
+    let span = Span::current();
+    let untimed = RECENT.with_borrow_mut(|recent| {
+        recent.take_if(|(id, _)| *id != runtime.id());
+        let (_, recent) = recent.get_or_insert_with(|| (runtime.id(), Recent::default()));
+        let mut calls = locked(recent);
+        let untimed = calls.is_none().then(|| recent.clone());
+        let calls = calls.get_or_insert_default();
+        // The memory of a call that is over is still in the cache for the next one.
+        calls.pop_front_if(|(oldest, _)| Arc::strong_count(oldest) == 1);
+        calls.push_back((call, span));
+        untimed
+    });
+    if let Some(recent) = untimed {
+        runtime.clone().spawn(async move {
+            sleep(DRIVE_AFTER).await;
+            let calls = locked(&recent).take().unwrap_or_default();
+            calls
+                .into_iter()
+                .for_each(|(call, span)| call.drive(&runtime, span));
+        });
+    }
+}
+
+trait Drive: Send + Sync {
+    /// Gives the work a task, unless it is over.
+    fn drive(self: Arc<Self>, runtime: &Handle, span: Span);
+}
+
+impl<F: Future<Output: Send> + Send + Unpin + 'static> Drive for Slot<F> {
+    fn drive(self: Arc<Self>, runtime: &Handle, span: Span) {
+        match &mut *locked(&self.state) {
+            State::Running { has_task, .. } => *has_task = true,
+            State::Finished(_) | State::Gone => return,
+        }
+        let task = poll_fn(move |cx| {
+            self.task.register(cx.waker());
+            let state = &mut *locked(&self.state);
+            if let Poll::Ready(output) = self.poll_work(state, cx) {
                 *state = State::Finished(output);
+                self.owner.wake();
             }
+            match state {
+                State::Running { .. } => Poll::Pending,
+                State::Finished(_) | State::Gone => Poll::Ready(()),
+            }
+        });
+        runtime.spawn(task.instrument(span));
+    }
+}
+
+impl<F: Future<Output: Send> + Send + Unpin + 'static> Slot<F> {
+    fn poll_work(self: &Arc<Self>, state: &mut State<F>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        match state {
+            State::Running {
+                work,
+                has_task: true,
+            } => work.poll_unpin(&mut Context::from_waker(&Waker::from(self.clone()))),
+            State::Running { work, .. } => work.poll_unpin(cx),
+            State::Finished(_) | State::Gone => Poll::Pending,
         }
     }
 }
 
-impl<T: Send + 'static> Wake for Slot<T> {
+impl<F: Future<Output: Send> + Send + 'static> Wake for Slot<F> {
     fn wake(self: Arc<Self>) {
-        self.wake_by_ref();
-    }
-
-    fn wake_by_ref(self: &Arc<Self>) {
-        self.is_woken.store(true, Release);
-        // A worker runs the task that it woke last first, and the owner saves a hop.
         self.task.wake();
         self.owner.wake();
     }
 }
 
-impl<T: Send + 'static> Future for Driven<T> {
-    type Output = T;
+impl<F: Future<Output: Send> + Send + Unpin + 'static> Future for Driven<F> {
+    type Output = F::Output;
 
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         self.0.owner.register(cx.waker());
         let state = &mut *self.0.state.lock().expect("the clerk's task has panicked");
-        self.0.advance(state);
+        if let State::Running { .. } = state {
+            return self.0.poll_work(state, cx).map(|output| {
+                *state = State::Gone;
+                output
+            });
+        }
         match mem::replace(state, State::Gone) {
             State::Finished(output) => Poll::Ready(output),
-            running => {
-                *state = running;
-                Poll::Pending
-            }
+            State::Running { .. } | State::Gone => panic!("a call was polled after its end"),
         }
     }
 }
 
-impl<T> Drop for Driven<T> {
+impl<F: Future> Drop for Driven<F> {
     fn drop(&mut self) {
-        let work = mem::replace(&mut *locked(&self.0.state), State::Gone);
-        drop((work, self.0.owner.take()));
+        *locked(&self.0.state) = State::Gone;
         self.0.task.wake();
     }
 }
 
 /// Panics outside a Tokio runtime, and says who needs one: Tokio's own panic does not.
 #[track_caller]
-pub(super) fn expect_runtime() {
-    assert!(
-        Handle::try_current().is_ok(),
-        "a Clerk is used outside a Tokio runtime: call it from #[tokio::main], from a task, or in \
-         Runtime::block_on"
-    );
+pub(super) fn expect_runtime() -> Handle {
+    let Ok(runtime) = Handle::try_current() else {
+        panic!(
+            "a Clerk is used outside a Tokio runtime: call it from #[tokio::main], from a task, or \
+             in Runtime::block_on"
+        );
+    };
+    runtime
 }
 
 #[cfg(test)]

@@ -21,11 +21,20 @@ use tokio::runtime::{Handle, Id};
 use tokio::task::{self, coop::unconstrained};
 use tokio::time::{Sleep, sleep};
 
+use super::driven::expect_runtime;
 use super::single_flight::locked;
 use crate::config::{CALL_TIMEOUT, EXIT_TIMEOUT};
 use crate::transport::Network;
 
-/// The runtimes on which a clerk has requested locks, and the releases that their ends wait for.
+thread_local! {
+    /// Set on the standby thread, which would wait for itself.
+    pub(super) static IS_STANDBY: Cell<bool> = const { Cell::new(false) };
+    /// A thread that ends many clerks waits for silent servers once, not once for each.
+    static GAVE_UP: Cell<Option<Instant>> = const { Cell::new(None) };
+}
+
+/// The runtimes that have created a clerk or requested its locks, and the releases that their ends
+/// wait for.
 #[derive(Debug, Default)]
 pub(super) struct Exit {
     pub(super) releases: Arc<PendingReleases>,
@@ -56,10 +65,11 @@ impl Exit {
     /// Makes the end of the current runtime wait for the pending releases. That needs a
     /// `network` on which the standby thread can send them.
     pub(super) fn watch_current_runtime(&self, network: &dyn Network) {
+        let id = expect_runtime().id();
         if !network.is_reached_from_any_runtime() {
             return;
         }
-        let (id, mut runtimes) = (Handle::current().id(), locked(&self.runtimes));
+        let mut runtimes = locked(&self.runtimes);
         if runtimes.iter().any(|it| it.id == id) {
             return;
         }
@@ -78,8 +88,9 @@ impl Exit {
         });
     }
 
-    /// Whether this thread may be dropping a task because its runtime or `LocalSet` ends. Blocking
-    /// work that the task has started goes on then.
+    /// Whether this thread may be dropping a task because its runtime shuts down. Blocking work
+    /// that the task has started goes on then. A `LocalSet` that is dropped within a running
+    /// runtime looks like an abort, and is not detected.
     pub(super) fn is_dropping_tasks(&self) -> bool {
         if task::try_id().is_none() {
             return false;
@@ -88,18 +99,23 @@ impl Exit {
             return true;
         };
         // After the hook, only blocking tasks are left, and those end by themselves.
-        let is_over = |it: &WatchedRuntime| it.id == runtime.id() && it.has_ended();
-        refuses_tasks(&runtime) && !locked(&self.runtimes).iter().any(is_over)
+        refuses_tasks(&runtime) && !self.has_ended(runtime.id())
     }
 
-    /// Waits for the pending releases if the runtimes that would do so have all ended.
-    pub(super) fn wait_if_last(&self) {
+    /// Waits for the pending releases if it is too late for a hook to do so: the current runtime
+    /// has ended, or all runtimes have.
+    pub(super) fn wait_after_shutdown(&self) {
         let runtimes = locked(&self.runtimes);
-        let is_last = !runtimes.is_empty() && runtimes.iter().all(WatchedRuntime::has_ended);
+        let have_all_ended = !runtimes.is_empty() && runtimes.iter().all(WatchedRuntime::has_ended);
         drop(runtimes);
-        if is_last {
+        if have_all_ended || Handle::try_current().is_ok_and(|it| self.has_ended(it.id())) {
             self.releases.wait();
         }
+    }
+
+    fn has_ended(&self, runtime: Id) -> bool {
+        let runtimes = locked(&self.runtimes);
+        runtimes.iter().any(|it| it.id == runtime && it.has_ended())
     }
 }
 
@@ -145,14 +161,14 @@ impl PendingReleases {
         PendingRelease(self.clone())
     }
 
+    pub(super) fn may_wait(&self) -> bool {
+        let has_given_up = GAVE_UP.get().is_some_and(|at| at.elapsed() < CALL_TIMEOUT);
+        !has_given_up && !IS_STANDBY.get() && self.process == process::id()
+    }
+
     /// Blocks until none is left, for at most [`EXIT_TIMEOUT`].
     pub(crate) fn wait(&self) {
-        thread_local! {
-            /// A thread that ends many clerks waits for silent servers once, not once for each.
-            static GAVE_UP: Cell<Option<Instant>> = const { Cell::new(None) };
-        }
-        let has_given_up = GAVE_UP.get().is_some_and(|at| at.elapsed() < CALL_TIMEOUT);
-        if has_given_up || self.process != process::id() {
+        if !self.may_wait() {
             return;
         }
         let waited =

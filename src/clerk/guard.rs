@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
+use super::driven::Driven;
 use super::error::{LossReason, ReleaseError};
 use super::session::{GuardState, GuardView, PendingAcquisition};
 use crate::service::{CallId, LockMode, Request};
@@ -57,6 +58,12 @@ impl LockGuard {
     ) -> Self {
         acquisition.attach_guard(token, mode, weight);
         Self { acquisition, token }
+    }
+
+    /// Notes that a thread has it, not a task.
+    #[cfg(feature = "blocking")]
+    pub(crate) const fn move_to_thread(&mut self) {
+        self.acquisition.is_on_thread = true;
     }
 
     /// The name of the lock.
@@ -165,7 +172,10 @@ impl LockGuard {
     /// # }
     /// ```
     pub async fn retain(&self, time: Duration) -> Result<(), ReleaseError> {
-        let retention = Retention::new(time)?;
+        self.retain_for(Retention::new(time)?).await
+    }
+
+    async fn retain_for(&self, retention: Retention) -> Result<(), ReleaseError> {
         self.change(move |id, acquired| Request::Retain {
             id,
             acquired,
@@ -222,8 +232,12 @@ impl LockGuard {
     ///
     /// Safe: the lock is released in the background, at once or after `time`.
     pub async fn release_after(self, time: Duration) -> Result<(), ReleaseError> {
-        self.retain(time).await?;
-        self.release().await
+        let retention = Retention::new(time)?;
+        Driven::call(async move {
+            self.retain_for(retention).await?;
+            self.release().await
+        })
+        .await
     }
 
     /// Releases the lock, and confirms that it was held until then. Its [watchers](Self::watcher)

@@ -107,6 +107,7 @@ impl Clerk {
         let failed = |error| -> InspectError {
             match error {
                 AskError::Refused(Refusal::InvalidName(error), _) => error.into(),
+                _ if self.is_closed() => InspectError::Closed,
                 error => error.unavailable(after).into(),
             }
         };

@@ -30,6 +30,7 @@ mod observe;
 mod status;
 mod watch;
 
+mod acquire;
 mod backoff;
 mod call;
 mod clusters;
@@ -80,7 +81,7 @@ pub use crate::service::{
     PeerTiming, Refusal, Resource, Right, RoleName, ServerStatus, StateLimits, Versions,
 };
 
-use self::driven::Driven;
+use self::driven::{Driven, expect_runtime};
 #[cfg(feature = "blocking")]
 pub(crate) use self::exit::PendingReleases;
 use self::session::CurrentSession;
@@ -159,6 +160,10 @@ impl Clerk {
     }
 
     async fn call(&self, verb: Verb, name: LockName) -> Result<bool, CallError> {
+        expect_runtime();
+        if !self.sessions.has_dropped(&name) {
+            return self.shared.call(verb, name).await;
+        }
         let (shared, sessions) = (self.shared.clone(), self.sessions.clone());
         Driven::call(async move {
             let released = sessions.released(&name).await;

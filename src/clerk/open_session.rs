@@ -42,6 +42,11 @@ impl OpenSession {
         }
     }
 
+    /// Whether a call would get its number at once.
+    pub(super) fn has_number(&self) -> bool {
+        self.window.available_permits() > 0
+    }
+
     /// Numbers a call. Errors if the window has no room in time.
     pub(super) async fn number_by(
         self: &Arc<Self>,

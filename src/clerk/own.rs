@@ -66,15 +66,21 @@ impl OwnLocks {
             .is_some_and(|own| own.excludes(mode, weight))
     }
 
-    /// Logs a warning, once for each grant, if a request for `name` waits for its own task, or for
+    /// Logs a warning, once for each grant, if a request for `name` waits for its `caller`, or for
     /// a lock that no guard releases.
-    pub(super) fn warn_if_excluded(&self, name: &LockName, mode: LockMode, weight: u32) {
+    pub(super) fn warn_if_excluded(
+        &self,
+        name: &LockName,
+        mode: LockMode,
+        weight: u32,
+        caller: Option<task::Id>,
+    ) {
         let mut table = self.table();
         let Some(own) = table.get_mut(name).filter(|own| own.excludes(mode, weight)) else {
             return;
         };
         let is_locked = own.is_locked;
-        let is_mistaken = is_locked || own.task == task::try_id();
+        let is_mistaken = is_locked || own.task == caller;
         if !is_mistaken || std::mem::replace(&mut own.has_warned, true) {
             return;
         }

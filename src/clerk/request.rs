@@ -1,22 +1,17 @@
-//! A request for an owned lock.
+//! The public ways to request an owned lock.
 
-use std::num::NonZeroU32;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until, timeout_at};
-use tracing::field::Empty;
-use tracing::{Instrument as _, Span};
+use tokio::time::{Instant, sleep_until};
 
+use super::acquire::AcquireTerms;
 use super::backoff::jittered;
-use super::call::TimeLimit;
-use super::driven::Driven;
-use super::error::{AcquireError, LossReason};
+use super::error::AcquireError;
 use super::guard::{LockGuard, TryAcquired};
-use super::session::{AcquireAnswer, PendingAcquisition};
 use super::{Clerk, checked};
 use crate::config::REDIAL_DELAY_MAX;
-use crate::service::{AcquireOptions, Claim, LockMode};
-use crate::types::{LockName, LockValue, NameError, Token, ValueError};
+use crate::service::LockMode;
+use crate::types::{LockName, LockValue, NameError};
 
 impl Clerk {
     /// Acquires `name` as its only owner. Waits for its turn, first come, first served.
@@ -224,7 +219,7 @@ impl LockRequest {
     ///
     /// Safe: a lock or queue entry that it has is released in the background.
     pub async fn acquire(self) -> Result<LockGuard, AcquireError> {
-        let request = self.terms.begin(&self.clerk)?;
+        let request = self.terms.begin(self.clerk)?;
         request.acquire(&self.name?).await
     }
 
@@ -242,7 +237,7 @@ impl LockRequest {
     ///
     /// Safe: the lock, if it was granted, is released in the background.
     pub async fn try_acquire(self) -> Result<TryAcquired, AcquireError> {
-        let request = self.terms.begin(&self.clerk)?;
+        let request = self.terms.begin(self.clerk)?;
         request.try_acquire(&self.name?).await
     }
 
@@ -262,7 +257,7 @@ impl LockRequest {
     ///
     /// Safe: a lock or queue entry that it has is released in the background.
     pub async fn campaign(self) -> Result<LockGuard, AcquireError> {
-        let request = self.terms.begin(&self.clerk)?;
+        let request = self.terms.begin(self.clerk)?;
         let name = self.name?;
         loop {
             match request.acquire(&name).await {
@@ -278,189 +273,5 @@ impl LockRequest {
                 elected => return elected,
             }
         }
-    }
-}
-
-/// How to acquire locks.
-#[derive(Debug, Clone)]
-pub(super) struct AcquireTerms {
-    weight: u32,
-    value: Option<Result<LockValue, ValueError>>,
-    /// None for no permits.
-    pub(super) mode: Option<LockMode>,
-    /// How long to wait in all; none for no limit.
-    pub(super) timeout: Option<Duration>,
-    /// Whether that also limits the wait for the servers' reply.
-    limits_reply: bool,
-}
-
-impl AcquireTerms {
-    /// Exclusively, without a time limit.
-    pub(super) const fn new() -> Self {
-        Self {
-            mode: Some(LockMode::Exclusive),
-            weight: 1,
-            value: None,
-            timeout: None,
-            limits_reply: true,
-        }
-    }
-
-    pub(super) const fn set_permits(&mut self, permits: u32) {
-        self.mode = match NonZeroU32::new(permits) {
-            Some(most) => Some(LockMode::Permits(most)),
-            None => None,
-        };
-    }
-
-    /// Starts the time limit.
-    pub(super) fn begin(self, clerk: &Clerk) -> Result<TimedRequest<'_>, AcquireError> {
-        let mode = self.mode.ok_or(AcquireError::NoPermits)?;
-        let (weight, permits) = (self.weight, mode.most_holders());
-        let fitting = NonZeroU32::new(weight).filter(|_| weight <= permits);
-        Ok(TimedRequest {
-            clerk,
-            mode,
-            claim: Claim {
-                weight: fitting.ok_or(AcquireError::InvalidWeight { weight, permits })?,
-                value: self.value.transpose()?,
-            },
-            limit: self.timeout.map(TimeLimit::new),
-            limits_reply: self.limits_reply,
-        })
-    }
-}
-
-/// A request whose time limit has started. It can acquire several locks, one after another.
-#[derive(Debug)]
-pub(super) struct TimedRequest<'a> {
-    clerk: &'a Clerk,
-    mode: LockMode,
-    claim: Claim,
-    limit: Option<TimeLimit>,
-    limits_reply: bool,
-}
-
-impl TimedRequest<'_> {
-    /// Acquires a lock. Waits for its turn.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe: a lock or queue entry that it has is released in the background.
-    pub(super) async fn acquire(&self, name: &LockName) -> Result<LockGuard, AcquireError> {
-        let (span, begun) = acquisition_span(name);
-        let guard = self.wait_in_queue(name).instrument(span.clone()).await?;
-        record_grant(&span, begun, &guard);
-        Ok(guard)
-    }
-
-    async fn wait_in_queue(&self, name: &LockName) -> Result<LockGuard, AcquireError> {
-        loop {
-            let pending = match self.ask(name, true).await? {
-                AcquireAnswer::Granted(pending, token) => {
-                    return Ok(self.guard(pending, token));
-                }
-                AcquireAnswer::Queued(pending) => pending,
-                // Servers do not answer a request that waits like this.
-                AcquireAnswer::Held => return Err(AcquireError::Ended),
-            };
-            match Box::pin(self.granted(name, &pending)).await? {
-                Ok(token) => return Ok(self.guard(pending, token)),
-                // The servers kept a state without the queue entry: it queues again.
-                Err(LossReason::Diverged) => {}
-                Err(reason) => return Err(reason.into()),
-            }
-        }
-    }
-
-    /// Waits until the lock is granted or the queue entry is lost, within the time limit.
-    async fn granted(
-        &self,
-        name: &LockName,
-        pending: &PendingAcquisition,
-    ) -> Result<Result<Token, LossReason>, AcquireError> {
-        let own = &self.clerk.shared.own;
-        own.warn_if_excluded(name, self.mode, self.claim.weight.get());
-        let Some(TimeLimit {
-            after, deadline, ..
-        }) = self.limit
-        else {
-            return Ok(pending.granted().await);
-        };
-        let granted = timeout_at(deadline, pending.granted()).await;
-        granted.map_err(|_| AcquireError::TimedOut {
-            name: name.clone(),
-            after,
-            is_own: own.exclude(name, self.mode, self.claim.weight.get()),
-        })
-    }
-
-    /// Acquires a lock if nobody holds it or waits for it.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe: a lock or queue entry that it has is released in the background.
-    pub(super) async fn try_acquire(&self, name: &LockName) -> Result<TryAcquired, AcquireError> {
-        let (span, begun) = acquisition_span(name);
-        match self.ask(name, false).instrument(span.clone()).await? {
-            AcquireAnswer::Granted(pending, token) => {
-                let guard = self.guard(pending, token);
-                record_grant(&span, begun, &guard);
-                Ok(TryAcquired::Acquired(guard))
-            }
-            AcquireAnswer::Queued(_) | AcquireAnswer::Held => Ok(TryAcquired::Held),
-        }
-    }
-
-    /// Asks in the current session, and in another one if that turns out to be lost.
-    async fn ask(&self, name: &LockName, waits: bool) -> Result<AcquireAnswer, AcquireError> {
-        let options = AcquireOptions {
-            mode: self.mode,
-            waits,
-        };
-        let mut limit = self.answer_limit();
-        loop {
-            let (shared, sessions) = (self.clerk.shared.clone(), self.clerk.sessions.clone());
-            let (name, claim) = (name.clone(), self.claim.clone());
-            let asked = Driven::call(async move {
-                shared.exit.watch_current_runtime(&*shared.servers.network);
-                let session = sessions.current(&shared, &mut limit).await?;
-                PendingAcquisition::request(session, &name, options, claim, &mut limit).await
-            });
-            match asked.await? {
-                // The grant may have waited for this poll for longer than a lease.
-                Some(AcquireAnswer::Granted(pending, _)) if pending.has_lost_session() => {
-                    limit = self.answer_limit();
-                }
-                Some(answer) => return Ok(answer),
-                None => {}
-            }
-            limit.resume(None);
-        }
-    }
-
-    fn guard(&self, pending: PendingAcquisition, token: Token) -> LockGuard {
-        LockGuard::new(pending, token, self.mode, self.claim.weight.get())
-    }
-
-    /// How long the servers' answer may take.
-    fn answer_limit(&self) -> TimeLimit {
-        let call = TimeLimit::new(self.clerk.shared.timeout);
-        let outer = self.limit.filter(|_| self.limits_reply);
-        outer.map_or(call, |outer| call.within(outer))
-    }
-}
-
-/// Returns the span of one acquisition, and its start if a subscriber wants it.
-fn acquisition_span(name: &LockName) -> (Span, Option<Instant>) {
-    let span = tracing::info_span!("acquire", ?name, token = Empty, wait = Empty);
-    let begun = (!span.is_disabled()).then(Instant::now);
-    (span, begun)
-}
-
-fn record_grant(span: &Span, begun: Option<Instant>, guard: &LockGuard) {
-    if let Some(begun) = begun {
-        let (token, wait) = (guard.token().0, begun.elapsed());
-        tracing::record_all!(span, token, ?wait);
     }
 }

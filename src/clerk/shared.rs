@@ -10,6 +10,7 @@
 //! have been executed fails, or it could be executed twice.
 
 use std::convert::Infallible;
+use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -22,8 +23,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument as _;
 
-use super::call::{AskError, TimeLimit};
-use super::driven::Driven;
+use super::call::{AskError, Call, TimeLimit};
+use super::driven::{Driven, expect_runtime};
 use super::error::{CallError, Unavailable};
 use super::exit::Exit;
 use super::open_session::OpenSession;
@@ -170,7 +171,8 @@ impl Shared {
             limit.resume(None);
             match opened {
                 // Another call opened it, with an earlier deadline.
-                Ok(Err(AskError::Unanswered(_))) if limit.now < limit.deadline => {}
+                Ok(Err(AskError::Unanswered(_)))
+                    if limit.now < limit.deadline && !self.is_closed() => {}
                 Ok(opened) => return opened.map_err(AskError::before_the_call),
                 Err(_) => return Err(self.servers.unanswered()),
             }
@@ -274,10 +276,11 @@ impl Shared {
         verb: Verb,
         name: LockName,
     ) -> Result<bool, CallError> {
-        let request = |id| Request::Call {
+        let called = name.clone();
+        let request = move |id| Request::Call {
             id,
             verb,
-            name: name.clone(),
+            name: called,
         };
         let done = self.execute(request).await?;
         match verb {
@@ -299,15 +302,15 @@ impl Shared {
         token: Token,
         reason: &str,
     ) -> Result<bool, CallError> {
-        let (shared, broken, reason) = (self.clone(), name.clone(), reason.to_owned());
+        let (broken, reason) = (name.clone(), reason.to_owned());
         let request = move |id| Request::Break {
             id,
-            name: broken.clone(),
+            name: broken,
             token,
-            reason: reason.clone(),
+            reason,
             address: None,
         };
-        let was_held = Driven::call(async move { shared.execute(request).await }).await?;
+        let was_held = self.execute(request).await?;
         self.own.unlocked(&name);
         Ok(was_held)
     }
@@ -315,34 +318,63 @@ impl Shared {
     /// Executes one operation, in a new session if the current one was lost before.
     async fn execute(
         self: &Arc<Self>,
-        request: impl Fn(CallId) -> Request,
+        request: impl FnOnce(CallId) -> Request + Clone + Send + 'static,
     ) -> Result<bool, CallError> {
+        expect_runtime();
         if !self.has_called.load(SeqCst) {
             self.has_called.store(true, SeqCst);
         }
-        let failed = |error| self.failed(error);
         let mut limit = TimeLimit::new(self.timeout);
-        let _turn = self.servers.turn(&mut limit).await.map_err(failed)?;
-        loop {
-            let session = self.unleased(&mut limit).await.map_err(failed)?;
-            let session = session.ok_or(CallError::Closed)?;
-            let call = session.number_by(&mut limit).await.map_err(failed)?;
-            match self
-                .servers
-                .send(&request(call.id(self.client)), &limit)
-                .await
-            {
-                Ok(Answer::Call(done)) => return Ok(done),
-                Ok(answer) => unreachable!("a call was answered with {answer:?}"),
-                Err(AskError::Refused(Refusal::UnknownSession, attempts)) => {
-                    session.is_lost.store(true, SeqCst);
-                    if attempts.may_have_happened {
-                        return Err(CallError::SessionLost);
-                    }
-                    limit.resume(None);
+        let is_ready = |it: &Arc<OpenSession>| !it.is_lost.load(SeqCst) && it.has_number();
+        if self.servers.has_turn()
+            && self.session.peek().filter(is_ready).is_some()
+            && let Some(done) = self.execute_once(request.clone(), &mut limit).await?
+        {
+            return Ok(done);
+        }
+        // It has to wait, and would be handed a turn while nobody polls it.
+        let shared = self.clone();
+        Driven::call(async move {
+            loop {
+                if let Some(done) = shared.execute_once(request.clone(), &mut limit).await? {
+                    return Ok(done);
                 }
-                Err(error) => return Err(failed(error)),
             }
+        })
+        .await
+    }
+
+    /// Returns none if the servers have lost the session, and certainly not executed the operation.
+    async fn execute_once(
+        self: &Arc<Self>,
+        request: impl FnOnce(CallId) -> Request,
+        limit: &mut TimeLimit,
+    ) -> Result<Option<bool>, CallError> {
+        let failed = |error| self.failed(error);
+        let turn = self.servers.turn(limit).await.map_err(failed)?;
+        let session = self.unleased(limit).await.map_err(failed)?;
+        let session = session.ok_or(CallError::Closed)?;
+        let number = session.number_by(limit).await.map_err(failed)?;
+        let call = Call {
+            request: request(number.id(self.client)),
+            turn,
+            number,
+            limit: *limit,
+            unless: pending::<Infallible>,
+        };
+        let Ok(answer) = call.send().await;
+        match answer {
+            Ok(Answer::Call(done)) => Ok(Some(done)),
+            Ok(answer) => unreachable!("a call was answered with {answer:?}"),
+            Err(AskError::Refused(Refusal::UnknownSession, attempts)) => {
+                session.is_lost.store(true, SeqCst);
+                if attempts.may_have_happened {
+                    return Err(CallError::SessionLost);
+                }
+                limit.resume(None);
+                Ok(None)
+            }
+            Err(error) => Err(failed(error)),
         }
     }
 
@@ -379,6 +411,7 @@ impl Shared {
             },
             // A server that has forgotten the result had it once.
             AskError::Refused(..) => CallError::SessionLost,
+            error if self.is_closed() && !error.may_have_happened() => CallError::Closed,
             error => CallError::Unavailable {
                 may_have_happened: error.may_have_happened(),
                 reason: error.unavailable(self.timeout),
@@ -392,6 +425,7 @@ impl Shared {
 ///
 /// It does not hold the clerk: the channel closes when the last clone is dropped.
 pub(super) async fn keep_session(shared: Arc<Shared>, mut clerk: mpsc::Receiver<Infallible>) {
+    shared.exit.watch_current_runtime(&*shared.servers.network);
     loop {
         tokio::select! {
             biased;

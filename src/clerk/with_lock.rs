@@ -4,9 +4,11 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use tokio::task::{JoinError, spawn_blocking};
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
 
 use super::all::AllRequest;
+use super::driven::Driven;
 use super::error::{AcquireError, LossReason, ReleaseError, WithLockError};
 use super::guard::{LockGuard, LockGuards};
 use super::request::LockRequest;
@@ -261,29 +263,26 @@ async fn on_thread<T: Send + 'static>(
     mut guards: LockGuards,
     work: impl FnOnce(&LockGuards) -> T + Send + 'static,
 ) -> Result<T, WithLockError> {
-    let span = tracing::Span::current();
-    let worked = spawn_blocking(move || {
+    let (span, (finish, finished)) = (tracing::Span::current(), oneshot::channel());
+    let thread = spawn_blocking(move || {
         // The closure may have waited long for a thread.
         if let Some(reason) = guards.iter().find_map(LockGuard::loss) {
             return Err(AcquireError::from(reason));
         }
         let output = span.in_scope(|| work(&guards));
         guards.end_work();
-        let released = tokio::spawn(guards.release_after_work());
-        shared.exit.wait_if_last();
-        Ok((output, released))
+        // If the caller has gone, this drops the guards, and their release needs no runtime.
+        let _ = finish.send(Driven::call(guards.release_after_work()));
+        shared.exit.wait_after_shutdown();
+        Ok(output)
     });
-    let (output, released) = joined(worked.await).unwrap_or(Err(AcquireError::Closed))?;
-    let released = joined(released.await).unwrap_or(Err(WithLockError::Lost(LossReason::Closed)));
-    released.map(|()| output)
-}
-
-/// Returns a task's output, or resumes its panic. None if its runtime has ended.
-fn joined<T>(result: Result<T, JoinError>) -> Option<T> {
-    match result {
+    let output = match thread.await {
         Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
-        result => result.ok(),
-    }
+        // A runtime that shuts down starts no thread.
+        joined => joined.unwrap_or(Err(AcquireError::Closed))?,
+    };
+    let release = finished.await.expect("it was sent before the output");
+    release.await.map(|()| output)
 }
 
 async fn unless<T>(

@@ -14,8 +14,8 @@ mod tests;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
-use std::task::Poll;
+use std::pin::{Pin, pin};
+use std::task::{self, Poll};
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -44,6 +44,19 @@ const MAX_BATCH_BYTES: usize = MAX_REQUEST_BYTES - 128;
 pub(crate) type Reply = Result<Result<Answer, Refusal>, Failure>;
 
 type Queued = (Request, oneshot::Sender<Reply>);
+
+/// The reply to a queued request. Dropping it gives the request up.
+#[derive(Debug)]
+pub(crate) struct PendingReply(oneshot::Receiver<Reply>);
+
+impl Future for PendingReply {
+    type Output = Reply;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Reply> {
+        let reply = self.0.poll_unpin(cx);
+        reply.map(|it| it.unwrap_or(Err(Failure::Disconnected)))
+    }
+}
 
 /// The client of a connection that carries clients' requests. Cheap to clone.
 #[derive(Debug)]
@@ -121,7 +134,7 @@ impl<E: Envelope> Batcher<E> {
     ///
     /// Safe; but the request may be executed.
     pub async fn ask(&self, request: Request, context: impl FnOnce() -> Context) -> Reply {
-        if self.version < BATCHES_SINCE || request.class() != Class::Small || is_traced() {
+        if !self.may_batch(&request) {
             return self.ask_alone(request, context()).boxed().await;
         }
         let (to, reply) = oneshot::channel();
@@ -133,7 +146,20 @@ impl<E: Envelope> Batcher<E> {
         if let Some(late) = late {
             late.await;
         }
-        reply.await.unwrap_or(Err(Failure::Disconnected))
+        PendingReply(reply).await
+    }
+
+    /// Queues a request for the next batch; none if it travels alone, or the queue is full.
+    pub(crate) fn enqueue(&self, request: &Request) -> Option<PendingReply> {
+        let (to, reply) = self.may_batch(request).then(oneshot::channel)?;
+        self.queue.try_send((request.clone(), to)).ok()?;
+        Some(PendingReply(reply))
+    }
+
+    fn may_batch(&self, request: &Request) -> bool {
+        self.version >= BATCHES_SINCE.max(request.since())
+            && request.class() == Class::Small
+            && !is_traced()
     }
 
     /// Sends a request as a message of its own.

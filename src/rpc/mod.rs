@@ -12,7 +12,7 @@ pub(crate) mod serve;
 mod stub;
 
 pub use batcher::Batcher;
-pub(crate) use batcher::Reply;
+pub(crate) use batcher::{PendingReply, Reply};
 pub use framing::{
     ClientTransport, ServerTransport, Transport, client_transport, server_transport,
 };

@@ -23,6 +23,8 @@ crate::shapes! {
     a_static_clerk_frees_the_lock_of_a_dropped_task_after_a_lease,
     a_blocking_task_that_owns_its_guard_outlasts_main_and_its_lease,
     blocking_work_outlasts_main_and_its_lease_and_then_releases,
+    a_blocking_guard_in_a_blocking_task_is_released_after_main,
+    a_guard_from_a_helper_runtime_is_released_at_the_exit_of_main,
     waiters_that_the_shutdown_drops_leave_the_queue,
     many_distant_clerks_release_concurrently_at_exit,
     #[cfg(unix)]
@@ -139,6 +141,33 @@ fn blocking_work_outlasts_main_and_its_lease_and_then_releases(program: &Program
             }));
             has_begun.await.expect("it begins");
         }
+    });
+}
+
+fn a_blocking_guard_in_a_blocking_task_is_released_after_main(program: &Program) {
+    program.runtime().block_on(async {
+        let (program, (begun, has_begun)) = (program.clone(), channel());
+        spawn_blocking(move || {
+            let clerk = blocking::Clerk::connect_with(program.builder()).expect("an answer");
+            let _guard = clerk.acquire(program.job()).expect("it is free");
+            begun.send(()).expect("main waits");
+            program.work_for(A_WHILE);
+        });
+        has_begun.await.expect("it begins");
+    });
+}
+
+fn a_guard_from_a_helper_runtime_is_released_at_the_exit_of_main(program: &Program) {
+    let servers = Runtime::new().expect("a runtime");
+    let distant = servers.block_on(Distant::from(&program.servers));
+    program.runtime().block_on(async {
+        let clerk = distant.builder().connect().await.expect("a server answers");
+        let (clerk, helper) = (CLERK.get_or_init(|| clerk), program.clone());
+        let acquire = move || helper.runtime().block_on(clerk.acquire(helper.job()));
+        let _guard = spawn_blocking(acquire)
+            .await
+            .expect("no panic")
+            .expect("free");
     });
 }
 

@@ -5,10 +5,11 @@ use std::pin::pin;
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join_all, select};
 use futures::{StreamExt as _, poll, stream};
 use lockservice::testkit::wait_until;
 use tokio::sync::oneshot::channel;
+use tokio::task::coop::{consume_budget, has_budget_remaining};
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::timeout;
 
@@ -19,6 +20,8 @@ crate::shapes! {
     calls_that_nobody_polls_complete_and_hold_up_no_other,
     aborted_tasks_leave_the_lock_and_its_queue,
     blocking_work_keeps_its_lock_when_its_caller_is_aborted,
+    blocking_work_releases_while_its_runtime_is_idle,
+    a_call_that_was_begun_without_budget_goes_on_in_the_next_block_on,
     blocking_work_returns_its_output_its_panic_or_its_loss,
     tasks_of_a_local_set_take_turns,
     a_guard_is_released_while_all_workers_are_blocked,
@@ -88,6 +91,34 @@ fn blocking_work_keeps_its_lock_when_its_caller_is_aborted(program: &Program) {
         aborted.send(()).expect("the work goes on");
         Program::expect_no_locks(&clerk, &program.lock("")).await;
     });
+}
+
+fn blocking_work_releases_while_its_runtime_is_idle(program: &Program) {
+    let runtime = program.runtime();
+    let clerk = runtime.block_on(program.clerk());
+    let ((begun, has_begun), (idle, is_idle)) = (channel(), channel());
+    let work = clerk.with_guard_blocking(program.job(), move |_| {
+        begun.send(()).expect("main waits");
+        is_idle.blocking_recv().expect("main gives up");
+    });
+    drop(runtime.block_on(select(Box::pin(work), has_begun)));
+    idle.send(()).expect("the work goes on");
+    program.wait_until_free();
+}
+
+/// Tokio defers the wake-up of a future without budget, and forgets it when `block_on` returns.
+fn a_call_that_was_begun_without_budget_goes_on_in_the_next_block_on(program: &Program) {
+    let runtime = program.runtime();
+    let clerk = runtime.block_on(program.clerk());
+    let mut call = pin!(clerk.unlock(program.job()));
+    runtime.block_on(async {
+        while has_budget_remaining() {
+            consume_budget().await;
+        }
+        assert!(poll!(&mut call).is_pending());
+    });
+    let answer = runtime.block_on(async { timeout(PATIENCE, call).await });
+    assert_eq!(answer, Ok(Ok(false)));
 }
 
 fn blocking_work_returns_its_output_its_panic_or_its_loss(program: &Program) {

@@ -24,7 +24,7 @@ use crate::clerk::server_list::{Route, ServerList};
 use crate::service::{Answer, Request, Resource};
 use crate::types::ServerId;
 
-type Reply<'a> = BoxFuture<'a, Result<Answer, AttemptError>>;
+pub(super) type Reply<'a> = BoxFuture<'a, Result<Answer, AttemptError>>;
 
 /// The attempts of one request.
 pub(in crate::clerk) struct Attempts<'a> {
@@ -103,11 +103,13 @@ impl<'a> Attempts<'a> {
             let now = Instant::now();
             let is_final = |resource: Resource| resource.is_lasting() || now >= last_retry;
             let is_refused = self.overload().is_some_and(is_final);
-            if now >= deadline || (is_refused && !self.is_sent()) {
+            let is_closed = !self.policy.is_renewal() && self.servers.is_disconnected();
+            let is_futile = is_refused || is_closed;
+            if now >= deadline || (is_futile && !self.is_sent()) {
                 return Err(self.failed(now));
             }
             self.track_all();
-            let wake = match self.next(now).filter(|_| !is_refused) {
+            let wake = match self.next(now).filter(|_| !is_futile) {
                 Some((at, index)) if at <= now => {
                     self.begin(index, now);
                     continue;

@@ -2,8 +2,8 @@
 //! servers nor delays a renewal.
 
 use std::pin::pin;
+use std::sync::Arc;
 
-use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 use super::{AskError, TimeLimit};
@@ -11,7 +11,28 @@ use crate::clerk::server_list::ServerList;
 use crate::clerk::single_flight::locked;
 use crate::config::{CALLS_IN_FLIGHT, RELEASES_IN_FLIGHT};
 
+/// The right to have one call in flight, until it is dropped.
+#[derive(Debug)]
+pub(in crate::clerk) struct Turn(Arc<ServerList>);
+
+impl Turn {
+    pub(super) const fn servers(&self) -> &Arc<ServerList> {
+        &self.0
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.0.turns.add_permits(1);
+    }
+}
+
 impl ServerList {
+    /// Whether a call would get its turn at once.
+    pub(in crate::clerk) fn has_turn(&self) -> bool {
+        self.turns.available_permits() > 0
+    }
+
     pub(super) fn note_answer(&self) {
         if self.turns.available_permits() <= CALLS_IN_FLIGHT - RELEASES_IN_FLIGHT {
             *locked(&self.progress) = Some(Instant::now());
@@ -20,14 +41,17 @@ impl ServerList {
 
     /// Waits for a call's turn, first come, first served.
     pub(in crate::clerk) async fn turn(
-        &self,
+        self: &Arc<Self>,
         limit: &mut TimeLimit,
-    ) -> Result<SemaphorePermit<'_>, AskError> {
-        if let Ok(permit) = self.turns.try_acquire() {
-            return Ok(permit);
-        }
-        let permit = self.behind_calls(self.turns.acquire(), limit).await?;
-        Ok(permit.expect("the semaphore is never closed"))
+    ) -> Result<Turn, AskError> {
+        let permit = if let Ok(permit) = self.turns.try_acquire() {
+            permit
+        } else {
+            let permit = self.behind_calls(self.turns.acquire(), limit).await?;
+            permit.expect("the semaphore is never closed")
+        };
+        permit.forget();
+        Ok(Turn(self.clone()))
     }
 
     /// Waits for an `event` that follows earlier calls. Each answer to them restarts the `limit`,

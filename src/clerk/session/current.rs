@@ -45,12 +45,31 @@ impl CurrentSession {
             let is_usable = |it: &SessionHandle| it.is_usable(Instant::now());
             let opened = shared.open_once(&self.current, is_usable, open, limit);
             let opened = Box::pin(opened).await;
-            opened.map_err(|error| error.unavailable(limit.after))?;
             if shared.is_closed() {
                 self.current.take();
+                break;
             }
+            opened.map_err(|error| error.unavailable(limit.after))?;
         }
         Err(AcquireError::Closed)
+    }
+
+    /// Returns the current session if a request for the lock `name` would be sent at once.
+    pub(in crate::clerk) fn ready(
+        &self,
+        name: &LockName,
+        now: Instant,
+    ) -> Option<Arc<SessionHandle>> {
+        let handle = self.current.peek().filter(|it| it.is_usable(now))?;
+        let session = &handle.session;
+        let is_ready = session.is_ready() && session.acquisitions.dropped(name).is_empty();
+        (is_ready && !session.shared.is_closed()).then_some(handle)
+    }
+
+    /// Whether a dropped guard or request of the lock `name` is not released yet.
+    pub(in crate::clerk) fn has_dropped(&self, name: &LockName) -> bool {
+        let handle = self.current.peek();
+        handle.is_some_and(|it| !it.session.acquisitions.dropped(name).is_empty())
     }
 
     /// Waits until the dropped guards and requests of the lock `name` are released.
@@ -131,6 +150,6 @@ impl SessionHandle {
 impl Drop for SessionHandle {
     fn drop(&mut self) {
         self.session.life.end(LossReason::Closed);
-        self.session.shared.exit.wait_if_last();
+        self.session.shared.exit.wait_after_shutdown();
     }
 }

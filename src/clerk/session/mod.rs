@@ -2,7 +2,7 @@
 //!
 //! The first request for an owned lock opens it, so a clerk that makes none does not pay for it. A
 //! task renews the lease, and releases the locks whose guards were dropped. The clerk and each
-//! [`PendingAcquisition`] hold a [`SessionHandle`](current::SessionHandle). When the last handle is
+//! [`PendingAcquisition`] hold a [`SessionHandle`]. When the last handle is
 //! dropped, the task closes the session, which releases all that is left.
 
 mod acquisitions;
@@ -16,17 +16,18 @@ mod task;
 use std::sync::Arc;
 
 use tokio::runtime::Handle;
-use tokio::sync::SemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 pub use self::life::GuardState;
 
-pub(super) use self::current::CurrentSession;
+pub(super) use self::current::{CurrentSession, SessionHandle};
 pub(super) use self::pending_acquisition::{AcquireAnswer, GuardView, PendingAcquisition};
+#[cfg(test)]
+pub(super) use self::standby::runtime_for as standby_runtime;
 
 use self::acquisitions::Acquisitions;
 use self::life::Life;
-use super::call::{AskError, TimeLimit};
+use super::call::{AskError, Call, TimeLimit, Turn};
 use super::error::{LossReason, ReleaseError};
 use super::open_session::{NumberedCall, OpenSession};
 use super::server_list::ServerList;
@@ -61,7 +62,7 @@ impl LeasedSession {
     ///
     /// Safe, but it may or may not be executed. It can be repeated.
     fn release(
-        &self,
+        self: &Arc<Self>,
         servers: &Arc<ServerList>,
         acquired: Seq,
     ) -> impl Future<Output = Result<bool, ReleaseError>> {
@@ -83,19 +84,25 @@ impl LeasedSession {
         Ok(())
     }
 
+    /// Whether a call would be sent at once. Others are [driven](super::driven) as a whole, or they
+    /// would be handed a turn while nobody polls them.
+    fn is_ready(&self) -> bool {
+        self.shared.servers.has_turn() && self.opened.has_number()
+    }
+
     /// Waits for a call's turn, and numbers it.
-    async fn begin_call<'a>(
+    async fn begin_call(
         &self,
-        servers: &'a ServerList,
+        servers: &Arc<ServerList>,
         limit: &mut TimeLimit,
-    ) -> Result<(NumberedCall, SemaphorePermit<'a>), AskError> {
+    ) -> Result<(NumberedCall, Turn), AskError> {
         let turn = servers.turn(limit).await?;
         Ok((self.opened.number_by(limit).await?, turn))
     }
 
     /// Changes the state of a lock that may be held. Returns whether it was.
     async fn change(
-        &self,
+        self: &Arc<Self>,
         servers: &Arc<ServerList>,
         request: impl FnOnce(CallId) -> Request,
     ) -> Result<bool, ReleaseError> {
@@ -104,12 +111,16 @@ impl LeasedSession {
             reason: error.unavailable(self.shared.timeout),
         };
         let mut limit = TimeLimit::new(self.shared.timeout);
-        let (call, _turn) = self.begin_call(servers, &mut limit).await.map_err(failed)?;
-        let request = request(call.id(self.shared.client));
-        let asked = servers
-            .send_unless(&request, &limit, || self.life.lost())
-            .await;
-        match asked.map_err(ReleaseError::Lost)? {
+        let (number, turn) = self.begin_call(servers, &mut limit).await.map_err(failed)?;
+        let session = self.clone();
+        let call = Call {
+            request: request(number.id(self.shared.client)),
+            turn,
+            number,
+            limit,
+            unless: || async move { session.life.lost().await },
+        };
+        match call.send().await.map_err(ReleaseError::Lost)? {
             Ok(Answer::Call(is_held)) => Ok(is_held),
             Ok(answer) => unreachable!("a session's call was answered with {answer:?}"),
             // The server will refuse all calls of this session: it does not know it.

@@ -7,8 +7,8 @@ use tokio::time::{Instant, timeout};
 use super::acquisitions::{Acquisition, Known};
 use super::current::SessionHandle;
 use super::{GuardState, LeasedSession};
-use crate::clerk::call::{AskError, TimeLimit};
-use crate::clerk::driven::Driven;
+use crate::clerk::call::{AskError, Call, TimeLimit};
+use crate::clerk::driven::{Driven, expect_runtime};
 use crate::clerk::error::{AcquireError, LossReason, ReleaseError};
 use crate::clerk::open_session::NumberedCall;
 use crate::service::{AcquireOptions, Acquired, Answer, CallId, Claim, LockMode, Request};
@@ -23,6 +23,8 @@ pub(in crate::clerk) struct PendingAcquisition {
     released_in: Option<View>,
     /// Its weight, while a guard has it.
     held: Option<u32>,
+    /// Whether a thread has its guard, so that no shutdown of a runtime drops it.
+    pub(in crate::clerk) is_on_thread: bool,
 }
 
 /// The answer to a request for a lock.
@@ -47,20 +49,24 @@ impl PendingAcquisition {
         handle: Arc<SessionHandle>,
         name: &LockName,
         options: AcquireOptions,
-        claim: Claim,
+        claim: &Claim,
         limit: &mut TimeLimit,
     ) -> Result<Option<AcquireAnswer>, AcquireError> {
         let (session, after) = (&*handle.session, limit.after);
         let failed = |error: AskError| error.unavailable(after);
         session.released(name, limit).await.map_err(failed)?;
         let servers = &session.shared.servers;
-        let (call, _turn) = session.begin_call(servers, limit).await.map_err(failed)?;
-        let pending = Self::new(handle.clone(), &call, name);
-        let id = call.id(session.shared.client);
-        let request = Request::acquire(id, name.clone(), options, claim);
-        let asked = servers
-            .send_unless(&request, limit, || pending.granted())
-            .await;
+        let (number, turn) = session.begin_call(servers, limit).await.map_err(failed)?;
+        let pending = Self::new(handle.clone(), &number, name);
+        let (id, view) = (number.id(session.shared.client), pending.view());
+        let call = Call {
+            request: Request::acquire(id, name.clone(), options, claim.clone()),
+            turn,
+            number,
+            limit: *limit,
+            unless: || async move { granted(&view.session, &view.acquisition).await },
+        };
+        let asked = call.send().await;
         if let Some(reason) = session.life.loss() {
             session.life.end(reason);
             return Ok(None);
@@ -80,6 +86,7 @@ impl PendingAcquisition {
             acquisition,
             released_in: None,
             held: None,
+            is_on_thread: false,
         }
     }
 
@@ -133,11 +140,7 @@ impl PendingAcquisition {
     ///
     /// Safe: the queue entry is kept.
     pub(in crate::clerk) async fn granted(&self) -> Result<Token, LossReason> {
-        tokio::select! {
-            biased;
-            reason = self.session().life.lost() => Err(reason),
-            token = self.acquisition.granted() => token,
-        }
+        granted(self.session(), &self.acquisition).await
     }
 
     pub(in crate::clerk) fn name(&self) -> &LockName {
@@ -146,11 +149,6 @@ impl PendingAcquisition {
 
     pub(in crate::clerk) fn session_id(&self) -> SessionId {
         self.session().opened.id
-    }
-
-    /// Whether its session has ended.
-    pub(in crate::clerk) fn has_lost_session(&self) -> bool {
-        self.session().life.loss().is_some()
     }
 
     /// Until when the lock is certainly held, unless it is lost.
@@ -205,25 +203,30 @@ impl PendingAcquisition {
         if let Some(reason) = self.end_guard(begun) {
             return Err(ReleaseError::Lost(reason));
         }
-        Driven::call(async move {
-            let (session, acquired) = (self.session(), self.acquisition.acquired);
-            let servers = &session.shared.servers;
-            let asked_in = session.acquisitions.begin_release(acquired);
-            let was_held = match session.release(servers, acquired).await {
-                // The lock was held until the release began, so only the reply is missing.
-                Err(ReleaseError::Lost(LossReason::Expired | LossReason::Closed)) => {
-                    Err(ReleaseError::Unavailable {
-                        reason: servers.unanswered().unavailable(begun.elapsed()),
-                        may_have_happened: true,
-                    })
-                }
-                released => released,
-            }?;
-            self.released_in = Some(asked_in);
-            drop(self);
-            Ok(was_held)
-        })
-        .await
+        expect_runtime();
+        if self.session().is_ready() {
+            self.send_release(begun).await
+        } else {
+            Driven::call(self.send_release(begun)).await
+        }
+    }
+
+    async fn send_release(mut self, begun: Instant) -> Result<bool, ReleaseError> {
+        let (session, acquired) = (&self.handle.session, self.acquisition.acquired);
+        let servers = &session.shared.servers;
+        let asked_in = session.acquisitions.begin_release(acquired);
+        let was_held = match session.release(servers, acquired).await {
+            // The lock was held until the release began, so only the reply is missing.
+            Err(ReleaseError::Lost(LossReason::Expired | LossReason::Closed)) => {
+                Err(ReleaseError::Unavailable {
+                    reason: servers.unanswered().unavailable(begun.elapsed()),
+                    may_have_happened: true,
+                })
+            }
+            released => released,
+        }?;
+        self.released_in = Some(asked_in);
+        Ok(was_held)
     }
 
     /// Notes that the work under the lock is over. Returns why the lock was lost before `now`.
@@ -285,10 +288,19 @@ impl PendingAcquisition {
     }
 }
 
+async fn granted(session: &LeasedSession, acquisition: &Acquisition) -> Result<Token, LossReason> {
+    tokio::select! {
+        biased;
+        reason = session.life.lost() => Err(reason),
+        token = acquisition.granted() => token,
+    }
+}
+
 impl Drop for PendingAcquisition {
     fn drop(&mut self) {
         if self.held.is_some()
             && self.end_guard(Instant::now()).is_none()
+            && !self.is_on_thread
             && self.session().shared.exit.is_dropping_tasks()
         {
             // The program did not end this work, and a part of it may still run on another thread.

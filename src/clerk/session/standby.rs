@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{io, process, thread};
 
+use futures::future::BoxFuture;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -21,6 +22,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::LeasedSession;
 use super::task::{release_dropped, renew_and_close};
 use crate::clerk::driven::Driven;
+use crate::clerk::exit::IS_STANDBY;
 use crate::clerk::server_list::ServerList;
 use crate::clerk::single_flight::locked;
 use crate::config::{LEASE_LEFT_TO_CHECK, LEASE_LEFT_TO_STANDBY, RELEASE_OVERDUE};
@@ -31,7 +33,7 @@ struct Handover {
     session: Arc<LeasedSession>,
     /// Only one of them releases. A release that stalls with its runtime would stop the session's
     /// window of calls, so a takeover drops it.
-    releases: Mutex<Option<Driven<()>>>,
+    releases: Mutex<Option<Driven<BoxFuture<'static, ()>>>>,
     /// From the task while a renewal is late. It follows a timer, because a busy runtime is slow
     /// to run a task that another thread has woken.
     heartbeat: Notify,
@@ -169,7 +171,7 @@ impl Handover {
 }
 
 /// Returns the thread's runtime; none for a network that other runtimes cannot use.
-pub(super) fn runtime_for(network: &dyn Network) -> Option<Handle> {
+pub(in crate::clerk) fn runtime_for(network: &dyn Network) -> Option<Handle> {
     let started = network.is_reached_from_any_runtime().then(thread)?;
     let warn = |error: &io::Error| {
         tracing::warn!(%error, "cannot start the renewal thread: blocking may cost a lease");
@@ -189,7 +191,10 @@ fn thread() -> io::Result<Handle> {
     let handle = runtime.handle().clone();
     thread::Builder::new()
         .name("lock-leases".to_owned())
-        .spawn(move || runtime.block_on(pending::<Infallible>()))?;
+        .spawn(move || {
+            IS_STANDBY.set(true);
+            runtime.block_on(pending::<Infallible>())
+        })?;
     *running = Some((process::id(), handle.clone()));
     Ok(handle)
 }

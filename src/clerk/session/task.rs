@@ -65,7 +65,12 @@ pub(super) async fn release_dropped(session: Arc<LeasedSession>, servers: Arc<Se
 }
 
 /// Retries until a server has executed the release.
-async fn release(session: &LeasedSession, servers: &Arc<ServerList>, place: u64, acquired: Seq) {
+async fn release(
+    session: &Arc<LeasedSession>,
+    servers: &Arc<ServerList>,
+    place: u64,
+    acquired: Seq,
+) {
     let acquisitions = &session.acquisitions;
     loop {
         let asked_in = acquisitions.view();

@@ -68,6 +68,16 @@ fn a_call_goes_on_when_the_runtime_ends_that_began_to_connect() {
     });
 }
 
+/// It would wait for itself, and renew no lease meanwhile.
+#[test]
+fn the_thread_never_waits_for_releases() {
+    let network = Anywhere(MemoryNetwork::new());
+    let thread = crate::clerk::session::standby_runtime(&network).expect("it starts");
+    let waits = thread.spawn(async { PendingReleases::default().may_wait() });
+    assert!(!thread.block_on(waits).expect("no panic"));
+    assert!(PendingReleases::default().may_wait());
+}
+
 /// Without the limit, this would take 500 s.
 #[tokio::test]
 async fn a_thread_waits_once_for_releases_that_no_server_answers() {

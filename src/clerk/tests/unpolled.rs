@@ -5,6 +5,7 @@ use futures::poll;
 use super::fake::Kind;
 use super::*;
 use crate::config::{CALLS_IN_FLIGHT, LEASE};
+use crate::service::Acquired;
 use crate::types::Token;
 
 #[tokio::test(start_paused = true)]
@@ -48,4 +49,26 @@ async fn a_grant_that_has_outlived_its_session_unpolled_is_requested_again() {
     let guard = request.await.expect("granted");
     assert_eq!(guard.state(), GuardState::Held);
     assert_eq!(pair.a.count(Kind::Acquire), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_leaves_the_queue_at_its_timeout_unpolled() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    pair.a.on_acquires([Acquired::Queued]);
+    let mut request = clerk.request("x").timeout(LEASE).acquire().boxed();
+    assert!(poll!(&mut request).is_pending());
+    pair.a.was_asked_to(Kind::Release, 1).await;
+    assert!(matches!(request.await, Err(AcquireError::TimedOut { .. })));
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_that_wait_for_a_turn_fail_at_once_when_the_clerk_is_closed() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    pair.a.on_others(Reply::Late(HEDGE_DELAY / 2));
+    let shows = join_all((0..4 * CALLS_IN_FLIGHT).map(|_| clerk.show("x")));
+    let ((shown, ()), elapsed) = timed(async { tokio::join!(shows, clerk.clone().close()) }).await;
+    assert_eq!(shown.last(), Some(&Err(InspectError::Closed)));
+    assert!(elapsed < TIMEOUT / 2, "{elapsed:?}");
 }
