@@ -90,19 +90,23 @@ bench *FILTER:
 performance *ARGS:
     cargo bench --locked --features jemalloc --bench performance -- {{ ARGS }}
 
-# Upgrade servers of the last RELEASE to this build under load, and back (needs the git history)
-upgrade RELEASE="f754903":
+# Upgrade servers of each of the RELEASES to this build under load, and back (needs the git history)
+upgrade +RELEASES="f754903 0497d3d":
     #!/usr/bin/env bash
     set -euo pipefail
     target=${CARGO_TARGET_DIR:-$PWD/target}
-    commit=$(git rev-parse --verify --quiet {{ quote(RELEASE + "^{commit}") }}) ||
-        { echo "no such commit; a shallow clone needs \`git fetch --unshallow\`" >&2 && exit 2; }
-    old=$target/releases/$commit
-    mkdir -p "$old"
-    git archive "$commit" | tar -x -C "$old"
-    (cd "$old" && cargo build --locked --bins --target-dir target)
-    cargo build --locked --bins
-    scripts/upgrade "$old/target/debug" "$target/debug"
+    read -ra releases <<<{{ quote(RELEASES) }}
+    for release in "${releases[@]}"; do
+        commit=$(git rev-parse --verify --quiet "$release^{commit}") ||
+            { echo "no commit $release; a shallow clone needs \`git fetch --unshallow\`" >&2 && exit 2; }
+        echo "==> from $release"
+        old=$target/releases/$commit
+        mkdir -p "$old"
+        git archive "$commit" | tar -x -C "$old"
+        (cd "$old" && cargo build --locked --bins --target-dir target)
+        cargo build --locked --bins
+        scripts/upgrade "$old/target/debug" "$target/debug"
+    done
 
 # Build the Debian package
 deb:

@@ -1,5 +1,9 @@
 //! The versions of the protocol, and how a new message comes into use without a stop.
 //!
+//! **A server serves the clients of every earlier release**, so the oldest version of
+//! [`Versions::OURS`] never rises, and no client's request is removed. Only between servers may a
+//! release require more: its engine then rejects the peer after the preface.
+//!
 //! Postcard cannot skip what it does not know, so nobody may write what a reader does not know:
 //!
 //! - **Messages between the two ends of a connection** may use all that the version of the
@@ -25,7 +29,8 @@
 //! What the oldest version has keeps its format and its effect: a new variant goes to the end of
 //! its enum, and no struct gets a field, except at the end of an [`Extensible`] one.
 //! `tests/formats.txt` lists the formats, and a test compares them;
-//! `the_digest_is_the_same_in_every_build` does the same for the state.
+//! `the_digest_is_the_same_in_every_build` does the same for the state. The tests in
+//! `programs/tests/system/compatibility/clients.rs` have each release's preface and messages.
 
 #[cfg(test)]
 pub(crate) mod formats;
@@ -63,6 +68,11 @@ impl Versions {
         (newest >= self.oldest.max(other.oldest)).then_some(newest)
     }
 }
+
+const _: () = assert!(
+    Versions::OURS.oldest == 11,
+    "the clients of every release must keep working"
+);
 
 /// The newest version that another server is known to speak.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -1,8 +1,9 @@
-//! The release's data directory, configuration and policy open whole.
+//! Each release's data directory, configuration and policy open whole.
 
 use serde_json::Value;
 
-use super::site::{Site, fixture};
+use super::release::Release;
+use super::site::Site;
 
 /// Whether `now` has everything that `released` has. Objects may have gained fields.
 fn includes(now: &Value, released: &Value) -> bool {
@@ -20,8 +21,8 @@ fn includes(now: &Value, released: &Value) -> bool {
 }
 
 /// Returns the highest token.
-async fn assert_has_released_locks(site: &Site) -> u64 {
-    let (locks, mut highest) = (fixture("locks.jsonl"), None);
+async fn assert_has_released_locks(site: &Site, release: Release) -> u64 {
+    let (locks, mut highest) = (release.fixture("locks.jsonl"), None);
     for line in locks.lines() {
         let released: Value = serde_json::from_str(line).expect("JSON");
         let name = released["name"].as_str().expect("a name");
@@ -38,13 +39,20 @@ async fn assert_has_released_locks(site: &Site) -> u64 {
 
 #[tokio::test]
 async fn a_released_data_directory_keeps_its_locks_sessions_and_queues() {
-    let mut site = Site::member().await;
-    assert_has_released_locks(&site).await;
+    for release in Release::all() {
+        assert_opens_whole(release).await;
+    }
+}
+
+async fn assert_opens_whole(release: Release) {
+    let mut site = Site::member(release).await;
+    assert_has_released_locks(&site, release).await;
     // By now this build has appended to the release's log.
     site.restart(&["--config member.toml"]).await;
-    let highest = assert_has_released_locks(&site).await;
+    let highest = assert_has_released_locks(&site, release).await;
 
-    let sessions = fixture("sessions.txt");
+    let sessions = release.fixture("sessions.txt");
+    let has_weights = release.fixture("locks.jsonl").contains("/weighted");
     for source in ["snapshot", "log"] {
         let [holder, waiter] = ["first", "second"].map(|who| {
             let prefix = format!("{source} {who} ");
@@ -57,12 +65,25 @@ async fn a_released_data_directory_keeps_its_locks_sessions_and_queues() {
         let tokens = renewed["tokens"].as_array().expect("a list");
         assert_eq!(tokens.len(), 3, "shared, permits and now exclusive");
         assert!(tokens.iter().any(|token| token.as_u64() > Some(highest)));
+        if has_weights {
+            let form = format!("name={source}/weighted");
+            site.json("POST /v1/locks/release", holder, &form).await;
+            let lock = site.json(&format!("GET /v1/lock?{form}"), "", "").await;
+            assert_eq!(lock["holders"][0]["weight"], 3, "{lock}");
+            assert_eq!(lock["holders"][0]["value"], "second ü\n", "{lock}");
+        }
     }
 }
 
 #[tokio::test]
 async fn the_limits_and_quotas_of_released_files_apply() {
-    for site in [Site::pair().await, Site::member().await] {
+    for release in Release::all() {
+        assert_limits_apply(release).await;
+    }
+}
+
+async fn assert_limits_apply(release: Release) {
+    for site in [Site::pair(release).await, Site::member(release).await] {
         let metrics = site.metrics().await;
         for (series, value) in [
             (r#"lockd_limit{resource="sessions"}"#, 3000.0),
@@ -84,7 +105,11 @@ async fn the_limits_and_quotas_of_released_files_apply() {
 
 #[test]
 fn a_released_policy_allows_and_denies_the_same() {
-    let site = Site::new();
+    Release::all().for_each(assert_policy_applies);
+}
+
+fn assert_policy_applies(release: Release) {
+    let site = Site::new(release);
     for (question, code) in [
         ("billing lock billing/a", 0),
         ("billing look billing/a", 0),

@@ -4,9 +4,21 @@ use std::collections::BTreeSet;
 
 use assert_cmd::Command;
 use lockservice::testkit::wait_until;
+use serde_json::Value;
 
-use super::site::{Site, fixture};
+use super::release::Release;
+use super::site::Site;
 use crate::support::group::TIMEOUT;
+
+/// Returns the lines of a fixture in any release.
+fn all_lines(name: &str) -> BTreeSet<String> {
+    let text: String = Release::all().map(|it| it.fixture(name)).collect();
+    text.lines().map(str::to_owned).collect()
+}
+
+fn latest() -> Release {
+    Release::all().next().expect("a release")
+}
 
 fn help(command: &str) -> String {
     let mut words = command.split(' ');
@@ -45,7 +57,7 @@ fn options(help: &str) -> BTreeSet<String> {
 
 #[test]
 fn every_released_command_has_its_options_and_variables() {
-    for line in fixture("commands.txt").lines() {
+    for line in all_lines("commands.txt") {
         let (command, released) = line.split_once(": ").expect("options");
         let now = options(&help(command));
         for option in released.split(' ') {
@@ -59,11 +71,11 @@ fn every_released_command_has_its_options_and_variables() {
 #[tokio::test]
 async fn every_released_metric_has_its_type_and_labels() {
     let mut metrics = String::new();
-    for site in [Site::pair().await, Site::member().await] {
+    for site in [Site::pair(latest()).await, Site::member(latest()).await] {
         site.lockc("lock a").assert().success();
         metrics += &site.metrics().await;
     }
-    for line in fixture("metrics.txt").lines() {
+    for line in all_lines("metrics.txt") {
         let words: Vec<_> = line.split(' ').collect();
         let (name, kind, labels) = (words[0], words[1], &words[2..]);
         assert!(
@@ -79,9 +91,36 @@ async fn every_released_metric_has_its_type_and_labels() {
     }
 }
 
+/// Returns the names of the parameters of a route in an `OpenAPI` document.
+fn parameters<'a>(api: &'a Value, route: &'a Value) -> BTreeSet<&'a str> {
+    let resolved = |item: &'a Value| match item["$ref"].as_str() {
+        Some(reference) => api.pointer(&reference[1..]).expect("it is defined"),
+        None => item,
+    };
+    let named = route["parameters"].as_array().into_iter().flatten();
+    let named = named.filter_map(|parameter| resolved(parameter)["name"].as_str());
+    let form = &route["requestBody"]["content"]["application/x-www-form-urlencoded"];
+    let fields = resolved(&form["schema"])["properties"].as_object();
+    let fields = fields.into_iter().flatten().map(|(name, _)| name.as_str());
+    named.chain(fields).collect()
+}
+
+#[tokio::test]
+async fn every_released_route_has_its_parameters() {
+    let site = Site::pair(latest()).await;
+    let api = site.json("GET /openapi.json", "", "").await;
+    for line in all_lines("routes.txt") {
+        let words: Vec<_> = line.split(' ').collect();
+        let route = &api["paths"][words[1]][words[0]];
+        let now = parameters(&api, route);
+        let has_all = words[2..].iter().all(|name| now.contains(name));
+        assert!(route.is_object() && has_all, "{line}: {now:?}");
+    }
+}
+
 #[tokio::test]
 async fn every_released_route_replies() {
-    let site = Site::pair().await;
+    let site = Site::pair(latest()).await;
     let opened = site.json("POST /v1/sessions", "", "lease=1h&name=me").await;
     assert_eq!(opened["lease_seconds"], 3600);
     let session = opened["session"].as_str().expect("a secret");
@@ -99,6 +138,16 @@ async fn every_released_route_replies() {
             "\"token\": ",
         ),
         ("POST /v1/locks/acquire", "name=b", 409, "other_mode"),
+        (
+            "POST /v1/locks/acquire",
+            "name=c&permits=5&weight=3&value=v",
+            200,
+            "\"token\": ",
+        ),
+        ("GET /v1/locks/observe?name=c", "", 200, "\"version\": "),
+        ("GET /v1/lock?name=c", "", 200, "\"weight\": 3"),
+        ("HEAD /v1/lock?name=c", "", 200, ""),
+        ("POST /v1/locks/release", "name=c&token=1", 404, "not_held"),
         ("POST /v1/sessions/renew", "", 200, "\"tokens\": "),
         ("GET /v1/locks?prefix=a", "", 200, "\"locks\": "),
         ("GET /v1/lock?name=a", "", 200, "\"holders\": "),

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Records the fixtures of a release by running its programs: record.py PROGRAMS FIXTURES
+"""Records the fixtures of a release by running its programs: record.py PROGRAMS FIXTURES COMMIT
 
-PROGRAMS has the release's `lockd` and `lockc`; those of 0.1.0 were built from commit f754903.
+PROGRAMS has the release's `lockd` and `lockc`, built from COMMIT, which CHANGELOG.md names.
 FIXTURES has pair.toml, member.toml and access.toml, which the release must accept. It gets:
 
     data.tar.gz    the data directory of a member that was killed, byte for byte
@@ -9,6 +9,9 @@ FIXTURES has pair.toml, member.toml and access.toml, which the release must acce
     sessions.txt   the secrets of its HTTP sessions
     commands.txt   each command, with its options and their variables
     metrics.txt    each metric, with its type and labels
+    routes.txt     each route of the HTTP API, with its parameters
+    preface.txt    the bytes with which its client opens a connection, in hexadecimal
+    messages.txt   the lines of its tests/formats.txt that clients send and receive
 """
 
 from __future__ import annotations
@@ -17,14 +20,17 @@ import contextlib
 import json
 import os
 import re
+import socket
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
-PROGRAMS, FIXTURES = (Path(argument).resolve() for argument in sys.argv[1:])
+PROGRAMS, FIXTURES = (Path(argument).resolve() for argument in sys.argv[1:3])
+COMMIT, SOURCE = sys.argv[3], Path(__file__).resolve().parent
 ENVIRONMENT = {"PATH": f"{PROGRAMS}:/usr/bin:/bin", "LOCK_SERVERS": "unix:a,unix:b,unix:c"}
 cleanup = contextlib.ExitStack()
 
@@ -71,22 +77,61 @@ def metrics() -> Iterator[str]:
             yield " ".join([name, kind, *re.findall(r'(\w+)="', labels)])
 
 
-def take_locks(prefix: str, socket: str) -> Iterator[str]:
+def routes() -> Iterator[str]:
+    api = json.loads(run("curl -sf --unix-socket http localhost/openapi.json"))
+
+    def resolved(item: Any) -> Any:
+        if "$ref" not in item:
+            return item
+        _, _, kind, name = item["$ref"].split("/")
+        return api["components"][kind][name]
+
+    for path, methods in api["paths"].items():
+        for method, route in methods.items():
+            names = {resolved(parameter)["name"] for parameter in route.get("parameters", [])}
+            for body in route.get("requestBody", {}).get("content", {}).values():
+                names |= set(resolved(body["schema"])["properties"])
+            yield " ".join([method, path, *sorted(names)])
+
+
+def preface() -> str:
+    with socket.socket(socket.AF_UNIX) as listener, cleanup:
+        listener.bind("silent")
+        listener.listen()
+        start("lockc --servers unix:silent,unix:nobody lock a")
+        return cleanup.enter_context(listener.accept()[0]).recv(1024).hex()
+
+
+def messages() -> list[str]:
+    lines = run(f"git -C '{SOURCE}' show {COMMIT}:tests/formats.txt").splitlines()
+    types = {"LockServiceRequest", "LockServiceResponse"}
+    while True:
+        found = [line for line in lines if line.partition(".")[0] in types]
+        # A name before `(` is that of a variant.
+        named = set(re.findall(r"\b[A-Z]\w*\b(?!\()", " ".join(found)))
+        if named <= types:
+            return found
+        types |= named
+
+
+def take_locks(prefix: str, http: str) -> Iterator[str]:
     """Takes a lock of every kind, and yields the sessions."""
-    curl = f"curl -sf --unix-socket {socket} localhost/v1"
+    curl = f"curl -sf --unix-socket {http} localhost/v1"
     for who in ["first", "second"]:
         session = json.loads(run(f"{curl}/sessions -d lease=1h -d name={who}"))["session"]
         yield f"{prefix} {who} {session}"
         acquire = f"{curl}/locks/acquire -H 'Lock-Session: {session}' -d name={prefix}"
         run(f"{acquire}/shared -d mode=shared && {acquire}/permits -d permits=3")
-        # The second session gives up its request, and stays in the queue.
+        # The second session gives up its requests, and stays in the queues.
         run(f"{acquire}/exclusive -d wait=1h -m 2", check=False)
+        weighted = f"{acquire}/weighted -d permits=5 -d weight=3 -d value={who}%20%C3%BC%0A"
+        run(f"{weighted} -d wait=1h -m 2", check=False)
         token = json.loads(run(f"{acquire}/broken"))["token"]
         run(f"lockc break {prefix}/broken --token {token} --reason fixture")
     run(f"lockc lock '{prefix}/unowned ü'")
     run(f"lockc lock {prefix}/unlocked && lockc unlock {prefix}/unlocked")
     # In a namespace, so that the session is not named after this machine.
-    retain = f"lockc run --at-least 24h {prefix}/retained -- true"
+    retain = f"lockc run --at-least 24h --value kept {prefix}/retained -- true"
     run(f"unshare -ru sh -c 'hostname example && {retain}'")
 
 
@@ -126,11 +171,14 @@ def record_pair() -> set[str]:
     start("lockd backup --peer-timeout 5s")
     wait_until(lambda: '"whole": true' in run("lockc status --json", check=False))
     run("lockc lock a")
+    write("routes.txt", list(routes()))
     return set(metrics())
 
 
 def main() -> None:
     write("commands.txt", [*commands("lockd"), *commands("lockc")])
+    write("preface.txt", [preface()])
+    write("messages.txt", messages())
     for file in FIXTURES.glob("*.toml"):
         Path(file.name).write_text(file.read_text().replace("[1001]", f"[{os.getuid()}]"))
     run("lockc --servers localhost:1,localhost:2 cert init tls && lockc cert revoke tls client")

@@ -1,4 +1,4 @@
-//! This build's servers, on the release's configuration, policy and data.
+//! This build's servers, on a release's configuration, policy and data.
 
 use std::fs;
 use std::path::Path;
@@ -9,18 +9,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::UnixStream;
 
+use super::release::Release;
 use crate::support::group::{Answer, TIMEOUT, exchange};
-
-const FIXTURES: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/tests/system/compatibility/0.1.0"
-);
-
-pub(super) fn fixture(name: &str) -> String {
-    let text = fs::read_to_string(Path::new(FIXTURES).join(name)).expect("a fixture");
-    assert!(!text.is_empty(), "{name}");
-    text
-}
 
 /// A working directory with the release's files, whose paths and addresses are all relative.
 pub(super) struct Site {
@@ -29,10 +19,11 @@ pub(super) struct Site {
 }
 
 impl Site {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(release: Release) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         for name in ["pair.toml", "member.toml", "access.toml"] {
-            let text = fixture(name).replace("[1001]", &format!("[{}]", getuid().as_raw()));
+            let text = release.fixture(name);
+            let text = text.replace("[1001]", &format!("[{}]", getuid().as_raw()));
             fs::write(dir.path().join(name), text).expect("a file");
         }
         let servers = Vec::new();
@@ -45,17 +36,17 @@ impl Site {
         site
     }
 
-    pub(super) async fn pair() -> Self {
-        let mut site = Self::new();
+    pub(super) async fn pair(release: Release) -> Self {
+        let mut site = Self::new(release);
         let backup = "backup --servers unix:a,unix:b --peer-timeout 5s";
         site.restart(&["--config pair.toml", backup]).await;
         site
     }
 
-    pub(super) async fn member() -> Self {
-        let mut site = Self::new();
+    pub(super) async fn member(release: Release) -> Self {
+        let mut site = Self::new(release);
         let mut tar = assert_cmd::Command::new("tar");
-        tar.args(["-xzf", &format!("{FIXTURES}/data.tar.gz")]);
+        tar.arg("-xzf").arg(release.path("data.tar.gz"));
         tar.current_dir(&site.dir).assert().success();
         site.restart(&["--config member.toml"]).await;
         site

@@ -1,0 +1,31 @@
+//! The releases, and their fixtures.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// A release, by its version in `CHANGELOG.md`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Release(&'static str);
+
+impl Release {
+    /// Returns those of the changelog, the latest first, so that none can lack its fixtures.
+    pub(super) fn all() -> impl Iterator<Item = Self> {
+        let headings = include_str!("../../../../CHANGELOG.md").lines();
+        let versions = headings.filter_map(|line| line.strip_prefix("## [")?.split(']').next());
+        let versions: Vec<_> = versions.filter(|it| *it != "Unreleased").collect();
+        assert!(versions.ends_with(&["0.2.0", "0.1.0"]), "{versions:?}");
+        let shown_on_failure = |release: &Self| println!("release {}", release.0);
+        versions.into_iter().map(Self).inspect(shown_on_failure)
+    }
+
+    pub(super) fn path(self, name: &str) -> PathBuf {
+        let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/compatibility");
+        fixtures.join(self.0).join(name)
+    }
+
+    pub(super) fn fixture(self, name: &str) -> String {
+        let text = fs::read_to_string(self.path(name)).expect("a fixture");
+        assert!(!text.is_empty(), "{name}");
+        text
+    }
+}
