@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::release::Release;
 use super::site::Site;
-use crate::support::group::TIMEOUT;
+use crate::support::group::{Group, TIMEOUT};
 
 /// Returns the lines of a fixture in any release.
 fn all_lines(name: &str) -> BTreeSet<String> {
@@ -75,6 +75,16 @@ async fn every_released_metric_has_its_type_and_labels() {
         site.lockc("lock a").assert().success();
         metrics += &site.metrics().await;
     }
+    // The released member has no peers.
+    let mut cluster = Group::cluster();
+    cluster.start_all().await;
+    wait_until("a member reports its peers", TIMEOUT, async || {
+        for server in 0..cluster.size() {
+            metrics += &cluster.get(server, "/metrics").await.body;
+        }
+        metrics.contains("{peer=")
+    })
+    .await;
     for line in all_lines("metrics.txt") {
         let words: Vec<_> = line.split(' ').collect();
         let (name, kind, labels) = (words[0], words[1], &words[2..]);
