@@ -1,12 +1,15 @@
 //! The interface to resolvers of host names.
 
-use std::fmt;
-use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::{fmt, io, thread};
 
-use tokio::net::lookup_host;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::BoxFuture;
+
+/// Limits the threads of look-ups in the process, as each clerk of a fleet has its own look-ups.
+/// 512: the size of Tokio's blocking pool.
+static THREADS: Semaphore = Semaphore::const_new(512);
 
 /// Looks up host names.
 ///
@@ -23,7 +26,9 @@ pub trait Resolve: fmt::Debug + Send + Sync + 'static {
     ) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>>;
 }
 
-/// The resolver of the operating system: `getaddrinfo`, on a blocking thread.
+/// The resolver of the operating system: `getaddrinfo`, on a thread of its own.
+///
+/// Neither the drop of a runtime nor the exit of the process waits for that thread.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SystemResolver;
 
@@ -33,6 +38,64 @@ impl Resolve for SystemResolver {
         host: &'a str,
         port: u16,
     ) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        Box::pin(async move { Ok(lookup_host((host, port)).await?.collect()) })
+        let host = host.to_owned();
+        let look_up = move || Ok((host, port).to_socket_addrs()?.collect());
+        Box::pin(detached(&THREADS, look_up))
+    }
+}
+
+/// Runs `look_up` on one of the `threads`. It cannot be interrupted, and a runtime would wait for
+/// it in its blocking pool.
+async fn detached<T: Send + 'static>(
+    threads: &'static Semaphore,
+    look_up: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let permit = threads.acquire().await.map_err(io::Error::other)?;
+    let (reply, found) = oneshot::channel();
+    let thread = thread::Builder::new().name("lock-resolver".to_owned());
+    thread.spawn(move || {
+        let _permit = permit;
+        // The caller may have gone.
+        let _ = reply.send(look_up());
+    })?;
+    found.await.map_err(io::Error::other)?
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::sync_channel;
+    use std::time::Duration;
+
+    use futures::FutureExt as _;
+    use tokio::runtime::Builder;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    /// A runtime waits for its blocking pool when it is dropped.
+    #[test]
+    fn a_look_up_takes_no_thread_of_the_runtime() {
+        let mut runtime = Builder::new_current_thread();
+        let runtime = runtime.enable_time().max_blocking_threads(1).build();
+        let runtime = runtime.expect("a runtime");
+        let (_unblock, blocked) = sync_channel::<()>(0);
+        runtime.spawn_blocking(move || blocked.recv());
+        let found = runtime.block_on(async {
+            let found = SystemResolver.resolve("localhost", 7);
+            timeout(Duration::from_secs(30), found).await
+        });
+        let found = found.expect("it does not wait").expect("a known name");
+        assert!(found[0].ip().is_loopback() && found[0].port() == 7);
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_look_up_counts_against_the_limit_until_it_ends() {
+        static ONE: Semaphore = Semaphore::const_new(1);
+        let (unblock, blocked) = sync_channel::<()>(0);
+        let silent = detached(&ONE, move || blocked.recv().map_err(io::Error::other));
+        assert!(silent.now_or_never().is_none());
+        assert_eq!(ONE.available_permits(), 0);
+        drop(unblock);
+        assert_eq!(detached(&ONE, || Ok(7)).await.ok(), Some(7));
     }
 }
