@@ -86,6 +86,12 @@ impl AsRef<str> for LockValue {
     }
 }
 
+impl fmt::Display for LockValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0)
+    }
+}
+
 impl fmt::Debug for LockValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.0, f)
@@ -95,6 +101,12 @@ impl fmt::Debug for LockValue {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_value_is_displayed_as_its_text() {
+        let value = LockValue::new("a\"ü").expect("a value");
+        assert_eq!(format!("{value}|{value:>4}"), "a\"ü| a\"ü");
+    }
 
     #[test]
     fn a_value_has_at_most_1024_bytes_even_when_it_is_decoded() {
