@@ -3,11 +3,13 @@
 mod attempt;
 mod mixed;
 mod owned;
+mod too_long;
 mod unavailable;
 
 pub use self::attempt::{AttemptError, AttemptReport, ServerAttempts};
 pub use self::mixed::MixedClusters;
 pub use self::owned::{AcquireError, LossReason, ReleaseError, WithLockError};
+pub use self::too_long::TooLongError;
 pub use self::unavailable::Unavailable;
 
 use crate::transport::AddrError;
@@ -66,7 +68,10 @@ impl Error {
             Self::Release(error) => error.may_have_happened(),
             Self::WithLock(error) => error.was_begun(),
             Self::Lost(_) => true,
-            Self::Connect(_) | Self::Acquire(_) | Self::Inspect(_) | Self::Addr(_) => false,
+            Self::Connect(_)
+            | Self::Acquire(_)
+            | Self::Inspect(_)
+            | Self::Addr(_) => false,
         }
     }
 
@@ -145,6 +150,9 @@ pub enum CallError {
     /// not happened.
     #[error("the clerk is closed; the operation has not happened")]
     Closed,
+    /// The reason of a break is too long. The operation has not happened.
+    #[error(transparent)]
+    TooLong(#[from] TooLongError),
 }
 
 impl CallError {
@@ -157,7 +165,7 @@ impl CallError {
             }
             | Self::Owned { may_have_happened } => *may_have_happened,
             Self::SessionLost => true,
-            Self::InvalidName(_) | Self::Closed => false,
+            Self::InvalidName(_) | Self::Closed | Self::TooLong(_) => false,
         }
     }
 }
@@ -179,6 +187,9 @@ pub enum InspectError {
     /// [`Clerk::close`](super::Clerk::close) was called on a clone of this clerk.
     #[error("the clerk is closed; nothing was changed")]
     Closed,
+    /// The prefix is too long.
+    #[error(transparent)]
+    TooLong(#[from] TooLongError),
 }
 
 #[cfg(test)]

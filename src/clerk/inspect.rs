@@ -4,6 +4,7 @@ use tokio::time::Instant;
 
 use super::call::{AskError, expect_runtime};
 use super::error::{CallError, InspectError};
+use super::text::{sent_prefix, sent_reason};
 use super::{Clerk, checked};
 use crate::config::MAX_ENTRIES_LISTED;
 use crate::inspect::WaitGraph;
@@ -98,11 +99,16 @@ impl Clerk {
                 answer => unreachable!("list was answered with {answer:?}"),
             }
         };
-        find_locks(page, prefix, most, found).await.map(drop)
+        find_locks(page, sent_prefix(prefix)?, most, found)
+            .await
+            .map(drop)
     }
 
     pub(super) async fn inspect(&self, request: &Request) -> Result<Answer, InspectError> {
         expect_runtime();
+        if let Request::Watch(watch) = request {
+            sent_prefix(watch.scope.prefix())?;
+        }
         let after = self.shared.timeout;
         let failed = |error| -> InspectError {
             match error {
@@ -123,7 +129,8 @@ impl Clerk {
     /// Takes the lock `name` from the holder that has it by `token`.
     ///
     /// That holder is notified, and the lock is granted to the next waiter. The servers log
-    /// `reason`.
+    /// `reason`, which may have up to 4,096 bytes. Its end is cut off if it has more than 3,984
+    /// together with the name.
     ///
     /// This does not stop the holder's work. Only a resource that checks fencing tokens refuses its
     /// late writes.
@@ -147,7 +154,8 @@ impl Clerk {
         reason: &str,
     ) -> Result<BreakOutcome, CallError> {
         let name = checked(name)?;
-        let was_held = self.shared.break_lock(name, token, reason).await?;
+        let reason = sent_reason(&name, reason)?;
+        let was_held = self.shared.break_lock(name, token, &reason).await?;
         Ok(if was_held {
             BreakOutcome::Broken
         } else {

@@ -45,6 +45,7 @@ mod shared;
 mod single_flight;
 #[cfg(test)]
 mod tests;
+mod text;
 
 use std::fmt;
 use std::sync::Arc;
@@ -55,8 +56,9 @@ use tokio::sync::mpsc;
 pub use self::all::AllRequest;
 pub use self::builder::ClerkBuilder;
 pub use self::error::{
-    AcquireError, AttemptError, AttemptReport, CallError, ConnectError, Error, InspectError,
-    LossReason, MixedClusters, ReleaseError, ServerAttempts, Unavailable, WithLockError,
+    AcquireError, AttemptError, AttemptReport, CallError, ConnectError, Error,
+    InspectError, LossReason, MixedClusters, ReleaseError, ServerAttempts, TooLongError,
+    Unavailable, WithLockError,
 };
 pub use self::guard::{GuardWatcher, LockGuard, LockGuards, TryAcquired};
 pub use self::inspect::BreakOutcome;

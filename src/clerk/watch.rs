@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use self::subscription::{Received, Subscription};
 use super::Clerk;
 use super::error::InspectError;
+use super::text::sent_prefix;
 use crate::config::WATCH_EVERY;
 use crate::inspect::{LockChange, changes};
 use crate::service::{LockInfo, Mirror, Progress, Scope};
@@ -42,6 +43,8 @@ impl Clerk {
     /// # }
     /// ```
     pub fn watch(&self, prefix: &str) -> Watch {
+        // One that is too long fails each request, which paces a caller that ignores errors.
+        let prefix = sent_prefix(prefix).unwrap_or(prefix);
         let (prefix, visible) = (prefix.to_owned(), None);
         Watch {
             subscription: Subscription::new(self.clone(), Scope::Prefix { prefix, visible }),
@@ -61,7 +64,7 @@ impl Clerk {
 /// it says that it has [missed](WatchEvent::Missed) some.
 ///
 /// As a [`Stream`] it yields what [`event`](Self::event) returns, and ends after
-/// [`InspectError::Closed`].
+/// [`InspectError::Closed`] or [`InspectError::TooLong`].
 #[must_use = "it follows the locks only when asked for changes"]
 pub struct Watch {
     subscription: Subscription,
@@ -254,7 +257,7 @@ impl Stream for Watch {
             return Poll::Ready(None);
         }
         let event = ready!(self.poll_event(cx));
-        self.has_ended = matches!(event, Err(InspectError::Closed));
+        self.has_ended = matches!(event, Err(InspectError::Closed | InspectError::TooLong(_)));
         Poll::Ready(Some(event))
     }
 }

@@ -5,6 +5,7 @@ mod blocked;
 mod cut;
 mod fixture;
 mod inspect;
+mod long_texts;
 mod observe;
 #[cfg(target_os = "linux")]
 mod permits;
