@@ -10,8 +10,8 @@ use crate::cluster::Cluster;
 use crate::exit::{Exit, complain};
 use crate::view::status::is_refused;
 use lockservice::clerk::{
-    AcquireError, AttemptReport, CallError, Clerk, ClerkBuilder, ConnectError, Error, InspectError,
-    ServerAttempts, Unavailable, Watch,
+    AcquireError, AttemptError, AttemptReport, CallError, Clerk, ClerkBuilder, ConnectError,
+    DialError, Error, InspectError, Rejection, ServerAttempts, Unavailable, Watch,
 };
 use lockservice::inspect::LockChange;
 use lockservice::service::Verb;
@@ -60,8 +60,17 @@ fn hint(error: &Error) -> String {
         Some(Unavailable::Unanswered { attempts, .. }) if nobody_listens(attempts) => {
             format!("; {NOBODY_LISTENS}")
         }
+        Some(Unavailable::Unanswered { attempts, .. }) if needs_tls(attempts) => {
+            "; set --tls-cert, --tls-key and --tls-ca".to_owned()
+        }
         _ => String::new(),
     }
+}
+
+fn needs_tls(tried: &AttemptReport) -> bool {
+    let plaintext = AttemptError::Dial(DialError::Rejected(Rejection::Plaintext).into());
+    let mut servers = tried.servers().iter();
+    servers.any(|server| server.last.as_ref() == Some(&plaintext))
 }
 
 fn nobody_listens(tried: &AttemptReport) -> bool {

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::Unavailable;
 use super::mixed::MixedClusters;
@@ -9,6 +10,11 @@ use crate::rpc::{DialError, Rejection};
 use crate::service::{Denial, Refusal, Resource};
 use crate::transport::Addr;
 use crate::types::ServerId;
+
+/// How long a clerk that has never been connected tries servers that all refuse its TLS. 2 s: it
+/// reads its files again after a second, and dials at least every second. That also tries several
+/// servers behind a load balancer.
+const TLS_REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why one attempt at one server brought no answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -86,6 +92,12 @@ impl AttemptError {
         matches!(self, Self::Dial(error) if **error == DialError::Rejected(Rejection::Busy))
     }
 
+    /// Whether the two sides disagree on TLS. A handshake that broke or timed out does not count.
+    fn is_tls_refusal(&self) -> bool {
+        use DialError::{Rejected, Tls};
+        matches!(self, Self::Dial(it) if matches!(**it, Tls(_) | Rejected(Rejection::Plaintext)))
+    }
+
     /// What the server has too many of, if that is the reason.
     pub(in crate::clerk) const fn overload(&self) -> Option<Resource> {
         match self {
@@ -147,6 +159,25 @@ impl AttemptReport {
         })
     }
 
+    /// Whether the last attempt at every server ended in a disagreement on TLS.
+    pub(super) fn is_tls_refusal(&self) -> bool {
+        let is_refused = |it: &ServerAttempts| it.last.as_ref().map(AttemptError::is_tls_refusal);
+        self.0.iter().all(|server| is_refused(server) == Some(true))
+    }
+
+    /// The error with which a clerk that has never been connected gives up `after` so long, if TLS
+    /// keeps it out.
+    ///
+    /// Such a clerk is misconfigured. One that was connected has had good files, so they are
+    /// probably being replaced, and it uses its whole timeout.
+    pub(in crate::clerk) fn final_tls_refusal(self, after: Duration) -> Option<Unavailable> {
+        let is_final = after >= TLS_REFUSAL_TIMEOUT && self.is_tls_refusal();
+        is_final.then_some(Unavailable::Unanswered {
+            after,
+            attempts: self,
+        })
+    }
+
     pub(in crate::clerk) fn new(servers: impl Iterator<Item = ServerAttempts>) -> Self {
         Self(servers.collect())
     }
@@ -188,7 +219,6 @@ impl fmt::Display for ServerAttempts {
 #[cfg(test)]
 mod tests {
     use std::io;
-    use std::time::Duration;
 
     use super::*;
     use crate::clerk::CallError;

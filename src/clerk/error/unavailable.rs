@@ -12,7 +12,7 @@ use crate::service::{Denial, Resource};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Unavailable {
-    /// No server answered in time.
+    /// No server answered in time, or [TLS failed](Self::is_tls_refusal) with all of them.
     Unanswered {
         /// How long the clerk tried.
         after: Duration,
@@ -54,6 +54,15 @@ impl Unavailable {
         )
     }
 
+    /// Whether TLS failed with every server: a certificate was refused, or only one side uses TLS.
+    ///
+    /// A clerk that has never been connected reports this after about two seconds, any other after
+    /// its timeout. It is not permanent, because a clerk reads replaced files by itself.
+    #[must_use]
+    pub fn is_tls_refusal(&self) -> bool {
+        matches!(self, Self::Unanswered { attempts, .. } if attempts.is_tls_refusal())
+    }
+
     /// Whether the servers are down or busy, rather than unwilling.
     pub(in crate::clerk) fn is_outage(&self) -> bool {
         match self {
@@ -70,6 +79,9 @@ impl Unavailable {
     /// The meaning stands before the attempts, which may be long.
     fn fmt_with(&self, meaning: &str, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Unanswered { attempts, .. } if attempts.is_tls_refusal() => {
+                write!(f, "TLS failed with every server{meaning}; {attempts}")
+            }
             Self::Unanswered { after, attempts } => {
                 let after = roughly(*after);
                 write!(f, "no server answered within {after}{meaning}; {attempts}")

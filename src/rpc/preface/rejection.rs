@@ -31,7 +31,7 @@ pub enum Rejection {
         quota: u32,
     },
     /// It has another list of servers.
-    #[error("it belongs to another pair: both servers must have the same --servers")]
+    #[error("it belongs to another pair: both servers must have the same list of servers")]
     OtherServers,
     /// Both processes were started as the same server of the list.
     #[error(
@@ -52,10 +52,7 @@ pub enum Rejection {
     #[error("not a member of the same cluster")]
     OtherCluster,
     /// It accepts only TLS.
-    #[error(
-        "it accepts only TLS: provide a certificate, its key and a CA (--tls-cert, --tls-key, \
-         --tls-ca)"
-    )]
+    #[error("it accepts only TLS: provide a certificate, its key and a CA")]
     Plaintext,
     /// The dialer has not proven that it is the server that it says it is.
     #[error(
