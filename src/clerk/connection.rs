@@ -108,6 +108,11 @@ impl Connection {
         self.advertised_by.is_some() && locked(&self.state).live.is_none()
     }
 
+    /// Whether a dial has ever succeeded.
+    pub(super) fn was_connected(&self) -> bool {
+        locked(&self.state).live.is_some()
+    }
+
     /// Whether the server has lately refused a connection for lack of room.
     pub(super) fn is_full(&self, now: Instant) -> bool {
         matches!(&locked(&self.state).dial, Some((until, Some(error)))

@@ -338,6 +338,9 @@ impl<'a> Attempts<'a> {
             }
         };
         let permanent = permanent.filter(|_| !is_old || !self.tracks.iter().any(may_answer));
+        let is_new = !self.is_binding() && !self.tracks.iter().any(|it| it.server.was_connected());
+        let report = is_new.then(|| self.report().report);
+        let permanent = permanent.or_else(|| report?.final_tls_refusal(now - self.limit.now));
         permanent.map_or(Ok(()), |reason| {
             Err(AskError::Permanent {
                 reason,
