@@ -190,7 +190,8 @@ pub(super) enum Command {
     /// Prints `leader TOKEN` when it is elected; each leader has a higher token than the last. It
     /// resigns on SIGINT, SIGTERM and SIGHUP, and when its output is closed. Exit code
     /// 0 if it has resigned; 1 if it was stopped before it was elected; 75 if the leadership was
-    /// lost: no server answered for a lease, or the lock was broken.
+    /// lost: the lease was not renewed in time, or the lock was broken. If no server answers, it
+    /// exits a fifth of the lease before the next leader can be elected.
     ///
     /// A candidate waits through outages of any length, also one at its start.
     Elect(ElectOptions),

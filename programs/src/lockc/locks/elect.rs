@@ -1,20 +1,28 @@
 //! `lockc elect`: is the leader while it holds a lock.
+//!
+//! Its exit is what ends the leadership for whoever has started it. So it exits one grace period
+//! of `lockc run` before its lease ends, and waits for no server beyond that.
 
 use std::future::pending;
-use std::io;
 use std::time::Duration;
+use std::{io, mem};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::options::ElectOptions;
 use crate::exit::{Exit, complain};
 use crate::lockc::lazy_client::{Failure, LazyClient};
 use crate::lockc::nesting::{held_around, outer_session};
+use crate::lockc::run::GRACE_IN_LEASE;
 use crate::lockc::{exit_after, print};
 use crate::output::answer;
 use crate::signals::StopSignals;
-use lockservice::clerk::{AcquireError, Clerk, ConnectError, LockGuard, LossReason, ReleaseError};
+use lockservice::clerk::{
+    AcquireError, Clerk, ConnectError, GuardState, LockGuard, LossReason, ReleaseError,
+};
+use lockservice::config::MIN_RENEWAL_PAUSE;
 use lockservice::service::LockMode;
 use lockservice::types::{LockName, SessionId};
 
@@ -31,6 +39,8 @@ enum Deposed {
     Lost(LossReason),
     #[error("the leadership was lost: {0}")]
     NotHeld(ReleaseError),
+    #[error("the leadership was lost: the lease was not renewed in time")]
+    NotRenewed,
 }
 
 impl From<ConnectError> for Deposed {
@@ -45,7 +55,7 @@ impl Deposed {
             Self::Failed(failure) => failure.exit(),
             Self::WaitsForItself { .. } => Exit::Usage,
             Self::Signals(_) => Exit::Internal,
-            Self::Lost(_) | Self::NotHeld(_) => Exit::Lost,
+            Self::Lost(_) | Self::NotHeld(_) | Self::NotRenewed => Exit::Lost,
         }
     }
 }
@@ -100,7 +110,7 @@ async fn campaign(client: LazyClient, options: &ElectOptions) -> Result<Exit, De
         }
     };
     let exit = match elected {
-        Ok(Some(guard)) => lead(guard, &mut stop).await,
+        Ok(Some(guard)) => return lead(clerk, guard, *options.lease, &mut stop).await,
         Ok(None) => Ok(Exit::No),
         Err(deposed) => Err(deposed),
     };
@@ -115,20 +125,38 @@ async fn stand(
     timeout: Duration,
 ) -> Result<LockGuard, Failure> {
     // A mistyped address looks like an outage, and must not look like a long queue.
-    if let Err(error) = clerk.connect_within(timeout).await
-        && !error.is_permanent()
-    {
+    if let Err(error) = clerk.connect_within(timeout).await {
+        let is_final = error.is_permanent() || error.is_tls_refusal();
         let failure = Failure::from(AcquireError::from(error));
+        if is_final {
+            return Err(failure);
+        }
         complain("lockc", &format!("still trying: {failure}"));
     }
     let mut request = clerk.request(&options.name);
     if let Some(value) = &options.value {
         request = request.value(value.as_str());
     }
-    Ok(request.campaign().await?)
+    loop {
+        let guard = request.clone().campaign().await?;
+        // An outage may have used up most of the lease, and it would step down at once.
+        while guard.state() == GuardState::AtRisk {
+            sleep(MIN_RENEWAL_PAUSE).await;
+        }
+        if guard.state() == GuardState::Held {
+            return Ok(guard);
+        }
+    }
 }
 
-async fn lead(guard: LockGuard, stop: &mut Stop) -> Result<Exit, Deposed> {
+async fn lead(
+    clerk: Clerk,
+    guard: LockGuard,
+    lease: Duration,
+    stop: &mut Stop,
+) -> Result<Exit, Deposed> {
+    // Otherwise the end of the runtime would wait for servers that may be unreachable.
+    mem::forget(clerk.clone());
     let announce = async {
         let exit = exit_after(print(&format!("leader {}", guard.token())).await, Exit::Yes);
         // A leader that cannot announce itself resigns.
@@ -138,22 +166,45 @@ async fn lead(guard: LockGuard, stop: &mut Stop) -> Result<Exit, Deposed> {
             exit
         }
     };
-    let exit = tokio::select! {
-        biased;
-        reason = guard.lost() => return Err(Deposed::Lost(reason)),
-        () = stop.wanted() => Exit::Yes,
-        exit = announce => exit,
+    let deadline = || Instant::from_std(guard.safe_until()) - lease / GRACE_IN_LEASE;
+    let overdue = async {
+        while Instant::now() < deadline() {
+            sleep_until(deadline()).await;
+        }
     };
-    match guard.release().await {
-        Ok(()) => Ok(exit),
-        Err(error) if !error.was_held() => Err(match error {
-            ReleaseError::Lost(reason) => Deposed::Lost(reason),
-            error => Deposed::NotHeld(error),
-        }),
-        // It led until the end. The lock is free when the lease ends.
-        Err(error) => {
-            complain("lockc", &format!("cannot release the lock: {error}"));
-            Ok(exit)
+    let ended = tokio::select! {
+        biased;
+        reason = guard.lost() => Err(Deposed::Lost(reason)),
+        () = overdue => Err(Deposed::NotRenewed),
+        () = stop.wanted() => Ok(Exit::Yes),
+        exit = announce => Ok(exit),
+    };
+    let deadline = deadline();
+    match ended {
+        Ok(exit) => resign(clerk, guard, deadline).await.map(|()| exit),
+        Err(deposed) => {
+            // A release that got through now would elect a successor before this process is gone.
+            mem::forget(guard);
+            Err(deposed)
         }
     }
+}
+
+/// Releases the lock and closes the clerk, as far as that is possible until `deadline`.
+async fn resign(clerk: Clerk, guard: LockGuard, deadline: Instant) -> Result<(), Deposed> {
+    // Without a reply, it has still led until the end. The lock is free when the lease ends.
+    match timeout_at(deadline, guard.release()).await {
+        Err(_) => complain(
+            "lockc",
+            &"cannot release the lock: no server answered in time",
+        ),
+        Ok(Err(error)) if error.was_held() => {
+            complain("lockc", &format!("cannot release the lock: {error}"));
+        }
+        Ok(Err(ReleaseError::Lost(reason))) => return Err(Deposed::Lost(reason)),
+        Ok(Err(error)) => return Err(Deposed::NotHeld(error)),
+        Ok(Ok(())) => {}
+    }
+    let _ = timeout_at(deadline, clerk.close()).await;
+    Ok(())
 }

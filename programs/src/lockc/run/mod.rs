@@ -31,7 +31,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tokio::time::Instant;
 
-pub(super) use self::options::RunOptions;
+pub(super) use self::options::{GRACE_IN_LEASE, RunOptions};
 pub(super) use self::signals::note_ignored as note_ignored_signals;
 
 use self::acquire::{acquire, held_around};

@@ -15,7 +15,7 @@ use lockservice::service::LockMode;
 use lockservice::types::{LockName, LockValue, Retention, RetentionError, SessionId};
 
 /// The default grace is this fraction of the lease.
-const GRACE_IN_LEASE: u32 = 5;
+pub(in crate::lockc) const GRACE_IN_LEASE: u32 = 5;
 
 /// The longest grace is this fraction of the lease. A half: a lock that is renewed in time always
 /// has more than that left, and one whose renewal is repeated has about as much.

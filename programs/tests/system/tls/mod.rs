@@ -18,6 +18,7 @@ mod pair;
 mod peers;
 mod quotas;
 mod raw;
+mod refusal;
 mod reload;
 mod revocation;
 mod routing;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use lockservice::testkit::{Cluster, Pair, PairOptions};
+use futures::future::join_all;
+use lockservice::testkit::{Cluster, Pair, PairOptions, Proxy};
 use lockservice::{ServerId, Servers, Token};
 use rustix::process::Signal;
 use tokio::time::sleep;
@@ -94,6 +95,65 @@ async fn a_leader_that_no_server_answers_any_more_ends_with_75() {
         "{}",
         ended.stderr
     );
+}
+
+async fn proxies_to(servers: &Servers) -> Vec<Proxy> {
+    let start = async |server| Proxy::start(server).await.expect("a free port");
+    join_all(servers.addresses().iter().cloned().map(start)).await
+}
+
+/// Starts a candidate that reaches the servers only through `proxies`.
+fn behind(proxies: &[Proxy], name: &str) -> Program {
+    let addresses: Vec<_> = proxies.iter().map(|it| it.addr().to_string()).collect();
+    let args = [
+        "elect",
+        name,
+        "--lease=5s",
+        "--timeout=5s",
+        "--no-discovery",
+    ];
+    lockc(&addresses.join(","), &args)
+}
+
+#[tokio::test]
+async fn a_leader_that_is_cut_off_has_exited_when_its_successor_is_elected() {
+    let (pair, cluster) = tokio::join!(Pair::start(PairOptions::threads()), Cluster::start(3));
+    let cut_off = async |servers: &Servers, name, signal: Option<Signal>, code, why| {
+        let proxies = proxies_to(servers).await;
+        let mut leader = behind(&proxies, name);
+        elected(&mut leader).await;
+        let mut successor = lockc(&servers.to_string(), &["elect", name]);
+        proxies.iter().for_each(Proxy::blackhole);
+        signal.inspect(|signal| leader.send(*signal));
+        elected(&mut successor).await;
+        let status = leader.child.try_wait().expect("it is ours");
+        assert!(status.is_some(), "there are two leaders of `{name}`");
+        let ended = leader.ended().await;
+        assert_eq!(ended.code, Some(code), "{ended:?}");
+        assert!(ended.stderr.contains(why), "{ended:?}");
+    };
+    let both = [pair.servers(), cluster.servers()].map(async |servers| {
+        tokio::join!(
+            cut_off(servers, "leads", None, 75, "not renewed in time"),
+            cut_off(servers, "resigns", Some(Signal::TERM), 0, "cannot release"),
+        )
+    });
+    join_all(both).await;
+}
+
+#[tokio::test]
+async fn a_candidate_whose_session_took_most_of_its_lease_to_open_still_leads() {
+    let fixture = Fixture::new().await;
+    let proxies = proxies_to(fixture.pair.servers()).await;
+    proxies.iter().for_each(Proxy::blackhole);
+    let mut candidate = behind(&proxies, "a");
+    // It has begun to open the session with a lease now.
+    assert!(candidate.complaint().await.contains("still trying"));
+    sleep(Duration::from_millis(4_200)).await;
+    proxies.iter().for_each(Proxy::pass);
+    elected(&mut candidate).await;
+    candidate.send(Signal::TERM);
+    assert_eq!(candidate.ended().await.code, Some(0));
 }
 
 #[tokio::test]
