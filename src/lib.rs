@@ -146,6 +146,8 @@ pub mod metrics;
 pub mod rpc;
 #[doc(hidden)]
 pub mod service;
+#[doc(hidden)]
+pub mod settings;
 #[cfg(feature = "tls")]
 #[doc(hidden)]
 pub mod user_file;

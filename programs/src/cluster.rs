@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
-use clap::builder::BoolishValueParser;
 
 use crate::certificates::CertificateError;
 use crate::options::GLOBAL;
 use crate::platform::disable_core_dumps;
 use lockservice::clerk::{Clerk, ClerkBuilder};
+use lockservice::settings::{Credentials, CredentialsError, FileSetting, switch, tls_files};
 use lockservice::transport::{Network, Servers, SystemNetwork, Tls, TlsError, TlsFiles};
 use lockservice::types::SessionName;
 
@@ -79,19 +79,9 @@ pub(super) struct ClientTlsOptions {
 
 impl ClientTlsOptions {
     pub(super) fn load(&self) -> Result<Option<Tls>, TlsOptionError> {
-        let Some(token) = &self.access_token else {
-            let files = self.certificate.files()?;
-            return Ok(files.map(|files| load(|| Tls::new(files))).transpose()?);
-        };
-        match &self.certificate {
-            TlsOptions {
-                cert: None,
-                key: None,
-                ca: Some(ca),
-            } => Ok(Some(load(|| Tls::with_access_token(token, ca))?)),
-            TlsOptions { ca: None, .. } => Err(TlsOptionError::NoCa),
-            _ => Err(TlsOptionError::TwoProofs),
-        }
+        let token = ("--access-token", self.access_token.as_deref());
+        let credentials = Credentials::of(self.certificate.settings(), token)?;
+        Ok(credentials.map(|it| load(|| it.load())).transpose()?)
     }
 }
 
@@ -100,10 +90,8 @@ impl ClientTlsOptions {
 pub(super) enum TlsOptionError {
     #[error("TLS needs all of --tls-cert, --tls-key and --tls-ca, and {0} is missing")]
     Missing(&'static str),
-    #[error("--access-token needs --tls-ca too")]
-    NoCa,
-    #[error("a client has a certificate or an access token: name only one of them")]
-    TwoProofs,
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
     #[error(transparent)]
     Files(#[from] TlsError),
     #[error(transparent)]
@@ -113,14 +101,15 @@ pub(super) enum TlsOptionError {
 impl TlsOptions {
     /// The files, if the command line names any.
     pub(super) fn files(&self) -> Result<Option<TlsFiles>, TlsOptionError> {
-        let Self { cert, key, ca } = self;
-        match (cert, key, ca) {
-            (None, None, None) => Ok(None),
-            (Some(cert), Some(key), Some(ca)) => Ok(Some(TlsFiles::new(cert, key, ca))),
-            (None, _, _) => Err(TlsOptionError::Missing("--tls-cert")),
-            (_, None, _) => Err(TlsOptionError::Missing("--tls-key")),
-            (_, _, None) => Err(TlsOptionError::Missing("--tls-ca")),
-        }
+        Ok(tls_files(self.settings())?)
+    }
+
+    fn settings(&self) -> [FileSetting<'_>; 3] {
+        [
+            ("--tls-cert", self.cert.as_deref()),
+            ("--tls-key", self.key.as_deref()),
+            ("--tls-ca", self.ca.as_deref()),
+        ]
     }
 }
 
@@ -143,7 +132,7 @@ pub(super) struct ClientOptions {
     #[arg(
         long,
         env = "LOCK_NO_DISCOVERY",
-        value_parser = BoolishValueParser::new(),
+        value_parser = switch,
         global = true,
         hide_short_help = true
     )]

@@ -1,12 +1,14 @@
 //! What can go wrong, and whether the operation may have happened in spite of it.
 
 mod attempt;
+mod environment;
 mod mixed;
 mod owned;
 mod too_long;
 mod unavailable;
 
 pub use self::attempt::{AttemptError, AttemptReport, ServerAttempts};
+pub use self::environment::EnvError;
 pub use self::mixed::MixedClusters;
 pub use self::owned::{AcquireError, LossReason, ReleaseError, WithLockError};
 pub use self::too_long::TooLongError;
@@ -56,6 +58,9 @@ pub enum Error {
     /// A guard was lost.
     #[error(transparent)]
     Lost(#[from] LossReason),
+    /// An environment variable is invalid.
+    #[error(transparent)]
+    Env(#[from] EnvError),
 }
 
 impl Error {
@@ -71,7 +76,8 @@ impl Error {
             Self::Connect(_)
             | Self::Acquire(_)
             | Self::Inspect(_)
-            | Self::Addr(_) => false,
+            | Self::Addr(_)
+            | Self::Env(_) => false,
         }
     }
 

@@ -18,6 +18,7 @@
 
 // `Clerk` has methods in each of these. Its documentation shows them in this order.
 mod builder;
+mod environment;
 
 mod request;
 
@@ -56,7 +57,7 @@ use tokio::sync::mpsc;
 pub use self::all::AllRequest;
 pub use self::builder::ClerkBuilder;
 pub use self::error::{
-    AcquireError, AttemptError, AttemptReport, CallError, ConnectError, Error,
+    AcquireError, AttemptError, AttemptReport, CallError, ConnectError, EnvError, Error,
     InspectError, LossReason, MixedClusters, ReleaseError, ServerAttempts, TooLongError,
     Unavailable, WithLockError,
 };

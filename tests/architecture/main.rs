@@ -185,7 +185,7 @@ fn the_pure_parts_draw_no_random_numbers_and_have_no_order_of_their_own() {
 }
 
 /// The modules that each module of the library may use, and those that the programs may.
-const ARROWS: [(&str, &[&str]); 20] = [
+const ARROWS: [(&str, &[&str]); 21] = [
     ("user_file", &[]),
     ("types", &[]),
     ("config", &[]),
@@ -197,6 +197,7 @@ const ARROWS: [(&str, &[&str]); 20] = [
     ("machine", &["types", "config", "service"]),
     ("inspect", &["types", "service"]),
     ("transport", &["types", "config", "user_file"]),
+    ("settings", &["transport"]),
     ("rpc", &["types", "config", "service", "transport"]),
     (
         "administration",
@@ -239,6 +240,7 @@ const ARROWS: [(&str, &[&str]); 20] = [
             "transport",
             "rpc",
             "inspect",
+            "settings",
             "suspension",
         ],
     ),
@@ -258,6 +260,7 @@ const ARROWS: [(&str, &[&str]); 20] = [
         "programs",
         &[
             "user_file",
+            "settings",
             "administration",
             "types",
             "config",
@@ -364,6 +367,33 @@ fn what_any_leader_does_knows_no_engine() {
         &["src/engine/leader/"],
         &["pair", "quorum"],
         "every engine calls it, and none is called by it",
+    );
+}
+
+#[test]
+fn no_error_of_the_client_library_names_an_option_of_lockc() {
+    forbid(
+        &[
+            "src/blocking/",
+            "src/clerk/",
+            "src/rpc/",
+            "src/service/refusal",
+            "src/settings",
+            "src/transport/",
+            "src/types",
+        ],
+        &[
+            "--access-token",
+            "--lease",
+            "--no-discovery",
+            "--servers",
+            "--session-name",
+            "--timeout",
+            "--tls-ca",
+            "--tls-cert",
+            "--tls-key",
+        ],
+        "an application has no such option; `lockc` adds its own hints",
     );
 }
 

@@ -9,6 +9,7 @@ mod clients;
 mod cluster;
 mod containers;
 mod distant;
+mod environment;
 mod files;
 mod first_steps;
 mod handshakes;

@@ -1,0 +1,187 @@
+//! Parses what users write in options and environment variables.
+//!
+//! The programs and [`ClerkBuilder::from_env`](crate::ClerkBuilder::from_env) share it, so that a
+//! setting means the same to all of them.
+
+#[cfg(feature = "tls")]
+mod credentials;
+
+use std::time::Duration;
+
+#[cfg(feature = "tls")]
+pub use self::credentials::{Credentials, CredentialsError, FileSetting, tls_files};
+use crate::transport::{Addr, AddrError, Servers};
+
+/// Why a text is no duration for a setting.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum DurationError {
+    /// It is neither a number nor one with units.
+    #[error("{0}; write 500ms, 2s or 1m, or seconds: 2")]
+    Malformed(#[from] humantime::DurationError),
+    /// It is negative.
+    #[error("the duration must not be negative; write 500ms, 2s or 1m, or seconds: 2")]
+    Negative,
+    /// It is too short or too long.
+    #[error("it must be from 1ms to 365days")]
+    OutOfRange,
+}
+
+/// Parses `500ms`, `2s`, `1m`, or seconds without a unit, as `2` or `0.5`.
+///
+/// # Errors
+///
+/// [`DurationError`] unless it is from a millisecond to a year.
+pub fn duration(text: &str) -> Result<Duration, DurationError> {
+    let duration = span(text)?;
+    let useful = Duration::from_millis(1)..=Duration::from_hours(365 * 24);
+    if useful.contains(&duration) {
+        Ok(duration)
+    } else {
+        Err(DurationError::OutOfRange)
+    }
+}
+
+/// Parses a duration that may be zero.
+///
+/// # Errors
+///
+/// [`DurationError`] if it is malformed or negative.
+pub fn span(text: &str) -> Result<Duration, DurationError> {
+    let text = text.trim();
+    if text.starts_with('-') {
+        return Err(DurationError::Negative);
+    }
+    match text.parse() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds).map_err(|_| DurationError::OutOfRange),
+        Err(_) => Ok(humantime::parse_duration(text)?),
+    }
+}
+
+/// A text is no value of a switch.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected `true` or `false`, `yes` or `no`, `on` or `off`, `1` or `0`")]
+pub struct SwitchError;
+
+/// Parses the value of a switch, in upper or lower case.
+///
+/// # Errors
+///
+/// [`SwitchError`] if it means neither on nor off.
+pub fn switch(text: &str) -> Result<bool, SwitchError> {
+    match text.trim().to_lowercase().as_str() {
+        "true" | "t" | "yes" | "y" | "on" | "1" => Ok(true),
+        "false" | "f" | "no" | "n" | "off" | "0" => Ok(false),
+        _ => Err(SwitchError),
+    }
+}
+
+/// Why a text is no address for a setting.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AddressError {
+    /// It is no address at all.
+    #[error(transparent)]
+    Malformed(#[from] AddrError),
+    /// No other process can reach it.
+    #[error("`{0}` is an in-memory address: expected HOST:PORT or unix:PATH")]
+    InMemory(Addr),
+    /// It is too long to repeat in a message.
+    #[error("the address has {bytes} bytes, expected at most {LONGEST_ADDRESS}")]
+    TooLong {
+        /// Its length.
+        bytes: usize,
+    },
+}
+
+/// In bytes: more than the longest host name and the longest socket path together.
+const LONGEST_ADDRESS: usize = 512;
+
+/// Parses an address that can be reached from another process.
+///
+/// # Errors
+///
+/// [`AddressError`] if it is not one.
+pub fn address(text: &str) -> Result<Addr, AddressError> {
+    check_length(text)?;
+    match text.trim().parse()? {
+        memory @ Addr::Memory(_) => Err(AddressError::InMemory(memory)),
+        addr => Ok(addr),
+    }
+}
+
+fn check_length(text: &str) -> Result<(), AddressError> {
+    match text.len() {
+        bytes if bytes > LONGEST_ADDRESS => Err(AddressError::TooLong { bytes }),
+        _ => Ok(()),
+    }
+}
+
+/// Parses a list of such addresses.
+///
+/// # Errors
+///
+/// [`AddressError`] if it is not one.
+pub fn servers(text: &str) -> Result<Servers, AddressError> {
+    text.split(',').try_for_each(check_length)?;
+    let servers: Servers = text.parse()?;
+    let is_memory = |addr: &&Addr| matches!(addr, Addr::Memory(_));
+    match servers.addresses().iter().find(is_memory) {
+        Some(memory) => Err(AddressError::InMemory(memory.clone())),
+        None => Ok(servers),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_are_written_as_people_write_them() {
+        for (text, millis) in [
+            ("500ms", 500),
+            ("2s", 2_000),
+            ("1m", 60_000),
+            ("1s 500ms", 1_500),
+            ("5", 5_000),
+            ("0.5", 500),
+        ] {
+            assert_eq!(duration(text), Ok(Duration::from_millis(millis)));
+        }
+    }
+
+    #[test]
+    fn a_duration_is_neither_nothing_nor_for_ever_nor_negative() {
+        for text in ["-1", "-1s", "-inf"] {
+            assert_eq!(duration(text), Err(DurationError::Negative), "{text}");
+        }
+        for text in ["", "1 fortnight", "soon"] {
+            assert!(
+                matches!(duration(text), Err(DurationError::Malformed(_))),
+                "{text}"
+            );
+        }
+        for text in ["0s", "0", "999us", "366days", "inf", "nan", "1e99"] {
+            assert_eq!(duration(text), Err(DurationError::OutOfRange));
+        }
+    }
+
+    #[test]
+    fn an_address_in_this_process_is_of_no_use_to_a_program() {
+        address("unix:/run/lock").expect("accepted");
+        assert!(matches!(
+            address("memory:a"),
+            Err(AddressError::InMemory(_))
+        ));
+        assert!(matches!(
+            servers("a:1,memory:b"),
+            Err(AddressError::InMemory(_))
+        ));
+        assert!(matches!(servers(","), Err(AddressError::Malformed(_))));
+        servers("a:1,b:1,c:1").expect("accepted");
+        let bytes = 513;
+        let long = "x".repeat(bytes);
+        for list in [long.clone(), format!("a:1,{long}"), format!("{long},a:1")] {
+            assert_eq!(servers(&list), Err(AddressError::TooLong { bytes }));
+        }
+        assert_eq!(address(&long), Err(AddressError::TooLong { bytes }));
+    }
+}
