@@ -83,6 +83,7 @@ macro_rules! silent {
     };
 }
 
+#[expect(dead_code, reason = "only the compiler uses it")]
 type Reply<T> = Result<T, Refusal>;
 
 impl LockService for Silent {
