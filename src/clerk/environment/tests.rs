@@ -50,7 +50,7 @@ fn unset_and_empty_variables_leave_the_defaults() {
 fn an_error_names_its_variable_and_the_cause() {
     let long = "x".repeat(257);
     for (name, value, cause) in [
-        ("LOCK_SERVERS", "a", "port"),
+        ("LOCK_SERVERS", "a", "HOST:PORT"),
         ("LOCK_SERVERS", "memory:a", "in-memory"),
         ("LOCK_TIMEOUT", "soon", "write 500ms"),
         ("LOCK_TIMEOUT", "0", "from 1ms"),
