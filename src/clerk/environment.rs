@@ -59,7 +59,7 @@ impl ClerkBuilder {
         reason = "an application asks for it by the name of this function"
     )]
     pub fn from_env() -> Result<Self, EnvError> {
-        Environment(|name| std::env::var_os(name)).builder()
+        Environment(std::env::var_os::<&'static str>).builder()
     }
 }
 
