@@ -18,6 +18,7 @@
 
 // `Clerk` has methods in each of these. Its documentation shows them in this order.
 mod builder;
+mod environment;
 
 mod request;
 
@@ -48,6 +49,7 @@ mod shared;
 mod single_flight;
 #[cfg(test)]
 mod tests;
+mod text;
 
 use std::convert::Infallible;
 use std::fmt;
@@ -60,8 +62,9 @@ use tokio::sync::mpsc;
 pub use self::all::AllRequest;
 pub use self::builder::ClerkBuilder;
 pub use self::error::{
-    AcquireError, AttemptError, AttemptReport, CallError, ConnectError, Error, InspectError,
-    LossReason, MixedClusters, ReleaseError, ServerAttempts, Unavailable, WithLockError,
+    AcquireError, AttemptError, AttemptReport, CallError, ConnectError, EnvError, Error,
+    InspectError, LossReason, MixedClusters, ReleaseError, ServerAttempts, TooLongError,
+    Unavailable, WithLockError,
 };
 pub use self::guard::{GuardWatcher, LockGuard, LockGuards, TryAcquired};
 pub use self::inspect::BreakOutcome;
