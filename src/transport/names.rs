@@ -73,7 +73,7 @@ impl Names {
         name
     }
 
-    /// Looks up a name without storing the result, for an address of this machine to listen on.
+    /// Looks up a name without storing the result.
     pub(super) async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         let found = self.resolver.resolve(host, port).await;
         addresses(found).map_err(|why| unresolved(host, port, &why))

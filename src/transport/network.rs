@@ -4,6 +4,7 @@ use std::fmt;
 use std::future::ready;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use super::{Addr, Listener, Stream};
 
@@ -50,6 +51,19 @@ pub trait Network: fmt::Debug + Send + Sync + 'static {
         addr: &'a Addr,
     ) -> BoxFuture<'a, io::Result<Stream>> {
         self.connect(addr)
+    }
+
+    /// Looks up the host name in `addr`, and returns one network for each of its addresses, on
+    /// which the name has only that one. A server checks by them that no other has its name.
+    ///
+    /// The default returns none, for a network without names. A decorator must forward the call,
+    /// and decorate the results.
+    fn per_address<'a>(
+        &'a self,
+        addr: &'a Addr,
+    ) -> BoxFuture<'a, io::Result<Vec<Arc<dyn Network>>>> {
+        let _ = addr;
+        Box::pin(ready(Ok(Vec::new())))
     }
 
     /// Listens on `addr`.

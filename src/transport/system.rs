@@ -1,6 +1,7 @@
 //! The network of the operating system.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use futures::FutureExt;
@@ -62,6 +63,20 @@ impl Network for SystemNetwork {
         }
     }
 
+    fn per_address<'a>(
+        &'a self,
+        addr: &'a Addr,
+    ) -> BoxFuture<'a, io::Result<Vec<Arc<dyn Network>>>> {
+        let Addr::Tcp(host_port) = addr else {
+            return ready(Ok(Vec::new())).boxed();
+        };
+        Box::pin(async {
+            let found = tcp::resolve(&self.names, host_port).await?.into_iter();
+            let networks = found.map(|it| Arc::new(Self::with_resolver(Only(it))) as _);
+            Ok(networks.collect())
+        })
+    }
+
     fn listen<'a>(&'a self, addr: &'a Addr) -> BoxFuture<'a, io::Result<Listener>> {
         match addr {
             Addr::Tcp(host_port) => tcp::listen(&self.names, host_port).boxed(),
@@ -75,6 +90,16 @@ impl Network for SystemNetwork {
 
     fn is_reached_from_any_runtime(&self) -> bool {
         true
+    }
+}
+
+/// Resolves every name to one address.
+#[derive(Debug)]
+struct Only(SocketAddr);
+
+impl Resolve for Only {
+    fn resolve<'a>(&'a self, _: &'a str, _: u16) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        ready(Ok(vec![self.0])).boxed()
     }
 }
 

@@ -87,6 +87,14 @@ pub(super) async fn locate(names: &Names, host_port: &str) -> io::Result<()> {
     looked_up.await.map(|_| ())
 }
 
+/// Returns the current addresses of a host name; none if the host is not a name.
+pub(super) async fn resolve(names: &Names, host_port: &str) -> io::Result<Vec<SocketAddr>> {
+    match parse(host_port)? {
+        (Host::Name(name), port) => names.resolve(name, port).await,
+        _ => Ok(Vec::new()),
+    }
+}
+
 /// The size of a connection's segments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Segments {

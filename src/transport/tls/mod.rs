@@ -324,7 +324,7 @@ pub fn serial_number(pem: &[u8]) -> Option<Vec<u8>> {
 
 /// A proxy or a tunnel to a server.
 #[cfg(feature = "server")]
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Detour {
     /// Where to connect.
     pub(crate) via: Addr,
@@ -333,7 +333,7 @@ pub(crate) struct Detour {
 }
 
 /// Who dials.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 enum Side {
     Client,
     #[cfg(feature = "server")]
@@ -381,6 +381,20 @@ impl Network for TlsNetwork {
 
     fn locate<'a>(&'a self, addr: &'a Addr) -> BoxFuture<'a, io::Result<()>> {
         self.inner.locate(addr)
+    }
+
+    fn per_address<'a>(
+        &'a self,
+        addr: &'a Addr,
+    ) -> BoxFuture<'a, io::Result<Vec<Arc<dyn Network>>>> {
+        Box::pin(async {
+            let networks = self.inner.per_address(addr).await?.into_iter();
+            let encrypted = networks.map(|inner| {
+                let (tls, side) = (self.tls.clone(), self.side.clone());
+                Arc::new(Self { inner, tls, side }) as _
+            });
+            Ok(encrypted.collect())
+        })
     }
 
     fn listen<'a>(&'a self, addr: &'a Addr) -> BoxFuture<'a, io::Result<Listener>> {
