@@ -62,7 +62,7 @@ pub const TEXT_BYTES_PER_CLIENT: u64 = 256;
 
 /// Into how many steps a primary divides a retention. After each step it replicates the remaining
 /// time, from which a new primary continues. Four: a failover extends a retention by at most a
-/// quarter of its remaining time.
+/// quarter of its remaining time. A step takes at least a second, and less than a minute.
 pub const RETENTION_STEPS: u32 = 4;
 
 /// The maximum number of holders and waiters of each lock in a listing. Four: a lock rarely has

@@ -126,8 +126,9 @@ impl LockGuard {
     ///
     /// The guard holds the lock as before, also after that time. If the guard is released, dropped
     /// or lost earlier, the servers release the lock at the end of that time; until then nobody
-    /// else gets it, unless the lock is broken. The primary's clock counts the time. A failover can
-    /// extend it, by at most a quarter of the rest.
+    /// else gets it, unless the lock is broken. The clock of the primary or leader counts the time,
+    /// so time without one does not count. A failover adds at most a minute, and a planned handover
+    /// at most a second.
     ///
     /// This is for a job that must run once a period, on the first of several machines that begins,
     /// if their clocks differ by less than `time`.

@@ -1,9 +1,9 @@
 //! When the lease of each session ends, unless it is renewed.
 //!
 //! Like [`LastSeen`](super::last_seen::LastSeen), this is the leader's own knowledge; a replicated
-//! command closes the session. A new leader counts every session as renewed. So does a leader that
-//! was paused, because renewals may lie unread. So a lease never ends early, and each such event
-//! delays its end by at most one lease.
+//! command closes the session. A new leader counts every session as renewed. A leader that was
+//! paused does not count that time, because renewals may lie unread. So a lease never ends early. A
+//! failover delays its end by at most one lease, and a pause by its own length.
 
 use std::collections::BTreeMap;
 use std::iter::from_fn;
@@ -16,10 +16,10 @@ use super::deadlines::Deadlines;
 use crate::types::{Lease, SessionId};
 
 /// How many leases end in one step. When a fleet dies, other clients' calls run between the steps.
-const EXPIRIES_IN_STEP: usize = 256;
+pub(super) const EXPIRIES_IN_STEP: usize = 256;
 
 /// The pause after a full step. 5 ms: 10,000 leases end within a fifth of a second.
-const EXPIRY_PAUSE: Duration = Duration::from_millis(5);
+pub(super) const EXPIRY_PAUSE: Duration = Duration::from_millis(5);
 
 /// The leases that this leader knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -59,9 +59,9 @@ impl Leases {
         session.map(|session| session.renewed = now).is_some()
     }
 
-    pub(super) fn renew_all(&mut self, now: Now) {
+    pub(super) fn extend_all(&mut self, pause: Duration) {
         for session in self.sessions.values_mut() {
-            session.renewed = now;
+            session.renewed = session.renewed.after(pause);
         }
     }
 
@@ -161,9 +161,9 @@ mod tests {
     }
 
     #[test]
-    fn a_paused_leader_counts_all_leases_as_renewed() {
+    fn a_pause_of_the_leader_does_not_count() {
         let mut leases = one();
-        leases.renew_all(at(15));
+        leases.extend_all(Duration::from_secs(15));
         assert_eq!(leases.pop_over(at(24)), None);
         assert_eq!(leases.pop_over(at(25)), Some(SessionId(1)));
     }

@@ -33,7 +33,6 @@ mod sessions;
 mod tests;
 mod watches;
 
-use std::iter::from_fn;
 use std::time::Duration;
 
 pub use self::event::{LeaderEvent, SessionOwner};
@@ -47,15 +46,15 @@ use self::polls::Polls;
 pub use self::quotas::{QuotaTable, Usage};
 pub(crate) use self::reads::poll_answer;
 pub(crate) use self::request::PendingRequest;
-use self::retentions::Retentions;
+use self::retentions::{Retentions, grant};
 #[cfg(test)]
 pub(crate) use self::tests::Moments;
 use self::watches::{Hold, Watches};
 use super::Now;
 use crate::config::Limits;
 use crate::machine::{CallRefusal, Command, Machine, Outcome};
-use crate::service::{Acquired, Answer, CallId, Refusal, Resource};
-use crate::types::{Lease, Seq, ServerId, SessionId, Token, View};
+use crate::service::{Answer, CallId, Refusal, Resource};
+use crate::types::{Lease, Seq, ServerId, SessionId, View};
 
 /// What a leader knows in addition to the machine. `T` is where the answer to a request goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -156,7 +155,12 @@ impl<T> Leader<T> {
                 // A call of its client was applied first, so the session lives on.
                 Some(info) => self.begin(now, *session, info.lease),
             },
-            Command::Retain { id, acquired, .. } => self.retained(now, machine, id, *acquired),
+            Command::Retain { id, acquired, .. } => {
+                self.retentions.settled(*id, *acquired);
+                if outcome == Outcome::Call(true) {
+                    self.retained(now, machine, id, *acquired);
+                }
+            }
             Command::Break { name, token, .. }
                 if outcome == Outcome::Refused(CallRefusal::TooManyBroken) =>
             {
@@ -191,9 +195,7 @@ impl<T> Leader<T> {
     /// Returns the commands for all that has expired by now: they replicate or end retentions, and
     /// close the sessions of silent clients.
     pub(crate) fn expired(&mut self, now: Now, machine: &Machine) -> Expired {
-        let elapsed = from_fn(|| self.retentions.pop_due(now));
-        let elapsed = elapsed.map(|(token, left)| Command::Elapse { token, left });
-        let mut commands: Vec<_> = elapsed.collect();
+        let mut commands = self.retentions.take_due(now, machine);
         let mut silent = self.last_seen.take_silent(now);
         silent.extend(self.leases.take_expired(now));
         commands.extend(silent.iter().filter_map(|session| {
@@ -212,6 +214,12 @@ impl<T> Leader<T> {
         Expired { commands, event }
     }
 
+    /// Returns the commands to propose before a handover, so that the next leader continues each
+    /// retention from now.
+    pub(crate) fn checkpoint(&self, now: Now, machine: &Machine) -> Vec<Command> {
+        self.retentions.checkpoint(now, machine)
+    }
+
     /// Restarts the timer that has waited for a command, because that was not proposed.
     #[cfg(feature = "quorum")]
     pub(crate) fn restart(&mut self, now: Now, machine: &Machine, command: &Command) {
@@ -226,7 +234,7 @@ impl<T> Leader<T> {
                     self.retentions.begin(*token, left, now);
                 }
             }
-            Command::Retain { id, acquired, .. } => self.retained(now, machine, id, *acquired),
+            Command::Retain { id, acquired, .. } => self.retentions.settled(*id, *acquired),
             _ => {}
         }
     }
@@ -282,9 +290,10 @@ impl<T> Leader<T> {
         polls.chain(self.watches.into_waiting())
     }
 
-    /// Counts all leases as renewed. After a pause, renewals may lie unread.
-    pub(crate) fn renew_all(&mut self, now: Now) {
-        self.leases.renew_all(now);
+    /// Extends all leases by a time in which this server may not have run, and renewals lay unread.
+    /// Call it before any input that follows the pause, or that input's lease is extended too.
+    pub(crate) fn discount_pause(&mut self, pause: Duration) {
+        self.leases.extend_all(pause);
     }
 
     /// Returns the event to report about limits after a command was applied, or refused for lack of
@@ -322,18 +331,6 @@ pub(crate) const fn has_timer(command: &Command) -> bool {
         command,
         Command::Expire { .. } | Command::Elapse { .. } | Command::Retain { .. }
     )
-}
-
-/// The token that the session of `id` got for its call `acquired`, if that was granted.
-fn grant(machine: &Machine, id: &CallId, acquired: Seq) -> Option<Token> {
-    let first = CallId {
-        seq: acquired,
-        ..*id
-    };
-    match machine.acquired(&first) {
-        Acquired::Granted(token) => Some(token),
-        _ => None,
-    }
 }
 
 /// Converts an outcome to the answer for the command's caller.

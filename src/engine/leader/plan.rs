@@ -12,7 +12,7 @@ use super::fullness::{lacking_for_client, lacking_for_lock};
 use super::polls::PollRequest;
 use super::reads::notifications;
 use super::sessions::lease_of;
-use super::{Hold, Leader, Now, QuotaTable, grant};
+use super::{Hold, Leader, Now, QuotaTable};
 use crate::config::{Limits, MAX_HOLDINGS};
 use crate::machine::{Command, DuplicateLookup, Machine, footprint};
 use crate::service::{
@@ -71,6 +71,10 @@ impl<T> Leader<T> {
             }
             Plan::Propose(command) if let Some(quota) = exceeded(&command) => {
                 overloaded(Resource::Quota(quota))
+            }
+            plan @ Plan::Propose(Command::Retain { id, acquired, .. }) => {
+                self.retentions.proposed(id, acquired);
+                plan
             }
             plan => plan,
         }
@@ -239,16 +243,11 @@ impl<T> Leader<T> {
         } else {
             footprint::RETAINED_BYTES
         };
-        let plan = self.call(basis, &id, growth, || Command::Retain {
+        self.call(basis, &id, growth, || Command::Retain {
             id,
             acquired,
             retention,
-        });
-        // What the old timer proposes from now on would end the new retention.
-        if let (Plan::Propose(_), Some(token)) = (&plan, grant(basis.machine, &id, acquired)) {
-            self.retentions.end(token);
-        }
-        plan
+        })
     }
 
     /// Plans a call, which its session makes run at most once. `growth` is the memory that it may

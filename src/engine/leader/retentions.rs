@@ -2,27 +2,41 @@
 //!
 //! Like the [leases](super::leases), this is the leader's own knowledge; a replicated command
 //! releases the lock. At intervals a command replicates the remaining time, and a new leader counts
-//! from there. So a retention never ends early, and a failover extends it by at most a part of its
-//! remaining time.
+//! from there. So a retention never ends early, and a failover extends it by at most one interval.
+//! A leader that hands over first replicates all remaining times.
+//!
+//! The race: a command of the old timer that follows a `Retain` in the log would cut the new
+//! retention short. So a timer proposes nothing while a `Retain` of its lock is in flight. It keeps
+//! running, because that command may be refused.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 #[cfg(test)]
 use super::Moments;
 use super::Now;
 use super::deadlines::Deadlines;
+use super::leases::{EXPIRIES_IN_STEP, EXPIRY_PAUSE};
 use crate::config::RETENTION_STEPS;
-use crate::types::{Retention, Token};
+use crate::machine::{Command, Machine};
+use crate::service::{Acquired, CallId};
+use crate::types::{Retention, Seq, Token};
 
 /// The shortest interval between two such commands of a retention.
 const SHORTEST_STEP: Duration = Duration::from_secs(1);
+
+/// The longest one. 50 s: with the time to commit, a failover adds less than a minute.
+const LONGEST_STEP: Duration = Duration::from_secs(50);
 
 /// The retentions that this leader knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Retentions {
     timers: BTreeMap<Token, RetentionTimer>,
     deadlines: Deadlines<Token>,
+    /// The `Retain` commands in flight, the oldest first: each call, and the one that acquired.
+    in_flight: VecDeque<(CallId, Seq)>,
+    /// No timer is due before this. After a failover, all long retentions have the same steps.
+    paused_until: Now,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,9 +49,15 @@ struct RetentionTimer {
 impl RetentionTimer {
     fn new(ends: Now, now: Now) -> Self {
         let left = ends.since(now);
-        let step = (left / RETENTION_STEPS).max(SHORTEST_STEP).min(left);
-        let due = now.after(step);
+        let step = (left / RETENTION_STEPS).clamp(SHORTEST_STEP, LONGEST_STEP);
+        let due = now.after(step.min(left));
         Self { ends, due }
+    }
+
+    /// The command that replicates the remaining time.
+    fn elapse(&self, token: Token, now: Now) -> Command {
+        let left = Retention::new(self.ends.since(now)).unwrap_or_default();
+        Command::Elapse { token, left }
     }
 }
 
@@ -64,21 +84,65 @@ impl Retentions {
         self.timers.get(&token).map(|timer| timer.ends.since(now))
     }
 
-    /// When the next command is due.
-    pub(super) fn next_due(&self) -> Option<Now> {
-        self.deadlines.next()
+    /// Notes that a `Retain` command is proposed.
+    pub(super) fn proposed(&mut self, id: CallId, acquired: Seq) {
+        self.in_flight.push_back((id, acquired));
     }
 
-    /// Removes a retention whose remaining time must be replicated; that time is zero when it has
-    /// ended.
-    pub(super) fn pop_due(&mut self, now: Now) -> Option<(Token, Retention)> {
-        let token = self.deadlines.pop(now)?;
-        let timer = self.timers.remove(&token)?;
-        let left = Retention::new(timer.ends.since(now)).unwrap_or_default();
-        if !left.is_zero() {
-            self.insert(token, RetentionTimer::new(timer.ends, now));
+    /// Notes that it is applied, with any outcome, or never will be.
+    pub(super) fn settled(&mut self, id: CallId, acquired: Seq) {
+        if let Some(place) = self.in_flight.iter().position(|it| *it == (id, acquired)) {
+            self.in_flight.remove(place);
         }
-        Some((token, left))
+    }
+
+    /// The locks whose retentions a command in flight may replace.
+    fn changing(&self, machine: &Machine) -> BTreeSet<Token> {
+        let calls = self.in_flight.iter();
+        let tokens = calls.filter_map(|(id, acquired)| grant(machine, id, *acquired));
+        tokens.collect()
+    }
+
+    /// When the next command is due.
+    pub(super) fn next_due(&self) -> Option<Now> {
+        Some(self.deadlines.next()?.max(self.paused_until))
+    }
+
+    /// Returns the commands that are due, as many as one step allows. Each replicates a remaining
+    /// time, which is zero when the retention has ended.
+    pub(super) fn take_due(&mut self, now: Now, machine: &Machine) -> Vec<Command> {
+        let mut commands = Vec::new();
+        if self.next_due().is_none_or(|due| now < due) {
+            return commands;
+        }
+        let changing = self.changing(machine);
+        while let Some(token) = self.deadlines.pop(now)
+            && let Some(timer) = self.timers.remove(&token)
+        {
+            if changing.contains(&token) {
+                let due = now.after(EXPIRY_PAUSE);
+                self.insert(token, RetentionTimer { due, ..timer });
+                continue;
+            }
+            commands.push(timer.elapse(token, now));
+            if now < timer.ends {
+                self.insert(token, RetentionTimer::new(timer.ends, now));
+            }
+            if commands.len() == EXPIRIES_IN_STEP {
+                self.paused_until = now.after(EXPIRY_PAUSE);
+                break;
+            }
+        }
+        commands
+    }
+
+    /// Returns the commands that replicate the remaining time of all that have not ended.
+    pub(super) fn checkpoint(&self, now: Now, machine: &Machine) -> Vec<Command> {
+        let changing = self.changing(machine);
+        let timers = self.timers.iter();
+        let running = timers.filter(|(token, it)| now < it.ends && !changing.contains(token));
+        let commands = running.map(|(token, timer)| timer.elapse(*token, now));
+        commands.collect()
     }
 
     /// Makes a retention end at `now`.
@@ -107,6 +171,18 @@ impl Retentions {
     }
 }
 
+/// The token that the session of `id` got for its call `acquired`, if that was granted.
+pub(super) fn grant(machine: &Machine, id: &CallId, acquired: Seq) -> Option<Token> {
+    let first = CallId {
+        seq: acquired,
+        ..*id
+    };
+    match machine.acquired(&first) {
+        Acquired::Granted(token) => Some(token),
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,20 +197,45 @@ mod tests {
         Retention::new(Duration::from_secs(seconds)).expect("less than a day")
     }
 
+    fn take(retentions: &mut Retentions, now: Now) -> Option<(Token, Retention)> {
+        match retentions.take_due(now, &Machine::default())[..] {
+            [] => None,
+            [Command::Elapse { token, left }] => Some((token, left)),
+            ref other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn many_long_retentions_are_replicated_every_50_seconds_in_steps_with_pauses() {
+        let (mut retentions, machine) = (Retentions::default(), Machine::default());
+        for token in 0..=EXPIRIES_IN_STEP as u64 {
+            retentions.begin(Token(token), retention(3_600), at(0));
+        }
+        assert_eq!(retentions.next_due(), Some(at(50)));
+        assert_eq!(
+            retentions.take_due(at(50), &machine).len(),
+            EXPIRIES_IN_STEP
+        );
+        assert_eq!(retentions.take_due(at(50), &machine), []);
+        let next = at(50).after(EXPIRY_PAUSE);
+        assert_eq!(retentions.next_due(), Some(next));
+        assert_eq!(retentions.take_due(next, &machine).len(), 1);
+    }
+
     #[test]
     fn the_remaining_time_is_replicated_in_shrinking_steps_until_it_is_zero() {
         let mut retentions = Retentions::default();
         retentions.begin(TOKEN, retention(16), at(100));
         assert_eq!(retentions.next_due(), Some(at(104)));
-        assert_eq!(retentions.pop_due(at(103)), None);
-        assert_eq!(retentions.pop_due(at(104)), Some((TOKEN, retention(12))));
-        assert_eq!(retentions.pop_due(at(107)), Some((TOKEN, retention(9))));
+        assert_eq!(take(&mut retentions, at(103)), None);
+        assert_eq!(take(&mut retentions, at(104)), Some((TOKEN, retention(12))));
+        assert_eq!(take(&mut retentions, at(107)), Some((TOKEN, retention(9))));
         let left = retentions.left(TOKEN, at(110));
         assert_eq!(left, Some(Duration::from_secs(6)));
-        assert_eq!(retentions.pop_due(at(114)), Some((TOKEN, retention(2))));
+        assert_eq!(take(&mut retentions, at(114)), Some((TOKEN, retention(2))));
         assert_eq!(retentions.next_due(), Some(at(115)), "no step is shorter");
         let over = (TOKEN, Retention::ZERO);
-        assert_eq!(retentions.pop_due(at(116)), Some(over));
+        assert_eq!(take(&mut retentions, at(116)), Some(over));
         assert_eq!(retentions, Retentions::default());
     }
 
@@ -143,7 +244,7 @@ mod tests {
         let mut retentions = Retentions::default();
         retentions.begin(TOKEN, retention(1), at(0));
         retentions.begin(TOKEN, retention(2), at(0));
-        assert_eq!(retentions.pop_due(at(1)), Some((TOKEN, retention(1))));
+        assert_eq!(take(&mut retentions, at(1)), Some((TOKEN, retention(1))));
         retentions.end(TOKEN);
         assert_eq!(retentions, Retentions::default());
     }

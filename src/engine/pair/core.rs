@@ -138,7 +138,10 @@ impl<T> Core<T> {
             Input::Relayed { relay, result } => self.relayed(now, relay, result, effects),
             Input::ViewAnnounced { view } => self.view_announced(now, view, effects),
             Input::Dismissed { stream, view } => self.dismissed(now, stream, view, effects),
-            Input::End => self.retiring = true,
+            Input::End => {
+                self.retiring = true;
+                self.checkpoint(now);
+            }
         }
     }
 }

@@ -11,7 +11,7 @@ use std::time::SystemTime;
 
 use tokio::sync::{SetOnce, mpsc, oneshot, watch};
 use tokio::task::yield_now;
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Instant, Sleep, sleep_until, timeout};
 
 use super::belonging::Belonging;
 use super::core::{Core, Effect, Fault, Input, Reply, Settings};
@@ -41,6 +41,8 @@ pub(super) struct Sources {
     pub(super) raft_state: watch::Receiver<RaftState>,
     pub(super) belonging: watch::Receiver<Option<Belonging>>,
     pub(super) versions: watch::Receiver<KnownVersions>,
+    /// Requests to prepare for a handover, each with whom to notify then.
+    pub(super) checkpoints: mpsc::Receiver<oneshot::Sender<()>>,
     /// Set once the member takes part in consensus.
     pub(super) consensus: Arc<SetOnce<Consensus>>,
 }
@@ -59,6 +61,8 @@ pub(super) struct Driver {
     metrics: Arc<Metrics>,
     /// Notified when another member leads.
     handing_over: Option<(Instant, oneshot::Sender<()>)>,
+    /// Notified when the core's checkpoint is complete.
+    checkpointed: Vec<oneshot::Sender<()>>,
 }
 
 /// Why a driver ended.
@@ -89,6 +93,7 @@ impl Driver {
             load,
             metrics,
             handing_over: None,
+            checkpointed: Vec::new(),
         }
     }
 
@@ -114,6 +119,7 @@ impl Driver {
             Ok(()) = self.sources.raft_state.changed() => self.take_raft_state()?,
             Ok(()) = self.sources.versions.changed() => self.take_versions(),
             Some(input) = self.told.recv() => self.step(input)?,
+            Some(done) = self.sources.checkpoints.recv() => self.checkpoint(done)?,
             Some(message) = self.sources.requests.recv() => self.arrived = Some(message),
             () = timer, if wake_at.is_some() => {}
         }
@@ -128,6 +134,11 @@ impl Driver {
         }
         self.core.flush(&mut self.effects);
         self.perform().await?;
+        if !self.core.is_checkpointing() {
+            for done in self.checkpointed.drain(..) {
+                let _ = done.send(());
+            }
+        }
         let now = Instant::now();
         let is_over = |(until, _): &mut (Instant, _)| *until <= now;
         let _ = self
@@ -213,13 +224,18 @@ impl Driver {
             FromClient::Status { to } => drop(to.send(self.status())),
             FromClient::Quotas(quotas) => self.core.set_quotas(quotas),
             FromClient::Usage(query) => query.answer(self.core.machine()),
-            FromClient::End { handed_over } => self.hand_over(handed_over),
+            FromClient::End { handed_over } => self.hand_over(handed_over)?,
         }
         Ok(())
     }
 
+    fn checkpoint(&mut self, done: oneshot::Sender<()>) -> Result<(), DriverError> {
+        self.checkpointed.push(done);
+        self.step(Input::Checkpoint)
+    }
+
     /// Hands leadership to the member with the longest log.
-    fn hand_over(&mut self, handed_over: oneshot::Sender<()>) {
+    fn hand_over(&mut self, handed_over: oneshot::Sender<()>) -> Result<(), DriverError> {
         let raft_state = self.sources.raft_state.borrow().clone();
         let consensus = self
             .sources
@@ -230,12 +246,20 @@ impl Driver {
             .and_then(|consensus| Some((consensus.clone(), consensus.successor()?.member)));
         let Some((consensus, next)) = next else {
             let _ = handed_over.send(());
-            return;
+            return Ok(());
         };
         tracing::info!("handing over to member {next}");
-        let until = Instant::now() + consensus.timeouts().election;
-        self.handing_over = Some((until, handed_over));
-        tokio::spawn(async move { consensus.hand_over(next).await });
+        let (done, checkpointed) = oneshot::channel();
+        self.checkpoint(done)?;
+        // The checkpoint and the transfer may each take an election timeout.
+        let election = consensus.timeouts().election;
+        let steps = 1 + u32::from(self.core.is_checkpointing());
+        self.handing_over = Some((Instant::now() + steps * election, handed_over));
+        tokio::spawn(async move {
+            let _ = timeout(election, checkpointed).await;
+            consensus.hand_over(next).await
+        });
+        Ok(())
     }
 
     fn step(&mut self, input: Input<ReplyTo>) -> Result<(), DriverError> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tarpc::context::Context;
-use tokio::sync::SemaphorePermit;
+use tokio::sync::{SemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -167,9 +167,18 @@ impl Administrator {
         changed.map_err(unconfirmed)
     }
 
+    /// Replicates the remaining time of all retentions. If that fails, they only last longer.
+    async fn checkpoint(&self) {
+        let (done, checkpointed) = oneshot::channel();
+        if self.0.checkpoints.send(done).await.is_ok() {
+            let _ = timeout(self.0.timeouts.election, checkpointed).await;
+        }
+    }
+
     /// Lets another member lead.
     async fn hand_over(&self, consensus: &Consensus, member: MemberId) -> Result<(), Refused> {
         let term = self.raft_state().term;
+        self.checkpoint().await;
         let handed_over = consensus.hand_over(member).await;
         handed_over.map_err(|error| Refused::Failed(error.to_string()))?;
         let mut raft_state = self.0.raft_state.clone();

@@ -42,7 +42,7 @@ mod versions;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use tokio::sync::{Semaphore, SetOnce, mpsc, watch};
+use tokio::sync::{Semaphore, SetOnce, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -97,6 +97,8 @@ struct Shared {
     address: Addr,
     network: Arc<dyn Network>,
     requests: Requests,
+    /// Asks the driver to prepare for a handover.
+    checkpoints: mpsc::Sender<oneshot::Sender<()>>,
     metrics: Arc<Metrics>,
     timeouts: Timeouts,
     load: Arc<LoadCounter>,
@@ -153,6 +155,7 @@ impl QuorumHandle {
         };
         let (requests, from_clients) = Requests::new(config.limits.calls);
         let (driver, from_log) = mpsc::channel(FROM_LOG);
+        let (checkpoints, asked_checkpoints) = mpsc::channel(1);
         let (tell_raft_state, raft_state) = watch::channel(RaftState::default());
         let cluster = belonging.as_ref().map(|belonging| belonging.cluster);
         let (tell_cluster, cluster) = watch::channel(cluster);
@@ -165,6 +168,7 @@ impl QuorumHandle {
             raft_state: raft_state.clone(),
             belonging: belongs.clone(),
             versions: versions.subscribe(),
+            checkpoints: asked_checkpoints,
             consensus: consensus.clone(),
         };
         let addresses = Addresses::new(raft_state.clone());
@@ -173,6 +177,7 @@ impl QuorumHandle {
             address: config.address,
             network: config.network.clone(),
             requests,
+            checkpoints,
             metrics: config.metrics.clone(),
             timeouts: Timeouts::new(&config.timing),
             load: load.clone(),

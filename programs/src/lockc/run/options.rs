@@ -93,7 +93,8 @@ pub(in crate::lockc) struct RunOptions {
     ///
     /// The servers do so even if the command ends earlier, or this machine is lost. This is for a
     /// job that several machines start on the same schedule, and that must run only once despite
-    /// clock skew. `lockc break` releases the lock earlier.
+    /// clock skew. `lockc break` releases the lock earlier. A failover adds up to a minute, a
+    /// planned handover up to a second, and time without a primary or leader does not count.
     #[arg(long, value_name = "DURATION", value_parser = retention, allow_hyphen_values = true)]
     pub(super) at_least: Option<Duration>,
     /// The session that this program runs inside

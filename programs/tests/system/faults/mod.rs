@@ -3,6 +3,7 @@
 mod breaking;
 #[cfg(target_os = "linux")]
 mod distance;
+mod expiry;
 mod failures;
 mod members;
 mod scenarios;

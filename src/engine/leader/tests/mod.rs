@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::*;
 use crate::config::Quotas;
 use crate::service::{
-    AcquireOptions, LockMode, Quota, Request, Revision, SessionTerms, Verb, exchanges,
+    AcquireOptions, Acquired, LockMode, Quota, Request, Revision, SessionTerms, Verb, exchanges,
 };
 use crate::types::{ClientId, IdentityHash, OpNumber, Retention, ServerId, Token};
 

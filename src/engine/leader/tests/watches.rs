@@ -377,7 +377,7 @@ fn idle_scopes_make_room_and_waiting_requests_are_limited_and_all_expire() {
     } = &mut world.engine;
     assert_eq!(leader.next_wake(), Now(HOLD));
     assert_eq!(
-        from_fn(|| leader.pop_due_watch(Now(HOLD), machine)).count(),
+        std::iter::from_fn(|| leader.pop_due_watch(Now(HOLD), machine)).count(),
         held
     );
     assert!(!leader.watches.is_empty());

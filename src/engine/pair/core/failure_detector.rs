@@ -87,9 +87,14 @@ impl FailureDetector {
         lateness
     }
 
+    /// The time since the last check of the clock. A pause may have begun right after that.
+    pub(super) const fn since_check(&self, now: Now) -> Duration {
+        now.since(self.ran)
+    }
+
     /// What a check of the clock would find now.
     pub(super) fn lateness(&self, now: Now) -> Lateness {
-        let late = now.since(self.ran).saturating_sub(self.tick());
+        let late = self.since_check(now).saturating_sub(self.tick());
         if late > self.peer_timeout / 2 {
             Lateness::Unconfirmed(late)
         } else if late > self.peer_timeout / 4 {

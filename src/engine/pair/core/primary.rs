@@ -178,6 +178,14 @@ impl<T> Primary<T> {
         effects.extend(expired.event.map(Event::from).map(Effect::Event));
     }
 
+    /// Appends the remaining time of all retentions, for the next primary.
+    pub(super) fn checkpoint(&mut self, now: Now) {
+        for command in self.leader.checkpoint(now, &self.machine) {
+            // No client waits for the result.
+            let _ = self.propose(now, command);
+        }
+    }
+
     /// Returns what is lost if this server gives up its state now and has no backup.
     pub(super) fn unshared(&self) -> Option<Dropped> {
         let ReplicationMode::Standalone { since, .. } = self.mode else {

@@ -51,6 +51,15 @@ impl<T> Core<T> {
         self.retiring && !syncs
     }
 
+    /// Replicates the remaining time of all retentions, if this primary is about to hand over.
+    pub(super) fn checkpoint(&mut self, now: Now) {
+        if self.is_handing_over()
+            && let Role::Primary(primary) = &mut self.role
+        {
+            primary.checkpoint(now);
+        }
+    }
+
     /// [M11] Gives up the role, if this server was asked to stop and no answer is outstanding.
     pub(super) fn consider_retiring(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
         let may_retire = match &self.role {

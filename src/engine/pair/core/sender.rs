@@ -18,6 +18,7 @@ impl<T> Core<T> {
         self.send_payload(now, effects);
         // The last chunk of a snapshot may just have been acknowledged.
         if self.consider_join(now, effects) {
+            self.checkpoint(now);
             self.send_payload(now, effects);
         }
         let interval = self.detector.heartbeat_interval();

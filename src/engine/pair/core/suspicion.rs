@@ -19,6 +19,7 @@ use crate::types::{ServerId, View};
 
 impl<T> Core<T> {
     pub(super) fn check_clock(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
+        let pause = self.detector.since_check(now);
         let late = match self.detector.check_clock(now) {
             Lateness::None => return,
             Lateness::Voids => None,
@@ -26,7 +27,7 @@ impl<T> Core<T> {
         };
         // Clients' renewals may lie unread too.
         if let Role::Primary(primary) = &mut self.role {
-            primary.leader.renew_all(now);
+            primary.leader.discount_pause(pause);
             if let Some((queue, _)) = primary.sending() {
                 queue.restart_payload_timer(now);
             }

@@ -16,10 +16,13 @@ use crate::machine::{Command, Machine};
 use crate::service::{Answer, Refusal, Request, Resource};
 use crate::types::{Digest, OpNumber, Term, UnixTime, View};
 
-/// If a leader wakes later than this, it did not run, and renewals may lie unread. So it counts
-/// every lease as renewed. 250 ms: a busy machine is rarely as late, and the shortest leases still
-/// end soon.
-const LATE: Duration = Duration::from_millis(250);
+/// How often an idle leader checks its clock. A pause extends the leases by at most this much more
+/// than its length. 100 ms: as often as it sends heartbeats by default.
+const TICK: Duration = Duration::from_millis(100);
+
+/// A longer time between two checks of the clock is a pause, in which renewals may lie unread.
+/// 250 ms: a busy machine is rarely as late.
+const PAUSE: Duration = Duration::from_millis(250);
 
 /// The leadership of one term. `T` is where the answer to a request goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,11 +30,15 @@ pub(super) struct Leadership<T> {
     term: Term,
     view: View,
     leader: Leader<Asker<T>>,
+    /// When it last checked its clock.
+    ran: Now,
     rounds: Rounds<T>,
     /// The commands that the next flush proposes.
     planned: Vec<Planned<T>>,
     /// The batches that are not applied yet, the oldest first.
     proposed: VecDeque<Proposed<T>>,
+    /// How many commands must yet be applied or rejected until the last checkpoint is complete.
+    before_handover: usize,
 }
 
 /// Where the answer to a poll goes, and which round covers it.
@@ -74,9 +81,11 @@ impl<T> Leadership<T> {
             term,
             view: VIEW,
             leader: Leader::new(machine, time_to_live, now),
+            ran: now,
             rounds: Rounds::new(),
             planned: Vec::new(),
             proposed: VecDeque::new(),
+            before_handover: 0,
         }
     }
 
@@ -85,7 +94,16 @@ impl<T> Leadership<T> {
     }
 
     pub(super) fn next_wake(&self) -> Now {
-        self.leader.next_wake()
+        self.leader.next_wake().min(self.ran.after(TICK))
+    }
+
+    /// Notices a pause. Call this before processing any input.
+    pub(super) fn check_clock(&mut self, now: Now) {
+        let since = now.since(self.ran);
+        self.ran = self.ran.max(now);
+        if since > PAUSE {
+            self.leader.discount_pause(since);
+        }
     }
 
     pub(super) fn plan(
@@ -191,18 +209,8 @@ impl<T> Leadership<T> {
     /// Proposes the commands for all that has expired, and answers polls that have waited long
     /// enough.
     pub(super) fn wake(&mut self, now: Now, machine: &Machine, effects: &mut Vec<Effect<T>>) {
-        if now.since(self.leader.next_wake()) > LATE {
-            self.leader.renew_all(now);
-        }
         let expired = self.leader.expired(now, machine);
-        let commands = expired.commands.into_iter();
-        self.planned.extend(commands.map(|command| Planned {
-            command,
-            caller: Caller {
-                to: None,
-                breaks: None,
-            },
-        }));
+        self.plan_own(expired.commands);
         effects.extend(expired.event.map(Effect::Report));
         while let Some(poll) = self.leader.pop_due_poll(now) {
             self.answer_poll(machine, poll, effects);
@@ -211,6 +219,36 @@ impl<T> Leadership<T> {
             let Asker { to, covered_by } = watch.to;
             self.rounds.answer(covered_by, to, Ok(answer), effects);
         }
+    }
+
+    /// Plans commands for which no client waits.
+    fn plan_own(&mut self, commands: Vec<Command>) {
+        self.planned
+            .extend(commands.into_iter().map(|command| Planned {
+                command,
+                caller: Caller {
+                    to: None,
+                    breaks: None,
+                },
+            }));
+    }
+
+    /// Proposes the remaining time of all retentions, for the next leader.
+    pub(super) fn checkpoint(&mut self, now: Now, machine: &Machine) {
+        let commands = self.leader.checkpoint(now, machine);
+        if !commands.is_empty() {
+            self.plan_own(commands);
+            self.before_handover = self.under_way() + self.planned.len();
+        }
+    }
+
+    pub(super) const fn is_checkpointing(&self) -> bool {
+        self.before_handover > 0
+    }
+
+    /// The number of proposed commands that are not applied yet.
+    fn under_way(&self) -> usize {
+        self.proposed.iter().map(|it| it.callers.len()).sum()
     }
 
     /// Proposes the planned commands, in batches that fit into a frame. If an answer waits for a
@@ -224,8 +262,7 @@ impl<T> Leadership<T> {
         checkpoint: (OpNumber, Digest),
         effects: &mut Vec<Effect<T>>,
     ) {
-        let under_way: usize = self.proposed.iter().map(|it| it.callers.len()).sum();
-        if !self.planned.is_empty() && self.planned.len() < under_way {
+        if !self.planned.is_empty() && self.planned.len() < self.under_way() {
             return;
         }
         let term = self.term;
@@ -268,6 +305,7 @@ impl<T> Leadership<T> {
     ) {
         let own = self.proposed.pop_front_if(|own| own.round == batch.round);
         debug_assert!(own.is_some(), "only this member proposes in its term");
+        self.before_handover = self.before_handover.saturating_sub(batch.commands.len());
         let mut callers = own.into_iter().flat_map(|own| own.callers);
         for command in &batch.commands {
             set_clock(machine, batch.time, command);
@@ -299,6 +337,7 @@ impl<T> Leadership<T> {
     ) {
         let place = self.proposed.iter().position(|own| own.round == round);
         if let Some(own) = place.and_then(|place| self.proposed.remove(place)) {
+            self.before_handover = self.before_handover.saturating_sub(own.callers.len());
             refuse(own.callers, Refusal::NotReady, effects);
             for command in &own.timed {
                 self.leader.restart(now, machine, command);

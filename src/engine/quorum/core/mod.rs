@@ -86,6 +86,8 @@ pub(super) enum Input<T> {
         round: Round,
         is_leader: bool,
     },
+    /// This member is about to hand over, once [`Core::is_checkpointing`] is false.
+    Checkpoint,
     /// The time of [`Core::next_wake`] has come.
     Wake,
 }
@@ -206,6 +208,11 @@ impl<T> Core<T> {
         matches!(self.role, Role::Leading(_))
     }
 
+    /// Whether the remaining times of the retentions are still on their way to a majority.
+    pub(super) fn is_checkpointing(&self) -> bool {
+        matches!(&self.role, Role::Leading(leadership) if leadership.is_checkpointing())
+    }
+
     /// When to step with [`Input::Wake`], if no other input comes before.
     pub(super) fn next_wake(&self) -> Option<Now> {
         match &self.role {
@@ -226,6 +233,9 @@ impl<T> Core<T> {
         input: Input<T>,
         effects: &mut Vec<Effect<T>>,
     ) -> Result<(), Fault> {
+        if let Role::Leading(leadership) = &mut self.role {
+            leadership.check_clock(now);
+        }
         match input {
             Input::Request { to, request } => match &mut self.role {
                 Role::Leading(leadership) => {
@@ -262,6 +272,11 @@ impl<T> Core<T> {
                     && leadership.term() == term
                 {
                     leadership.confirmed(round, is_leader, effects);
+                }
+            }
+            Input::Checkpoint => {
+                if let Role::Leading(leadership) = &mut self.role {
+                    leadership.checkpoint(now, &self.machine);
                 }
             }
             Input::Wake => match &mut self.role {

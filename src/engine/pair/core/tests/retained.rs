@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::sessions::{LEASE, TestSession, granted, notifications};
-use super::world::{PEER_TIMEOUT, World, name};
+use super::world::{Envelope, Message, PEER_TIMEOUT, World, name};
 use super::{A, B};
 use crate::config::RETENTION_STEPS;
 use crate::service::{Acquired, Answer, LockInfo, Notifications, QueueEntryInfo, Refusal, Request};
@@ -138,6 +138,59 @@ fn a_server_that_takes_over_counts_a_retention_from_its_last_step() {
     let late = left / RETENTION_STEPS * 2 + PEER_TIMEOUT;
     assert!(waited + PEER_TIMEOUT >= left, "{waited:?} of {left:?}");
     assert!(waited <= left + late, "{waited:?} of {left:?}");
+}
+
+const DAILY: Duration = Duration::from_hours(23);
+
+/// By how much a retention is longer at B than it was at A, before A was `replaced`.
+fn added(world: &mut World, replaced: impl FnOnce(&mut World)) -> Duration {
+    let left = |world: &mut World, server| {
+        let left = holder(&show(world, server)).retained_for;
+        left.expect("it is retained")
+    };
+    let (start, before) = (world.now, left(world, A));
+    replaced(world);
+    let after = left(world, B) + world.now.saturating_sub(start);
+    after.checked_sub(before).expect("it does not end early")
+}
+
+#[test]
+fn a_failover_extends_a_retention_by_at_most_a_minute() {
+    let (mut world, ..) = retained(DAILY);
+    world.run(Duration::from_secs(99));
+    let added = added(&mut world, |world| {
+        world.halt(A);
+        world.run(PEER_TIMEOUT / 2);
+    });
+    assert!(added <= Duration::from_mins(1), "{added:?}");
+}
+
+#[test]
+fn a_handover_extends_a_retention_by_at_most_a_second() {
+    let (mut world, ..) = retained(DAILY);
+    world.run(Duration::from_secs(10));
+    let added = added(&mut world, |world| {
+        world.end(A);
+        world.run(PEER_TIMEOUT / 2);
+    });
+    assert!(added <= Duration::from_secs(1), "{added:?}");
+}
+
+#[test]
+fn a_handover_that_waits_for_a_sync_does_not_add_that_time() {
+    let (mut world, ..) = retained(DAILY);
+    world.halt(B);
+    world.run(PEER_TIMEOUT);
+    let is_frame = |it: &Envelope| matches!(it.message, Message::Frame { .. });
+    let added = added(&mut world, |world| {
+        world.start(B);
+        world.run_but(PEER_TIMEOUT / 4, is_frame);
+        assert!(world.wire.iter().any(is_frame), "the sync has begun");
+        world.end(A);
+        world.run_but(PEER_TIMEOUT / 2, is_frame);
+        world.run(PEER_TIMEOUT / 2);
+    });
+    assert!(added < PEER_TIMEOUT / 4, "{added:?}");
 }
 
 #[test]

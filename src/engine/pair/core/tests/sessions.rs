@@ -372,6 +372,26 @@ fn a_paused_primary_ends_no_lease_whose_renewal_lies_unread() {
 }
 
 #[test]
+fn each_pause_of_the_primary_extends_a_lease_by_its_own_length() {
+    let (mut world, ..) = contended();
+    let is_held_after_pause = |world: &mut World, running| {
+        world.stop(A);
+        world.run(PEER_TIMEOUT / 2);
+        world.wake(A);
+        world.run(running);
+        world.is_held(A, "job")
+    };
+    for _ in 0..3 {
+        assert!(is_held_after_pause(&mut world, LEASE / 4));
+    }
+    assert!(is_held_after_pause(&mut world, LEASE / 5));
+    // The primary knows the start of each of the five pauses only to within a tick.
+    let rest = LEASE / 20 + PEER_TIMEOUT / 8 * 5;
+    assert!(!is_held_after_pause(&mut world, rest));
+    world.assert_whole(A);
+}
+
+#[test]
 fn a_primary_that_stepped_down_renews_nothing() {
     let (mut world, alice, _) = contended();
     world.stop(A);

@@ -1,6 +1,7 @@
 //! What a member decides, with consensus moved by hand.
 
 mod election;
+mod expiry;
 mod explore;
 mod world;
 

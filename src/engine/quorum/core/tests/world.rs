@@ -134,6 +134,16 @@ impl World {
         self.step(member, Input::Deposed);
     }
 
+    /// Tells a member that it is about to hand over.
+    pub(super) fn checkpoint(&mut self, member: usize) {
+        self.step(member, Input::Checkpoint);
+        self.flush(member);
+    }
+
+    pub(super) fn is_checkpointing(&self, member: usize) -> bool {
+        self.members[member].core.is_checkpointing()
+    }
+
     /// The other members have what the leader has appended.
     pub(super) const fn replicate(&mut self) {
         self.replicated = self.tail.len();
@@ -153,6 +163,13 @@ impl World {
             }
             self.flush(member);
         }
+    }
+
+    /// Commits only the first entry that the leader has appended.
+    pub(super) fn commit_first(&mut self) {
+        let later = self.tail.split_off(1);
+        self.commit();
+        self.tail.splice(..0, later);
     }
 
     /// Commits until nothing more is proposed.
@@ -228,8 +245,13 @@ impl World {
     }
 
     /// Lets time pass while no member runs.
+    pub(super) const fn stop_for(&mut self, time: Duration) {
+        self.now = self.now.saturating_add(time);
+    }
+
+    /// The same, and then wakes them.
     pub(super) fn pause(&mut self, time: Duration) {
-        self.now += time;
+        self.stop_for(time);
         for member in 0..self.members.len() {
             self.step(member, Input::Wake);
             self.flush(member);
@@ -251,7 +273,7 @@ impl World {
         to
     }
 
-    fn request(&mut self, member: usize, request: Request) -> u32 {
+    pub(super) fn request(&mut self, member: usize, request: Request) -> u32 {
         let to = self.request_unflushed(member, request);
         self.flush(member);
         to
@@ -358,7 +380,7 @@ impl World {
     }
 }
 
-fn id(session: SessionId, seq: u64) -> CallId {
+pub(super) fn id(session: SessionId, seq: u64) -> CallId {
     CallId {
         client: ClientId::from_u128(1),
         session,

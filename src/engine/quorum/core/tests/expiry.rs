@@ -1,0 +1,182 @@
+//! Leases and retentions end neither early nor late.
+
+use std::time::Duration;
+
+use super::world::{World, id};
+use super::{A, B, LEASE};
+use crate::service::{Answer, Refusal, Request};
+use crate::types::{Retention, Seq, SessionId};
+
+const SECOND: Duration = Duration::from_secs(1);
+const INSTANT: Duration = Duration::from_millis(1);
+
+/// A cluster that A leads, and the session that holds `x`.
+fn holding_x() -> (World, SessionId) {
+    let mut world = World::begun_by(A);
+    let (session, seq) = world.open_leased(A, LEASE);
+    world.acquire_as(A, session, seq, "x");
+    world.settle();
+    (world, session)
+}
+
+fn retain(world: &mut World, session: SessionId, seq: u64, time: Duration) -> u32 {
+    let request = Request::Retain {
+        id: id(session, seq),
+        acquired: Seq(1),
+        retention: Retention::new(time).expect("less than a day"),
+    };
+    world.request(A, request)
+}
+
+fn close(world: &mut World, session: SessionId) {
+    let client = id(session, 0).client;
+    world.request(A, Request::CloseSession { client, session });
+}
+
+fn keep_alive(world: &mut World, session: SessionId) -> u32 {
+    let client = id(session, 0).client;
+    world.request(A, Request::KeepAlive { client, session })
+}
+
+fn run(world: &mut World, time: Duration) {
+    world.pass(time);
+    world.settle();
+}
+
+#[track_caller]
+fn assert_ends_after(world: &mut World, time: Duration) {
+    run(world, time.saturating_sub(INSTANT));
+    assert!(world.is_held("x"), "it ends early");
+    run(world, INSTANT);
+    assert!(!world.is_held("x"), "it ends late");
+}
+
+#[test]
+fn each_pause_of_the_leader_extends_a_lease_by_its_own_length() {
+    for pause in [Duration::from_millis(251), SECOND, LEASE * 100] {
+        let (mut world, _) = holding_x();
+        for _ in 0..9 {
+            run(&mut world, LEASE / 10);
+            world.pause(pause);
+        }
+        assert_ends_after(&mut world, LEASE / 10);
+    }
+}
+
+#[test]
+fn a_leader_that_is_only_slow_extends_no_lease() {
+    let (mut world, _) = holding_x();
+    let late = Duration::from_millis(250);
+    world.pause(late);
+    assert_ends_after(&mut world, LEASE.saturating_sub(late));
+}
+
+#[test]
+fn a_pause_that_ends_with_a_lease_leaves_time_to_read_the_renewal() {
+    let (mut world, session) = holding_x();
+    world.pause(LEASE);
+    let renewal = keep_alive(&mut world, session);
+    world.settle();
+    assert_eq!(world.answer(renewal), Some(Ok(Answer::Done)));
+}
+
+#[test]
+fn a_pause_does_not_extend_a_lease_that_was_renewed_after_it() {
+    let (mut world, session) = holding_x();
+    world.stop_for(LEASE * 2);
+    keep_alive(&mut world, session);
+    assert_ends_after(&mut world, LEASE);
+}
+
+#[test]
+fn a_retention_ends_although_it_is_renewed_while_its_session_closes() {
+    let (mut world, session) = holding_x();
+    retain(&mut world, session, 2, SECOND);
+    world.settle();
+    close(&mut world, session);
+    let late = retain(&mut world, session, 3, LEASE);
+    world.settle();
+    assert_eq!(world.answer(late), Some(Err(Refusal::UnknownSession)));
+    assert_ends_after(&mut world, SECOND);
+}
+
+#[test]
+fn a_retention_ends_although_it_is_renewed_while_its_session_expires() {
+    let (mut world, session) = holding_x();
+    retain(&mut world, session, 2, LEASE + SECOND);
+    world.settle();
+    world.pass(LEASE);
+    let late = retain(&mut world, session, 3, LEASE);
+    world.settle();
+    assert_eq!(world.answer(late), Some(Err(Refusal::UnknownSession)));
+    assert_ends_after(&mut world, SECOND);
+}
+
+#[test]
+fn an_earlier_retention_does_not_end_the_last_one_while_that_commits() {
+    let (mut world, session) = holding_x();
+    retain(&mut world, session, 2, INSTANT);
+    retain(&mut world, session, 3, LEASE);
+    world.commit_first();
+    close(&mut world, session);
+    run(&mut world, INSTANT);
+    assert_ends_after(&mut world, LEASE);
+}
+
+#[test]
+fn a_failover_extends_a_retention_by_at_most_a_minute() {
+    let (mut world, session) = holding_x();
+    let (time, before) = (Duration::from_mins(10), Duration::from_secs(149));
+    retain(&mut world, session, 2, time);
+    close(&mut world, session);
+    world.settle();
+    run(&mut world, before);
+    world.depose(A);
+    world.elect(B);
+    world.settle();
+    run(&mut world, time.saturating_sub(before));
+    assert!(world.is_held("x"));
+    run(&mut world, Duration::from_mins(1));
+    assert!(!world.is_held("x"));
+}
+
+#[test]
+fn a_handover_waits_until_a_majority_has_the_remaining_time_of_each_retention() {
+    let (mut world, session) = holding_x();
+    world.checkpoint(A);
+    assert!(!world.is_checkpointing(A), "nothing is retained");
+    retain(&mut world, session, 2, 10 * LEASE);
+    close(&mut world, session);
+    world.settle();
+    run(&mut world, LEASE);
+    world.checkpoint(A);
+    world.reject_last(A);
+    assert!(!world.is_checkpointing(A), "it would wait in vain");
+    run(&mut world, LEASE);
+    world.lock(A, 1, "y");
+    world.checkpoint(A);
+    world.commit_first();
+    assert!(world.is_checkpointing(A));
+    world.commit();
+    assert!(!world.is_checkpointing(A));
+    world.depose(A);
+    world.elect(B);
+    world.settle();
+    // The rejection has restarted the first step.
+    assert_ends_after(&mut world, 9 * LEASE);
+}
+
+#[test]
+fn a_handover_does_not_shorten_a_retention_that_is_being_renewed() {
+    let (mut world, session) = holding_x();
+    retain(&mut world, session, 2, SECOND);
+    world.settle();
+    retain(&mut world, session, 3, LEASE);
+    world.checkpoint(A);
+    close(&mut world, session);
+    world.settle();
+    world.depose(A);
+    world.elect(B);
+    world.settle();
+    assert_ends_after(&mut world, LEASE);
+}
