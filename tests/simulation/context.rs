@@ -15,6 +15,7 @@ use lockservice::transport::{Network, Servers};
 use lockservice::types::ServerId;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::expiry::Expiry;
 use super::fault_scheduler::ServerFaults;
 use super::http::Gateways;
 use super::lock_model::LockModel;
@@ -76,6 +77,7 @@ struct Inner {
     gone: RefCell<Vec<bool>>,
     clients: usize,
     model: LockModel,
+    expiry: Expiry,
     gateways: Gateways,
     violations: RefCell<Vec<String>>,
     event_log: RefCell<String>,
@@ -104,6 +106,7 @@ impl Context {
             gone: RefCell::new(vec![false; clients + owners]),
             clients,
             model: LockModel::default(),
+            expiry: Expiry::default(),
             gateways: Gateways::default(),
             violations: RefCell::default(),
             event_log: RefCell::default(),
@@ -139,6 +142,10 @@ impl Context {
         &self.0.model
     }
 
+    pub(crate) fn expiry(&self) -> &Expiry {
+        &self.0.expiry
+    }
+
     /// Returns the names of the hosts of all clients and owners.
     pub(crate) fn client_hosts(&self) -> impl Iterator<Item = String> {
         let clients = (0..self.0.clients).map(client_host);
@@ -162,6 +169,9 @@ impl Context {
 
     pub(crate) fn act(&self, action: HostAction) {
         self.log(format_args!("{action:?}"));
+        if let HostAction::Crash(owner) = action {
+            self.0.expiry.crashed(owner);
+        }
         self.0.actions.borrow_mut().push(action);
     }
 

@@ -23,6 +23,7 @@ use super::members::Members;
 use super::network::{client_host, host};
 use super::owner_faults;
 use super::owners::Owners;
+use super::pauses;
 use super::rng::Rng;
 
 /// How much goes wrong in a run.
@@ -96,6 +97,9 @@ pub(crate) async fn schedule(context: Context, plan: FaultPlan, mut rng: Rng) ->
         let _ = ends.await;
     }
     clear_up(&context);
+    if owners.count > 0 {
+        pause_leader(&context, &plan, rng.fork()).await?;
+    }
     let term = match plan.servers {
         ServerFaults::Members(_) => Some(liveness::recovers(&context).await?),
         _ => None,
@@ -110,6 +114,17 @@ pub(crate) async fn schedule(context: Context, plan: FaultPlan, mut rng: Rng) ->
         liveness::keeps_term(&context, term, rng.millis(0..5_000)).await?;
     }
     inspect(&context, &plan).await
+}
+
+/// Lets the servers recover from all other faults, and then pauses their leader repeatedly.
+async fn pause_leader(context: &Context, plan: &FaultPlan, rng: Rng) -> turmoil::Result {
+    if let ServerFaults::Members(_) = plan.servers {
+        liveness::recovers(context).await?;
+    }
+    context.wait_whole().await?;
+    pauses::inject(context, plan, rng).await?;
+    clear_up(context);
+    Ok(())
 }
 
 /// Fills the lock table, a few calls at a time. Where a larger burst is split into writes would

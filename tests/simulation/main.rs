@@ -9,6 +9,7 @@ mod checker;
 mod clients;
 mod context;
 mod distance;
+mod expiry;
 mod fault_scheduler;
 mod faulty_reference;
 mod fleet;
@@ -20,6 +21,7 @@ mod network;
 mod observers;
 mod owner_faults;
 mod owners;
+mod pauses;
 mod process;
 mod rng;
 mod run;
@@ -170,16 +172,32 @@ fn owners(rng: &mut Rng) -> Owners {
     }
 }
 
-/// Replaces the owners of a run by some of which at least two are HTTP clients.
-fn with_http(mut spec: RunSpec, seed: u64) -> RunSpec {
+fn some_owners(seed: u64) -> Owners {
     let mut rng = Rng::new(!seed);
     let mut drawn = std::iter::repeat_with(|| owners(&mut rng));
-    let drawn = drawn.find(|it| it.count > 0).expect("it never ends");
+    drawn.find(|it| it.count > 0).expect("it never ends")
+}
+
+/// Replaces the owners of a run by some of which at least two are HTTP clients.
+fn with_http(mut spec: RunSpec, seed: u64) -> RunSpec {
+    let drawn = some_owners(seed);
     spec.plan.owners = Owners {
         over_http: drawn.count.div_ceil(2).max(2),
         lease: drawn.lease.max(spec.plan.owners.lease),
         ..drawn
     };
+    spec
+}
+
+/// Gives a run owners that retain locks, and no faults but the leader's short pauses.
+fn with_pauses_only(mut spec: RunSpec, seed: u64) -> RunSpec {
+    let drawn = some_owners(seed);
+    spec.plan.owners = Owners {
+        retains: 3,
+        lease: drawn.lease.max(spec.plan.owners.lease),
+        ..drawn
+    };
+    (spec.plan.failures, spec.plan.ballast) = (0, 0);
     spec
 }
 
@@ -271,6 +289,18 @@ fn http_clients_of_a_pair_keep_their_grants() {
 #[test]
 fn http_clients_of_a_cluster_keep_their_grants() {
     simulate(seeds(0..2), |seed| with_http(cluster(seed), seed));
+}
+
+#[test]
+fn locks_end_on_time_under_a_primary_with_pauses() {
+    simulate(seeds(0..3), |seed| with_pauses_only(real(seed), seed));
+}
+
+#[test]
+fn locks_end_on_time_under_a_leader_with_pauses() {
+    simulate(seeds(0..2), |seed| {
+        with_pauses_only(cluster_with(EVENTS, seed), seed)
+    });
 }
 
 /// Consensus would by default let a leader that restarts lead on in its term, also if it has lost

@@ -122,6 +122,10 @@ impl Members {
         self.slots.borrow().len()
     }
 
+    pub(crate) const fn conditions(&self) -> Conditions {
+        self.conditions
+    }
+
     /// The software of the members.
     pub(crate) fn software(self: &Rc<Self>) -> Software {
         let members = self.clone();

@@ -283,6 +283,9 @@ impl Owner {
     }
 
     async fn hold(&mut self, guards: Vec<LockGuard>, asked: AcquireAttempt) -> Result<(), String> {
+        for guard in &guards {
+            self.context.expiry().belongs(guard.session(), self.number);
+        }
         let is_held = |guard: &LockGuard| guard.state() != GuardState::Lost;
         let held = guards.into_iter().filter(is_held);
         let held = held.map(|guard| self.context.model().granted(guard, asked));
@@ -345,6 +348,7 @@ impl Owner {
         let leases = u64::from(RETAINED_LEASES);
         let time = self.rng.millis(1..leases * self.owners.lease_millis());
         let asked = now();
+        self.context.expiry().retains(held.guard().session(), time);
         match held.guard().retain(time).await {
             Ok(()) => held.is_retained(asked, time),
             Err(error) => self.context.model().is_not_retained(held, &error)?,
