@@ -5,15 +5,19 @@
 //! that still has its data prevents a second cluster.
 //!
 //! A list of one has no such witness. That server first listens for a while: if its cluster has
-//! grown, the other members keep dialing the member that it was before it was wiped.
+//! grown, the other members keep dialing the member that it was before it was wiped, [even after
+//! its removal](super::founder). It then asks each address of its name, because replicas that share
+//! a name would each find themselves.
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use futures::future::join_all;
+use tokio::time::{Instant, sleep};
 
 use super::Shared;
 use super::raft_state::RaftState;
-use crate::administration::{FormError, Survey};
+use crate::administration::{FormError, ReachError, Survey, describe};
+use crate::rpc::{DialError, Rejection};
 use crate::transport::Addr;
 
 /// The pause between attempts. It can be long, because the last server to start finds all others.
@@ -54,23 +58,9 @@ impl Shared {
 
     async fn try_to_bootstrap(&self, servers: &[Addr]) -> Result<(), FormError> {
         let survey = Survey::of(&self.network, servers, 3 * self.reach_timeout()).await?;
-        if !survey.includes(self.me) {
-            let address = &self.address;
-            tracing::warn!(
-                "not bootstrapping: --servers does not list this server ({address}); list it, or \
-                 add it to a cluster with `lockc members add {address}`"
-            );
+        if let Some(why) = self.objection(servers, &survey).await? {
+            tracing::warn!("not bootstrapping: {why}");
             return Ok(());
-        }
-        if servers.len() == 1 && survey.is_new() {
-            sleep(self.timeouts.reply + self.timeouts.election).await;
-            if let Some(cluster) = self.expected_in.get() {
-                tracing::warn!(
-                    "not bootstrapping: cluster {cluster} has a member at this address; replace \
-                     it with `lockc members remove` and `lockc members add`"
-                );
-                return Ok(());
-            }
         }
         let cluster = survey.form().await?;
         tracing::info!("bootstrapped cluster {cluster}");
@@ -80,5 +70,60 @@ impl Shared {
             );
         }
         Ok(())
+    }
+
+    /// Why this server must not initialize a cluster of `servers`, and what to do instead.
+    async fn objection(
+        &self,
+        servers: &[Addr],
+        survey: &Survey,
+    ) -> Result<Option<String>, FormError> {
+        let address = &self.address;
+        let shared_name = format!(
+            "another server responds at {address} too; give each server a name of its own in \
+             --advertise, and list all of them in --servers"
+        );
+        if !survey.includes(self.me) {
+            let unlisted = format!(
+                "--servers does not list this server ({address}); list it, or add it to a cluster \
+                 with `lockc members add {address}`"
+            );
+            let is_own = matches!(servers, [only] if only == address);
+            return Ok(Some(if is_own { shared_name } else { unlisted }));
+        }
+        if servers.len() > 1 || !survey.is_new() {
+            return Ok(None);
+        }
+        sleep(self.timeouts.reply + self.timeouts.election).await;
+        let is_shared = self.shares_name().await?;
+        if let Some(cluster) = self.expected_in.get() {
+            return Ok(Some(format!(
+                "cluster {cluster} has a member at this address, or began here; run `lockc members \
+                 remove` if it still lists that member, and `lockc members add {address}`. For a \
+                 separate cluster, run `lockc members init`"
+            )));
+        }
+        Ok(is_shared.then_some(shared_name))
+    }
+
+    /// Whether another server responds at any address of this one's advertised name. An address
+    /// without a server does not count: a name often has one of IPv6 that is not listened on.
+    async fn shares_name(&self) -> Result<bool, FormError> {
+        let address = &self.address;
+        let networks = self.network.per_address(address).await;
+        let networks = networks.map_err(|error| FormError::Unreachable {
+            address: address.clone(),
+            why: error.to_string(),
+        })?;
+        let deadline = Instant::now() + self.reach_timeout();
+        let replies = join_all(networks.iter().map(|it| describe(it, address, deadline))).await;
+        Ok(replies.iter().any(|reply| match reply {
+            Ok((_, it)) => it.member != self.me,
+            // This server has just admitted itself.
+            Err(error) => matches!(
+                error,
+                ReachError::Dial(DialError::Rejected(Rejection::NotAdmin))
+            ),
+        }))
     }
 }

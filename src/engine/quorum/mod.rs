@@ -9,7 +9,8 @@
 //! - [`protocol`] is what members say to each other, over a [`link`].
 //! - [`members`] begins a cluster and changes its members; [`place`] tells the leader when a member
 //!   has moved, and the member when it was removed.
-//! - [`admission`] decides which servers to trust; [`bootstrap`] initializes a cluster unattended.
+//! - [`admission`] decides which servers to trust; [`bootstrap`] initializes a cluster unattended,
+//!   and [`founder`] prevents a second one where a cluster of one began.
 //! - [`compaction`] decides when a snapshot replaces the log.
 //! - [`versions`] knows which releases the members run, and which can read the data.
 //!
@@ -26,6 +27,7 @@ mod core;
 pub(crate) mod disk;
 mod driver;
 mod entry;
+mod founder;
 mod latency;
 mod link;
 mod members;
@@ -243,6 +245,13 @@ impl QuorumHandle {
         tasks.spawn(async move {
             shared.complete_changes().await;
             std::future::pending().await
+        });
+        let shared = self.0.clone();
+        tasks.spawn(async move {
+            match shared.remind_founder().await {
+                Ok(()) => std::future::pending().await,
+                Err(error) => EngineFailure(error.to_string()),
+            }
         });
         let shared = self.0.clone();
         tasks.spawn(async move { shared.take_place(initial).await });

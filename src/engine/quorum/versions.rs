@@ -3,6 +3,8 @@
 //! Both are stored in the identity file after the [`Belonging`], where older releases ignore them.
 //! The others' versions are stored so that a member which is down does not block a feature, even
 //! after the rest have restarted. `service/versions.rs` has the rules.
+//!
+//! The [`Founder`], if there is one, comes last in that file, and is ignored likewise.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,6 +16,7 @@ use tokio::sync::watch;
 use super::belonging::Belonging;
 use super::disk::{DataDir, DiskError, Format};
 use super::entry::Membership;
+use super::founder::Founder;
 use crate::machine::Chunk;
 use crate::service::{Outdated, PeerVersion, Versions};
 use crate::types::MemberId;
@@ -50,19 +53,25 @@ impl KnownVersions {
 pub(super) struct Stored {
     pub(super) belonging: Option<Belonging>,
     versions: KnownVersions,
+    founder: Option<Founder>,
 }
 
 impl Stored {
     /// Returns `None` if it takes a newer release to read the directory.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let (belonging, rest) = postcard::take_from_bytes(bytes).ok()?;
-        let versions = match rest {
-            [] => KnownVersions::default(),
+        let (versions, rest) = match rest {
+            [] => (KnownVersions::default(), rest),
+            rest => postcard::take_from_bytes(rest).ok()?,
+        };
+        let founder = match rest {
+            [] => None,
             rest => postcard::from_bytes(rest).ok()?,
         };
         (versions.required <= Some(Versions::OURS.newest)).then_some(Self {
             belonging: Some(belonging),
             versions,
+            founder,
         })
     }
 }
@@ -75,6 +84,7 @@ pub(super) struct VersionStore {
     stored: Mutex<Stored>,
     /// `seen` changes before it is stored, `required` after.
     known: watch::Sender<KnownVersions>,
+    initial_founder: Option<Founder>,
 }
 
 impl VersionStore {
@@ -83,6 +93,7 @@ impl VersionStore {
         known.seen.insert(me, Versions::OURS.newest);
         Arc::new(Self {
             dir,
+            initial_founder: stored.founder.clone(),
             stored: Mutex::new(stored),
             known: watch::Sender::new(known),
         })
@@ -152,6 +163,19 @@ impl VersionStore {
         self.store(|it| it.belonging = Some(belonging.clone()))
     }
 
+    /// The founder that was stored when this member started.
+    pub(super) fn founder(&self) -> Option<Founder> {
+        self.initial_founder.clone()
+    }
+
+    /// Stores the founder durably, and returns it.
+    pub(super) async fn store_founder(self: &Arc<Self>, founder: Founder) -> io::Result<Founder> {
+        let (this, stored) = (self.clone(), Some(founder.clone()));
+        let store = move || this.store(|it| it.founder = stored);
+        self.dir.disk().run(store).await??;
+        Ok(founder)
+    }
+
     async fn store_versions(
         self: &Arc<Self>,
         change: impl FnOnce(&mut KnownVersions) + Send + 'static,
@@ -172,7 +196,7 @@ impl VersionStore {
                 None => Format::Original,
                 Some(_) => Format::Versioned,
             };
-            let bytes = postcard::to_stdvec(&(belonging, &new.versions));
+            let bytes = postcard::to_stdvec(&(belonging, &new.versions, &new.founder));
             self.dir
                 .store(format, &bytes.expect("memory takes everything"))?;
         }
@@ -236,6 +260,23 @@ pub(super) mod tests {
         let store = store_on(&disk);
         store.note(MemberId(2), 12);
         assert_eq!(store.check(MemberId(2)), Err(TooOld));
+    }
+
+    #[tokio::test]
+    async fn the_founder_is_stored_where_older_releases_ignore_it() {
+        let disk = SimulatedDisk::new(1);
+        let store = store_on(&disk);
+        store.store_belonging(&BELONGING).expect("it is stored");
+        let founder = Founder {
+            member: MemberId(2),
+            address: "a:1".parse().expect("an address"),
+        };
+        let stored = store.store_founder(founder.clone()).await;
+        stored.expect("it is stored");
+        assert_eq!(store_on(&disk).founder(), Some(founder));
+        let (_, identity) = DataDir::on(Arc::new(disk)).expect("a data directory");
+        let older = postcard::from_bytes(&identity.belonging.expect("it belongs"));
+        assert_eq!(older, Ok((BELONGING, KnownVersions::default())));
     }
 
     #[test]

@@ -126,3 +126,43 @@ async fn a_cluster_of_one_is_not_initialized_through_a_load_balancer() {
         .assert()
         .code(0);
 }
+
+#[tokio::test]
+async fn the_removed_first_server_of_a_grown_cluster_forms_no_second_cluster() {
+    let mut cluster = Cluster::new();
+    bootstrap(&mut cluster, 0, &[0]).await;
+    logs(&cluster, 0, "tolerates no failure").await;
+    let add = |cluster: &Cluster, member| {
+        let add = ["members", "add", &cluster.address(member)];
+        cluster.lockc(&add).assert().code(0);
+    };
+    for member in [1, 2] {
+        cluster.start(member).await;
+        add(&cluster, member);
+    }
+    cluster.wait_until_whole();
+    cluster.lockc(&["lock", "db"]).assert().code(0);
+    let remove = ["members", "remove", &cluster.member_at(0)];
+    cluster.lockc(&remove).assert().code(0);
+    // The others remember it across a restart.
+    cluster.kill_all();
+    cluster.remove_data(0);
+    for member in [1, 2] {
+        cluster.start(member).await;
+    }
+    bootstrap(&mut cluster, 0, &[0]).await;
+    let has_decided = async || {
+        let log = cluster.log(0);
+        log.contains("not bootstrapping") || log.contains("bootstrapped")
+    };
+    wait_until("it has decided", TIMEOUT, has_decided).await;
+    let advice = format!("`lockc members add {}`", cluster.address(0));
+    let log = cluster.log(0);
+    assert!(
+        !log.contains("bootstrapped") && log.contains(&advice),
+        "{log}"
+    );
+    add(&cluster, 0);
+    cluster.wait_until_whole();
+    cluster.lockc_at(0, &["lock", "db"]).assert().code(1);
+}

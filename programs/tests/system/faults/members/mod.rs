@@ -8,6 +8,8 @@ mod commands;
 mod data;
 mod dev;
 mod outcomes;
+#[cfg(target_os = "linux")]
+mod replicas;
 mod small_disk;
 
 use std::time::Duration;
