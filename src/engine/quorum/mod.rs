@@ -9,7 +9,8 @@
 //! - [`protocol`] is what members say to each other, over a [`link`].
 //! - [`members`] begins a cluster and changes its members; [`place`] tells the leader when a member
 //!   has moved, and the member when it was removed.
-//! - [`admission`] decides which servers to trust; [`bootstrap`] initializes a cluster unattended.
+//! - [`admission`] decides which servers to trust; [`bootstrap`] initializes a cluster unattended,
+//!   and [`founder`] prevents a second one where a cluster of one began.
 //! - [`compaction`] decides when a snapshot replaces the log.
 //! - [`versions`] knows which releases the members run, and which can read the data.
 //!
@@ -26,6 +27,7 @@ mod core;
 pub(crate) mod disk;
 mod driver;
 mod entry;
+mod founder;
 mod latency;
 mod link;
 mod members;
@@ -42,7 +44,7 @@ mod versions;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use tokio::sync::{Semaphore, SetOnce, mpsc, watch};
+use tokio::sync::{Semaphore, SetOnce, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -97,6 +99,8 @@ struct Shared {
     address: Addr,
     network: Arc<dyn Network>,
     requests: Requests,
+    /// Asks the driver to prepare for a handover.
+    checkpoints: mpsc::Sender<oneshot::Sender<()>>,
     metrics: Arc<Metrics>,
     timeouts: Timeouts,
     load: Arc<LoadCounter>,
@@ -153,6 +157,7 @@ impl QuorumHandle {
         };
         let (requests, from_clients) = Requests::new(config.limits.calls);
         let (driver, from_log) = mpsc::channel(FROM_LOG);
+        let (checkpoints, asked_checkpoints) = mpsc::channel(1);
         let (tell_raft_state, raft_state) = watch::channel(RaftState::default());
         let cluster = belonging.as_ref().map(|belonging| belonging.cluster);
         let (tell_cluster, cluster) = watch::channel(cluster);
@@ -165,6 +170,7 @@ impl QuorumHandle {
             raft_state: raft_state.clone(),
             belonging: belongs.clone(),
             versions: versions.subscribe(),
+            checkpoints: asked_checkpoints,
             consensus: consensus.clone(),
         };
         let addresses = Addresses::new(raft_state.clone());
@@ -173,6 +179,7 @@ impl QuorumHandle {
             address: config.address,
             network: config.network.clone(),
             requests,
+            checkpoints,
             metrics: config.metrics.clone(),
             timeouts: Timeouts::new(&config.timing),
             load: load.clone(),
@@ -238,6 +245,13 @@ impl QuorumHandle {
         tasks.spawn(async move {
             shared.complete_changes().await;
             std::future::pending().await
+        });
+        let shared = self.0.clone();
+        tasks.spawn(async move {
+            match shared.remind_founder().await {
+                Ok(()) => std::future::pending().await,
+                Err(error) => EngineFailure(error.to_string()),
+            }
         });
         let shared = self.0.clone();
         tasks.spawn(async move { shared.take_place(initial).await });
