@@ -6,6 +6,8 @@ mod server;
 use std::time::Duration;
 
 #[cfg(feature = "server")]
+pub(crate) use self::server::FEW_REQUESTS;
+#[cfg(feature = "server")]
 pub use self::server::{BUSY_POLL, Limits, MAX_VISIBLE_BYTES, MIN_MEMORY, Quotas, Timing};
 
 /// The maximum number of servers in a list. 10: twice a large cluster of five, so that a cluster

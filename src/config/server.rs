@@ -114,8 +114,9 @@ pub struct Limits {
     pub greetings: usize,
     /// Unanswered calls on one connection. Default 1,024.
     pub calls_per_connection: usize,
-    /// All unanswered calls. Default 16,384: some 10 MiB, and 50 ms of work. More are refused. At
-    /// twice as many, the server stops reading connections with more than a few of them.
+    /// All unanswered calls. Default 16,384: some 10 MiB, and 50 ms of work. More are refused,
+    /// but no renewal or release. At twice as many, the server stops reading connections with more
+    /// than a few of them.
     pub calls: usize,
     /// Sessions. Each 256 bytes of their names and addresses count as one more. Default 100,000:
     /// some 25 MiB, or 120 MiB if each has 4,096 calls in flight.
@@ -135,8 +136,9 @@ pub struct Limits {
 
 impl Limits {
     /// Lowers the limits that exceed the memory.
+    #[doc(hidden)]
     #[must_use]
-    pub(crate) fn within_memory(self) -> Self {
+    pub fn within_memory(self) -> Self {
         let count = |bytes, bytes_each| usize::try_from(bytes / bytes_each).unwrap_or(usize::MAX);
         Self {
             connections: self.connections.min(count(self.share(2), CONNECTION_BYTES)),
@@ -173,12 +175,27 @@ impl Limits {
             .map_or(u64::MAX, |memory| left(memory) / 16 * sixteenths)
     }
 
-    /// How many requests a backup may relay at a time: every call, and for each session a poll and
-    /// a keepalive.
+    /// How many watches may wait at a server: twice as many as calls, because they cost little,
+    /// and at least one for each connection.
+    #[must_use]
+    pub(crate) fn watches(&self) -> usize {
+        self.calls.saturating_mul(2).max(self.connections)
+    }
+
+    /// How many requests a backup or follower may relay at a time. That is all that it admits, so
+    /// that a renewal never waits for room: every call and watch, for each session a poll and a
+    /// keepalive, and as many releases as the server reads before it answers any.
     #[must_use]
     pub(crate) fn relays(&self) -> usize {
         let sessions = usize::try_from(self.clients).unwrap_or(usize::MAX);
-        let relays = self.calls.saturating_add(sessions.saturating_mul(2));
+        let parts = [
+            self.calls,
+            self.watches(),
+            sessions.saturating_mul(2),
+            self.calls.saturating_mul(2),
+            self.connections.saturating_mul(FEW_REQUESTS),
+        ];
+        let relays = parts.into_iter().fold(0, usize::saturating_add);
         relays.min(Semaphore::MAX_PERMITS)
     }
 }
@@ -201,6 +218,9 @@ impl Default for Limits {
 /// server, or with a client that calls again at once, takes 20 to 40 us without a wake-up, and
 /// several hundred where wake-ups are slow.
 pub const BUSY_POLL: Duration = Duration::from_micros(500);
+
+/// How many unanswered requests a connection may always have. Four: a poll, a keepalive, and calls.
+pub(crate) const FEW_REQUESTS: usize = 4;
 
 /// The smallest memory limit that a server accepts, in bytes. With less there is no memory for
 /// locks.

@@ -4,6 +4,8 @@
 //! and answers when no single failure can take the answer back. There are two: the [`pair`], and
 //! the quorum engine for three or five servers. The server knows `Engine` alone.
 
+mod admission;
+mod budget;
 mod dialer;
 pub mod leader;
 mod load_counter;
@@ -25,6 +27,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::admission::{Batch, Priority};
+pub(crate) use self::budget::{Budget, Permit};
 pub(crate) use self::dialer::{Dialer, Hosts};
 pub use self::leader::{QuotaTable, Usage};
 pub(crate) use self::load_counter::LoadCounter;
@@ -34,7 +38,7 @@ use self::pair::PairHandle;
 pub use self::quorum::simulated;
 #[cfg(feature = "quorum")]
 pub(crate) use self::quorum::{MemberConfig, QuorumHandle, Storage};
-pub(crate) use self::requests::{Batch, Requests};
+pub(crate) use self::requests::Requests;
 pub use self::status::EngineStatus;
 pub(crate) use self::trace::RequestTrace;
 use crate::config::{Limits, Timing};
@@ -170,6 +174,11 @@ impl Engine {
             }
             _ => Either::Right(self.requests().submit(Via::Client, batch, trace)),
         }
+    }
+
+    /// How many watches wait here, or are relayed.
+    pub(crate) fn watches(&self) -> usize {
+        self.requests().admission.watches.taken()
     }
 
     /// Replaces the quotas of all identities.

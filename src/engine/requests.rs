@@ -5,19 +5,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::FutureExt as _;
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 
+use super::admission::{Admission, Batch, Permits};
 use super::{EngineStatus, QuotaTable, RequestTrace, Usage, Via};
+use crate::config::Limits;
 use crate::machine::Machine;
-use crate::service::{Answer, Answers, Class, Refusal, Request, Resource};
+use crate::service::{Answer, Answers, Refusal, Request};
 use crate::types::IdentityHash;
 
 /// The capacity of each of the driver's inboxes: a few rounds of its work. Senders wait when it is
 /// full.
 pub(super) const INBOX: usize = 1_024;
-
-/// Requests that are answered together. One that has been refused already keeps its place.
-pub(crate) type Batch = Vec<Result<Request, Refusal>>;
 
 /// Where the answer to a request goes. Dropping it answers [`Refusal::Interrupted`].
 #[derive(Debug)]
@@ -43,6 +42,8 @@ struct Replies {
     answers: Mutex<Answers>,
     to: Option<oneshot::Sender<Answers>>,
     trace: RequestTrace,
+    /// Kept here, because the engine still has a request that its client has given up.
+    _permits: Permits,
 }
 
 impl Drop for Replies {
@@ -63,6 +64,7 @@ pub(super) struct Submitted {
     batch: Batch,
     to: oneshot::Sender<Answers>,
     trace: RequestTrace,
+    permits: Permits,
 }
 
 impl Submitted {
@@ -73,6 +75,7 @@ impl Submitted {
             answers: Mutex::new(refuse_all(&self.batch, Refusal::Interrupted)),
             to: Some(self.to),
             trace: self.trace,
+            _permits: self.permits,
         });
         let batch = self.batch.into_iter().enumerate();
         batch.filter_map(move |(index, request)| {
@@ -132,22 +135,14 @@ impl UsageQuery {
 #[derive(Debug, Clone)]
 pub(crate) struct Requests {
     driver: mpsc::Sender<FromClient>,
-    calls: Arc<Semaphore>,
-    max_calls: usize,
+    pub(super) admission: Admission,
 }
 
 impl Requests {
-    /// Accepts up to `calls` unanswered requests.
-    pub(super) fn new(calls: usize) -> (Self, mpsc::Receiver<FromClient>) {
+    pub(super) fn new(limits: &Limits) -> (Self, mpsc::Receiver<FromClient>) {
         let (driver, inbox) = mpsc::channel(INBOX);
-        let max_calls = calls.min(Semaphore::MAX_PERMITS);
-        let calls = Arc::new(Semaphore::new(max_calls));
-        let requests = Self {
-            driver,
-            calls,
-            max_calls,
-        };
-        (requests, inbox)
+        let admission = Admission::new(limits);
+        (Self { driver, admission }, inbox)
     }
 
     /// Submits a batch immediately; the future waits until all its answers are safe.
@@ -161,13 +156,14 @@ impl Requests {
         mut batch: Batch,
         trace: RequestTrace,
     ) -> impl Future<Output = Answers> + Send {
-        let (count, permits) = (batch.len(), self.admit(&mut batch));
+        let (count, permits) = (batch.len(), self.admission.admit(&mut batch));
         let (to, answers) = oneshot::channel();
         let message = FromClient::Requests(Submitted {
             via,
             batch,
             to,
             trace,
+            permits,
         });
         // `send` uses up Tokio's budget of the connection's task, and would make rounds smaller.
         let late = match self.driver.try_send(message) {
@@ -175,7 +171,6 @@ impl Requests {
             Ok(()) | Err(TrySendError::Closed(_)) => None,
         };
         async move {
-            let _permits = permits;
             if let Some(late) = late {
                 late.await;
             }
@@ -191,28 +186,12 @@ impl Requests {
         self.submit(Via::Peer, batch, RequestTrace::default())
     }
 
-    /// Takes a permit for each call, and refuses those that get none. A renewal needs none, so that
-    /// new work cannot cost a holder its locks; nor does a request that mostly waits.
-    fn admit(&self, batch: &mut Batch) -> Option<SemaphorePermit<'_>> {
-        let counts = |it: &Request| !it.is_renewal() && it.class() != Class::Held;
-        let wanted = batch.iter().flatten().filter(|it| counts(it)).count();
-        let available = u32::try_from(wanted.min(self.calls.available_permits()));
-        let permits = available
-            .ok()
-            .and_then(|it| self.calls.try_acquire_many(it).ok());
-        let calls = batch.iter_mut().filter(|it| it.as_ref().is_ok_and(counts));
-        for call in calls.skip(permits.as_ref().map_or(0, SemaphorePermit::num_permits)) {
-            *call = Err(Refusal::Overloaded(Resource::Calls));
-        }
-        permits
-    }
-
     /// Returns the server's status. A stopping server reports that it is starting.
     pub(super) async fn status(&self) -> EngineStatus {
         let (to, status) = oneshot::channel();
         let _ = self.driver.send(FromClient::Status { to }).boxed().await;
         let mut status = status.await.unwrap_or_default();
-        status.usage.calls = (self.max_calls - self.calls.available_permits()) as u64;
+        status.usage.calls = self.admission.calls.taken() as u64;
         status
     }
 
@@ -245,14 +224,48 @@ impl Requests {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::Denial;
+    use crate::service::{Denial, Mirror, Resource, Scope, WatchRequest};
     use crate::types::{ClientId, SessionId};
+
+    fn limits(calls: usize) -> Limits {
+        Limits {
+            calls,
+            connections: 0,
+            ..Limits::default()
+        }
+    }
+
+    /// Otherwise they could fill a backup's relay, which keeps them until the primary answers.
+    #[test]
+    fn abandoned_watches_count_until_the_engine_drops_them() {
+        let (requests, mut inbox) = Requests::new(&limits(1));
+        let scope = Scope::Holders("a".parse().expect("a name"));
+        let Request::Watch(mut watch) = Mirror::new(scope).request(WatchRequest::MAX_HOLD) else {
+            panic!("not a watch");
+        };
+        watch.hold = WatchRequest::MAX_HOLD;
+        let batch = vec![Ok(Request::Watch(watch)); 3];
+        drop(requests.submit(Via::Client, batch, RequestTrace::default()));
+        let Ok(FromClient::Requests(submitted)) = inbox.try_recv() else {
+            panic!("no batch");
+        };
+        let held: Vec<_> = submitted.into_requests().collect();
+        let Admission { calls, watches, .. } = &requests.admission;
+        assert_eq!((held.len(), watches.taken(), calls.taken()), (2, 2, 0));
+        drop(held);
+        assert_eq!(watches.taken(), 0);
+    }
 
     #[tokio::test]
     async fn calls_above_the_limit_are_refused_one_by_one_and_renewals_never() {
-        let (requests, mut inbox) = Requests::new(2);
+        let (requests, mut inbox) = Requests::new(&limits(2));
         let (client, session) = (ClientId::from_u128(1), SessionId(1));
-        let call = || Ok(Request::CloseSession { client, session });
+        let call = || {
+            Ok(Request::OpenSession {
+                client,
+                terms: None,
+            })
+        };
         let renewal = Ok(Request::KeepAlive { client, session });
         let denied = Refusal::Denied(Denial::Unknown);
         let batch = vec![Err(denied), call(), call(), call(), renewal];
@@ -271,6 +284,6 @@ mod tests {
             Ok(Answer::Done),
         ];
         assert_eq!(answers.await, expected);
-        assert_eq!(requests.calls.available_permits(), 2);
+        assert_eq!(requests.admission.calls.taken(), 0);
     }
 }

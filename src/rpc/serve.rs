@@ -198,6 +198,7 @@ where
         }
         let is_shed = cost == Cost::Watch && !self.pending.has_room_for_watch();
         if is_shed || self.pending.count() >= self.most {
+            self.pending.note_throttled();
             let refusal = ServerError::new(io::ErrorKind::WouldBlock, THROTTLED.into());
             let (cost, message) = (Cost::Requests(1), Some(Err(refusal)));
             self.pending.add(cost);

@@ -111,6 +111,7 @@ impl Access {
             identity,
             credentials,
             access: self.clone(),
+            is_prepaid: false,
         }
     }
 }
@@ -132,7 +133,7 @@ pub struct IdentityUsage {
 }
 
 /// A client, as the policy sees it while its connection lasts.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Caller {
     access: Access,
     credentials: Vec<Credential>,
@@ -140,6 +141,8 @@ pub(super) struct Caller {
     pub(super) identity: Option<Arc<Identity>>,
     /// All clients of its identity.
     pub(super) tenant: Arc<Tenant>,
+    /// Whether its requests are steps of one that the quota of calls has counted.
+    pub(super) is_prepaid: bool,
 }
 
 impl Caller {
@@ -147,6 +150,9 @@ impl Caller {
     pub(super) fn check(&self, request: &mut Request) -> Result<(), Refusal> {
         let identity = self.identity.as_ref().ok_or(Denial::Unknown)?;
         identity.check(request)?;
+        if self.is_prepaid {
+            return Ok(());
+        }
         let admitted = self.tenant.admit(request);
         admitted.map_err(|quota| Refusal::Overloaded(Resource::Quota(quota)))
     }

@@ -10,10 +10,9 @@ use super::Shared;
 use super::access::Caller;
 use super::audit::AUDIT;
 use super::greeting::Greeting;
-use super::permits::ConnectionPermit;
 use super::rpc::ClientHandler;
 use crate::config::{MAX_FRAME_BYTES, MAX_REQUEST_BYTES};
-use crate::engine::ConnectionNumber;
+use crate::engine::{ConnectionNumber, Permit};
 use crate::rpc::serve::{Cost, Idle, answer_requests};
 use crate::rpc::{GreetError, Purpose, Rejection, greet, reject, server_transport, welcome};
 use crate::service::{Class, Dispatch, LockService as _, LockServiceRequest, Request, Versions};
@@ -116,9 +115,9 @@ async fn serve_peer(
 }
 
 /// The permit for a client's connection, and that of its identity if there is an access policy.
-pub(super) type Permits = (ConnectionPermit, Option<ConnectionPermit>);
+type Permits = (Permit, Option<Permit>);
 
-pub(super) fn permit(shared: &Shared, caller: Option<&Caller>) -> Result<Permits, Rejection> {
+fn permit(shared: &Shared, caller: Option<&Caller>) -> Result<Permits, Rejection> {
     let permit = shared.clients.take(shared.limits.connections);
     let permit = permit.ok_or(Rejection::Busy)?;
     let of_identity = caller.map(|caller| caller.tenant.connect());

@@ -12,11 +12,11 @@ mod connection;
 #[cfg(feature = "tls")]
 mod gateway;
 mod greeting;
+mod http_budgets;
 #[cfg(feature = "quorum")]
 mod member;
 mod observer;
 mod owned_times;
-mod permits;
 mod policy;
 mod request_timer;
 mod rpc;
@@ -52,17 +52,17 @@ use self::busy_poll::{Window, busy_poll};
 #[cfg(feature = "tls")]
 #[doc(hidden)]
 pub use self::gateway::{
-    Gateway, GatewayClient, GatewayConnection, GatewayError, GatewaySession, NoSecret, Secret,
+    Gateway, GatewayClient, GatewayConnection, GatewayError, GatewaySession, Grant, NoSecret,
+    Secret,
 };
 #[doc(hidden)]
 pub use self::observer::{Observer, SomeLocks};
-use self::permits::ConnectionPermits;
 #[doc(hidden)]
 pub use self::policy::{Credential, Identity, Policy, PolicyError};
 use self::scheduler::Scheduler;
 #[doc(hidden)]
 pub use self::trust::Trust;
-use crate::engine::{Engine, EngineConfig, PairConfig};
+use crate::engine::{Budget, Engine, EngineConfig, PairConfig};
 use crate::metrics::Metrics;
 use crate::rpc::RunId;
 use crate::rpc::serve::AdmissionControl;
@@ -335,8 +335,8 @@ impl Server {
             started: Instant::now(),
             metrics: self.observer.metrics().clone(),
             slow_requests: Warnings::default(),
-            clients: ConnectionPermits::default(),
-            servers: ConnectionPermits::default(),
+            clients: Budget::default(),
+            servers: Budget::default(),
         });
         self.observer.begin(&shared);
         let scheduled = shared.clone();
@@ -392,7 +392,7 @@ struct Shared {
     /// Throttles the log of slow requests. Apart from other warnings, which they would crowd out.
     slow_requests: Warnings,
     /// The connections of clients.
-    clients: ConnectionPermits,
+    clients: Budget,
     /// Those of other servers, and of administrators. They have no limit.
-    servers: ConnectionPermits,
+    servers: Budget,
 }

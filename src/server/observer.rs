@@ -10,9 +10,9 @@ use tokio::sync::SetOnce;
 
 use super::Shared;
 use super::access::{Access, IdentityUsage};
-use super::permits::ConnectionPermits;
+use super::http_budgets::HttpBudgets;
 use crate::config::Limits;
-use crate::engine::RequestTrace;
+use crate::engine::{Budget, RequestTrace};
 use crate::metrics::Metrics;
 use crate::service::{
     AccessStatus, Answer, LockInfo, Page, Refusal, Request, ServerStatus, find_locks,
@@ -27,6 +27,7 @@ pub struct Observer(Arc<Observed>);
 #[derive(Debug, Default)]
 struct Observed {
     metrics: Arc<Metrics>,
+    http: Arc<HttpBudgets>,
     /// Set once the server runs.
     running: SetOnce<(Handle, Weak<Shared>)>,
 }
@@ -86,13 +87,35 @@ impl Observer {
     #[must_use]
     pub fn connections(&self) -> [(&'static str, usize); 2] {
         let shared = self.shared();
-        let count = |of: fn(&Shared) -> &ConnectionPermits| {
-            shared.as_ref().map_or(0, |shared| of(shared).taken())
-        };
+        let count =
+            |of: fn(&Shared) -> &Budget| shared.as_ref().map_or(0, |shared| of(shared).taken());
         [
             ("client", count(|shared| &shared.clients)),
             ("server", count(|shared| &shared.servers)),
         ]
+    }
+
+    /// The name, usage and limit of each budget that neither the status nor the limits show.
+    #[must_use]
+    pub fn budgets(&self) -> Vec<(&'static str, usize, usize)> {
+        let watches = |it: Arc<Shared>| ("watches", it.engine.watches(), it.limits.watches());
+        let mut budgets = Vec::from_iter(self.shared().map(watches));
+        let http = self.http();
+        if let Some(limit) = http.max_connections.get() {
+            budgets.push(("http_connections", http.connections.taken(), *limit));
+            budgets.push(("http_waits", http.waits.taken(), http.max_waits()));
+        }
+        budgets
+    }
+
+    /// How many messages were refused because their connection had too many unanswered requests.
+    #[must_use]
+    pub fn throttled(&self) -> u64 {
+        self.shared().map_or(0, |it| it.admission.throttled())
+    }
+
+    pub(super) fn http(&self) -> &Arc<HttpBudgets> {
+        &self.0.http
     }
 
     /// How the server sees itself and its peers. None if it does not run.

@@ -45,7 +45,7 @@ impl ClientHandler {
     }
 
     /// Applies the access policy, and logs a denial.
-    pub(super) fn authorize(&self, request: &mut Request) -> Result<(), Refusal> {
+    fn authorize(&self, request: &mut Request) -> Result<(), Refusal> {
         let Some(caller) = &self.caller else {
             return Ok(());
         };
@@ -57,6 +57,34 @@ impl ClientHandler {
                 audit::denied(caller, &self.address, lock, *denial);
             }
         })
+    }
+
+    /// Authorizes a request that the gateway executes in steps, and counts it as one call.
+    #[cfg(feature = "tls")]
+    pub(super) fn admit(&self, mut request: Request) -> Result<(), Refusal> {
+        let authorized = self.authorize(&mut request);
+        authorized.inspect_err(|why| self.note_refusal(&request, *why))
+    }
+
+    /// Counts and audits the refusal of a request that does not reach the engine.
+    #[cfg(feature = "tls")]
+    pub(super) fn note_refusal(&self, request: &Request, why: Refusal) {
+        if let Some(timer) = RequestTimer::begin(&self.shared, request, &RequestTrace::default()) {
+            timer.end(&Err(why), &self.address, &self.owned_times);
+        }
+        if let Some(caller) = &self.caller {
+            audit::exceeded(caller, &self.address, why);
+        }
+    }
+
+    /// The handler for the steps of such a request.
+    #[cfg(feature = "tls")]
+    pub(super) fn prepaid(&self) -> Self {
+        let mut prepaid = self.clone();
+        if let Some(caller) = &mut prepaid.caller {
+            Arc::make_mut(caller).is_prepaid = true;
+        }
+        prepaid
     }
 
     /// Adds who the client is, and its address to the requests that tell it to others.

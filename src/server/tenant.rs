@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::permits::{ConnectionPermit, ConnectionPermits};
 use crate::config::Quotas;
+use crate::engine::{Budget, Permit, Priority};
 use crate::rpc::Rejection;
 use crate::service::{Quota, Request};
 use crate::throttle::Warnings;
@@ -19,7 +19,10 @@ const BURST: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Tenant {
     pub(super) quotas: Quotas,
-    connections: ConnectionPermits,
+    connections: Budget,
+    /// HTTP connections between two requests. The next request may be another identity's, or come
+    /// on another connection, so these cause no refusal.
+    idle: Budget,
     /// Throttles the log of what they are denied.
     pub(super) denials: Warnings,
     calls: Mutex<Rate>,
@@ -34,20 +37,29 @@ impl Tenant {
     }
 
     /// Counts a connection until the permit is dropped.
-    pub(super) fn connect(&self) -> Result<ConnectionPermit, Rejection> {
+    pub(super) fn connect(&self) -> Result<Permit, Rejection> {
         let quota = self.quotas.connections.map_or(u32::MAX, NonZeroU32::get);
         let permit = self.connections.take(quota as usize);
         permit.ok_or(Rejection::QuotaUsedUp { quota })
     }
 
+    /// Counts an idle connection until the permit is dropped. None if it must be closed.
+    #[cfg(feature = "tls")]
+    pub(super) fn keep_idle(&self) -> Option<Permit> {
+        let quota = self.quotas.connections.map_or(u32::MAX, NonZeroU32::get);
+        let left = (quota as usize).saturating_sub(self.connections.taken());
+        self.idle.take(left)
+    }
+
     /// How many connections they have.
     pub(super) fn connected(&self) -> usize {
-        self.connections.taken()
+        self.connections.taken() + self.idle.taken()
     }
 
     /// Counts a request, or returns the quota that it would exceed.
     pub(super) fn admit(&self, request: &Request) -> Result<(), Quota> {
-        let Some(quota) = self.quotas.calls_per_second.filter(|_| counts(request)) else {
+        let counts = |_: &NonZeroU32| Priority::of(request) != Priority::Exempt;
+        let Some(quota) = self.quotas.calls_per_second.filter(counts) else {
             return Ok(());
         };
         let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
@@ -56,31 +68,6 @@ impl Tenant {
         } else {
             Err(Quota::CallsPerSecond(quota))
         }
-    }
-}
-
-/// Whether a request counts against the quota of calls. What keeps a session does not, so no client
-/// loses its locks because of its other calls. Nor does what gives up an owned lock.
-const fn counts(request: &Request) -> bool {
-    match request {
-        Request::Release { .. }
-        | Request::Poll { .. }
-        | Request::LongPoll { .. }
-        | Request::Holdings { .. }
-        | Request::FindEntry { .. }
-        | Request::KeepAlive { .. }
-        | Request::CloseSession { .. } => false,
-        Request::OpenSession { .. }
-        | Request::Call { .. }
-        | Request::Acquire { .. }
-        | Request::AcquireWith { .. }
-        | Request::SetValue { .. }
-        | Request::ShowReleased { .. }
-        | Request::Retain { .. }
-        | Request::Break { .. }
-        | Request::Show { .. }
-        | Request::List { .. }
-        | Request::Watch(_) => true,
     }
 }
 

@@ -52,18 +52,6 @@ impl Request {
         }
     }
 
-    /// Whether a session needs it to keep its lease. An overloaded server still accepts it.
-    #[cfg(feature = "server")]
-    pub(crate) const fn is_renewal(&self) -> bool {
-        matches!(
-            self,
-            Self::Poll { .. }
-                | Self::LongPoll { .. }
-                | Self::KeepAlive { .. }
-                | Self::Holdings { .. }
-        )
-    }
-
     /// The check of its answer. A faulty server must not make its client panic.
     pub(crate) const fn fits(&self) -> Fits {
         match self {

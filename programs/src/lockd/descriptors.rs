@@ -68,9 +68,10 @@ pub(super) fn share(servers: &mut [ServerOptions]) -> Result<(), TooFew> {
 /// those that have not proven yet who they are keep nobody else out.
 pub(super) fn leave_to_http(server: &mut ServerOptions) -> usize {
     let limits = server.limits();
+    *limits = limits.within_memory();
     let part = limits.connections / HTTP;
     limits.connections -= part;
-    part
+    part.max(1)
 }
 
 /// Returns the limits of one of `servers`, in a process that may have `limit` descriptors.

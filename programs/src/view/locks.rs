@@ -31,12 +31,22 @@ pub(crate) struct LockView {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum State {
+pub(crate) enum State {
     Free,
     /// Held, but by no session.
     #[serde(rename = "plain")]
     Unowned,
     Owned,
+}
+
+impl State {
+    pub(crate) fn of(lock: &LockInfo) -> Self {
+        match lock {
+            lock if lock.is_unowned => Self::Unowned,
+            lock if lock.is_held() => Self::Owned,
+            _ => Self::Free,
+        }
+    }
 }
 
 /// A holder or waiter of a lock.
@@ -129,11 +139,7 @@ impl LockView {
     pub(crate) fn new(lock: &LockInfo) -> Self {
         Self {
             name: lock.name.clone(),
-            state: match lock {
-                lock if lock.is_unowned => State::Unowned,
-                lock if lock.is_held() => State::Owned,
-                _ => State::Free,
-            },
+            state: State::of(lock),
             holders: lock.holders().map(QueueEntryView::new).collect(),
             waiters: lock.waiters,
             queue: None,

@@ -6,8 +6,8 @@ use tokio::sync::watch;
 use super::link::Link;
 use super::raft_state::RaftState;
 use super::{QuorumHandle, Shared};
-use crate::engine::RequestTrace;
-use crate::engine::requests::{Batch, refuse_all};
+use crate::engine::requests::refuse_all;
+use crate::engine::{Batch, RequestTrace};
 use crate::rpc::Failure;
 use crate::service::{Answers, Outdated, Refusal};
 use crate::types::MemberId;
@@ -20,7 +20,8 @@ impl QuorumHandle {
 
     /// Sends requests to the leader, and returns its answers. If another member becomes leader
     /// first, nobody knows whether they were executed.
-    pub(crate) async fn relay(&self, batch: Batch, trace: RequestTrace) -> Answers {
+    pub(crate) async fn relay(&self, mut batch: Batch, trace: RequestTrace) -> Answers {
+        let _permits = self.requests().admission.admit(&mut batch);
         let Some((leader, link)) = self.0.link_to_leader() else {
             return refuse_all(&batch, self.0.why_unled());
         };

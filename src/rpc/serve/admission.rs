@@ -6,18 +6,17 @@
 //! waits, and others do not.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use super::Cost;
-
-/// How many unanswered requests a connection may always have.
-const FEW: usize = 4;
+use crate::config::FEW_REQUESTS;
 
 /// The unanswered requests of a server. Clones share the counter.
 #[derive(Debug, Clone)]
 pub(crate) struct AdmissionControl {
     unanswered: Arc<AtomicUsize>,
     most: usize,
+    throttled: Arc<AtomicU64>,
 }
 
 /// The unanswered requests of a connection. They count as answered when this is dropped.
@@ -37,7 +36,13 @@ impl AdmissionControl {
         Self {
             unanswered: Arc::default(),
             most: calls.saturating_mul(2),
+            throttled: Arc::default(),
         }
+    }
+
+    /// How many messages were refused before any handler saw them.
+    pub(crate) fn throttled(&self) -> u64 {
+        self.throttled.load(Ordering::Relaxed)
     }
 
     pub(crate) fn connection(&self) -> PendingRequests {
@@ -54,12 +59,14 @@ impl PendingRequests {
     /// Whether another request may be read. If not, check again after a request of this connection
     /// is answered.
     pub(super) fn has_room(&self) -> bool {
-        self.unanswered < FEW + self.watches || self.has_room_for_watch()
+        self.unanswered < FEW_REQUESTS + self.watches || self.has_room_for_watch()
     }
 
     pub(super) fn has_room_for_watch(&self) -> bool {
-        let AdmissionControl { unanswered, most } = &self.admission;
-        self.unanswered < FEW || unanswered.load(Ordering::Relaxed) < *most
+        let AdmissionControl {
+            unanswered, most, ..
+        } = &self.admission;
+        self.unanswered < FEW_REQUESTS || unanswered.load(Ordering::Relaxed) < *most
     }
 
     /// How many requests are unanswered.
@@ -70,6 +77,11 @@ impl PendingRequests {
     /// Whether all unanswered requests wait for something to happen.
     pub(super) const fn are_all_held(&self) -> bool {
         self.unanswered == self.watches + self.polls
+    }
+
+    /// Counts a message that is refused.
+    pub(super) fn note_throttled(&self) {
+        self.admission.throttled.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Notes that requests have been read.
@@ -110,7 +122,7 @@ mod tests {
             greedy.add(Cost::Requests(1));
         }
         assert_eq!(admission.unanswered.load(Ordering::Relaxed), 10);
-        for _ in 0..FEW {
+        for _ in 0..FEW_REQUESTS {
             assert!(modest.has_room());
             modest.add(Cost::Requests(1));
         }

@@ -4,12 +4,14 @@
 //! behind a proxy, each request on a connection may come from somebody else. So who the client is,
 //! and how many connections its identity has, is decided for each request.
 
+mod acquire;
 mod secret;
 mod session;
+mod single_lock;
 
 use std::fmt;
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tarpc::trace;
@@ -17,17 +19,19 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+pub use self::acquire::Grant;
 pub use self::secret::{NoSecret, Secret};
 pub use self::session::{GatewayError, GatewaySession};
+use super::Shared;
 use super::access::Caller;
-use super::connection::{Permits, log_refusal, log_rejection, permit};
+use super::connection::{log_refusal, log_rejection};
+use super::http_budgets::HttpBudgets;
 use super::observer::{Observer, SomeLocks, list};
 use super::rpc::ClientHandler;
-use super::{Shared, audit};
-use crate::engine::RequestTrace;
+use crate::engine::{Permit, Priority, RequestTrace};
 use crate::rpc::Rejection;
 use crate::service::{
-    Answer, Denial, LockInfo, Mirror, QueueEntryInfo, Refusal, Request, RequestHandler as _, Right,
+    Answer, LockInfo, Mirror, QueueEntryInfo, Refusal, Request, RequestHandler as _, Resource,
     Scope, Updates,
 };
 use crate::transport::{AccessToken, Security, Stream};
@@ -44,6 +48,10 @@ pub struct GatewayConnection {
     shared: Arc<Shared>,
     who: String,
     security: Option<Arc<OnceLock<Security>>>,
+    budgets: Arc<HttpBudgets>,
+    /// The sender of the last request, and its permit to keep the connection idle.
+    last: Mutex<Option<(Arc<Caller>, Option<Permit>)>>,
+    _counted: Option<Permit>,
 }
 
 /// The client that sends a request. It counts as connected until this is dropped.
@@ -52,9 +60,11 @@ pub struct GatewayClient {
     shared: Arc<Shared>,
     security: Option<Security>,
     caller: Option<Arc<Caller>>,
-    address: ClientAddress,
+    budgets: Arc<HttpBudgets>,
     handler: ClientHandler,
-    _permits: Permits,
+    /// For the steps of a request that `handler` has admitted, or that needs no admission.
+    prepaid: ClientHandler,
+    _connected: Option<Permit>,
 }
 
 impl Gateway {
@@ -67,6 +77,12 @@ impl Gateway {
         self.0.started().await;
     }
 
+    /// Says how many connections its listener takes, which limits the requests that wait. Only the
+    /// first call counts.
+    pub fn set_max_connections(&self, limit: usize) {
+        let _ = self.0.http().max_connections.set(limit);
+    }
+
     /// Begins a connection from `who`. None if the server does not run.
     #[must_use]
     pub fn connect(&self, stream: &Stream, who: String) -> Option<GatewayConnection> {
@@ -76,6 +92,9 @@ impl Gateway {
             shared,
             who,
             security: stream.shared_security(),
+            budgets: self.0.http().clone(),
+            last: Mutex::default(),
+            _counted: self.0.http().connections.take(usize::MAX),
         })
     }
 }
@@ -93,28 +112,54 @@ impl GatewayConnection {
     ///
     /// [`Rejection`] if the client does not get in.
     pub fn client(&self, token: Option<&str>) -> Result<GatewayClient, Rejection> {
+        let client = self.exempt_client(token)?;
+        let caller = client.caller.as_deref();
+        let connected = caller.map(|caller| caller.tenant.connect()).transpose();
+        let log = |why: &Rejection| log_rejection(&self.shared, caller, &self.who, *why);
+        Ok(GatewayClient {
+            _connected: connected.inspect_err(log)?,
+            ..client
+        })
+    }
+
+    /// The same for a renewal or a release, which the quota of connections does not refuse.
+    ///
+    /// # Errors
+    ///
+    /// [`Rejection`] if the client does not get in.
+    pub fn exempt_client(&self, token: Option<&str>) -> Result<GatewayClient, Rejection> {
         let (shared, who) = (&self.shared, &self.who);
         let connection = self.security.as_deref().and_then(OnceLock::get);
         let token = token.map(|token| Security::AccessToken(AccessToken::hash_of(token)));
         let security = token.as_ref().or(connection);
         let caller = shared.trust.caller_by(security).map(Arc::new);
-        let permits = if shared.trust.is_too_open(connection) {
-            Err(Rejection::Plaintext)
-        } else {
-            permit(shared, caller.as_deref())
-        };
-        let permits = permits.inspect_err(|why| {
-            log_rejection(shared, caller.as_deref(), who, *why);
-        });
-        let address = ClientAddress::new(who);
+        if shared.trust.is_too_open(connection) {
+            log_rejection(shared, caller.as_deref(), who, Rejection::Plaintext);
+            return Err(Rejection::Plaintext);
+        }
+        let last = caller.clone().map(|caller| (caller, None));
+        *self.last.lock().unwrap_or_else(PoisonError::into_inner) = last;
+        let handler = ClientHandler::new(shared.clone(), ClientAddress::new(who), caller.clone());
         Ok(GatewayClient {
-            _permits: permits?,
             runtime: self.runtime.clone(),
             shared: shared.clone(),
             security: security.cloned(),
-            handler: ClientHandler::new(shared.clone(), address.clone(), caller.clone()),
             caller,
-            address,
+            budgets: self.budgets.clone(),
+            prepaid: handler.prepaid(),
+            handler,
+            _connected: None,
+        })
+    }
+
+    /// Counts the connection for the client of its last request, which has ended. Returns false if
+    /// it must be closed, because that identity has used up its quota.
+    #[must_use]
+    pub fn keep_idle(&self) -> bool {
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        last.as_mut().is_none_or(|(caller, permit)| {
+            *permit = permit.take().or_else(|| caller.tenant.keep_idle());
+            permit.is_some()
         })
     }
 }
@@ -135,32 +180,56 @@ impl GatewayClient {
             .await
     }
 
-    /// Whether the access policy gives the client this right.
-    fn may(&self, right: Right, name: &LockName) -> Result<(), Denial> {
-        let Some(caller) = &self.caller else {
-            return Ok(());
+    /// Executes a step of a request.
+    async fn step(&self, request: Request) -> Result<Answer, Refusal> {
+        self.steps(vec![request]).await
+    }
+
+    /// Executes steps in one batch, and returns the answer to the first.
+    async fn steps(&self, requests: Vec<Request>) -> Result<Answer, Refusal> {
+        let handler = self.prepaid.clone();
+        let answer = async move {
+            let answers = handler.handle_batch(trace::Context::default(), requests);
+            let first = answers.await.into_iter().next();
+            first.unwrap_or(Err(Refusal::Internal))
         };
-        let identity = caller.identity.as_ref().ok_or(Denial::Unknown)?;
-        let has_right = identity.may(right, name);
-        has_right.then_some(()).ok_or(Denial::Lacks(right))
+        self.ask(answer).await
     }
 
-    /// The same, and counts and audits a denial.
-    fn authorize(&self, right: Right, name: &LockName) -> Result<(), Refusal> {
-        let allowed = self.may(right, name);
-        if let (Some(caller), Err(denial)) = (&self.caller, allowed) {
-            self.shared.metrics.count_denial(denial.into());
-            audit::denied(caller, &self.address, Some(name), denial);
-        }
-        Ok(allowed?)
+    /// Reads for the gateway's own decisions, whether or not the client may see the answer.
+    async fn read(&self, request: Request) -> Result<Answer, Refusal> {
+        let shared = self.shared.clone();
+        self.ask(async move { shared.engine.submit(request, RequestTrace::default()).await })
+            .await
     }
 
-    /// The holders and waiters of a lock, whether or not the client may see them.
+    /// Reads the first holders and waiters of a lock.
     async fn inspect(&self, name: &LockName) -> Result<Box<LockInfo>, Refusal> {
-        let (shared, name) = (self.shared.clone(), name.clone());
-        let show = Request::Show { name };
-        let lock = async move { shared.engine.submit(show, RequestTrace::default()).await };
-        self.ask(lock).await?.try_into()
+        let name = name.clone();
+        self.read(Request::Show { name }).await?.try_into()
+    }
+
+    /// Reads all holders of a lock.
+    async fn all_holders(&self, name: &LockName) -> Result<Vec<QueueEntryInfo>, Refusal> {
+        let mut mirror = Mirror::new(Scope::Holders(name.clone()));
+        loop {
+            let answer = self.read(mirror.request(Duration::ZERO)).await?;
+            if mirror.apply(*Box::<Updates>::try_from(answer)?).is_some() {
+                return Ok(mirror.holders());
+            }
+        }
+    }
+
+    fn permit_to_wait(&self) -> Option<Permit> {
+        self.budgets.waits.take(self.budgets.max_waits())
+    }
+
+    /// Counts that a request got no such permit.
+    fn refuse_to_wait(&self, request: &Request) -> GatewayError {
+        let why = Refusal::Overloaded(Resource::Connections);
+        self.handler.note_refusal(request, why);
+        let limit = self.budgets.max_waits();
+        GatewayError::TooManyWaits { limit }
     }
 
     /// Waits until the client must prove again who it is. Returns the reason.
@@ -190,12 +259,13 @@ impl GatewayClient {
         list(|request| self.request(request), prefix, most).await
     }
 
-    /// Returns the version of a lock and all its holders, once the version differs from `known` or
-    /// `wait` is over. Versions are the same at all servers, and have no order.
+    /// Returns the version of a lock, and the lock with all its holders and no waiters, once the
+    /// version differs from `known` or `wait` is over. Versions are the same at all servers, and
+    /// have no order.
     ///
     /// # Errors
     ///
-    /// [`Refusal`], as for every client.
+    /// [`GatewayError::Refused`] or [`GatewayError::TooManyWaits`].
     ///
     /// # Cancel safety
     ///
@@ -205,15 +275,26 @@ impl GatewayClient {
         name: &LockName,
         known: Option<u64>,
         wait: Duration,
-    ) -> Result<(u64, Vec<QueueEntryInfo>), Refusal> {
+    ) -> Result<(u64, LockInfo), GatewayError> {
         let deadline = Instant::now() + wait;
         let mut mirror = Mirror::new(Scope::Holders(name.clone()));
+        let mut permit = None;
         loop {
-            let hold = deadline.saturating_duration_since(Instant::now());
-            let updates: Box<Updates> = self.request(mirror.request(hold)).await?.try_into()?;
+            let request = mirror.request(deadline.saturating_duration_since(Instant::now()));
+            if permit.is_none() && Priority::of(&request) == Priority::Watch {
+                let refuse = || self.refuse_to_wait(&request);
+                permit = Some(self.permit_to_wait().ok_or_else(refuse)?);
+            }
+            let updates: Box<Updates> = self.request(request).await?.try_into()?;
             let is_complete = mirror.apply(*updates).is_some();
             if is_complete && (known != Some(mirror.version()) || Instant::now() >= deadline) {
-                return Ok((mirror.version(), mirror.holders()));
+                let lock = LockInfo {
+                    name: name.clone(),
+                    is_unowned: mirror.is_unowned(),
+                    entries: mirror.holders(),
+                    waiters: 0,
+                };
+                return Ok((mirror.version(), lock));
             }
         }
     }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::service::Request;
 use crate::types::{ClientId, SessionId};
 
 /// The digits of a client's id.
@@ -18,6 +19,14 @@ pub struct Secret {
 /// The text is not the secret of a session.
 #[derive(Debug, PartialEq, Eq)]
 pub struct NoSecret;
+
+impl Secret {
+    /// The request that closes the session.
+    pub(super) const fn close(self) -> Request {
+        let Self { client, session } = self;
+        Request::CloseSession { client, session }
+    }
+}
 
 impl fmt::Display for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -22,10 +22,10 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{GatewayClient, Secret};
 use crate::service::{
-    AcquireOptions, CallId, Claim, FoundEntry, HoldingState, Holdings, InView, LockInfo, LockMode,
-    Notifications, Opened, Refusal, Request, Revision, Right, SessionEntry, SessionTerms,
+    Answer, CallId, FoundEntry, HoldingState, Holdings, InView, LockInfo, Notifications, Opened,
+    Refusal, Request, Revision, SessionEntry, SessionTerms,
 };
-use crate::types::{ClientId, LockName, Seq, Token};
+use crate::types::{ClientId, LockName, LockValue, Seq, Token};
 
 /// The pause after a poll that has brought nothing. A session has one poll at a time, so requests
 /// that wait for several of its locks end each other's.
@@ -35,7 +35,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// repeated at any server.
 #[derive(Debug)]
 pub struct GatewaySession<'a> {
-    client: &'a GatewayClient,
+    pub(super) client: &'a GatewayClient,
     secret: Secret,
 }
 
@@ -54,9 +54,15 @@ pub enum GatewayError {
     /// The session has a queue entry with another mode, weight or value.
     #[error("the session has the lock with another mode, weight or value: release it first")]
     OtherMode,
-    /// There was nothing to release.
-    #[error("the session neither holds nor awaits the lock, or not by that token")]
+    /// There was nothing to release, or to change.
+    #[error("the session does not hold the lock, or not by that token")]
     NotHeld,
+    /// The request would have to wait, and the server has no room for that.
+    #[error("the server is overloaded: too many waiting HTTP requests, whose limit is {limit}")]
+    TooManyWaits {
+        /// How many may wait.
+        limit: usize,
+    },
 }
 
 impl<'a> GatewaySession<'a> {
@@ -72,14 +78,7 @@ impl<'a> GatewaySession<'a> {
     ///
     /// [`Refusal`]. A session that was opened all the same ends with its lease.
     pub async fn open(client: &GatewayClient, terms: SessionTerms) -> Result<Secret, Refusal> {
-        let id = ClientId::stateless();
-        let request = Request::OpenSession {
-            client: id,
-            terms: Some(terms.into()),
-        };
-        let Opened { session, .. } = client.request(request).await?.try_into()?;
-        let client = id;
-        Ok(Secret { client, session })
+        open(terms, |request| client.request(request)).await
     }
 
     /// Closes the session, which releases its locks.
@@ -88,9 +87,7 @@ impl<'a> GatewaySession<'a> {
     ///
     /// [`Refusal`], as for every client.
     pub async fn close(&self) -> Result<(), Refusal> {
-        let Secret { client, session } = self.secret;
-        let request = Request::CloseSession { client, session };
-        self.client.request(request).await?.try_into()
+        self.client.step(self.secret.close()).await?.try_into()
     }
 
     /// Renews the lease. Returns the tokens of the locks that the session has held throughout.
@@ -110,7 +107,7 @@ impl<'a> GatewaySession<'a> {
                 session,
                 from,
             };
-            let page: Box<InView<Holdings>> = self.client.request(request).await?.try_into()?;
+            let page: Box<InView<Holdings>> = self.client.step(request).await?.try_into()?;
             tokens.extend(page.answer.holdings.iter().filter_map(|it| match it.state {
                 HoldingState::Held { token, .. } => (token.0 <= fenced.0).then_some(token),
                 HoldingState::Queued | HoldingState::Broken => None,
@@ -120,66 +117,36 @@ impl<'a> GatewaySession<'a> {
         Ok(tokens)
     }
 
-    /// Acquires a lock, waiting for at most `wait`. Returns the token by which the session holds
-    /// it, also if it has held it before.
+    /// Replaces the value of a lock that the session holds. With a `token`, only of that grant.
     ///
     /// # Errors
     ///
-    /// [`GatewayError`], except `NotHeld`.
-    ///
-    /// # Cancel safety
-    ///
-    /// The session keeps its place in the queue, where the next request continues to wait.
-    pub async fn acquire(
+    /// [`GatewayError::NotHeld`] or [`GatewayError::Refused`].
+    pub async fn set_value(
         &self,
         name: &LockName,
-        mode: LockMode,
-        claim: &Claim,
-        wait: Duration,
-    ) -> Result<Token, GatewayError> {
-        self.client.authorize(Right::Lock, name)?;
-        claim.check(mode)?;
-        let deadline = Instant::now() + wait;
-        // A client that polls a held lock writes nothing, and does not disturb its holders.
-        if wait.is_zero() {
-            let lock = self.client.inspect(name).await?;
-            let is_full = is_certainly_full(&lock, mode, claim);
-            if is_full && self.find(name).await?.answer.entry.is_none() {
-                return Err(self.held(lock));
+        token: Option<Token>,
+        value: &LockValue,
+    ) -> Result<(), GatewayError> {
+        let mut found = self.find(name).await?.answer;
+        let is_meant =
+            |it: &SessionEntry| it.token.is_some() && (token.is_none() || token == it.token);
+        let held = found.entry.filter(is_meant).ok_or(GatewayError::NotHeld)?;
+        let request = |found: &FoundEntry| Request::SetValue {
+            id: self.next_call(found),
+            acquired: held.acquired,
+            value: value.clone(),
+        };
+        self.client.handler.admit(request(&found))?;
+        // Also if it has this value already: a call that sets another one may be on its way.
+        while found.entry == Some(held) {
+            self.call(request(&found)).await?;
+            found = self.find(name).await?.answer;
+            if found.entry == Some(held) && found.claim.value.as_ref() == Some(value) {
+                return Ok(());
             }
         }
-        let (mut fenced, mut had_entry, mut has_left) = (Revision(0), false, false);
-        loop {
-            let found = self.find(name).await?;
-            match found.answer.entry {
-                Some(entry) if entry.mode != mode || found.answer.claim != *claim => {
-                    return Err(GatewayError::OtherMode);
-                }
-                Some(SessionEntry {
-                    token: Some(token), ..
-                }) => {
-                    if token.0 <= fenced.0 {
-                        return Ok(token);
-                    }
-                    fenced = self.fence(&found.answer).await?;
-                }
-                Some(entry) if Instant::now() >= deadline => {
-                    self.give_up(&found.answer, entry.acquired).await?;
-                    has_left = true;
-                }
-                Some(entry) => self.wait(&found, entry.acquired, deadline).await?,
-                None if has_left => return Err(self.held(self.client.inspect(name).await?)),
-                None if had_entry => return Err(GatewayError::Withdrawn),
-                None => {
-                    // Without a queue entry, no read could tell a refusal from a lost swap.
-                    let options = AcquireOptions { mode, waits: true };
-                    let (id, name) = (self.next_call(&found.answer), name.clone());
-                    let request = Request::acquire(id, name, options, claim.clone());
-                    self.call(request).await?;
-                }
-            }
-            had_entry = found.answer.entry.is_some();
-        }
+        Err(GatewayError::NotHeld)
     }
 
     /// Releases a lock, or leaves its queue. With a `token`, releases only that grant.
@@ -208,20 +175,15 @@ impl<'a> GatewaySession<'a> {
         result
     }
 
-    fn held(&self, lock: Box<LockInfo>) -> GatewayError {
-        let is_visible = self.client.may(Right::Look, &lock.name).is_ok();
-        GatewayError::Held(is_visible.then_some(lock))
-    }
-
     /// Makes sure that no call is executed any more that was decided by this read or an earlier
     /// one. Returns the highest token that a later read may report.
-    async fn fence(&self, found: &FoundEntry) -> Result<Revision, Refusal> {
+    pub(super) async fn fence(&self, found: &FoundEntry) -> Result<Revision, Refusal> {
         self.give_up(found, found.next_call).await?;
         Ok(found.through)
     }
 
     /// Reads what the session has of a lock, and renews its lease.
-    async fn find(&self, name: &LockName) -> Result<Box<InView<FoundEntry>>, Refusal> {
+    pub(super) async fn find(&self, name: &LockName) -> Result<Box<InView<FoundEntry>>, Refusal> {
         let Secret { client, session } = self.secret;
         let name = name.clone();
         let request = Request::FindEntry {
@@ -229,17 +191,17 @@ impl<'a> GatewaySession<'a> {
             session,
             name,
         };
-        self.client.request(request).await?.try_into()
+        self.client.step(request).await?.try_into()
     }
 
     /// Releases what a call has acquired, unless another call comes first.
-    async fn give_up(&self, found: &FoundEntry, acquired: Seq) -> Result<(), Refusal> {
+    pub(super) async fn give_up(&self, found: &FoundEntry, acquired: Seq) -> Result<(), Refusal> {
         let id = self.next_call(found);
         self.call(Request::Release { id, acquired }).await
     }
 
     /// The id of a call that is executed only if no other one was since the read.
-    const fn next_call(&self, found: &FoundEntry) -> CallId {
+    pub(super) const fn next_call(&self, found: &FoundEntry) -> CallId {
         CallId {
             client: self.secret.client,
             session: self.secret.session,
@@ -250,7 +212,7 @@ impl<'a> GatewaySession<'a> {
 
     /// Sends a call. Whether it was executed is for the next read to say.
     async fn call(&self, request: Request) -> Result<(), Refusal> {
-        match self.client.request(request).await {
+        match self.client.step(request).await {
             Ok(_) | Err(Refusal::GivenUp) => Ok(()),
             Err(refusal) => Err(refusal),
         }
@@ -258,7 +220,7 @@ impl<'a> GatewaySession<'a> {
 
     /// Waits until the call `acquired` may have got its lock since the read, but not beyond
     /// `deadline`.
-    async fn wait(
+    pub(super) async fn wait(
         &self,
         found: &InView<FoundEntry>,
         acquired: Seq,
@@ -270,7 +232,7 @@ impl<'a> GatewaySession<'a> {
             since: found.answer.through,
             view: found.view,
         };
-        let Ok(answer) = timeout_at(deadline, self.client.request(poll)).await else {
+        let Ok(answer) = timeout_at(deadline, self.client.step(poll)).await else {
             return Ok(());
         };
         let notifications = Box::<InView<Notifications>>::try_from(answer?)?;
@@ -282,11 +244,13 @@ impl<'a> GatewaySession<'a> {
     }
 }
 
-/// Whether the listed entries alone keep a request out. Entries that a truncated listing omits
-/// cannot change that; in every other case the machine decides.
-fn is_certainly_full(lock: &LockInfo, mode: LockMode, claim: &Claim) -> bool {
-    let limits = lock.holders().map(|holder| holder.mode.most_holders());
-    let most = limits.fold(mode.most_holders(), min);
-    let used: u64 = lock.holders().map(|holder| u64::from(holder.weight)).sum();
-    lock.is_unowned || lock.waiters > 0 || used + u64::from(claim.weight.get()) > u64::from(most)
+/// Opens a session by `send`, and returns its secret.
+pub(super) async fn open<F: Future<Output = Result<Answer, Refusal>>>(
+    terms: SessionTerms,
+    send: impl FnOnce(Request) -> F,
+) -> Result<Secret, Refusal> {
+    let (client, terms) = (ClientId::stateless(), Some(terms.into()));
+    let opened = send(Request::OpenSession { client, terms }).await?;
+    let Opened { session, .. } = opened.try_into()?;
+    Ok(Secret { client, session })
 }

@@ -25,11 +25,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::engine::pair::PairHandle;
-use crate::engine::{Engine, EngineConfig, RequestTrace};
+use crate::engine::{Budget, Engine, EngineConfig, RequestTrace};
 use crate::rpc::serve::AdmissionControl;
 use crate::server::accept::Acceptor;
 use crate::server::busy_poll::Window;
-use crate::server::permits::ConnectionPermits;
 use crate::server::{Server, ServerConfig, Shared};
 use crate::service::{Answer, CallId, Refusal, Request, RoleName, Verb};
 use crate::testkit::{Recorder, linearizability};
@@ -144,8 +143,8 @@ impl Node {
             started: Instant::now(),
             metrics: Arc::default(),
             slow_requests: Warnings::default(),
-            clients: ConnectionPermits::default(),
-            servers: ConnectionPermits::default(),
+            clients: Budget::default(),
+            servers: Budget::default(),
         };
         let mut acceptor = Acceptor::new(server.listener, Arc::new(shared));
         let accepting = runtime.spawn(async move { acceptor.run().await });

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, StatusCode};
 
@@ -63,7 +62,7 @@ impl http::Site for Gated {
         })
     }
 
-    async fn answer(&self, gate: &Gate, request: Request<Incoming>) -> Answer {
+    async fn answer(&self, gate: &Gate, request: Request<http::Body>) -> Answer {
         match gate.refuse(&request) {
             Some(refusal) => refusal,
             None => self.site.answer(&request).await,

@@ -45,6 +45,8 @@ pub(super) async fn answer<T>(
         status: status.clone(),
         limits: observer.limits(),
         connections: observer.connections(),
+        budgets: observer.budgets(),
+        throttled: observer.throttled(),
         usage: match status {
             Some(_) => timeout(USAGE_TIMEOUT, observer.usage())
                 .await
@@ -353,6 +355,11 @@ fn counts(output: &mut Output<'_, '_>) -> fmt::Result {
         "lockd_connections_refused",
         "Connections that were refused.",
         |server| labelled("reason", server.metrics.refused_connections.iter()),
+    )?;
+    output.counters(
+        "lockd_requests_throttled",
+        "Messages that were refused because their connection had too many unanswered requests.",
+        |server| vec![(vec![], server.throttled as f64)],
     )?;
     output.counters(
         "lockd_denied",

@@ -15,7 +15,10 @@ use lockservice::service::{Denial, Refusal, Resource};
 pub(super) enum Failure {
     #[error("{0}")]
     Invalid(String),
-    #[error("the `Lock-Session` header must have a session that `POST /v1/sessions` returned")]
+    #[error(
+        "the `Lock-Session` header must have a session that `POST /v1/sessions` returned; an \
+         acquire may have a `lease` instead"
+    )]
     NoSession,
     #[error("{0}")]
     Host(&'static str),
@@ -67,7 +70,9 @@ impl Failure {
             Self::Rejected(Rejection::QuotaUsedUp { .. }) => {
                 (StatusCode::TOO_MANY_REQUESTS, "quota")
             }
-            Self::Rejected(Rejection::Busy) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
+            Self::Session(GatewayError::TooManyWaits { .. }) => {
+                (StatusCode::SERVICE_UNAVAILABLE, "overloaded")
+            }
             Self::Rejected(_) => (StatusCode::FORBIDDEN, "rejected"),
             Self::Ended(_) => (StatusCode::SERVICE_UNAVAILABLE, "not_ready"),
         }

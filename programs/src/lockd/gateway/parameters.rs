@@ -5,30 +5,18 @@ use std::fmt::{self, Display};
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use http_body_util::{BodyExt as _, Limited};
-use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
 use hyper::http::request::Parts;
 use serde::de::{Deserializer as _, Error as _, MapAccess, Visitor};
 use serde_json::Value;
-use tokio::time::timeout;
 
 use super::failure::Failure;
+use crate::lockd::http::Body;
 use crate::lockd::http::answer::JSON;
 use crate::options;
 use lockservice::config::LONGEST_WAIT;
 use lockservice::service::{Claim, LockMode};
 use lockservice::types::{Lease, LockName};
-
-/// The most bytes of a form: a lock name and a value, if each of their bytes is escaped.
-const MAX_FORM_BYTES: usize = 8 * 1024;
-
-/// How long a form may take to arrive.
-const FORM_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The lease of a session that asks for none. 30 s: a shell script renews it in time, even on a
-/// busy machine, and a lock whose holder has crashed is soon free.
-const LEASE: Duration = Duration::from_secs(30);
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
@@ -37,12 +25,8 @@ const FORM: &str = "application/x-www-form-urlencoded";
 pub(super) struct Parameters(BTreeMap<String, String>);
 
 impl Parameters {
-    pub(super) async fn read(head: &Parts, body: Incoming) -> Result<Self, Failure> {
-        let body = Limited::new(body, MAX_FORM_BYTES).collect();
-        let body = timeout(FORM_TIMEOUT, body).await;
-        let body = body.map_err(|_| invalid("the body timed out"))?;
-        let unread = |error| format!("cannot read a body of up to {MAX_FORM_BYTES} bytes: {error}");
-        let body = body.map_err(|error| invalid(unread(error)))?.to_bytes();
+    pub(super) fn read(head: &Parts, body: Body) -> Result<Self, Failure> {
+        let body = body.map_err(invalid)?;
         let kind = head.headers.get(CONTENT_TYPE);
         let kind = kind.map_or(FORM, |kind| kind.to_str().unwrap_or_default());
         Self::parse(head.uri.query().unwrap_or_default(), kind, &body)
@@ -103,13 +87,12 @@ impl Parameters {
     }
 
     /// In whole seconds, so that every shell can say when to renew it.
-    pub(super) fn lease(&mut self) -> Result<Lease, Failure> {
-        let lease = self.take("lease", options::lease)?;
-        let lease = lease.map_or(LEASE, Duration::from);
-        if lease.subsec_nanos() > 0 {
-            return Err(invalid("`lease` must be a whole number of seconds"));
-        }
-        Lease::new(lease).map_err(|error| invalid(format!("invalid `lease`: {error}")))
+    pub(super) fn lease(&mut self) -> Result<Option<Lease>, Failure> {
+        self.take("lease", |text| {
+            let whole = options::span(text).ok().filter(|it| it.subsec_nanos() == 0);
+            let lease = whole.and_then(|lease| Lease::new(lease).ok());
+            lease.ok_or("it must be a whole number of seconds, from 1 second to 1 hour")
+        })
     }
 
     pub(super) fn mode(&mut self) -> Result<LockMode, Failure> {

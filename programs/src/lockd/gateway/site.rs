@@ -3,7 +3,6 @@
 use std::io;
 use std::time::Duration;
 
-use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderName, ORIGIN};
 use hyper::{Method, Request, StatusCode};
 use serde::Serialize;
@@ -11,16 +10,20 @@ use serde::Serialize;
 use super::failure::Failure;
 use super::parameters::Parameters;
 use crate::lockd::http;
-use crate::lockd::http::answer::{self, Answer, JSON, MAX_LOCKS, empty, json, typed};
+use crate::lockd::http::answer::{self, Answer, JSON, MAX_LOCKS, closing, empty, json, typed};
 use crate::lockd::tls::check_local;
-use crate::view::locks::{HoldersView, prefix};
+use crate::view::locks::{HoldersView, State, prefix};
 use lockservice::config::LONGEST_WAIT;
 use lockservice::server::{Gateway, GatewayClient, GatewayConnection, GatewaySession, Secret};
 use lockservice::service::{self, LockInfo, SessionTerms};
 use lockservice::transport::{Addr, Stream};
-use lockservice::types::{SessionName, Token};
+use lockservice::types::{Lease, LockValue, SessionName, Token};
 
 const SESSION: HeaderName = HeaderName::from_static("lock-session");
+
+/// The lease of a session that asks for none. 30 s: a shell script renews it in time, even on a
+/// busy machine, and a lock whose holder has crashed is soon free.
+const LEASE: Duration = Duration::from_secs(30);
 
 /// The description of everything here.
 const OPENAPI: &str = include_str!("openapi.json");
@@ -39,6 +42,15 @@ struct OpenedView {
     lease_seconds: u64,
 }
 
+impl OpenedView {
+    fn new(secret: Secret, lease: Lease) -> Self {
+        Self {
+            session: secret.to_string(),
+            lease_seconds: lease.duration().as_secs(),
+        }
+    }
+}
+
 #[derive(Serialize)]
 struct RenewedView {
     tokens: Vec<u64>,
@@ -47,12 +59,17 @@ struct RenewedView {
 #[derive(Serialize)]
 struct AcquiredView {
     token: u64,
+    already_held: bool,
+    /// The session, if the request has opened it.
+    #[serde(flatten)]
+    opened: Option<OpenedView>,
 }
 
 #[derive(Serialize)]
 struct ObservedView {
     /// In hexadecimal, as not every JSON parser reads 64-bit numbers.
     version: String,
+    state: State,
     #[serde(flatten)]
     holders: HoldersView,
 }
@@ -60,6 +77,7 @@ struct ObservedView {
 impl Locks {
     pub(super) fn new(gateway: Gateway, max_connections: usize, address: &Addr) -> Self {
         let is_named = matches!(address, Addr::Tcp(_)) && check_local([address]).is_ok();
+        gateway.set_max_connections(max_connections);
         Self {
             gateway,
             max_connections,
@@ -90,9 +108,14 @@ impl http::Site for Locks {
         connection.failed(error);
     }
 
-    async fn answer(&self, connection: &GatewayConnection, request: Request<Incoming>) -> Answer {
+    async fn answer(&self, connection: &GatewayConnection, request: Request<http::Body>) -> Answer {
         let answer = self.find_answer(connection, request).await;
-        answer.unwrap_or_else(Failure::answer)
+        let answer = answer.unwrap_or_else(Failure::answer);
+        if connection.keep_idle() {
+            answer
+        } else {
+            closing(answer)
+        }
     }
 }
 
@@ -100,7 +123,7 @@ impl Locks {
     async fn find_answer(
         &self,
         connection: &GatewayConnection,
-        request: Request<Incoming>,
+        request: Request<http::Body>,
     ) -> Result<Answer, Failure> {
         if self.is_named {
             http::check_host(&request).map_err(Failure::Host)?;
@@ -111,11 +134,19 @@ impl Locks {
             return Err(Failure::WebPage);
         }
         let (head, body) = request.into_parts();
-        let request = LockRequest {
-            client: connection.client(access_token(&head.headers))?,
-            secret: secret(&head.headers),
+        let token = access_token(&head.headers);
+        let client = match (head.method.as_str(), head.uri.path()) {
+            ("POST", "/v1/sessions/renew" | "/v1/locks/release") | ("DELETE", "/v1/sessions") => {
+                connection.exempt_client(token)?
+            }
+            _ => connection.client(token)?,
         };
-        let parameters = Parameters::read(&head, body).await?;
+        let request = LockRequest {
+            client,
+            secret: secret(&head.headers),
+            has_session: head.headers.get(SESSION).is_some_and(|it| !it.is_empty()),
+        };
+        let parameters = Parameters::read(&head, body)?;
         let answer = request.answer(&head.method, head.uri.path(), parameters);
         tokio::select! {
             biased;
@@ -130,6 +161,8 @@ impl Locks {
 struct LockRequest {
     client: GatewayClient,
     secret: Option<Secret>,
+    /// Whether it names a session, also by a text that is no secret.
+    has_session: bool,
 }
 
 impl LockRequest {
@@ -147,9 +180,12 @@ impl LockRequest {
             ("POST", "/v1/sessions/renew") => self.renew(&parameters).await,
             ("POST", "/v1/locks/acquire") => self.acquire(parameters).await,
             ("POST", "/v1/locks/release") => self.release(parameters).await,
-            (_, "/v1/sessions/renew" | "/v1/locks/acquire" | "/v1/locks/release") => {
-                Err(Failure::Method("POST"))
-            }
+            ("POST", "/v1/locks/value") => self.set_value(parameters).await,
+            (
+                _,
+                "/v1/sessions/renew" | "/v1/locks/acquire" | "/v1/locks/release"
+                | "/v1/locks/value",
+            ) => Err(Failure::Method("POST")),
             ("GET" | "HEAD", "/v1/locks") => self.list(parameters).await,
             ("GET" | "HEAD", "/v1/lock") => self.show(parameters).await,
             ("GET" | "HEAD", "/v1/locks/observe") => self.observe(parameters).await,
@@ -169,20 +205,12 @@ impl LockRequest {
     }
 
     async fn open(&self, mut parameters: Parameters) -> Result<Answer, Failure> {
-        let lease = parameters.lease()?;
+        let default = || Lease::new(LEASE).expect("it is within the range");
+        let lease = parameters.lease()?.unwrap_or_else(default);
         let name = parameters.take("name", str::parse::<SessionName>)?;
         parameters.end()?;
-        let terms = SessionTerms {
-            lease,
-            name,
-            inside: None,
-            address: None,
-        };
-        let opened = OpenedView {
-            session: GatewaySession::open(&self.client, terms).await?.to_string(),
-            lease_seconds: lease.duration().as_secs(),
-        };
-        Ok(json(StatusCode::CREATED, &opened))
+        let secret = GatewaySession::open(&self.client, terms(lease, name)).await?;
+        Ok(json(StatusCode::CREATED, &OpenedView::new(secret, lease)))
     }
 
     async fn renew(&self, parameters: &Parameters) -> Result<Answer, Failure> {
@@ -201,10 +229,42 @@ impl LockRequest {
     async fn acquire(&self, mut parameters: Parameters) -> Result<Answer, Failure> {
         let (name, mode) = (parameters.lock()?, parameters.mode()?);
         let (claim, wait) = (parameters.claim(mode)?, parameters.wait()?);
+        let acquired = if let Some(lease) = parameters.lease()? {
+            let terms = terms(lease, parameters.take("session_name", str::parse)?);
+            parameters.end()?;
+            if self.has_session {
+                let why = "`lease` opens a session, so it conflicts with the `Lock-Session` header";
+                return Err(Failure::Invalid(why.to_owned()));
+            }
+            let (secret, token) = self
+                .client
+                .acquire(terms, &name, mode, &claim, wait)
+                .await?;
+            AcquiredView {
+                token: token.into(),
+                already_held: false,
+                opened: Some(OpenedView::new(secret, lease)),
+            }
+        } else {
+            parameters.end()?;
+            let grant = self.session()?.acquire(&name, mode, &claim, wait).await?;
+            AcquiredView {
+                token: grant.token.into(),
+                already_held: grant.is_repeated,
+                opened: None,
+            }
+        };
+        Ok(json(StatusCode::OK, &acquired))
+    }
+
+    async fn set_value(&self, mut parameters: Parameters) -> Result<Answer, Failure> {
+        let name = parameters.lock()?;
+        let token = parameters.take("token", str::parse::<Token>)?;
+        let value = parameters.take("value", str::parse::<LockValue>)?;
         parameters.end()?;
-        let token = self.session()?.acquire(&name, mode, &claim, wait).await?;
-        let token = token.into();
-        Ok(json(StatusCode::OK, &AcquiredView { token }))
+        let value = value.ok_or_else(|| Failure::Invalid("`value` is required".to_owned()))?;
+        self.session()?.set_value(&name, token, &value).await?;
+        Ok(empty())
     }
 
     async fn release(&self, mut parameters: Parameters) -> Result<Answer, Failure> {
@@ -226,10 +286,11 @@ impl LockRequest {
         let (name, wait) = (parameters.lock()?, parameters.wait()?);
         let known = parameters.version()?;
         parameters.end()?;
-        let (version, holders) = self.client.observe(&name, known, wait).await?;
+        let (version, lock) = self.client.observe(&name, known, wait).await?;
         let observed = ObservedView {
             version: format!("{version:016x}"),
-            holders: HoldersView::new(&name, &holders),
+            state: State::of(&lock),
+            holders: HoldersView::new(&name, &lock.entries),
         };
         Ok(json(StatusCode::OK, &observed))
     }
@@ -239,6 +300,15 @@ impl LockRequest {
         parameters.end()?;
         let lock = self.client.request(service::Request::Show { name }).await?;
         Ok(answer::lock(&*Box::<LockInfo>::try_from(lock)?))
+    }
+}
+
+const fn terms(lease: Lease, name: Option<SessionName>) -> SessionTerms {
+    SessionTerms {
+        lease,
+        name,
+        inside: None,
+        address: None,
     }
 }
 

@@ -61,6 +61,13 @@ pub(in crate::lockd) fn empty() -> Answer {
     answer
 }
 
+/// Makes an answer the last of its connection.
+pub(in crate::lockd) fn closing(mut answer: Answer) -> Answer {
+    let close = HeaderValue::from_static("close");
+    answer.headers_mut().insert(header::CONNECTION, close);
+    answer
+}
+
 pub(in crate::lockd) fn typed(
     status: StatusCode,
     kind: &'static str,

@@ -4,6 +4,7 @@
 //! servers.
 
 pub(super) mod answer;
+mod slots;
 
 use std::convert::Infallible;
 use std::error::Error as _;
@@ -14,23 +15,30 @@ use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::Duration;
 
+use http_body_util::{BodyExt as _, Limited};
 use hyper::Request;
-use hyper::body::Incoming;
+use hyper::body::{Bytes, Incoming};
 use hyper::header::{self, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::runtime;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
-use self::answer::Answer;
+use self::answer::{Answer, closing};
+use self::slots::{Slot, Slots};
 use super::tls::OpenError;
 use crate::exit::Exit;
 use lockservice::transport::{Addr, Listener, Network, Stream};
 
 /// How long a request may take to arrive. Also how long a connection may be idle.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The most bytes of a body: a lock name and a value, if each of their bytes is escaped.
+const MAX_BODY_BYTES: usize = 8 * 1024;
+
+/// How long a body may take to arrive.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a connection may last, so that changed certificates and rights apply soon.
 const CONNECTION_TIMEOUT: Duration = Duration::from_mins(1);
@@ -40,6 +48,9 @@ const START_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The pause after a connection could not be accepted.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// The body of a request, or why it could not be read.
+pub(super) type Body = Result<Bytes, String>;
 
 /// What a listener serves.
 pub(super) trait Site: Send + Sync + 'static {
@@ -53,7 +64,7 @@ pub(super) trait Site: Send + Sync + 'static {
     /// [`START_TIMEOUT`].
     fn started(&self) -> impl Future<Output = ()> + Send;
 
-    /// The most connections at a time. More wait.
+    /// The most connections at a time. More wait, and idle ones make room for them.
     fn max_connections(&self) -> usize;
 
     /// Admits a connection from `who`. None closes it.
@@ -66,7 +77,7 @@ pub(super) trait Site: Send + Sync + 'static {
     fn answer(
         &self,
         connection: &Self::Connection,
-        request: Request<Incoming>,
+        request: Request<Body>,
     ) -> impl Future<Output = Answer> + Send;
 }
 
@@ -132,11 +143,19 @@ pub(super) fn start<S: Site>(
 /// Serves for ever.
 async fn serve<S: Site>(mut listener: Listener, site: Arc<S>) {
     let _ = timeout(START_TIMEOUT, site.started()).await;
-    let places = Arc::new(Semaphore::new(site.max_connections()));
-    // Nobody closes them.
-    while let Ok(place) = places.clone().acquire_owned().await {
+    let slots = Slots::new(site.max_connections());
+    loop {
         match listener.accept().await {
-            Ok((stream, who)) => drop(tokio::spawn(answer_all(stream, who, site.clone(), place))),
+            Ok((stream, who)) => {
+                let (slot, site) = (slots.take().await, site.clone());
+                tokio::spawn(async move {
+                    tokio::select! {
+                        biased;
+                        () = answer_all(stream, who, &*site, &slot) => {}
+                        () = slot.evicted() => {}
+                    }
+                });
+            }
             Err(error) => {
                 tracing::debug!("cannot accept an HTTP connection: {error}");
                 sleep(PAUSE).await;
@@ -146,19 +165,19 @@ async fn serve<S: Site>(mut listener: Listener, site: Arc<S>) {
 }
 
 /// Answers the requests of a connection until it ends.
-async fn answer_all<S: Site>(
-    stream: Stream,
-    who: String,
-    site: Arc<S>,
-    _place: OwnedSemaphorePermit,
-) {
-    let Some(connection) = site.connect(&stream, who) else {
+async fn answer_all<S: Site>(stream: Stream, who: String, site: &S, slot: &Slot) {
+    let Some(connection) = &site.connect(&stream, who) else {
         return;
     };
-    let (connection, site) = (&connection, &site);
     let answer = |request: Request<Incoming>| async move {
-        let answer = site.answer(connection, request).await;
-        Ok::<_, Infallible>(harden(answer))
+        let (head, body) = request.into_parts();
+        let request = Request::from_parts(head, read(body).await);
+        let answer = harden(slot.busy(site.answer(connection, request)).await);
+        Ok::<_, Infallible>(if slot.is_wanted() {
+            closing(answer)
+        } else {
+            answer
+        })
     };
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
@@ -177,6 +196,13 @@ async fn answer_all<S: Site>(
             let _ = timeout(S::LONGEST_ANSWER, serving).await;
         }
     }
+}
+
+async fn read(body: Incoming) -> Body {
+    let body = timeout(BODY_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await;
+    let unread = |error| format!("cannot read a body of up to {MAX_BODY_BYTES} bytes: {error}");
+    let body = body.map_err(|_| "the body timed out")?;
+    Ok(body.map_err(unread)?.to_bytes())
 }
 
 /// Refuses a request that does not name this machine by its address, or as `localhost`.
@@ -260,7 +286,7 @@ mod tests {
             self.has_started.load(Ordering::Relaxed).then_some(())
         }
 
-        async fn answer(&self, (): &(), _: Request<Incoming>) -> Answer {
+        async fn answer(&self, (): &(), _: Request<Body>) -> Answer {
             answer::text(StatusCode::OK, "")
         }
     }

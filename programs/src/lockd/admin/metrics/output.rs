@@ -19,6 +19,9 @@ pub(super) struct Server {
     pub(super) status: Option<ServerStatus>,
     pub(super) limits: Option<Limits>,
     pub(super) connections: [(&'static str, usize); 2],
+    /// The name, usage and limit of each further resource.
+    pub(super) budgets: Vec<(&'static str, usize, usize)>,
+    pub(super) throttled: u64,
     pub(super) usage: Vec<IdentityUsage>,
     pub(super) metrics: Arc<Metrics>,
 }

@@ -49,7 +49,9 @@ fn resources(server: &Server) -> impl Iterator<Item = (&'static str, Option<u64>
             ),
         ]
     });
-    resources.into_iter().flatten()
+    let budgets = server.budgets.iter();
+    let budgets = budgets.map(|&(name, used, limit)| (name, Some(used as u64), Some(limit as u64)));
+    resources.into_iter().flatten().chain(budgets)
 }
 
 /// What the clients of each identity of the access policy use, and what they may use.

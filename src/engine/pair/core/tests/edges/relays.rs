@@ -7,6 +7,7 @@ fn a_backup_relays_up_to_its_limit_and_never_relays_a_relayed_request() {
     let limits = Limits {
         calls: 1,
         clients: 1,
+        connections: 1,
         ..Limits::default()
     };
     let mut world = World::new().with_limits(limits).whole();
@@ -15,9 +16,9 @@ fn a_backup_relays_up_to_its_limit_and_never_relays_a_relayed_request() {
     let circling = effects_of(&world, B, Input::Request { to, via, request });
     assert_eq!(replies(&circling), [Err(Refusal::NotReady)]);
 
-    // As many as a call, a poll and a keepalive.
-    let relayed @ [opened, refused, _] = [(); 3].map(|()| world.ask(B, open_request()));
-    assert_eq!(relayed.map(|it| world.reply_to(it)), [None, None, None]);
+    // As many as a call, two watches, a poll, a keepalive and six releases.
+    let relayed @ [opened, refused, ..] = [(); 11].map(|()| world.ask(B, open_request()));
+    assert_eq!(relayed.map(|it| world.reply_to(it)), [const { None }; 11]);
     let over = world.ask(B, open_request());
     let full = |resource| Some(Err(Refusal::Overloaded(resource)));
     assert_eq!(world.reply_to(over), full(Resource::Calls));
