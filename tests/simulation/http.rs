@@ -170,7 +170,7 @@ impl Client<'_> {
             };
             self.send(acquire).boxed_local()
         });
-        select_ok(attempts).map_ok(|(token, _)| token).await
+        select_ok(attempts).map_ok(|(it, _)| it.token).await
     }
 
     /// Holds a lock for a while, and checks that renewals report it.

@@ -83,7 +83,7 @@ impl PairHandle {
         impl Future<Output = Infallible> + Send + use<>,
     ) {
         let (settings, peer) = (settings(config), Peer::new(config));
-        let (requests, from_clients) = Requests::new(settings.limits.calls);
+        let (requests, from_clients) = Requests::new(&settings.limits);
         let (peers, from_peers) = mpsc::channel(INBOX);
         let peers = PeerInbox(peers);
         let load = Arc::<LoadCounter>::default();

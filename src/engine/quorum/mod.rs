@@ -151,7 +151,7 @@ impl QuorumHandle {
             genesis: None,
             oldest: None,
         };
-        let (requests, from_clients) = Requests::new(config.limits.calls);
+        let (requests, from_clients) = Requests::new(&config.limits);
         let (driver, from_log) = mpsc::channel(FROM_LOG);
         let (tell_raft_state, raft_state) = watch::channel(RaftState::default());
         let cluster = belonging.as_ref().map(|belonging| belonging.cluster);
