@@ -1,4 +1,6 @@
-"""Holds a lock during a `with` block. LOCK_URLS names the `lockd --http` of all servers.
+"""Holds a lock during a `with` block. LOCK_URLS names the `lockd --http` of all servers,
+separated by commas or spaces. For https, it reads LOCK_TLS_CA, LOCK_TLS_CERT and LOCK_TLS_KEY.
+A forked child does not hold the lock, and its exit does not release it.
 
 If the lock is broken, or not renewed for two thirds of the lease, the block gets a
 KeyboardInterrupt, and the processes that the program started since the block began get SIGTERM.
@@ -17,12 +19,14 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import functools
 import glob
 import http.client
 import json
 import os
 import re
 import signal
+import ssl
 import subprocess
 import threading
 import time
@@ -36,6 +40,7 @@ from typing import Any
 _TIMEOUT = 3  # seconds, for a request that does not wait for a lock
 _LOST = "the lock was lost"
 _failed_at: dict[str, float] = {}
+_cause: dict[str, object] = {}
 
 
 def _now() -> float:
@@ -47,22 +52,40 @@ def _now() -> float:
 
 def _servers() -> list[str]:
     """All servers, those that failed most recently last."""
-    return sorted(os.environ["LOCK_URLS"].split(), key=lambda url: _failed_at.get(url, 0))
+    urls = os.environ["LOCK_URLS"].replace(",", " ").split()
+    return sorted(urls, key=lambda url: _failed_at.get(url, 0))
+
+
+@functools.cache
+def _tls() -> ssl.SSLContext:
+    """The certificates that `lockc` would use. Without a CA, those of the system."""
+    names = ("LOCK_TLS_CA", "LOCK_TLS_CERT", "LOCK_TLS_KEY")
+    ca, cert, key = (os.getenv(name) or None for name in names)
+    try:
+        context = ssl.create_default_context(cafile=ca)
+        if cert:
+            context.load_cert_chain(cert, key)
+    except OSError as error:
+        files = ", ".join(f"{name}={os.environ[name]}" for name in names if os.getenv(name))
+        raise ValueError(f"cannot load {files}: {error}") from error
+    return context
 
 
 def _request(url: str, method: str, path: str, session: str, timeout: float, **form: Any) -> Any:
     """Returns one server's reply, or None if the request should be retried."""
     body, headers = urllib.parse.urlencode(form).encode(), {"Lock-Session": session}
     request = urllib.request.Request(url.rstrip("/") + path, body, headers, method=method)
+    context = _tls() if request.type == "https" else None
     try:
-        with urllib.request.urlopen(request, timeout=timeout) as reply:
+        with urllib.request.urlopen(request, timeout=timeout, context=context) as reply:
             return json.loads(reply.read() or "{}")
     except urllib.error.HTTPError as error:
         if error.code < 500 and error.code not in (408, 429):
             raise
+        _cause[url] = error
         error.close()
-    except (OSError, ValueError, http.client.HTTPException):
-        pass
+    except (OSError, ValueError, http.client.HTTPException) as error:
+        _cause[url] = error
     _failed_at[url] = _now()
     return None
 
@@ -75,7 +98,8 @@ def ask(method: str, path: str, session: str = "", timeout: float = 40, **parame
             if reply is not None:
                 return reply
         time.sleep(1)
-    raise TimeoutError(f"no server responded: {os.environ['LOCK_URLS']}")
+    causes = "; ".join(f"{url}: {_cause.get(url)}" for url in _servers())
+    raise TimeoutError(f"no server responded: {causes}")
 
 
 def _seconds(duration: str | float) -> float:
@@ -110,8 +134,10 @@ def _acquire(session: str, name: str, wait: float, lease: int) -> int:
     return int(ask("POST", path, session, _TIMEOUT, name=name)["token"])
 
 
-def _close(session: str) -> None:
+def _close(session: str, owner: int) -> None:
     """Releases the lock, or leaves its queue. If no server responds, the lease's end does that."""
+    if os.getpid() != owner:
+        return  # a forked child, whose parent still needs the lock
     with contextlib.suppress(urllib.error.HTTPError):
         for url in _servers():
             if _request(url, "DELETE", "/v1/sessions", session, _TIMEOUT) is not None:
@@ -292,7 +318,7 @@ def lock(name: str, wait: str | float = "30s", lease_seconds: int = 30) -> Itera
         raise ValueError(f"lease_seconds must be at least 10, not {lease_seconds}")
     session = ask("POST", "/v1/sessions", timeout=_TIMEOUT, lease=lease_seconds)["session"]
     with contextlib.ExitStack() as cleanup:
-        cleanup.callback(_close, session)
+        cleanup.callback(_close, session, os.getpid())
         token = _acquire(session, name, _seconds(wait), lease_seconds)
         lease = _Lease(session, token, lease_seconds)
         cleanup.callback(lease.done.set)

@@ -1,8 +1,9 @@
 #!/bin/sh
 # Runs a command while it holds a lock: lock.sh NAME COMMAND [ARGUMENT...]
 #
-# LOCK_URLS           the `lockd --http` of all servers: "http://10.0.0.1:5190 http://10.0.0.2:5190"
+# LOCK_URLS           the `lockd --http` of all servers: "http://10.0.0.1:5190,http://10.0.0.2:5190"
 # LOCK_LEASE_SECONDS  the lease: 30 by default, at least 10
+# LOCK_TLS_CA, LOCK_TLS_CERT, LOCK_TLS_KEY  the certificates for https, as for lockc
 #
 # Waits up to 30 s for the lock, and exits with 1 without it. The command gets its fencing token in
 # LOCK_TOKEN, and the script exits with the command's status.
@@ -38,9 +39,14 @@ request() {
     clock
     _sent=$_now _target=$1
     shift
+    case $_target in https:*)
+        set -- "$@" ${LOCK_TLS_CA:+--cacert "$LOCK_TLS_CA"} ${LOCK_TLS_KEY:+--key "$LOCK_TLS_KEY"}
+        set -- "$@" ${LOCK_TLS_CERT:+--cert "$LOCK_TLS_CERT"}
+        ;;
+    esac
     # The session is a secret, and `ps` shows arguments to every user.
     _reply=$(echo "header = \"Lock-Session: $_session\"" |
-        curl -gs -K - -w ' %{http_code}' -m "$@" "$_target") || _reply=' 000'
+        curl -gsS -K - -w ' %{http_code}' -m "$@" "$_target" 2>&1) || _reply="${_reply% 000} 000"
     _code=${_reply##* }
     case $_code in 000 | 408 | 429 | 5??) return 1 ;; esac
 }
@@ -51,10 +57,12 @@ next_server() {
 
 # try_each PATH [CURL OPTION...] tries each server once, starting with the last one that replied.
 try_each() {
-    _path=$1
+    _path=$1 _causes=''
     shift
     for _url in $_urls; do
         if request "$_url$_path" 3 "$@"; then return 0; fi
+        _causes="$_causes
+$_url: ${_reply% 000}"
         next_server
     done
     return 1
@@ -68,7 +76,7 @@ ask() {
         fi
         sleep 1
     done
-    fail "no server responded: $LOCK_URLS"
+    fail "no server responded:$_causes"
 }
 
 # Prints a number or a secret of the reply.
@@ -202,10 +210,16 @@ wait_for() {
 
 [ $# -gt 0 ] || fail 'usage: lock.sh NAME COMMAND [ARGUMENT...]' 2
 _urls='' _session='' _job='' _signals=0 _lease=${LOCK_LEASE_SECONDS:-30}
-for _url in ${LOCK_URLS-}; do _urls="$_urls${_url%/} "; done
+for _url in $(printf %s "${LOCK_URLS-}" | tr , ' '); do _urls="$_urls${_url%/} "; done
 [ "$_urls" ] || fail 'LOCK_URLS must list the URLs of the servers' 2
 case $_lease in
     *[!0-9]* | 0* | ?) fail "LOCK_LEASE_SECONDS must be a whole number from 10, not $_lease" 2 ;;
+esac
+case $_urls in *https:*)
+    for _file in "CA=${LOCK_TLS_CA-}" "CERT=${LOCK_TLS_CERT-}" "KEY=${LOCK_TLS_KEY-}"; do
+        [ -z "${_file#*=}" ] || [ -r "${_file#*=}" ] || fail "cannot read LOCK_TLS_$_file" 2
+    done
+    ;;
 esac
 _stop_after=$((_lease * 2 / 3))
 for _tool in curl awk; do command -v "$_tool" >/dev/null || fail "$_tool is not installed"; done
