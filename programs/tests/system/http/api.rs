@@ -1,9 +1,11 @@
 //! Requests to `lockd --http`.
 
 use std::io;
+use std::sync::Mutex;
 
 use lockservice::testkit::wait_until;
 use serde_json::Value;
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpStream, UnixStream};
 
 use crate::support::group::{Answer, Group, TIMEOUT, exchange};
@@ -13,6 +15,7 @@ pub(crate) struct Api {
     pub(crate) group: Group,
     /// By server. `127.0.0.1:PORT`, or `unix:PATH`.
     pub(crate) addresses: Vec<String>,
+    opened: Mutex<Vec<String>>,
 }
 
 impl Api {
@@ -37,7 +40,11 @@ impl Api {
             let address = address.lines().next().unwrap_or_default();
             addresses.push(address.to_owned());
         }
-        Self { group, addresses }
+        Self {
+            group,
+            addresses,
+            opened: Mutex::default(),
+        }
     }
 
     /// The addresses, for the examples.
@@ -59,7 +66,26 @@ impl Api {
              {}\r\n\r\n{form}",
             form.len()
         );
-        self.send_text(server, &request).await
+        let answer = self.send_text(server, &request).await?;
+        if answer.status == 201 {
+            let opened: Value = serde_json::from_str(&answer.body)?;
+            let session = opened["session"].as_str().map(str::to_owned);
+            self.opened.lock().expect("no panic").extend(session);
+        }
+        Ok(answer)
+    }
+
+    /// The sessions that were opened since the last call.
+    pub(crate) fn take_opened(&self) -> Vec<String> {
+        std::mem::take(&mut self.opened.lock().expect("no panic"))
+    }
+
+    /// Sends `text` to a server on a Unix socket, and returns the connection.
+    pub(crate) async fn begin(&self, server: usize, text: &str) -> UnixStream {
+        let path = self.addresses[server].trim_start_matches("unix:");
+        let mut stream = UnixStream::connect(path).await.expect("it listens");
+        stream.write_all(text.as_bytes()).await.expect("it reads");
+        stream
     }
 
     /// Sends a request as it is.

@@ -44,7 +44,11 @@ print("working")"#;
 
 /// Starts the servers, or says that the test is skipped.
 async fn start(group: Group) -> Option<Api> {
-    for program in ["curl", "python3"] {
+    start_if_installed(group, ["curl", "python3"]).await
+}
+
+async fn start_if_installed(group: Group, programs: [&str; 2]) -> Option<Api> {
+    for program in programs {
         let version = process::Command::new(program).arg("--version").output();
         if !version.is_ok_and(|output| output.status.success()) {
             say_skipped(format!("the HTTP examples need {program}"));
@@ -301,6 +305,85 @@ async fn a_waiter_that_gives_up_leaves_the_queue() {
     }
     api.release(0, &holder, "name=job").await;
     assert_nothing_held(&api).await;
+}
+
+#[tokio::test]
+async fn a_forked_child_that_exits_leaves_the_lock_to_its_parent() {
+    let Some(api) = start(Group::pair()).await else {
+        return;
+    };
+    let block = "\nif not os.fork(): raise SystemExit\nos.wait()\nprint(token)\n\
+                 while os.path.exists(os.environ[\"FLAG\"]): time.sleep(0.2)";
+    let mut job = Job::start(
+        &api.urls(),
+        "job",
+        &format!("export BLOCK='{block}'; {PYTHON}"),
+    );
+    let token = job.token().await;
+    let (_, lock) = api.ask(0, "GET /v1/lock?name=job", "", "").await;
+    assert_eq!(lock["holders"][0]["token"], token, "{lock}");
+    assert_eq!(job.finish().await.0, 0);
+    assert_nothing_held(&api).await;
+}
+
+#[tokio::test]
+async fn the_urls_may_be_separated_by_commas() {
+    let Some(api) = start(Group::pair()).await else {
+        return;
+    };
+    for separator in [",", ", "] {
+        let urls = api.urls().replace(' ', separator);
+        for script in ["sh lock.sh a true", "python3 lock.py"] {
+            let (code, _, err) = Job::start(&urls, "", script).finish().await;
+            assert_eq!((code, &*err), (0, ""), "{script}");
+        }
+    }
+}
+
+/// The shell block of the HTTP page that has `text`.
+fn documented(text: &str) -> &'static str {
+    let blocks = include_str!("../../../../docs/http.md")
+        .split("```sh\n")
+        .skip(1);
+    let mut blocks = blocks.filter_map(|rest| rest.split("```").next());
+    blocks.find(|block| block.contains(text)).expect("a block")
+}
+
+#[tokio::test]
+async fn the_first_example_of_the_docs_holds_and_releases_a_lock() {
+    let Some(api) = start_if_installed(Group::pair(), ["curl", "jq"]).await else {
+        return;
+    };
+    let script = documented("/v1/locks/acquire").replace("127.0.0.1:5190", &api.addresses[0]);
+    let (code, out, err) = Job::start("", "", &format!("set -e\n{script}"))
+        .finish()
+        .await;
+    assert_eq!(code, 0, "{err}");
+    assert!(out.contains("\"tokens\": [\n"), "{out}");
+    assert_nothing_held(&api).await;
+}
+
+#[tokio::test]
+async fn the_follow_loop_of_the_docs_outlasts_a_leader_that_hangs() {
+    for group in [Group::pair(), Group::cluster()] {
+        let Some(api) = start_if_installed(group, ["curl", "jq"]).await else {
+            return;
+        };
+        let session = api.open(0, "lease=1h").await;
+        api.acquire(0, &session, "name=db/leader&value=one").await;
+        let script = format!("urls=$LOCK_URLS\n{}", documented("/v1/locks/observe"));
+        let mut job = Job::start(&api.urls(), "", &script);
+        assert_eq!(job.program.line().await, "\"one\"");
+        api.group.signal(0, Signal::STOP);
+        api.ask(
+            1,
+            "POST /v1/locks/value",
+            &session,
+            "name=db/leader&value=two",
+        )
+        .await;
+        assert_eq!(job.program.line().await, "\"two\"");
+    }
 }
 
 #[cfg(target_os = "linux")] // for the options of `script`

@@ -1,6 +1,6 @@
 //! Locks over HTTP, on real servers.
 
-mod api;
+pub(crate) mod api;
 mod clients;
 mod examples;
 mod failover;
@@ -9,4 +9,5 @@ mod observe;
 mod openapi;
 mod queue;
 mod requests;
+mod single_lock;
 mod values;

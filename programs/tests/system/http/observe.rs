@@ -59,3 +59,19 @@ async fn a_read_has_all_holders_of_a_large_group() {
         assert_eq!(state["holders"].as_array().map(Vec::len), Some(1_000));
     }
 }
+
+#[tokio::test]
+async fn a_read_says_whether_a_lock_is_held_also_without_an_owner() {
+    for group in [Group::pair(), Group::cluster()] {
+        let api = Api::start(group).await;
+        let clerk = api.group.clerk().await;
+        let free = observe(&api, 1, &Value::Null, "0s").await;
+        assert_eq!(clerk.lock("a").await, Ok(true));
+        let unowned = observe(&api, 1, &free, "1h").await;
+        assert_eq!(clerk.unlock("a").await, Ok(true));
+        let _guard = clerk.acquire("a").await.expect("it is free");
+        let owned = observe(&api, 1, &unowned, "1h").await;
+        let states = [free, unowned, owned].map(|mut it| it["state"].take());
+        assert_eq!(states, ["free", "plain", "owned"]);
+    }
+}

@@ -77,6 +77,15 @@ async fn the_openapi_document_describes_every_request_and_answer() {
             "name=b&mode=exclusive",
         ),
         ("post", "/v1/locks/acquire", "", other, "name=a"),
+        (
+            "post",
+            "/v1/locks/acquire",
+            "",
+            "",
+            "name=c&lease=9s&session_name=x",
+        ),
+        ("post", "/v1/locks/value", "", one, "name=a&value=w"),
+        ("post", "/v1/locks/value", "", one, "name=a&value=w&token=1"),
         ("post", "/v1/sessions/renew", "", one, ""),
         ("get", "/v1/locks", "?prefix=a", "", ""),
         ("get", "/v1/locks/observe", "?name=a", "", ""),
@@ -100,7 +109,7 @@ async fn the_openapi_document_describes_every_request_and_answer() {
             check(&document, schema, &answer, &mut seen);
         }
         let content = &operation["requestBody"]["content"];
-        let form_schema = &content["application/x-www-form-urlencoded"]["schema"];
+        let form_schema = &content["application/json"]["schema"];
         for parameter in form.split('&').filter_map(|it| Some(it.split_once('=')?.0)) {
             let known = &resolve(&document, form_schema)["properties"][parameter];
             assert!(!known.is_null(), "{line}: `{parameter}` is not described");
@@ -114,8 +123,9 @@ async fn the_openapi_document_describes_every_request_and_answer() {
                 "nobody asks {method} {path}"
             );
             let content = &operation["requestBody"]["content"];
-            let form = &content["application/x-www-form-urlencoded"]["schema"];
-            assert_eq!(form, &content["application/json"]["schema"]);
+            let kinds = content.as_object().map_or(0, serde_json::Map::len);
+            assert!(kinds <= 1, "generated clients would send a body twice");
+            let form = &content["application/json"]["schema"];
             let form = &resolve(&document, form)["properties"];
             for parameter in form.as_object().into_iter().flat_map(|it| it.keys()) {
                 assert!(
@@ -129,6 +139,7 @@ async fn the_openapi_document_describes_every_request_and_answer() {
         "session",
         "lease_seconds",
         "token",
+        "already_held",
         "tokens",
         "lock",
         "truncated",
@@ -145,10 +156,7 @@ async fn the_defaults_of_the_document_go_together_with_permits() {
     let api = Api::start(Group::pair()).await;
     let document = api.ask(0, "GET /openapi.json", "", "").await.1;
     let content = &document["paths"]["/v1/locks/acquire"]["post"]["requestBody"]["content"];
-    let schema = resolve(
-        &document,
-        &content["application/x-www-form-urlencoded"]["schema"],
-    );
+    let schema = resolve(&document, &content["application/json"]["schema"]);
     let parameters = schema["properties"].as_object().expect("parameters").iter();
     let defaults = parameters.filter_map(|(name, it)| Some([name, it["default"].as_str()?]));
     let defaults: Vec<_> = defaults.map(|pair| pair.join("=")).collect();

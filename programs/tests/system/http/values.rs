@@ -1,5 +1,7 @@
 //! Values and weights.
 
+use futures::future::try_join_all;
+
 use super::api::Api;
 use crate::support::group::Group;
 
@@ -49,4 +51,73 @@ async fn an_invalid_value_or_weight_is_refused_and_changes_nothing() {
     assert_eq!(api.release(0, &session, "name=a").await, 404);
     let form = format!("name={longest}&value={longest}");
     api.acquire(0, &session, &form).await;
+}
+
+#[tokio::test]
+async fn a_holder_changes_its_value_and_keeps_its_token() {
+    for group in [Group::pair(), Group::cluster()] {
+        let api = Api::start(group).await;
+        let (holder, other) = (api.open(0, "").await, api.open(1, "").await);
+        let token = api.acquire(0, &holder, "name=a&value=one").await;
+        for (session, form, status, value) in [
+            (&holder, "name=a&value=two".to_owned(), 204, "two"),
+            (&holder, format!("name=a&value=3&token={token}"), 204, "3"),
+            (&holder, "name=a&value=3".to_owned(), 204, "3"),
+            (&holder, "name=a&value=x&token=1".to_owned(), 404, "3"),
+            (&holder, "name=a".to_owned(), 400, "3"),
+            (&other, "name=a&value=x".to_owned(), 404, "3"),
+        ] {
+            let changed = api.ask(1, "POST /v1/locks/value", session, &form).await;
+            assert_eq!(changed.0, status, "{form}");
+            let (_, lock) = api.ask(0, "GET /v1/lock?name=a", "", "").await;
+            assert_eq!(lock["holders"][0]["value"], value, "{form}");
+            assert_eq!(lock["holders"][0]["token"], token);
+        }
+        let (_, changed) = tokio::join!(api.try_acquire(1, &other, "name=a&wait=1m"), async {
+            api.has_waiters(0, "a", 1).await;
+            let changed = api
+                .ask(0, "POST /v1/locks/value", &other, "name=a&value=x")
+                .await;
+            api.release(0, &holder, "name=a").await;
+            changed.0
+        });
+        assert_eq!(changed, 404, "a waiter is no holder");
+    }
+}
+
+/// The values are so long that a listing of the lock shows only some of its holders.
+#[tokio::test]
+async fn a_try_that_does_not_fit_keeps_nobody_out_and_writes_nothing() {
+    for group in [Group::pair(), Group::cluster()] {
+        let api = Api::start(group).await;
+        let clerk = api.group.clerk().await;
+        let request = clerk.request("pool").permits(100).value("v".repeat(1_024));
+        let holders = try_join_all((0..40).map(|_| request.clone().acquire())).await;
+        let _holders = holders.expect("there is room");
+        let (large, small) = (api.open(0, "lease=1h").await, api.open(1, "lease=1h").await);
+        for server in [0, 1] {
+            let tried = api.try_acquire(server, &large, "name=pool&permits=100&weight=65");
+            assert_eq!(tried.await.0, 409);
+            let metrics = api.group.get(server, "/metrics").await.body;
+            let releases = r#"lockd_requests_total{method="release",result="ok"} "#;
+            let mut counts = metrics
+                .lines()
+                .filter_map(|line| line.strip_prefix(releases));
+            assert!(counts.all(|count| count.starts_with('0')), "it has queued");
+        }
+        api.acquire(1, &small, "name=pool&permits=100&weight=60")
+            .await;
+    }
+}
+
+/// A renewal uses up the number of a call, which then has the reply of a try that has failed.
+#[tokio::test]
+async fn a_try_gets_a_free_lock_while_its_session_is_renewed() {
+    let api = Api::start(Group::cluster()).await;
+    let session = api.open(0, "").await;
+    for round in 0..20 {
+        let form = format!("name={round}");
+        let renewal = |server| api.ask(server, "POST /v1/sessions/renew", &session, "");
+        tokio::join!(api.acquire(0, &session, &form), renewal(1), renewal(2));
+    }
 }

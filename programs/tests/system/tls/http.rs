@@ -1,6 +1,7 @@
 //! Locks over HTTP at an address that other machines reach.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use lockservice::testkit::Reserved;
@@ -68,4 +69,42 @@ async fn http_clients_prove_who_they_are_like_all_others() {
     assert_eq!(open(&pair, &secure, Some(&stranger), &[]), "401");
     assert_eq!(open(&pair, &secure, None, &[]), "401");
     assert_eq!(open(&pair, &open_text, None, &token), "403");
+}
+
+#[tokio::test]
+async fn the_examples_use_the_certificates_of_lockc_or_name_what_fails() {
+    let mut pair = Pair::new();
+    let port = Reserved::tcp().expect("a free port");
+    let (identity, app) = (pair.ca.server(HOSTS[0]), pair.ca.client("app"));
+    let http = format!("--http={}", port.addr());
+    pair.start(0, &identity, &["--alone", &http]).await;
+    pair.logs(0, "alone").await;
+    let run = async |script: &str, files: &[(&str, &Path)]| {
+        let mut command = tokio::process::Command::new("sh");
+        command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/http"));
+        command.env("LOCK_URLS", format!("https://{}", port.addr()));
+        command.env("no_proxy", "*").envs(files.iter().copied());
+        let output = command
+            .args(["-c", script])
+            .output()
+            .await
+            .expect("sh runs");
+        (
+            output.status.success(),
+            String::from_utf8_lossy(&output.stderr).into_owned(),
+        )
+    };
+    let files = [
+        ("LOCK_TLS_CA", &*app.ca),
+        ("LOCK_TLS_CERT", &app.cert),
+        ("LOCK_TLS_KEY", &app.key),
+    ];
+    let case = async |script| {
+        assert_eq!(run(script, &files).await, (true, String::new()), "{script}");
+        let (is_success, said) = run(script, &files[1..]).await;
+        assert!(!is_success && said.contains("certificate"), "{said}");
+        let (is_success, said) = run(script, &[("LOCK_TLS_CA", Path::new("/missing"))]).await;
+        assert!(!is_success && said.contains("LOCK_TLS_CA"), "{said}");
+    };
+    tokio::join!(case("sh lock.sh a true"), case("python3 lock.py"));
 }
