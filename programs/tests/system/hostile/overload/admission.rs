@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures::future::select_all;
+use futures::future::{join_all, select_all};
 use lockservice::config::MAX_FRAME_BYTES;
 use lockservice::rpc::{DialError, Purpose, client_transport, dial, unhurried};
 use lockservice::service::{
@@ -296,7 +296,7 @@ async fn with_too_many_http_waiters() {
     .await;
 }
 
-/// The server would close them by itself only after ten seconds or more, and in several rounds.
+/// They are silent, have sent half a request, or have had their response.
 #[tokio::test]
 async fn with_too_many_idle_http_connections() {
     let exhaust = async |api: &Api, server| {
@@ -487,8 +487,14 @@ async fn with_the_quota_of_connections_used_up() {
 #[tokio::test]
 async fn with_the_quota_of_calls_used_up_by_polling_a_held_lock() {
     let exhaust = async |api: &Api, server| {
-        let (session, cause) = (contender(api, server).await, "calls per second");
-        until_refused(api, server, "locks/acquire", &session, "name=held", cause).await;
+        let headers = format!("Lock-Session: {}\r\n", contender(api, server).await);
+        let poll = |_| api.send(server, "POST /v1/locks/acquire", &headers, "name=held");
+        // Many at once, which exceeds the rate also on a slow machine.
+        let is_refused = async || {
+            let answers = join_all((0..CROWD).map(poll)).await;
+            answers.iter().flatten().any(|it| it.status == 429)
+        };
+        wait_until("a poll is refused", TIMEOUT, is_refused).await;
     };
     row(
         &[],
@@ -567,7 +573,7 @@ async fn a_message_beyond_the_limit_of_its_connection_is_counted() {
     }));
     let is_counted = async || {
         let watches = (0..CROWD).map(|_| client.batch(unhurried(), vec![watch.clone()]));
-        futures::future::join_all(watches).await;
+        join_all(watches).await;
         metric(&api, 0, &["lockd_requests_throttled_total"]).await > 0
     };
     wait_until("it is counted", TIMEOUT, is_counted).await;
