@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use tarpc::trace;
-use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::acquire::Acquisition;
@@ -17,13 +17,8 @@ use crate::server::rpc::ClientHandler;
 use crate::service::{Claim, LockMode, Refusal, RequestHandler as _, SessionTerms};
 use crate::types::{LockName, Token};
 
-/// A session whose client has not learned of it. Dropping this closes it.
-struct Unclaimed {
-    runtime: Handle,
-    handler: ClientHandler,
-    secret: Secret,
-    is_settled: bool,
-}
+/// Sending on it keeps a new session open. Dropping it closes the session.
+type Keep = oneshot::Sender<()>;
 
 impl GatewayClient {
     /// Opens a session, and acquires one lock in it, waiting for at most `wait`.
@@ -47,44 +42,38 @@ impl GatewayClient {
         if let Some(lock) = acquisition.obstacle(false).await? {
             return Err(acquisition.failure(lock));
         }
-        let mut unclaimed = self.open_unclaimed(terms).await?;
-        let session = GatewaySession::new(self, unclaimed.secret);
+        let (tell, opened) = oneshot::channel();
+        let owning = own_session(self.prepaid.clone(), terms, tell);
+        self.runtime.spawn(owning);
+        let (secret, keep) = opened.await.map_err(|_| Refusal::Interrupted)??;
+        let session = GatewaySession::new(self, secret);
         let acquired = acquisition.run(&session).await;
-        unclaimed.is_settled = acquired.is_ok() || session.close().await.is_ok();
-        Ok((unclaimed.secret, acquired?.token))
-    }
-
-    /// In a task that outlives the request, because only the reply names the session.
-    async fn open_unclaimed(&self, terms: SessionTerms) -> Result<Unclaimed, Refusal> {
-        let (runtime, handler) = (self.runtime.clone(), self.prepaid.clone());
-        let opening = self.runtime.spawn(async move {
-            let send = |request| handler.handle(trace::Context::default(), request);
-            Ok(Unclaimed {
-                secret: open(terms, send).await?,
-                runtime,
-                handler,
-                is_settled: false,
-            })
-        });
-        opening.await.unwrap_or(Err(Refusal::Interrupted))
+        // Closed before the response, so that the client's next request has room for a session.
+        if acquired.is_ok() || session.close().await.is_ok() {
+            let _ = keep.send(());
+        }
+        Ok((secret, acquired?.token))
     }
 }
 
-impl Drop for Unclaimed {
-    fn drop(&mut self) {
-        if self.is_settled {
-            return;
+/// Opens a session, and closes it unless it is kept. A task of its own, which outlives the request.
+async fn own_session(
+    handler: ClientHandler,
+    terms: SessionTerms,
+    tell: oneshot::Sender<Result<(Secret, Keep), Refusal>>,
+) {
+    let send = |request| handler.handle(trace::Context::default(), request);
+    let opened = open(terms, send).await;
+    let (keep, kept) = oneshot::channel();
+    drop(tell.send(opened.map(|secret| (secret, keep))));
+    let (Ok(secret), Err(_)) = (opened, kept.await) else {
+        return;
+    };
+    let closing = async {
+        while send(secret.close()).await.is_err() {
+            sleep(RETRY_DELAY_MAX).await;
         }
-        let (handler, secret) = (self.handler.clone(), self.secret);
-        // It tries for as long as a clerk would, which outlasts a failover.
-        self.runtime.spawn(async move {
-            let close = || handler.handle(trace::Context::default(), secret.close());
-            let closing = async {
-                while close().await.is_err() {
-                    sleep(RETRY_DELAY_MAX).await;
-                }
-            };
-            let _ = timeout(CALL_TIMEOUT, closing).await;
-        });
-    }
+    };
+    // For as long as a clerk would try, which outlasts a failover.
+    let _ = timeout(CALL_TIMEOUT, closing).await;
 }
