@@ -155,7 +155,7 @@ impl QuorumHandle {
             genesis: None,
             oldest: None,
         };
-        let (requests, from_clients) = Requests::new(config.limits.calls);
+        let (requests, from_clients) = Requests::new(&config.limits);
         let (driver, from_log) = mpsc::channel(FROM_LOG);
         let (checkpoints, asked_checkpoints) = mpsc::channel(1);
         let (tell_raft_state, raft_state) = watch::channel(RaftState::default());

@@ -1,0 +1,79 @@
+//! Acquires a lock in a session of its own.
+//!
+//! Nobody but this request knows the session until it succeeds. So the request closes it in every
+//! other case, also when it is dropped: otherwise the lock would be granted to nobody for a lease.
+
+use std::time::Duration;
+
+use tarpc::trace;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use super::acquire::Acquisition;
+use super::session::{GatewayError, GatewaySession, open};
+use super::{GatewayClient, Secret};
+use crate::config::{CALL_TIMEOUT, RETRY_DELAY_MAX};
+use crate::server::rpc::ClientHandler;
+use crate::service::{Claim, LockMode, Refusal, RequestHandler as _, SessionTerms};
+use crate::types::{LockName, Token};
+
+/// Sending on it keeps a new session open. Dropping it closes the session.
+type Keep = oneshot::Sender<()>;
+
+impl GatewayClient {
+    /// Opens a session, and acquires one lock in it, waiting for at most `wait`.
+    ///
+    /// # Errors
+    ///
+    /// [`GatewayError`], except `NotHeld`. The session is closed.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the session is closed.
+    pub async fn acquire(
+        &self,
+        terms: SessionTerms,
+        name: &LockName,
+        mode: LockMode,
+        claim: &Claim,
+        wait: Duration,
+    ) -> Result<(Secret, Token), GatewayError> {
+        let acquisition = Acquisition::admit(self, name, mode, claim, wait)?;
+        if let Some(lock) = acquisition.obstacle(false).await? {
+            return Err(acquisition.failure(lock));
+        }
+        let (tell, opened) = oneshot::channel();
+        let owning = own_session(self.prepaid.clone(), terms, tell);
+        self.runtime.spawn(owning);
+        let (secret, keep) = opened.await.map_err(|_| Refusal::Interrupted)??;
+        let session = GatewaySession::new(self, secret);
+        let acquired = acquisition.run(&session).await;
+        // Closed before the response, so that the client's next request has room for a session.
+        if acquired.is_ok() || session.close().await.is_ok() {
+            let _ = keep.send(());
+        }
+        Ok((secret, acquired?.token))
+    }
+}
+
+/// Opens a session, and closes it unless it is kept. A task of its own, which outlives the request.
+async fn own_session(
+    handler: ClientHandler,
+    terms: SessionTerms,
+    tell: oneshot::Sender<Result<(Secret, Keep), Refusal>>,
+) {
+    let send = |request| handler.handle(trace::Context::default(), request);
+    let opened = open(terms, send).await;
+    let (keep, kept) = oneshot::channel();
+    drop(tell.send(opened.map(|secret| (secret, keep))));
+    let (Ok(secret), Err(_)) = (opened, kept.await) else {
+        return;
+    };
+    let closing = async {
+        while send(secret.close()).await.is_err() {
+            sleep(RETRY_DELAY_MAX).await;
+        }
+    };
+    // For as long as a clerk would try, which outlasts a failover.
+    let _ = timeout(CALL_TIMEOUT, closing).await;
+}
