@@ -141,7 +141,7 @@ pub(super) fn log_refusal(shared: &Shared, who: &str, why: &GreetError) {
     }
 }
 
-/// Logs who must be upgraded before a release that no longer speaks `version`.
+/// Logs who still runs an older release, which speaks `version`.
 fn log_old_version(shared: &Shared, who: &str, version: u16) {
     let what = format!("an older release connected, with version {version} of the protocol");
     if let Some(skipped) = shared.warnings.pass(&what) {

@@ -155,8 +155,6 @@ async fn lead(
     lease: Duration,
     stop: &mut Stop,
 ) -> Result<Exit, Deposed> {
-    // Otherwise the end of the runtime would wait for servers that may be unreachable.
-    mem::forget(clerk.clone());
     let announce = async {
         let exit = exit_after(print(&format!("leader {}", guard.token())).await, Exit::Yes);
         // A leader that cannot announce itself resigns.
@@ -193,11 +191,16 @@ async fn lead(
 /// Releases the lock and closes the clerk, as far as that is possible until `deadline`.
 async fn resign(clerk: Clerk, guard: LockGuard, deadline: Instant) -> Result<(), Deposed> {
     // Without a reply, it has still led until the end. The lock is free when the lease ends.
-    match timeout_at(deadline, guard.release()).await {
-        Err(_) => complain(
-            "lockc",
-            &"cannot release the lock: no server answered in time",
-        ),
+    let mut release = Box::pin(guard.release());
+    match timeout_at(deadline, &mut release).await {
+        Err(_) => {
+            // Dropped, it would go on in the background, and the exit would wait for it.
+            mem::forget(release);
+            complain(
+                "lockc",
+                &"cannot release the lock: no server answered in time",
+            );
+        }
         Ok(Err(error)) if error.was_held() => {
             complain("lockc", &format!("cannot release the lock: {error}"));
         }
