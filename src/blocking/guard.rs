@@ -23,8 +23,8 @@ pub struct LockGuard {
 }
 
 impl LockGuard {
-    pub(super) const fn new(mut guard: clerk::LockGuard, runtime: Arc<RuntimeThread>) -> Self {
-        guard.move_to_thread();
+    pub(super) fn new(mut guard: clerk::LockGuard, runtime: Arc<RuntimeThread>) -> Self {
+        guard.note_blocking_task();
         Self { guard, runtime }
     }
 

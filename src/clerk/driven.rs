@@ -38,13 +38,17 @@ struct Slot<F: Future> {
 }
 
 enum State<F: Future> {
-    Running { work: F, has_task: bool },
+    Running {
+        work: F,
+        /// The caller's span, until a task takes it.
+        span: Option<Span>,
+    },
     Finished(F::Output),
     Gone,
 }
 
 /// The calls of one thread and runtime that have no task yet. None while no timer runs for them.
-type Recent = Arc<Mutex<Option<VecDeque<(Arc<dyn Drive>, Span)>>>>;
+type Recent = Arc<Mutex<Option<VecDeque<Arc<dyn Drive>>>>>;
 
 thread_local! {
     static RECENT: RefCell<Option<(Id, Recent)>> = const { RefCell::new(None) };
@@ -58,8 +62,8 @@ impl<T: Send + 'static> Driven<BoxFuture<'static, T>> {
 
     /// Runs `work` on `runtime`, from now on.
     pub(super) fn on(runtime: &Handle, work: impl Future<Output = T> + Send + 'static) -> Self {
-        let driven = Self::new(Box::pin(work));
-        driven.0.clone().drive(runtime, Span::none());
+        let driven = Self::new(Box::pin(work), Span::none());
+        driven.0.clone().drive(runtime);
         driven
     }
 }
@@ -67,15 +71,15 @@ impl<T: Send + 'static> Driven<BoxFuture<'static, T>> {
 impl<F: Future<Output: Send> + Send + Unpin + 'static> Driven<F> {
     /// As [`call`](Driven::call), for work that needs no pinning.
     pub(super) fn unboxed(work: F) -> Self {
-        let driven = Self::new(work);
-        drive_soon(expect_runtime(), driven.0.clone());
+        let driven = Self::new(work, Span::current());
+        drive_soon(&expect_runtime(), driven.0.clone());
         driven
     }
 
-    fn new(work: F) -> Self {
-        let has_task = false;
+    fn new(work: F, span: Span) -> Self {
+        let span = Some(span);
         Self(Arc::new(Slot {
-            state: Mutex::new(State::Running { work, has_task }),
+            state: Mutex::new(State::Running { work, span }),
             owner: AtomicWaker::new(),
             task: AtomicWaker::new(),
         }))
@@ -83,41 +87,47 @@ impl<F: Future<Output: Send> + Send + Unpin + 'static> Driven<F> {
 }
 
 /// Gives `call` a task within [`DRIVE_AFTER`], unless it is over by then.
-fn drive_soon(runtime: Handle, call: Arc<dyn Drive>) {
-    let span = Span::current();
-    let untimed = RECENT.with_borrow_mut(|recent| {
+fn drive_soon(runtime: &Handle, call: Arc<dyn Drive>) {
+    let mut call = Some(call);
+    let untimed = RECENT.try_with(|recent| {
+        let recent = &mut *recent.borrow_mut();
         recent.take_if(|(id, _)| *id != runtime.id());
         let (_, recent) = recent.get_or_insert_with(|| (runtime.id(), Recent::default()));
         let mut calls = locked(recent);
         let untimed = calls.is_none().then(|| recent.clone());
         let calls = calls.get_or_insert_default();
         // The memory of a call that is over is still in the cache for the next one.
-        calls.pop_front_if(|(oldest, _)| Arc::strong_count(oldest) == 1);
-        calls.push_back((call, span));
+        calls.pop_front_if(|oldest| Arc::strong_count(oldest) == 1);
+        calls.extend(call.take());
         untimed
     });
-    if let Some(recent) = untimed {
-        runtime.clone().spawn(async move {
+    if let Some(call) = call {
+        // The thread is ending, and its list is gone.
+        call.drive(runtime);
+    } else if let Ok(Some(recent)) = untimed {
+        runtime.spawn(async move {
             sleep(DRIVE_AFTER).await;
-            let calls = locked(&recent).take().unwrap_or_default();
-            calls
-                .into_iter()
-                .for_each(|(call, span)| call.drive(&runtime, span));
+            let (calls, runtime) = (locked(&recent).take(), Handle::current());
+            for call in calls.unwrap_or_default() {
+                call.drive(&runtime);
+            }
         });
+        // No other worker steals the task that a worker has spawned last, and this one may block.
+        runtime.spawn(async {});
     }
 }
 
 trait Drive: Send + Sync {
     /// Gives the work a task, unless it is over.
-    fn drive(self: Arc<Self>, runtime: &Handle, span: Span);
+    fn drive(self: Arc<Self>, runtime: &Handle);
 }
 
 impl<F: Future<Output: Send> + Send + Unpin + 'static> Drive for Slot<F> {
-    fn drive(self: Arc<Self>, runtime: &Handle, span: Span) {
-        match &mut *locked(&self.state) {
-            State::Running { has_task, .. } => *has_task = true,
+    fn drive(self: Arc<Self>, runtime: &Handle) {
+        let span = match &mut *locked(&self.state) {
+            State::Running { span, .. } => span.take().unwrap_or_else(Span::none),
             State::Finished(_) | State::Gone => return,
-        }
+        };
         let task = poll_fn(move |cx| {
             self.task.register(cx.waker());
             let state = &mut *locked(&self.state);
@@ -137,10 +147,9 @@ impl<F: Future<Output: Send> + Send + Unpin + 'static> Drive for Slot<F> {
 impl<F: Future<Output: Send> + Send + Unpin + 'static> Slot<F> {
     fn poll_work(self: &Arc<Self>, state: &mut State<F>, cx: &mut Context<'_>) -> Poll<F::Output> {
         match state {
-            State::Running {
-                work,
-                has_task: true,
-            } => work.poll_unpin(&mut Context::from_waker(&Waker::from(self.clone()))),
+            State::Running { work, span: None } => {
+                work.poll_unpin(&mut Context::from_waker(&Waker::from(self.clone())))
+            }
             State::Running { work, .. } => work.poll_unpin(cx),
             State::Finished(_) | State::Gone => Poll::Pending,
         }
@@ -207,6 +216,16 @@ mod tests {
         start.send(7).expect("it waits");
         assert_eq!(reported.await, Ok(Ok(7)));
         assert_eq!(work.now_or_never(), Some(true));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn work_gets_its_task_although_its_owner_blocks_its_worker() {
+        let blocks = tokio::spawn(async {
+            let (report, reported) = std::sync::mpsc::sync_channel(1);
+            let _work = Driven::call(async move { report.send(()) });
+            reported.recv_timeout(crate::config::CALL_TIMEOUT)
+        });
+        assert_eq!(blocks.await.expect("no panic"), Ok(()));
     }
 
     #[tokio::test]

@@ -60,10 +60,10 @@ impl LockGuard {
         Self { acquisition, token }
     }
 
-    /// Notes that a thread has it, not a task.
+    /// Notes that a blocking call has acquired it, so the current task is a blocking one, if any.
     #[cfg(feature = "blocking")]
-    pub(crate) const fn move_to_thread(&mut self) {
-        self.acquisition.is_on_thread = true;
+    pub(crate) fn note_blocking_task(&mut self) {
+        self.acquisition.blocking_task = tokio::task::try_id();
     }
 
     /// The name of the lock.

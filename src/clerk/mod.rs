@@ -94,8 +94,10 @@ use crate::types::{ClientPrefix, LockName, NameError};
 
 /// A client of the lock servers. Clones are the same client.
 ///
-/// Any task of any Tokio runtime can use it, and a call completes whether or not its future is
-/// polled again. Its connections and its session run in tasks, usually on the runtime that created
+/// Any task of any Tokio runtime can use it, and a request completes whether or not its future is
+/// polled again; only its result, such as a granted lock, waits for the poll.
+///
+/// The clerk's connections and its session run in tasks, usually on the runtime that created
 /// it. While that runtime is blocked or idle, and after it has ended, a thread of the library
 /// renews the leases and releases dropped guards. That needs [a network that other runtimes can
 /// use](crate::Network::is_reached_from_any_runtime), as the system's is.

@@ -325,9 +325,9 @@ impl Shared {
             self.has_called.store(true, SeqCst);
         }
         let mut limit = TimeLimit::new(self.timeout);
-        let is_ready = |it: &Arc<OpenSession>| !it.is_lost.load(SeqCst) && it.has_number();
+        let is_ready = |it: Arc<OpenSession>| !it.is_lost.load(SeqCst) && it.has_number();
         if self.servers.has_turn()
-            && self.session.peek().filter(is_ready).is_some()
+            && self.session.peek().is_some_and(is_ready)
             && let Some(done) = self.execute_once(request.clone(), &mut limit).await?
         {
             return Ok(done);

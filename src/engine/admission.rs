@@ -16,7 +16,7 @@ pub(crate) type Batch = Vec<Result<Request, Refusal>>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Priority {
     /// Nothing, also no quota: it is a step of a renewal or of a release. The limits of
-    /// connections bound these, and a session has one poll at a time.
+    /// connections bound those whose callers wait, and a session has one poll at a time.
     Exempt,
     /// [`Limits::calls`].
     Call,

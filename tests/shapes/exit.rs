@@ -1,5 +1,6 @@
 //! Programs that end while they hold locks, wait for them, or work under them.
 
+use std::cell::OnceCell;
 use std::future::pending;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -24,6 +25,8 @@ crate::shapes! {
     a_blocking_task_that_owns_its_guard_outlasts_main_and_its_lease,
     blocking_work_outlasts_main_and_its_lease_and_then_releases,
     a_blocking_guard_in_a_blocking_task_is_released_after_main,
+    a_blocking_guard_in_an_async_task_outlasts_the_shutdown,
+    a_thread_local_unlocks_in_its_destructor,
     a_guard_from_a_helper_runtime_is_released_at_the_exit_of_main,
     waiters_that_the_shutdown_drops_leave_the_queue,
     many_distant_clerks_release_concurrently_at_exit,
@@ -157,6 +160,43 @@ fn a_blocking_guard_in_a_blocking_task_is_released_after_main(program: &Program)
     });
 }
 
+fn a_blocking_guard_in_an_async_task_outlasts_the_shutdown(program: &Program) {
+    let clerk = blocking::Clerk::connect_with(program.builder().lease(SHORT_LEASE));
+    let guard = clerk.expect("an answer").acquire(program.job());
+    program.runtime().block_on(async {
+        let (program, (begun, has_begun)) = (program.clone(), channel());
+        tokio::spawn(async move {
+            let _guard = guard.expect("it is free");
+            let work = move || {
+                begun.send(()).expect("main waits");
+                program.work_for(A_WHILE);
+            };
+            spawn_blocking(work).await
+        });
+        has_begun.await.expect("it begins");
+    });
+}
+
+/// The clerk's own thread-locals are younger, and so are gone by then.
+fn a_thread_local_unlocks_in_its_destructor(program: &Program) {
+    struct Unlocks(blocking::Clerk, String);
+    impl Drop for Unlocks {
+        fn drop(&mut self) {
+            assert_eq!(self.0.unlock(&self.1), Ok(true));
+        }
+    }
+    thread_local!(static UNLOCKS: OnceCell<Unlocks> = const { OnceCell::new() });
+    let program = program.clone();
+    let lock = move || {
+        let clerk = blocking::Clerk::connect_with(program.builder()).expect("an answer");
+        UNLOCKS.with(|it| {
+            let Unlocks(clerk, job) = it.get_or_init(|| Unlocks(clerk, program.job()));
+            assert_eq!(clerk.lock(job), Ok(true));
+        });
+    };
+    std::thread::spawn(lock).join().expect("no panic");
+}
+
 fn a_guard_from_a_helper_runtime_is_released_at_the_exit_of_main(program: &Program) {
     let servers = Runtime::new().expect("a runtime");
     let distant = servers.block_on(Distant::from(&program.servers));
@@ -172,7 +212,7 @@ fn a_guard_from_a_helper_runtime_is_released_at_the_exit_of_main(program: &Progr
 }
 
 fn waiters_that_the_shutdown_drops_leave_the_queue(program: &Program) {
-    const WAITERS: usize = 50;
+    const WAITERS: u64 = 50;
     program.runtime().block_on(async {
         let clerk = program.clerk().await;
         let clerk = CLERK.get_or_init(|| clerk);
@@ -182,7 +222,7 @@ fn waiters_that_the_shutdown_drops_leave_the_queue(program: &Program) {
             tokio::spawn(async move { (request.acquire().await, pending::<()>().await) });
         }
         let waiters = async || clerk.show(program.job()).await.expect("an answer").waiters;
-        let all_wait = async || waiters().await as usize == WAITERS;
+        let all_wait = async || waiters().await == WAITERS;
         wait_until("all wait", PATIENCE, all_wait).await;
     });
     let unlocked = program.rival(async |rival| rival.unlock(program.job()).await);

@@ -34,6 +34,7 @@ pub(in crate::clerk) struct Call<F> {
     pub(in crate::clerk) unless: F,
 }
 
+#[expect(clippy::large_enum_variant, reason = "the large one is the fast path")]
 enum Stage<F, E: Future> {
     Queued {
         call: Call<F>,

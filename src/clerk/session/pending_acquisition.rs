@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tokio::task;
 use tokio::time::{Instant, timeout};
 
 use super::acquisitions::{Acquisition, Known};
@@ -23,8 +24,8 @@ pub(in crate::clerk) struct PendingAcquisition {
     released_in: Option<View>,
     /// Its weight, while a guard has it.
     held: Option<u32>,
-    /// Whether a thread has its guard, so that no shutdown of a runtime drops it.
-    pub(in crate::clerk) is_on_thread: bool,
+    /// The blocking task that has acquired it, if one has. No shutdown drops such a task.
+    pub(in crate::clerk) blocking_task: Option<task::Id>,
 }
 
 /// The answer to a request for a lock.
@@ -86,7 +87,7 @@ impl PendingAcquisition {
             acquisition,
             released_in: None,
             held: None,
-            is_on_thread: false,
+            blocking_task: None,
         }
     }
 
@@ -300,7 +301,7 @@ impl Drop for PendingAcquisition {
     fn drop(&mut self) {
         if self.held.is_some()
             && self.end_guard(Instant::now()).is_none()
-            && !self.is_on_thread
+            && self.blocking_task != task::try_id()
             && self.session().shared.exit.is_dropping_tasks()
         {
             // The program did not end this work, and a part of it may still run on another thread.

@@ -67,8 +67,8 @@ async fn calls_that_wait_for_a_turn_fail_at_once_when_the_clerk_is_closed() {
     let pair = Pair::up().await;
     let clerk = pair.clerk().await;
     pair.a.on_others(Reply::Late(HEDGE_DELAY / 2));
-    let shows = join_all((0..4 * CALLS_IN_FLIGHT).map(|_| clerk.show("x")));
-    let ((shown, ()), elapsed) = timed(async { tokio::join!(shows, clerk.clone().close()) }).await;
+    let calls = join_all((0..4 * CALLS_IN_FLIGHT).map(|_| clerk.show("x")));
+    let ((shown, ()), elapsed) = timed(async { tokio::join!(calls, clerk.clone().close()) }).await;
     assert_eq!(shown.last(), Some(&Err(InspectError::Closed)));
     assert!(elapsed < TIMEOUT / 2, "{elapsed:?}");
 }

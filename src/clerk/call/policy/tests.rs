@@ -142,7 +142,7 @@ fn a_failure_pauses_the_other_servers_only_if_it_has_cost_them_work() {
 
 #[test]
 fn a_server_that_stays_not_ready_is_asked_for_the_members_now_and_then() {
-    let asked = |error| Vec::from_iter((1..20).filter(|it| asks_for_members(&error, *it)));
+    let asked = |error| -> Vec<_> { (1..20).filter(|it| asks_for_members(&error, *it)).collect() };
     assert_eq!(asked(Refusal::NotReady.into()), [2, 10, 18]);
     assert_eq!(asked(AttemptError::NoAnswer), [0; 0]);
 }
