@@ -37,6 +37,10 @@ const LATENCY_MARGIN: u32 = 2;
 /// A retry pause is at most a 20th of the lease, which leaves time for several of them.
 const RETRY_PAUSES_IN_LEASE: u32 = 20;
 
+/// A renewal waits this many retry pauses before it dials a server again, as a dial costs a clerk
+/// as much as several requests. Without the wait, a fleet dials a dead server three times as often.
+const RETRY_PAUSES_PER_DIAL: u32 = 6;
+
 /// After a failover, a session is relayed for up to this many retry pauses before it looks for the
 /// leader. That is 6 s of the default lease, by when the rest of the fleet has renewed.
 const RETRY_PAUSES_RELAYED: u32 = 12;
@@ -297,7 +301,7 @@ impl Retry {
             // The dial goes on, and the next attempt waits for it.
             AttemptError::NoConnection => (now, None),
             // It has cost the other servers nothing.
-            AttemptError::Dial(_) => (backoff, None),
+            AttemptError::Dial(_) => (backoff + RETRY_PAUSES_PER_DIAL * pause, None),
             // All servers relay to the same leader.
             _ if error.overload().is_some() => (backoff, Some(backoff + pause)),
             _ => (backoff, Some(now + pause)),

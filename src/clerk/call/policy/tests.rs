@@ -135,7 +135,10 @@ fn a_failure_pauses_the_other_servers_only_if_it_has_cost_them_work() {
     let refused = DialError::Refused(io::ErrorKind::ConnectionRefused.into());
     let overloaded = Refusal::Overloaded(Resource::Calls);
     assert_eq!(after(AttemptError::NoConnection), (ms(0), None));
-    assert_eq!(after(AttemptError::Dial(Arc::new(refused))), (ms(5), None));
+    assert_eq!(
+        after(AttemptError::Dial(Arc::new(refused))),
+        (ms(605), None)
+    );
     assert_eq!(after(Refusal::NotReady.into()), (ms(5), Some(ms(100))));
     assert_eq!(after(overloaded.into()), (ms(5), Some(ms(105))));
 }
