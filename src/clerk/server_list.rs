@@ -133,7 +133,9 @@ impl ServerList {
 
     /// Closes each connection as soon as its calls in flight have ended, and dials no more.
     pub(super) fn disconnect(&self) {
-        locked(&self.state).is_disconnected = true;
+        let mut state = locked(&self.state);
+        (state.is_disconnected, state.route) = (true, None);
+        drop(state);
         self.spares.get().inspect(|it| it.abort());
         self.all().iter().for_each(|server| server.disconnect());
     }
