@@ -78,7 +78,8 @@ fn a_holder_with_one_address_also_dials_the_other_members() {
 fn the_default_lease_outlasts_a_failover_between_regions() {
     let limit = Cost {
         dials: 5,
-        messages: 22,
+        // The jitter differs between runs, and about one in five takes 24.
+        messages: 26,
         // With a quarter left, `lockc run` stops its command.
         lease_used: Duration::from_millis(7_500),
     };
