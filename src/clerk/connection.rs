@@ -202,6 +202,15 @@ impl Connection {
         }
     }
 
+    /// Waits up to `limit` for a dial that is overdue. Returns whether there is a connection then.
+    pub(super) async fn opens_within(&self, limit: Duration) -> bool {
+        let ended = self.dial_ended.notified();
+        if !limit.is_zero() && self.open().is_none() {
+            let _ = timeout(limit, ended).await;
+        }
+        self.open().is_some()
+    }
+
     /// Returns when the dial is overdue.
     fn begin_dial(self: &Arc<Self>, state: &mut State, now: Instant) -> Instant {
         let (network, addr) = (self.network.clone(), self.addr.clone());

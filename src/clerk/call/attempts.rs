@@ -167,7 +167,14 @@ impl<'a> Attempts<'a> {
         track.report.attempts += 1;
         track.attempt = self.policy.connecting(now);
         let (servers, server) = (self.servers, track.server.clone());
-        let connected = async move { (index, Event::Connected(servers.connect(&server).await)) };
+        let grace = self.policy.dial_grace(servers.given.len());
+        let connected = async move {
+            let mut live = servers.connect(&server).await;
+            if matches!(live, Err(AttemptError::NoConnection)) && server.opens_within(grace).await {
+                live = servers.connect(&server).await;
+            }
+            (index, Event::Connected(live))
+        };
         self.running.push(connected.boxed());
     }
 
@@ -259,7 +266,9 @@ impl<'a> Attempts<'a> {
         // Whoever rejects the client at an unproven address may be a stranger.
         let permanent = error.permanent().filter(|_| !server.is_unproven());
         let pause = jittered(self.policy.retry_pause);
-        let retry = Retry::after(&error, now, server.retry_at(now), pause);
+        let grace = self.policy.dial_grace(self.servers.given.len());
+        let grace = grace * u32::from(!self.running.is_empty());
+        let retry = Retry::after(&error, now, server.retry_at(now), pause, grace);
         self.paused_until = retry.any_server.unwrap_or(self.paused_until);
         if policy::asks_for_members(&error, report.attempts) {
             self.servers.learn_from(server);

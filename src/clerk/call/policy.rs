@@ -206,6 +206,13 @@ impl RetryPolicy {
         Attempt::Connecting { hedge }
     }
 
+    /// How much longer than usual a dial is awaited before any server is dialled again, as a fleet
+    /// queues for TLS handshakes. But a sole address may be a load balancer, where another dial
+    /// reaches another server.
+    pub(super) fn dial_grace(&self, addresses: usize) -> Duration {
+        self.grace * u32::from(addresses > 1)
+    }
+
     /// The deadlines of an attempt that was `sent` to a server with this recent `latency`.
     pub(super) fn reply_deadlines(&self, sent: Instant, latency: Duration) -> ReplyDeadlines {
         let (due, probe_delay) = (sent + self.hold, self.probe_delay());
@@ -290,18 +297,20 @@ impl LeaseState {
 
 impl Retry {
     /// After an attempt has failed `now`. The server's `backoff` ends then, which all requests
-    /// share; `pause` is the policy's retry pause with jitter.
+    /// share; `pause` is the policy's retry pause with jitter. `grace` is the dial grace while
+    /// another attempt runs, and zero otherwise.
     pub(super) fn after(
         error: &AttemptError,
         now: Instant,
         backoff: Instant,
         pause: Duration,
+        grace: Duration,
     ) -> Self {
         let (same_server, any_server) = match error {
             // The dial goes on, and the next attempt waits for it.
             AttemptError::NoConnection => (now, None),
             // It has cost the other servers nothing.
-            AttemptError::Dial(_) => (backoff + RETRY_PAUSES_PER_DIAL * pause, None),
+            AttemptError::Dial(_) => (backoff + grace.max(RETRY_PAUSES_PER_DIAL * pause), None),
             // All servers relay to the same leader.
             _ if error.overload().is_some() => (backoff, Some(backoff + pause)),
             _ => (backoff, Some(now + pause)),
