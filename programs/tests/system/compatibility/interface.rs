@@ -109,9 +109,13 @@ fn parameters<'a>(api: &'a Value, route: &'a Value) -> BTreeSet<&'a str> {
     };
     let named = route["parameters"].as_array().into_iter().flatten();
     let named = named.filter_map(|parameter| resolved(parameter)["name"].as_str());
-    let form = &route["requestBody"]["content"]["application/x-www-form-urlencoded"];
-    let fields = resolved(&form["schema"])["properties"].as_object();
-    let fields = fields.into_iter().flatten().map(|(name, _)| name.as_str());
+    let bodies = route["requestBody"]["content"].as_object();
+    let bodies = bodies
+        .into_iter()
+        .flatten()
+        .map(|(_, it)| resolved(&it["schema"]));
+    let fields = bodies.filter_map(|schema| schema["properties"].as_object());
+    let fields = fields.flatten().map(|(name, _)| name.as_str());
     named.chain(fields).collect()
 }
 
