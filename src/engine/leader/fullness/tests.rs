@@ -121,6 +121,23 @@ fn an_unlocked_lock_frees_its_memory() {
 }
 
 #[test]
+fn a_refusal_is_reported_at_once_and_again_only_after_less_than_70_percent_were_used() {
+    let (mut filling, mut fullness) = (Filling::new(), Fullness::default());
+    for name in 0..70 {
+        filling.call(Verb::Lock, &name.to_string().parse().expect("a good name"));
+    }
+    for (locks, is_reported) in [(100, true), (100, false), (101, true)] {
+        let limits = Limits {
+            locks,
+            ..Limits::default()
+        };
+        assert_eq!(fullness.note(&filling.machine, &limits, None), None);
+        let event = fullness.note(&filling.machine, &limits, Some(Resource::Locks));
+        assert_eq!(event.is_some(), is_reported, "70 of {locks}");
+    }
+}
+
+#[test]
 fn a_limit_is_reported_once_when_it_is_close_and_once_when_it_is_reached() {
     let limits = Limits {
         locks: 100,

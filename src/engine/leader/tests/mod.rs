@@ -1,6 +1,8 @@
 //! Tests of the two steps of a leader, with other commands between them, and helpers for
 //! exploration.
 
+mod broken;
+mod reports;
 mod watches;
 
 use std::num::NonZeroU32;
@@ -155,6 +157,21 @@ impl Engine {
                 waits: true,
             },
         }
+    }
+
+    /// Acquires the free lock, and retains it for a lease.
+    fn retain_new(&mut self, session: SessionId) -> Token {
+        let (acquired, acquire) = (Seq(self.next_seq), self.acquire(session));
+        let Ok(Answer::Acquired(Acquired::Granted(token))) = self.run(at(0), &acquire) else {
+            panic!("not granted");
+        };
+        let retain = Request::Retain {
+            id: self.call_id(session),
+            acquired,
+            retention: Retention::new(LEASE).expect("a retention"),
+        };
+        assert_eq!(self.run(at(0), &retain), Ok(Answer::Call(true)));
+        token
     }
 
     fn expire(&mut self, now: Now) -> Vec<Command> {

@@ -8,7 +8,7 @@ use crate::engine::Via;
 use crate::engine::leader::watches::LINGER;
 use crate::inspect::LockChange;
 use crate::service::{Claim, LockInfo, Mirror, Progress, Scope, Updates};
-use crate::types::{LockName, LockValue};
+use crate::types::{LockName, LockPatterns, LockValue};
 
 const HOLD: Duration = Duration::from_secs(1);
 
@@ -327,6 +327,8 @@ fn a_watcher_gets_every_change_until_the_journal_overflows() {
     assert_eq!(world.events(), ["locked", "unlocked"].repeat(300));
     world.flicker("a", 1_000);
     assert_eq!(world.events(), ["scanned"]);
+    world.flicker("a", 1);
+    assert_eq!(world.events(), ["locked", "unlocked"]);
 }
 
 #[test]
@@ -383,6 +385,51 @@ fn idle_scopes_make_room_and_waiting_requests_are_limited_and_all_expire() {
     assert!(!leader.watches.is_empty());
     assert_eq!(leader.pop_due_watch(Now(LINGER), machine), None);
     assert!(leader.watches.is_empty());
+    world.flicker("999", 1);
+    assert_eq!(world.events(), ["scanned"], "the scope opens again");
+}
+
+#[test]
+fn waiting_requests_have_a_64th_of_the_memory_and_end_with_the_leadership() {
+    const MIB: u64 = 1 << 20;
+    let visible: LockPatterns = ["a*".parse().expect("a pattern")].into_iter().collect();
+    let each = 512 + 2 * (1_000 + visible.max_encoded_bytes() as u64);
+    for (memory, budget) in [(MIB, MIB / 4), (64 * MIB, MIB), (4_096 * MIB, 16 * MIB)] {
+        let (prefix, visible) = ("a".repeat(1_000), Some(visible.clone()));
+        let mut world = World::new(Scope::Prefix { prefix, visible });
+        world.engine.limits.memory = Some(memory);
+        world.read().expect("a state");
+        // The scope takes one place, and one stays free for a new scope.
+        let room = budget / each - 2;
+        assert_eq!((0..=room).find(|_| world.send().is_some()), Some(room));
+        let Engine {
+            leader, machine, ..
+        } = &mut world.engine;
+        assert!(leader.pop_due_watch(Now(HOLD), machine).is_some());
+        assert_eq!(world.send(), None, "the answered one has made room");
+        assert_eq!(world.engine.leader.into_polls().count() as u64, room);
+    }
+}
+
+#[test]
+fn an_observer_gets_each_update_once_if_they_fit_into_a_page_or_it_does_not_wait() {
+    for (updates, hold) in [(3, HOLD), (100, Duration::ZERO)] {
+        let mut world = World::new(Scope::Holders(name("a")));
+        let holder = world.acquire("a", LockMode::Exclusive);
+        world.read().expect("a state");
+        (0..updates).for_each(|_| world.set_value(holder));
+        let mut received = 0;
+        while world.mirrored() != world.truth() {
+            let request = world.mirror.request(hold);
+            let Plan::Read(Ok(Answer::Updates(page))) = world.engine.plan(at(0), &request) else {
+                panic!("no page");
+            };
+            assert!(!page.is_reset);
+            received += page.page.len();
+            world.mirror.apply(*page);
+        }
+        assert_eq!(received, updates);
+    }
 }
 
 #[test]

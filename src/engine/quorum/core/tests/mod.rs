@@ -1,5 +1,6 @@
 //! What a member decides, with consensus moved by hand.
 
+mod driver;
 mod election;
 mod expiry;
 mod explore;

@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::{LEASE, exclusive, name};
 use crate::config::Limits;
+use crate::engine::leader::LeaderEvent;
 use crate::engine::quorum::core::{Core, Effect, Genesis, Input, Reply, Settings, VIEW};
 use crate::engine::quorum::entry::{Entry, Round};
 use crate::engine::{Now, QuotaTable};
@@ -52,6 +53,7 @@ pub(super) struct World {
     answers: BTreeMap<u32, Result<Answer, Refusal>>,
     next: u32,
     session: SessionId,
+    pub(super) reports: Vec<LeaderEvent>,
 }
 
 impl World {
@@ -73,6 +75,7 @@ impl World {
             answers: BTreeMap::new(),
             next: 0,
             session: SessionId(0),
+            reports: Vec::new(),
         }
     }
 
@@ -85,7 +88,21 @@ impl World {
         world
     }
 
-    fn step(&mut self, member: usize, input: Input<u32>) {
+    pub(super) fn core(&mut self, member: usize) -> &mut Core<u32> {
+        &mut self.members[member].core
+    }
+
+    /// Consensus appends an entry of its own.
+    pub(super) fn append(&mut self, entry: &Entry) {
+        self.tail.push((self.term, entry.encode()));
+    }
+
+    /// How many entries the leader has appended that are not committed.
+    pub(super) const fn uncommitted(&self) -> usize {
+        self.tail.len()
+    }
+
+    pub(super) fn step(&mut self, member: usize, input: Input<u32>) {
         let mut effects = Vec::new();
         let core = &mut self.members[member].core;
         let stepped = core.step(Now(self.now), input, &mut effects);
@@ -114,7 +131,7 @@ impl World {
                     }
                 }
                 Effect::Confirm { term, round } => self.members[member].asked.push((term, round)),
-                Effect::Report(_) => {}
+                Effect::Report(event) => self.reports.push(event),
             }
         }
     }

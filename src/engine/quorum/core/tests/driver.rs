@@ -1,0 +1,189 @@
+//! What a driver tells the core beside requests, and what it learns from it.
+
+use std::num::NonZeroU32;
+
+use super::world::{id, settings};
+use super::*;
+use crate::config::Quotas;
+use crate::engine::quorum::entry::Membership;
+use crate::service::{Claim, Outdated, Quota, Versions};
+use crate::types::{ClientId, IdentityHash, LockValue, MemberId};
+
+#[test]
+fn a_member_leads_from_its_first_entry_until_it_is_deposed() {
+    let mut world = World::begun_by(A);
+    world.elect(B);
+    assert!(!world.core(B).is_leading());
+    world.settle();
+    assert!(world.core(B).is_leading());
+    world.depose(B);
+    assert!(!world.core(B).is_leading());
+}
+
+#[test]
+fn a_restored_member_has_the_state_and_the_term_of_the_snapshot() {
+    let machine = holding_x().core(A).machine().clone();
+    let (mut core, term) = (Core::<()>::new(settings(B)), Term(7));
+    core.restore(machine, term);
+    assert!(core.machine().is_held(&name("x")));
+    let elected = core.step(Now::default(), Input::Elected { term }, &mut Vec::new());
+    assert!(elected.is_ok() && core.is_leading());
+}
+
+#[test]
+fn a_member_begins_the_cluster_that_it_has_reserved() {
+    let (mut world, cluster, base) = (World::new(), ClusterId(77), OpNumber(1));
+    world.core(A).reserve(Genesis { cluster, base });
+    world.elect(A);
+    world.settle();
+    assert_eq!(world.cluster_of(C), Some(cluster));
+}
+
+#[test]
+fn the_leaders_clock_is_replicated_before_a_grant_and_only_if_it_is_later() {
+    let mut world = World::begun_by(A);
+    // The leader's clock, whether the call is a grant; the resulting clock, and the ops it takes.
+    let steps = [
+        (100, false, 0, 1),
+        (100, true, 100, 2),
+        (100, true, 100, 1),
+        (50, true, 100, 1),
+    ];
+    for (seq, (time, grants, clock, ops)) in (1..).zip(steps) {
+        let before = world.core(B).machine().op();
+        world.core(A).tell_time(UnixTime(time));
+        if grants {
+            world.acquire(A, seq, &seq.to_string());
+        } else {
+            world.request(A, World::call(seq, Verb::Unlock, "x"));
+        }
+        world.settle();
+        for member in [A, B] {
+            let machine = world.core(member).machine();
+            let found = (machine.clock(), machine.op().0 - before.0);
+            assert_eq!(found, (UnixTime(clock), ops), "call {seq}");
+        }
+    }
+}
+
+#[test]
+fn the_leader_refuses_by_the_oldest_release_and_by_the_quotas_that_it_is_told() {
+    let mut world = World::begun_by(A);
+    let (session, seq) = world.open_leased(A, LEASE);
+    let (server, version) = (Outdated::Member(MemberId(2)), Versions::OURS.oldest);
+    let oldest = PeerVersion { server, version };
+    world.core(A).set_oldest(Some(oldest));
+    let claim = Claim {
+        value: LockValue::new("v").ok(),
+        ..Claim::default()
+    };
+    let acquire = Request::acquire(id(session, seq), name("x"), exclusive(), claim);
+    let with_value = world.request(A, acquire);
+    world.settle();
+    assert_eq!(world.answer(with_value), Some(Err(server.into())));
+
+    let quotas = Quotas {
+        sessions: Some(NonZeroU32::MIN),
+        ..Quotas::default()
+    };
+    let table = [(IdentityHash::of("app"), quotas)].into_iter().collect();
+    world.core(A).set_quotas(table);
+    let [_, second] = [(); 2].map(|()| {
+        let (client, terms) = (ClientId::from_u128(2).seen_as(Some("app")), None);
+        let open = world.request(A, Request::OpenSession { client, terms });
+        world.settle();
+        world.answer(open)
+    });
+    let quota = Resource::Quota(Quota::Sessions(NonZeroU32::MIN));
+    assert_eq!(second, Some(Err(Refusal::Overloaded(quota))));
+}
+
+#[test]
+fn a_rejection_of_an_earlier_term_is_ignored() {
+    let reject_in_term_1 = |world: &mut World| {
+        for round in (0..4).map(Round) {
+            let term = Term(1);
+            world.step(A, Input::Rejected { term, round });
+        }
+    };
+    let mut world = World::new();
+    world.elect(B);
+    world.elect(A);
+    world.commit();
+    reject_in_term_1(&mut world);
+    assert_eq!(world.core(A).next_wake(), None, "no second genesis is due");
+
+    let mut world = World::begun_by(B);
+    world.elect(A);
+    world.settle();
+    let call = world.lock(A, 1, "x");
+    reject_in_term_1(&mut world);
+    world.settle();
+    assert_eq!(world.answer(call), Some(Ok(Answer::Call(true))));
+}
+
+#[test]
+fn a_change_of_members_ends_the_polls_with_a_new_view() {
+    let mut world = World::begun_by(A);
+    let (session, _) = world.open_leased(A, LEASE);
+    let poll = world.poll(A, session);
+    world.append(&Entry::Membership(Membership::default()));
+    world.settle();
+    assert!(matches!(world.answer(poll), Some(Ok(Answer::Notifications(it))) if it.view != VIEW));
+}
+
+#[test]
+fn a_break_that_takes_effect_and_a_full_table_are_reported() {
+    let mut world = World::begun_by(A);
+    let (breaker, _) = world.open_leased(A, LEASE);
+    world.acquire(A, 1, "x");
+    world.settle();
+    let Acquired::Granted(token) = world.granted(1) else {
+        panic!("not granted");
+    };
+    for (seq, lock) in [(1, "other"), (2, "x")] {
+        let request = Request::Break {
+            id: id(breaker, seq),
+            name: name(lock),
+            token,
+            reason: String::new(),
+            address: None,
+        };
+        world.request(A, request);
+    }
+    world.settle();
+    world.limit_locks(0);
+    world.lock(A, 2, "y");
+    let [LeaderEvent::LockBroken { name, .. }, refusing] = &world.reports[..] else {
+        panic!("{:?}", world.reports);
+    };
+    let resource = Resource::Locks;
+    assert_eq!(name.as_str(), "x");
+    assert_eq!(*refusing, LeaderEvent::Refusing { resource });
+}
+
+#[test]
+fn planned_commands_share_an_entry_which_waits_for_none_of_the_same_size() {
+    let mut world = World::begun_by(A);
+    for (entries, first) in [(1, 1), (2, 11)] {
+        for seq in first..first + 10 {
+            world.request_unflushed(A, World::call(seq, Verb::Unlock, "x"));
+        }
+        world.flush(A);
+        assert_eq!(world.uncommitted(), entries);
+    }
+}
+
+#[test]
+fn a_member_remembers_its_last_1024_states() {
+    let (mut machine, mut checkpoints) = (Machine::default(), Checkpoints::default());
+    let ops = (0..=1_024).map(|time| {
+        let time = UnixTime(time);
+        machine.apply(&Command::Clock { time }, ISSUER);
+        checkpoints.note(&machine);
+        machine.op()
+    });
+    let ops: Vec<_> = ops.collect();
+    let differs = |op| checkpoints.compare((op, Digest(1))).is_err();
+    assert_eq!((differs(ops[0]), differs(ops[1])), (false, true));
+}
