@@ -31,6 +31,7 @@ use std::future::Future;
 use std::io;
 use std::sync::Arc;
 
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -321,6 +322,7 @@ impl Server {
             tasks.spawn(async { match quotas.await {} });
         }
         let stopping = CancellationToken::new();
+        let handing_over = watch::Sender::new(false);
         let shared = Arc::new(Shared {
             me: self.me,
             engine: engine.clone(),
@@ -331,6 +333,8 @@ impl Server {
             busy_poll: window,
             warnings: self.warnings,
             trust: self.trust,
+            #[cfg(feature = "tls")]
+            handing_over: handing_over.clone(),
             stopping: stopping.clone(),
             started: Instant::now(),
             metrics: self.observer.metrics().clone(),
@@ -353,6 +357,8 @@ impl Server {
         }
         tracing::info!("stopping: handing over, and answering what is in flight");
         let stop = async {
+            handing_over.send_replace(true);
+            acceptor.accept_until(handing_over.closed()).await;
             acceptor.accept_until(engine.hand_over()).await;
             stopping.cancel();
             acceptor.drain().await;
@@ -386,6 +392,11 @@ struct Shared {
     busy_poll: Window,
     warnings: Arc<Warnings>,
     trust: Trust,
+    /// Set when the server is asked to stop. The engine takes requests until every receiver is
+    /// dropped, so that the gateway can close the sessions that no client knows yet.
+    #[cfg(feature = "tls")]
+    handing_over: watch::Sender<bool>,
+    /// Cancelled after the handover.
     stopping: CancellationToken,
     started: Instant,
     metrics: Arc<Metrics>,

@@ -1,12 +1,13 @@
 //! Acquires a lock in a session of its own.
 //!
 //! Nobody but this request knows the session until it succeeds. So the request closes it in every
-//! other case, also when it is dropped: otherwise the lock would be granted to nobody for a lease.
+//! other case, also when it is dropped or the server stops: otherwise the lock would be granted to
+//! nobody for a lease.
 
 use std::time::Duration;
 
 use tarpc::trace;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use super::acquire::Acquisition;
@@ -42,12 +43,20 @@ impl GatewayClient {
         if let Some(lock) = acquisition.obstacle(false).await? {
             return Err(acquisition.failure(lock));
         }
+        let mut handing_over = self.shared.handing_over.subscribe();
+        if *handing_over.borrow() {
+            return Err(Refusal::NotReady.into());
+        }
         let (tell, opened) = oneshot::channel();
-        let owning = own_session(self.prepaid.clone(), terms, tell);
+        let owning = own_session(self.prepaid.clone(), terms, tell, handing_over.clone());
         self.runtime.spawn(owning);
         let (secret, keep) = opened.await.map_err(|_| Refusal::Interrupted)??;
         let session = GatewaySession::new(self, secret);
-        let acquired = acquisition.run(&session).await;
+        let acquired = tokio::select! {
+            biased;
+            _ = handing_over.changed() => Err(Refusal::NotReady.into()),
+            acquired = acquisition.run(&session) => acquired,
+        };
         // Closed before the response, so that the client's next request has room for a session.
         if acquired.is_ok() || session.close().await.is_ok() {
             let _ = keep.send(());
@@ -57,10 +66,12 @@ impl GatewayClient {
 }
 
 /// Opens a session, and closes it unless it is kept. A task of its own, which outlives the request.
+/// `_handing_over` delays the server's handover until then.
 async fn own_session(
     handler: ClientHandler,
     terms: SessionTerms,
     tell: oneshot::Sender<Result<(Secret, Keep), Refusal>>,
+    _handing_over: watch::Receiver<bool>,
 ) {
     let send = |request| handler.handle(trace::Context::default(), request);
     let opened = open(terms, send).await;

@@ -139,6 +139,8 @@ impl Node {
             busy_poll: Window::default(),
             warnings: server.warnings,
             trust: server.trust,
+            #[cfg(feature = "tls")]
+            handing_over: tokio::sync::watch::Sender::new(false),
             stopping: CancellationToken::new(),
             started: Instant::now(),
             metrics: Arc::default(),

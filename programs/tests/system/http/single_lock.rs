@@ -2,6 +2,7 @@
 
 use futures::future::join_all;
 use lockservice::testkit::wait_until;
+use rustix::process::Signal;
 use serde_json::json;
 
 use super::api::Api;
@@ -62,6 +63,22 @@ async fn a_refusal_and_an_abandoned_wait_leave_no_session() {
         drop(waiter);
         api.has_waiters(0, "a", 0).await;
         has_sessions(&api, 1).await;
+    }
+}
+
+/// Otherwise a rolling restart would leave a waiter that nobody knows, and it would get the lock.
+#[tokio::test]
+async fn a_server_that_is_stopped_closes_the_sessions_of_its_waiting_requests() {
+    for stopped in [0, 1] {
+        for group in [Group::pair(), Group::cluster()] {
+            let (api, other) = (Api::start_on_sockets(group).await, 1 - stopped);
+            api.acquire(0, "", "name=a&lease=1h").await;
+            let request = "POST /v1/locks/acquire?name=a&lease=1h&wait=1h HTTP/1.1\r\n\r\n";
+            let _waiter = api.begin(stopped, request).await;
+            api.has_waiters(other, "a", 1).await;
+            api.group.signal(stopped, Signal::TERM);
+            api.has_waiters(other, "a", 0).await;
+        }
     }
 }
 
