@@ -19,7 +19,10 @@ const BURST: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Tenant {
     pub(super) quotas: Quotas,
+    /// The connections of clerks.
     connections: Budget,
+    /// HTTP requests in progress. These keep no clerk out, which may need to connect to renew.
+    requests: Budget,
     /// HTTP connections between two requests. The next request may be another identity's, or come
     /// on another connection, so these cause no refusal.
     idle: Budget,
@@ -36,24 +39,34 @@ impl Tenant {
         }
     }
 
-    /// Counts a connection until the permit is dropped.
+    /// Counts the connection of a clerk until the permit is dropped.
     pub(super) fn connect(&self) -> Result<Permit, Rejection> {
-        let quota = self.quotas.connections.map_or(u32::MAX, NonZeroU32::get);
-        let permit = self.connections.take(quota as usize);
-        permit.ok_or(Rejection::QuotaUsedUp { quota })
+        self.take(&self.connections, 0)
+    }
+
+    /// Counts an HTTP request until the permit is dropped.
+    #[cfg(feature = "tls")]
+    pub(super) fn begin_request(&self) -> Result<Permit, Rejection> {
+        self.take(&self.requests, self.connections.taken())
     }
 
     /// Counts an idle connection until the permit is dropped. None if it must be closed.
     #[cfg(feature = "tls")]
     pub(super) fn keep_idle(&self) -> Option<Permit> {
+        let used = self.connections.taken() + self.requests.taken();
+        self.take(&self.idle, used).ok()
+    }
+
+    /// Takes a permit of `budget`, within what those that come first have left of the quota.
+    fn take(&self, budget: &Budget, used: usize) -> Result<Permit, Rejection> {
         let quota = self.quotas.connections.map_or(u32::MAX, NonZeroU32::get);
-        let left = (quota as usize).saturating_sub(self.connections.taken());
-        self.idle.take(left)
+        let permit = budget.take((quota as usize).saturating_sub(used));
+        permit.ok_or(Rejection::QuotaUsedUp { quota })
     }
 
     /// How many connections they have.
     pub(super) fn connected(&self) -> usize {
-        self.connections.taken() + self.idle.taken()
+        self.connections.taken() + self.requests.taken() + self.idle.taken()
     }
 
     /// Counts a request, or returns the quota that it would exceed.

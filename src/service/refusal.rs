@@ -43,7 +43,10 @@ pub enum Refusal {
     #[error("the server failed internally")]
     Internal,
     /// The server is a member of no cluster yet. This attempt was not executed.
-    #[error("the server belongs to no cluster yet: begin one with `lockc members init`")]
+    #[error(
+        "the server belongs to no cluster yet: if the cluster exists, add the server with `lockc \
+         members add`; only for a new cluster run `lockc members init`"
+    )]
     NoCluster,
     /// The access policy of the server denies the request. This attempt was not executed.
     #[error(transparent)]

@@ -114,7 +114,7 @@ impl GatewayConnection {
     pub fn client(&self, token: Option<&str>) -> Result<GatewayClient, Rejection> {
         let client = self.exempt_client(token)?;
         let caller = client.caller.as_deref();
-        let connected = caller.map(|caller| caller.tenant.connect()).transpose();
+        let connected = caller.map(|it| it.tenant.begin_request()).transpose();
         let log = |why: &Rejection| log_rejection(&self.shared, caller, &self.who, *why);
         Ok(GatewayClient {
             _connected: connected.inspect_err(log)?,

@@ -473,6 +473,8 @@ async fn with_the_quota_of_connections_used_up() {
     };
     row(&[], "connections = 4", exhaust, async |api, server, _| {
         until_refused(api, server, "sessions", "", "", "whose quota is 4").await;
+        // As a holder must after a failover.
+        native(api, server).await.expect("a clerk connects");
         reaches(
             api,
             server,
