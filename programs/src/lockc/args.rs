@@ -313,6 +313,9 @@ pub(super) struct BenchOptions {
     /// Acquire and release owned locks, instead of locking and unlocking
     #[arg(long)]
     pub(super) owned: bool,
+    /// Let all wait for one owned lock; count its grants, and the time waited for each
+    #[arg(long)]
+    pub(super) contended: bool,
     /// Number of clerks, each with its own connection
     #[arg(
         long,

@@ -1,5 +1,5 @@
 //! Loads the servers: clerks take and free locks without a pause. Each call in flight has a lock of
-//! its own.
+//! its own, unless the load is contended.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -29,6 +29,8 @@ pub(super) enum Operations {
     Unowned,
     /// `try_acquire` and `release`.
     Owned,
+    /// `acquire` and `release` of one lock. Only the former counts, so each call is a handover.
+    Contended,
 }
 
 /// The result of a load.
@@ -85,10 +87,14 @@ impl Load {
             let clerk = builder.connect().await?;
             running.clerks.push(clerk.clone());
             for m in 0..self.in_flight {
-                let lock = format!("{prefix}/{n}/{m}");
+                let lock = match self.operations {
+                    Operations::Unowned | Operations::Owned => format!("{prefix}/{n}/{m}"),
+                    Operations::Contended => prefix.to_owned(),
+                };
                 let caller = Caller {
                     clerk: clerk.clone(),
                     lock,
+                    timeout: self.timeout,
                     asked: Instant::now(),
                     counters: running.counters.clone(),
                     stop: running.stop.clone(),
@@ -125,6 +131,8 @@ impl Running {
 struct Caller {
     clerk: Clerk,
     lock: String,
+    /// The longest wait for the lock.
+    timeout: Duration,
     /// When the previous call ended, and so this one began.
     asked: Instant,
     counters: Arc<Mutex<LoadCounters>>,
@@ -139,6 +147,7 @@ impl Caller {
             match operations {
                 Operations::Unowned => self.lock_and_unlock().await,
                 Operations::Owned => self.acquire_and_release().await,
+                Operations::Contended => self.wait_and_release().await,
             }
         }
     }
@@ -155,6 +164,17 @@ impl Caller {
         if let Some(TryAcquired::Acquired(guard)) = self.add(answer) {
             self.add(guard.release().await);
         }
+    }
+
+    async fn wait_and_release(&mut self) {
+        let request = self.clerk.request(&self.lock).timeout(self.timeout);
+        let granted = request.acquire().await;
+        if let Some(guard) = self.add(granted)
+            && let Err(error) = guard.release().await
+        {
+            self.add(Err::<(), _>(error));
+        }
+        self.asked = Instant::now();
     }
 
     fn add<T, E>(&mut self, answer: Result<T, E>) -> Option<T>

@@ -28,7 +28,9 @@ const DEBUG_BUILD: &str = "these are figures of a debug build, which is about ei
 /// Measures, and prints the result.
 pub(super) async fn run(cluster: &Cluster, timeout: Duration, options: &BenchOptions) -> Exit {
     let load = Load {
-        operations: if options.owned {
+        operations: if options.contended {
+            Operations::Contended
+        } else if options.owned {
             Operations::Owned
         } else {
             Operations::Unowned

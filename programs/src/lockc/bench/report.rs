@@ -15,6 +15,8 @@ use lockservice::types::ProcessId;
 pub(super) struct Bench {
     /// Whether it acquired and released locks, instead of locking and unlocking them.
     owned: bool,
+    /// Whether all waited for one lock. Then only the grants count as calls.
+    contended: bool,
     clerks: u32,
     in_flight: u32,
     seconds: f64,
@@ -85,7 +87,8 @@ impl Bench {
         let cpu: f64 = servers.iter().map(|server| server.cpu_seconds).sum();
         let is_known = calls > 0 && !servers.is_empty();
         Self {
-            owned: load.operations == Operations::Owned,
+            owned: load.operations != Operations::Unowned,
+            contended: load.operations == Operations::Contended,
             clerks: load.clerks,
             in_flight: load.in_flight,
             seconds: elapsed.as_secs_f64(),
@@ -117,7 +120,9 @@ impl Bench {
                 "calls       {} answered, {} failed ({})",
                 self.calls,
                 self.failed,
-                if self.owned {
+                if self.contended {
+                    "grants of one lock"
+                } else if self.owned {
                     "acquire and release"
                 } else {
                     "lock and unlock"

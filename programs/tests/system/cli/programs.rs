@@ -721,6 +721,12 @@ async fn bench_measures_owned_locks_as_well() {
     assert_eq!(told["owned"], true, "{told}");
 }
 
+#[tokio::test]
+async fn bench_measures_the_handovers_of_one_lock() {
+    let told = bench(&["--contended"]).await;
+    assert_eq!(told["contended"], true, "{told}");
+}
+
 async fn bench(options: &[&str]) -> Value {
     let place = TestDir::new();
     let _pair = place.lockd(&["dev"]).await;
