@@ -1,7 +1,8 @@
 // Takes and frees locks in etcd, and prints what `lockc bench --json` would.
 //
-// Arguments: ADDRESS,ADDRESS,ADDRESS CONNECTIONS TASKS WARM_UP SECONDS. Each connection goes to the
-// leader and has one lease, which its TASKS goroutines share. Each has a lock of its own.
+// Arguments: ADDRESS,ADDRESS,ADDRESS CONNECTIONS TASKS WARM_UP SECONDS own|shared. Each connection
+// goes to the leader and has one lease, which its TASKS goroutines share. With `own`, each has a
+// lock of its own. With `shared`, all wait for one by etcd's lock API, and only the grants count.
 package main
 
 import (
@@ -16,6 +17,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/clientv3"
+	"go.etcd.io/etcd/etcdserver/api/v3lock/v3lockpb"
 )
 
 func main() {
@@ -34,7 +36,11 @@ func main() {
 			key := fmt.Sprintf("etcd-bench/%037d/%d/%d", os.Getpid(), n, m)
 			go func() {
 				from := <-begin
-				results <- call(client, lease.ID, key, from, from.Add(span))
+				if os.Args[6] == "shared" {
+					results <- contend(client, lease.ID, from, from.Add(span))
+				} else {
+					results <- call(client, lease.ID, key, from, from.Add(span))
+				}
 			}()
 		}
 	}
@@ -98,17 +104,36 @@ func call(
 	return latencies
 }
 
+// Returns the waits for the grants between `from` and `until`.
+func contend(
+	client *clientv3.Client, lease clientv3.LeaseID, from, until time.Time,
+) (waits []time.Duration) {
+	locks := v3lockpb.NewLockClient(client.ActiveConnection())
+	name := []byte(fmt.Sprintf("etcd-bench/%037d", os.Getpid()))
+	request := &v3lockpb.LockRequest{Name: name, Lease: int64(lease)}
+	for asked := time.Now(); asked.Before(until); asked = time.Now() {
+		held, err := locks.Lock(context.Background(), request)
+		check(err)
+		if granted := time.Now(); granted.After(from) && granted.Before(until) {
+			waits = append(waits, granted.Sub(asked))
+		}
+		_, err = locks.Unlock(context.Background(), &v3lockpb.UnlockRequest{Key: held.Key})
+		check(err)
+	}
+	return waits
+}
+
 func report(latencies []time.Duration, span time.Duration) {
 	sort.Slice(latencies, func(a, b int) bool { return latencies[a] < latencies[b] })
 	micros := func(percent int) int64 {
 		if len(latencies) == 0 {
 			return 0
 		}
-		return latencies[len(latencies)*percent/100].Microseconds()
+		return latencies[(len(latencies)-1)*percent/100].Microseconds()
 	}
 	check(json.NewEncoder(os.Stdout).Encode(map[string]any{
 		"calls_per_second": float64(len(latencies)) / span.Seconds(),
-		"latency_us":       map[string]int64{"p50": micros(50), "p99": micros(99)},
+		"latency_us":       map[string]int64{"p50": micros(50), "p99": micros(99), "max": micros(100)},
 	}))
 }
 

@@ -62,7 +62,7 @@ impl Common {
 
 #[derive(Debug, Subcommand)]
 enum Part {
-    /// Throughput, latency and CPU time against Redis, etcd and another release
+    /// Throughput, latency and CPU time against Redis, PostgreSQL, etcd and another release
     Compare(compare::Options),
     /// How long one client waits when the leader fails
     Failover(failover::Options),

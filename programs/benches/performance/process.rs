@@ -95,6 +95,17 @@ fn cpu_time(pid: u32) -> Duration {
     Duration::from_secs_f64(ticks / rustix::param::clock_ticks_per_second() as f64)
 }
 
+/// The process, and those that have it as their parent.
+pub(crate) fn with_children(pid: u32) -> Vec<u32> {
+    let is_child = |other: &u32| {
+        let status = fs::read_to_string(format!("/proc/{other}/status")).unwrap_or_default();
+        status.contains(&format!("\nPPid:\t{pid}\n"))
+    };
+    let entries = fs::read_dir("/proc").expect("Linux").flatten();
+    let others = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    others.filter(is_child).chain([pid]).collect()
+}
+
 pub(crate) fn resident_bytes(pid: u32) -> f64 {
     field(&read(pid, "status"), "VmRSS:", 0) * 1024.0
 }

@@ -16,11 +16,27 @@ pub(super) struct Load {
     /// On each connection. A task has one call in flight.
     pub(super) tasks: u32,
     pub(super) connections: u32,
+    /// Whether all wait for one lock. Then a call is a handover, and its latency is the wait.
+    pub(super) is_contended: bool,
+}
+
+impl Load {
+    pub(super) const fn calls(tasks: u32, connections: u32) -> Self {
+        Self {
+            tasks,
+            connections,
+            is_contended: false,
+        }
+    }
 }
 
 impl fmt::Display for Load {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} x {}", self.tasks, self.connections)
+        if self.is_contended {
+            write!(f, "{} waiters", self.connections)
+        } else {
+            write!(f, "{} x {}", self.tasks, self.connections)
+        }
     }
 }
 
@@ -28,9 +44,15 @@ impl FromStr for Load {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if let Some(Ok(waiters @ 1..)) = text.strip_suffix('w').map(str::parse) {
+            return Ok(Self {
+                is_contended: true,
+                ..Self::calls(1, waiters)
+            });
+        }
         match text.split_once('x').map(|(a, b)| (a.parse(), b.parse())) {
-            Some((Ok(tasks @ 1..), Ok(connections @ 1..))) => Ok(Self { tasks, connections }),
-            _ => Err("expected TASKSxCONNECTIONS, such as 64x1"),
+            Some((Ok(tasks @ 1..), Ok(connections @ 1..))) => Ok(Self::calls(tasks, connections)),
+            _ => Err("expected TASKSxCONNECTIONS, such as 64x1, or a number of waiters, as 16w"),
         }
     }
 }
@@ -40,6 +62,7 @@ pub(super) struct Figures {
     pub(super) calls_per_second: f64,
     pub(super) p50_us: f64,
     pub(super) p99_us: f64,
+    pub(super) max_us: f64,
     /// Per call, of all servers together.
     pub(super) server_cpu_us: f64,
     pub(super) client_cpu_us: f64,
@@ -54,13 +77,14 @@ pub(super) struct Span {
 
 impl Span {
     /// Runs a client that calls for this span, and then prints what `lockc bench --json` does.
-    pub(super) async fn run(self, client: Command, servers: Vec<u32>) -> Figures {
+    pub(super) async fn run(self, client: Command, servers: impl Fn() -> Vec<u32>) -> Figures {
         let mut client = tokio::process::Command::from(client);
+        client.stdin(Stdio::piped());
         let client = client.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let client = client.expect("the client starts");
         // The client connects first, so its span begins and ends a little later than this one.
         sleep(self.warm_up).await;
-        let meters = [CpuMeter::start(servers), CpuMeter::start(client.id())];
+        let meters = [CpuMeter::start(servers()), CpuMeter::start(client.id())];
         sleep(self.measured).await;
         let [server_cores, client_cores] = meters.map(|it| it.cores());
 
@@ -75,6 +99,7 @@ impl Span {
             calls_per_second,
             p50_us: number(&report["latency_us"]["p50"]),
             p99_us: number(&report["latency_us"]["p99"]),
+            max_us: number(&report["latency_us"]["max"]),
             server_cpu_us: server_cores * 1e6 / calls_per_second,
             client_cpu_us: client_cores * 1e6 / calls_per_second,
         }

@@ -1,7 +1,8 @@
-//! Compares `try_acquire` and `release` with the same in Redis, in etcd and in another release.
+//! Compares calls and handovers with those of other systems, and of another release.
 //!
 //! The systems take turns within each round, and ratios are taken per round, so that a slow minute
-//! of the machine affects both sides.
+//! of the machine affects both sides. The floor is the control: its work never changes, so if its
+//! rounds differ, the machine is too noisy for ratios.
 
 mod load;
 mod rivals;
@@ -14,22 +15,34 @@ use self::rivals::Rival;
 use crate::deployment::{Deployment, Engine, Plan};
 use crate::{Common, name, spread};
 
+/// The most by which the fastest round of the floor may exceed the slowest, at any load.
+const MAX_SPREAD: f64 = 1.5;
+
+/// Shorter rounds measure the scheduler of the host.
+const SHORTEST_ROUND: Duration = Duration::from_secs(2);
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
-    /// Tasks per connection, and connections, such as 64x1
+    /// Tasks per connection, and connections, such as 64x1; or waiters for one lock, such as 16w
     #[arg(long, value_delimiter = ',')]
-    #[arg(default_value = "1x1,1x8,1x64,64x1,256x1")]
+    #[arg(default_value = "1x1,16w,1x8,1x64,64x1,256x1")]
     load: Vec<Load>,
-    /// What to compare with; without a value, nothing
+    /// What to compare with, beside the floor; without a value, nothing
     #[arg(long, value_delimiter = ',', num_args = 0..)]
-    #[arg(default_value = "redis,redis-wait,etcd")]
+    #[arg(default_value = "redis,redis-wait,postgres,etcd")]
     against: Vec<Opponent>,
     /// Also compare with the lockd and lockc in this directory
     #[arg(long, value_name = "DIR")]
     baseline: Option<PathBuf>,
     /// How long to measure in each round, after a warm-up of a third of that
-    #[arg(long, value_parser = humantime::parse_duration, default_value = "750ms")]
+    #[arg(long, value_parser = round, default_value = "2s")]
     duration: Duration,
+}
+
+fn round(text: &str) -> Result<Duration, &'static str> {
+    let duration = humantime::parse_duration(text).ok();
+    let duration = duration.filter(|it| *it >= SHORTEST_ROUND);
+    duration.ok_or("expected a duration of at least 2s")
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -38,10 +51,16 @@ enum Opponent {
     Redis,
     /// Redis with a replica and WAIT 1, against the pair
     RedisWait,
+    /// The advisory locks of one PostgreSQL server, against the pair
+    Postgres,
     /// Three members of etcd, against the cluster
     Etcd,
     /// The same engine with TLS
     Tls,
+    /// The pair with `--busy-poll 500us`
+    Polling,
+    /// The pair with `--busy-poll 0`
+    Parking,
 }
 
 enum System {
@@ -54,9 +73,13 @@ impl System {
         Self::Ours(Box::new(plan.start().await))
     }
 
+    fn takes(&self, load: Load) -> bool {
+        !matches!(self, Self::Rival(rival) if !rival.takes(load))
+    }
+
     async fn run(&self, load: Load, span: Span) -> Figures {
         match self {
-            Self::Rival(rival) => span.run(rival.clients(load, span), rival.pids()).await,
+            Self::Rival(rival) => span.run(rival.clients(load, span), || rival.pids()).await,
             Self::Ours(deployment) => {
                 let mut lockc = deployment.lockc(&deployment.leader_first().await);
                 lockc.args(["bench", "--owned", "--json"]).args([
@@ -65,38 +88,70 @@ impl System {
                     format!("--warm-up={}ms", span.warm_up.as_millis()),
                     format!("--duration={}ms", span.measured.as_millis()),
                 ]);
-                span.run(lockc, deployment.pids()).await
+                lockc.args(load.is_contended.then_some("--contended"));
+                span.run(lockc, || deployment.pids()).await
             }
         }
     }
 }
 
 pub(crate) async fn measure(common: &Common, options: &Options) {
-    let span = Span {
-        warm_up: options.duration / 3,
-        measured: options.duration,
-    };
+    let measured = common.scale(options.duration, Duration::from_millis(500));
+    let warm_up = measured / 3;
+    let span = Span { warm_up, measured };
+    let floor = System::Rival(Rival::floor().await);
+    let (mut ratios, mut noise) = (Vec::new(), 1.0_f64);
     for engine in &common.engine {
         let systems = start(*engine, options).await;
         println!(
-            "| load | system | calls/s | p50, us | p99, us | server CPU per call, us \
-             | client CPU per call, us | throughput of the {} to it |\n{}|",
-            name(engine),
+            "| load | system | calls/s | p50, us | p99, us | longest, us \
+             | server CPU per call, us | client CPU per call, us |\n{}|",
             "|---".repeat(8),
         );
-        for &load in options.load.iter().take(common.scale(usize::MAX, 1)) {
-            let mut rounds = vec![Vec::new(); systems.len()];
-            let mut order: Vec<_> = (0..systems.len()).collect();
+        for &load in options.load.iter().take(common.scale(usize::MAX, 2)) {
+            // Where the floor has no such load, it is only the control.
+            let control = Some(load).filter(|it| floor.takes(*it));
+            let mut turns: Vec<_> = systems
+                .iter()
+                .map(|(name, it)| (&name[..], it, load))
+                .collect();
+            turns.retain(|(_, system, _)| system.takes(load));
+            turns.push(("floor", &floor, control.unwrap_or(Load::calls(1, 1))));
+            let mut rounds = vec![Vec::new(); turns.len()];
+            let mut order: Vec<_> = (0..turns.len()).collect();
             for _ in 0..common.runs(3) {
                 for &index in &order {
-                    rounds[index].push(systems[index].1.run(load, span).await);
+                    let (_, system, load) = turns[index];
+                    rounds[index].push(system.run(load, span).await);
                 }
                 order.reverse();
             }
-            for ((name, _), theirs) in systems.iter().zip(&rounds) {
-                println!("| {load} | {name} | {} |", cells(&rounds[0], theirs));
+            let of_floor = rounds.last().into_iter().flatten();
+            let [slowest, _, fastest] = spread(of_floor.map(|it| it.calls_per_second));
+            noise = noise.max(fastest / slowest);
+            let compared = turns.len() - usize::from(control.is_none());
+            for (index, (other, ..)) in turns.iter().enumerate().take(compared) {
+                println!("| {load} | {other} | {} |", medians(&rounds[index]));
+                if index > 0 {
+                    let (ours, ratio) = (name(engine), ratio(&rounds[0], &rounds[index]));
+                    ratios.push(format!("| {load} | {ours} to {other} | {ratio} |"));
+                }
             }
         }
+        for (_, system) in systems {
+            if let System::Rival(rival) = system {
+                rival.stop().await;
+            }
+        }
+    }
+    println!("the floor's rounds differ by a factor of up to {noise:.2}");
+    if noise > MAX_SPREAD {
+        println!("NOISE: that is above {MAX_SPREAD}, so this run gives no ratios");
+    } else if common.runs(3) < 3 {
+        println!("fewer than three rounds cannot show noise, so this run gives no ratios");
+    } else {
+        println!("| load | throughput | median | lowest | highest |\n|---|---|---|---|---|");
+        println!("{}", ratios.join("\n"));
     }
 }
 
@@ -107,6 +162,17 @@ async fn start(engine: Engine, options: &Options) -> Vec<(String, System)> {
         let started = match (opponent, engine) {
             (Opponent::Redis, Engine::Pair) => Rival::redis(0).await.map(System::Rival),
             (Opponent::RedisWait, Engine::Pair) => Rival::redis(1).await.map(System::Rival),
+            (Opponent::Postgres, Engine::Pair) => Rival::postgres().await.map(System::Rival),
+            (Opponent::Polling | Opponent::Parking, Engine::Pair) => {
+                let window = if matches!(opponent, Opponent::Polling) {
+                    "500us"
+                } else {
+                    "0"
+                };
+                let mut plan = Plan::new(engine);
+                plan.options.push(format!("--busy-poll={window}"));
+                Ok(System::ours(plan).await)
+            }
             (Opponent::Etcd, Engine::Cluster) => Rival::etcd().await.map(System::Rival),
             (Opponent::Tls, _) => {
                 let mut plan = Plan::new(engine);
@@ -128,17 +194,22 @@ async fn start(engine: Engine, options: &Options) -> Vec<(String, System)> {
     systems
 }
 
-/// The medians of `theirs`, and the ratio of throughputs with its range.
-fn cells(ours: &[Figures], theirs: &[Figures]) -> String {
-    let median = |figure: fn(&Figures) -> f64| spread(theirs.iter().map(figure))[1];
-    let rounds = ours.iter().zip(theirs);
-    let [min, ratio, max] = spread(rounds.map(|(a, b)| a.calls_per_second / b.calls_per_second));
+fn medians(rounds: &[Figures]) -> String {
+    let median = |figure: fn(&Figures) -> f64| spread(rounds.iter().map(figure))[1];
     format!(
-        "{:.0} | {:.0} | {:.0} | {:.1} | {:.1} | {ratio:.2} ({min:.2} to {max:.2})",
+        "{:.0} | {:.0} | {:.0} | {:.0} | {:.1} | {:.1}",
         median(|it| it.calls_per_second),
         median(|it| it.p50_us),
         median(|it| it.p99_us),
+        median(|it| it.max_us),
         median(|it| it.server_cpu_us),
         median(|it| it.client_cpu_us),
     )
+}
+
+/// The median, the lowest and the highest ratio of throughputs.
+fn ratio(ours: &[Figures], theirs: &[Figures]) -> String {
+    let rounds = ours.iter().zip(theirs);
+    let [min, median, max] = spread(rounds.map(|(a, b)| a.calls_per_second / b.calls_per_second));
+    format!("{median:.2} | {min:.2} | {max:.2}")
 }

@@ -1,39 +1,94 @@
-//! Starts Redis or etcd on loopback, and builds a client that uses its usual library.
+//! Starts another system on loopback, and builds a client that uses its usual library.
 
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use lockservice::testkit::{Process, Reserved};
+use rustix::process::geteuid;
 use tempfile::TempDir;
 
 use super::load::{Load, Span};
 use crate::deployment::port;
 use crate::process::{self, SCRATCH, command, output};
-use crate::wait_for;
+use crate::{TIMEOUT, wait_for};
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/benches");
 
 /// Where Debian's packages put Go libraries.
 const GOPATH: &str = "/usr/share/gocode";
 
+/// Where Debian puts each version of the PostgreSQL server.
+const POSTGRES: &str = "/usr/lib/postgresql";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Floor,
+    Postgres,
+    Redis,
+    RedisWait,
+    Etcd,
+}
+
 pub(super) struct Rival {
+    kind: Kind,
     servers: Vec<Process>,
     client: PathBuf,
     /// Where the client finds the servers.
     endpoints: String,
-    /// Of Redis: how many replicas must acknowledge a call.
-    replicas: Option<usize>,
     ports: Vec<Reserved>,
     directory: TempDir,
 }
 
 impl Rival {
+    /// Starts the two processes that only pass messages.
+    pub(super) async fn floor() -> Self {
+        let mut floor = Self::new(Kind::Floor, build_rust_clients(), 2);
+        let backup = floor.ports[1].addr().to_string();
+        floor.start(command(&floor.client).args(["floor-backup", &backup]));
+        floor.wait_for_log(0, "listening").await;
+        floor.start(command(&floor.client).args(["floor-primary", &floor.endpoints, &backup]));
+        floor.wait_for_log(1, "listening").await;
+        floor
+    }
+
+    /// Starts Debian's PostgreSQL, or returns what is not installed.
+    pub(super) async fn postgres() -> Result<Self, String> {
+        let versions = fs::read_dir(POSTGRES).into_iter().flatten().flatten();
+        let programs = versions.map(|version| version.path().join("bin"));
+        let programs = programs.filter(|it| it.join("initdb").exists()).max();
+        let programs = programs.ok_or("Debian's postgresql is not installed")?;
+        let program = |name: &str| {
+            // It refuses to run as root.
+            let user = ["--reuid=postgres", "--regid=postgres", "--clear-groups"];
+            let mut command = Command::new("setpriv");
+            command.args(user.iter().filter(|_| geteuid().is_root()));
+            command.arg("--pdeathsig=QUIT").arg(programs.join(name));
+            command
+        };
+        println!("{}", output(program("postgres").arg("--version"))?);
+        let mut postgres = Self::new(Kind::Postgres, build_rust_clients(), 1);
+        // That user may not reach the build's directory, and advisory locks write nothing.
+        postgres.directory = TempDir::new().expect("a directory");
+        let (directory, port) = (postgres.directory.path(), port(postgres.ports[0].addr()));
+        fs::set_permissions(directory, fs::Permissions::from_mode(0o1777)).expect("it is ours");
+        let data = directory.join("data");
+        let options = ["--no-sync", "--auth=trust", "--username=bench"];
+        output(program("initdb").args(options).arg(&data))?;
+        let mut server = program("postgres");
+        server.args(["-h", "127.0.0.1", "-p", &port.to_string(), "-k", ""]);
+        postgres.start(server.arg("--autovacuum=off").arg("-D").arg(data));
+        postgres.wait_for_log(0, "ready to accept").await;
+        Ok(postgres)
+    }
+
     /// Starts Redis without persistence, or returns what is not installed.
     pub(super) async fn redis(replicas: usize) -> Result<Self, String> {
         print_version("redis-server")?;
-        let mut redis = Self::new(build_redis_client(), 1 + replicas);
-        redis.replicas = Some(replicas);
-        redis.endpoints = redis.ports[0].addr().to_string();
+        let kind = [Kind::Redis, Kind::RedisWait][replicas];
+        let mut redis = Self::new(kind, build_rust_clients(), 1 + replicas);
         let ports: Vec<_> = redis.ports.iter().map(|it| port(it.addr())).collect();
         for (index, port) in ports.iter().enumerate() {
             let mut server = command("redis-server");
@@ -48,9 +103,11 @@ impl Rival {
             if index > 0 {
                 redis.wait_for_log(index, "Finished with success").await;
                 // Replication begins only after the replica's first acknowledgement.
-                let mut warm_up = command(&redis.client);
-                warm_up.args([&redis.endpoints, "1", "1", "0", "0.1", &index.to_string()]);
-                output(&mut warm_up).expect("a replicated call");
+                let span = Span {
+                    warm_up: Duration::ZERO,
+                    measured: Duration::from_millis(100),
+                };
+                output(&mut redis.clients(Load::calls(1, 1), span)).expect("a replicated call");
             }
         }
         Ok(redis)
@@ -59,7 +116,7 @@ impl Rival {
     /// Starts three members of etcd, or returns what is not installed.
     pub(super) async fn etcd() -> Result<Self, String> {
         print_version("etcd")?;
-        let mut etcd = Self::new(build_etcd_client()?, 6);
+        let mut etcd = Self::new(Kind::Etcd, build_etcd_client()?, 6);
         let url = |port: &Reserved| format!("http://{}", port.addr());
         let urls: Vec<_> = etcd.ports.iter().map(url).collect();
         let (clients, peers) = urls.split_at(3);
@@ -82,14 +139,15 @@ impl Rival {
         Ok(etcd)
     }
 
-    fn new(client: PathBuf, ports: usize) -> Self {
+    fn new(kind: Kind, client: PathBuf, ports: usize) -> Self {
         let reserve = |_| Reserved::tcp().expect("a free port");
+        let ports: Vec<_> = (0..ports).map(reserve).collect();
         Self {
+            kind,
             servers: Vec::new(),
             client,
-            endpoints: String::new(),
-            replicas: None,
-            ports: (0..ports).map(reserve).collect(),
+            endpoints: ports[0].addr().to_string(),
+            ports,
             directory: process::directory(),
         }
     }
@@ -104,22 +162,48 @@ impl Rival {
         wait_for(text, async || self.servers[server].log().find(text)).await;
     }
 
+    /// Its servers, and their children: PostgreSQL has one for each connection.
     pub(super) fn pids(&self) -> Vec<u32> {
-        self.servers.iter().map(Process::id).collect()
+        let servers = self.servers.iter().map(Process::id);
+        servers.flat_map(process::with_children).collect()
+    }
+
+    /// Whether it has a counterpart to a load.
+    pub(super) const fn takes(&self, load: Load) -> bool {
+        match self.kind {
+            Kind::Floor => load.tasks == 1 && !load.is_contended,
+            Kind::Postgres => load.tasks == 1,
+            Kind::Redis | Kind::RedisWait | Kind::Etcd => true,
+        }
     }
 
     pub(super) fn clients(&self, load: Load, span: Span) -> Command {
-        // `WAIT` blocks its connection, so its users give each task a connection.
-        let counts = match self.replicas {
-            Some(1..) => [load.connections * load.tasks, 1],
+        let counts = match self.kind {
+            // `WAIT` blocks its connection, so its users give each task a connection.
+            Kind::RedisWait => [load.connections * load.tasks, 1],
             _ => [load.connections, load.tasks],
         };
         let mut client = command(&self.client);
+        client.args(match self.kind {
+            Kind::Floor => Some("floor"),
+            Kind::Postgres => Some("postgres"),
+            Kind::Redis => Some("redis"),
+            Kind::RedisWait => Some("redis-wait"),
+            Kind::Etcd => None,
+        });
         client.arg(&self.endpoints);
         client.args(counts.map(|it| it.to_string()));
         client.args([span.warm_up, span.measured].map(|it| it.as_secs_f64().to_string()));
-        client.args(self.replicas.map(|it| it.to_string()));
+        client.arg(if load.is_contended { "shared" } else { "own" });
         client
+    }
+
+    /// Lets PostgreSQL free its shared memory. Dropping kills the others.
+    pub(super) async fn stop(mut self) {
+        if self.kind == Kind::Postgres {
+            self.servers[0].terminate();
+            self.servers[0].wait(TIMEOUT).await;
+        }
     }
 }
 
@@ -129,10 +213,10 @@ fn print_version(program: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn build_redis_client() -> PathBuf {
-    let target = Path::new(SCRATCH).join("redis");
+fn build_rust_clients() -> PathBuf {
+    let target = Path::new(SCRATCH).join("rivals");
     let mut cargo = command(env!("CARGO"));
-    cargo.current_dir(Path::new(SOURCES).join("redis"));
+    cargo.current_dir(Path::new(SOURCES).join("rivals"));
     cargo.args(["build", "--quiet", "--locked", "--target-dir"]);
     cargo.arg(&target);
     let profile = if cfg!(debug_assertions) {
@@ -142,7 +226,7 @@ fn build_redis_client() -> PathBuf {
         "release"
     };
     process::run(&mut cargo);
-    target.join(profile).join("redis-clients")
+    target.join(profile).join("rivals")
 }
 
 fn build_etcd_client() -> Result<PathBuf, String> {
