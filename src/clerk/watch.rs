@@ -227,7 +227,7 @@ impl Watch {
                 false,
                 steps.into_iter().filter_map(LockChange::of).collect(),
             ),
-            Received::Pushed(Progress::Scanned { before }) => {
+            Received::Pushed(Progress::Scanned { before, .. }) => {
                 let before = self.listed.take().unwrap_or(before);
                 (true, changes(&before, &mirror.locks()))
             }

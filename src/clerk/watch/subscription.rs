@@ -3,11 +3,14 @@
 //! Each request runs in a task, so a caller that stops polling holds up nothing that the clerk's
 //! other calls share. The next one begins only when the caller asks for more, so a slow caller
 //! buffers one answer.
+//!
+//! A scan omits the locks that the client may not see. If its rights have changed, a lock that is
+//! missing may therefore still be held, and only a request for that lock tells.
 
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use futures::FutureExt as _;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -16,8 +19,12 @@ use crate::clerk::call::{clamp, expect_runtime};
 use crate::clerk::error::{InspectError, Unavailable};
 use crate::config::{MIN_RENEWAL_PAUSE, WATCH_EVERY};
 use crate::service::{
-    Answer, LockInfo, Mirror, Position, Progress, Request, Scope, Updates, WatchRequest,
+    Answer, Denial, LockInfo, Mirror, Position, Progress, Request, Scope, Updates, WatchRequest,
 };
+
+/// How many missing locks are asked for at a time. Far fewer than the calls that a clerk has in
+/// flight, so that its other calls do not wait.
+const CHECKS_IN_FLIGHT: usize = 16;
 
 pub(in crate::clerk) struct Subscription {
     clerk: Clerk,
@@ -26,6 +33,8 @@ pub(in crate::clerk) struct Subscription {
     /// When the next request may begin, after one that the servers did not pace by holding it.
     not_before: Option<Instant>,
     pace: Pace,
+    /// The locks before a change of rights, until it is known which of them are hidden now.
+    unchecked: Option<Vec<LockInfo>>,
 }
 
 /// Whether requests wait for changes.
@@ -53,6 +62,8 @@ struct Exchange {
 enum Reply {
     Updates(Box<Updates>),
     Listing(Vec<LockInfo>),
+    /// The `unchecked` locks without the hidden ones.
+    Visible(Vec<LockInfo>),
 }
 
 impl Subscription {
@@ -63,6 +74,7 @@ impl Subscription {
             asking: None,
             not_before: None,
             pace: Pace::Waiting,
+            unchecked: None,
         }
     }
 
@@ -73,7 +85,7 @@ impl Subscription {
     }
 
     pub(in crate::clerk) fn is_hurrying(&self) -> bool {
-        self.pace != Pace::Waiting
+        self.pace != Pace::Waiting || self.unchecked.is_some()
     }
 
     /// Returns the next state and when it arrived. Without changes, that is the same one `every`
@@ -103,6 +115,14 @@ impl Subscription {
             };
             let received = match reply {
                 Ok(Reply::Updates(updates)) => self.apply(*updates).map(Received::Pushed),
+                Ok(Reply::Visible(before)) => {
+                    self.unchecked = None;
+                    let is_rescoped = true;
+                    Some(Received::Pushed(Progress::Scanned {
+                        before,
+                        is_rescoped,
+                    }))
+                }
                 Ok(Reply::Listing(locks)) => {
                     self.not_before = Some(begun + clamp(every));
                     self.pace = Pace::Waiting;
@@ -134,7 +154,16 @@ impl Subscription {
         if is_current {
             self.pace = Pace::Waiting;
         }
-        Some(progress)
+        match progress {
+            Progress::Scanned {
+                before,
+                is_rescoped: true,
+            } => {
+                self.unchecked = Some(before);
+                None
+            }
+            progress => Some(progress),
+        }
     }
 
     fn spawn(&self, every: Duration) -> AbortOnDropHandle<Exchange> {
@@ -143,15 +172,22 @@ impl Subscription {
             Pace::Hurrying(_) => Duration::ZERO,
         });
         let (clerk, not_before) = (self.clerk.clone(), self.not_before);
+        let unchecked = self.unchecked.clone().map(|it| (it, self.mirror.locks()));
         AbortOnDropHandle::new(tokio::spawn(async move {
             if let Some(time) = not_before {
                 sleep_until(time).await;
             }
             let begun = Instant::now();
+            let reply = async {
+                match unchecked {
+                    Some((before, now)) => Box::pin(without_hidden(&clerk, before, &now)).await,
+                    None => ask(&clerk, &request).await,
+                }
+            };
             let reply = tokio::select! {
                 biased;
                 () = clerk.shared.closed() => Err(InspectError::Closed),
-                reply = ask(&clerk, &request) => reply,
+                reply = reply => reply,
             };
             let ended = Instant::now();
             Exchange {
@@ -185,4 +221,25 @@ async fn ask(clerk: &Clerk, request: &Request) -> Result<Reply, InspectError> {
         ) => Box::pin(clerk.list(prefix)).await.map(Reply::Listing),
         (Err(error), _) => Err(error),
     }
+}
+
+/// Returns those of the locks `before` that the client may still see. `now` is sorted by name.
+async fn without_hidden(
+    clerk: &Clerk,
+    before: Vec<LockInfo>,
+    now: &[LockInfo],
+) -> Result<Reply, InspectError> {
+    let check = |lock: LockInfo| async move {
+        if now.binary_search_by(|it| it.name.cmp(&lock.name)).is_ok() {
+            return Ok(Some(lock));
+        }
+        match clerk.show(&lock.name).await {
+            Ok(_) => Ok(Some(lock)),
+            Err(InspectError::Unavailable(Unavailable::Denied(Denial::Lacks(_)))) => Ok(None),
+            Err(error) => Err(error),
+        }
+    };
+    let checked = stream::iter(before).map(check).buffered(CHECKS_IN_FLIGHT);
+    let checked: Vec<_> = checked.try_collect().await?;
+    Ok(Reply::Visible(checked.into_iter().flatten().collect()))
 }

@@ -18,6 +18,8 @@ pub(crate) struct Mirror {
     scope: Scope,
     cursor: Option<WatchCursor>,
     table: Table,
+    /// The [`WatchCursor::scope`] under which `table` was scanned.
+    table_scope: Option<u64>,
     /// The scan that will replace `table`, and the end of the journal at its last page.
     scan: Option<(Table, Position)>,
     /// Updates from the journal that do not lead to a consistent state yet.
@@ -30,7 +32,11 @@ pub(crate) enum Progress {
     /// By these steps, which are all that happened. There may be none.
     Followed(Vec<Transition>),
     /// By a scan.
-    Scanned { before: Vec<LockInfo> },
+    Scanned {
+        before: Vec<LockInfo>,
+        /// Whether the client's rights have changed, so that a missing lock may still be held.
+        is_rescoped: bool,
+    },
 }
 
 /// A change of one queue entry.
@@ -50,6 +56,7 @@ impl Mirror {
             scope,
             cursor: None,
             table: Table::default(),
+            table_scope: None,
             scan: None,
             pending: Vec::new(),
         }
@@ -72,7 +79,9 @@ impl Mirror {
     /// Takes the answer to the last request. Returns `None` if the next state needs more answers.
     pub(crate) fn apply(&mut self, updates: Updates) -> Option<Progress> {
         let (next, is_scanning) = (updates.cursor.next, updates.cursor.scan.is_some());
+        let scope = updates.cursor.scope;
         let before = self.cursor.replace(updates.cursor);
+        let scope_before = before.as_ref().map_or(scope, |cursor| cursor.scope);
         let was_scanning = before.is_some_and(|cursor| cursor.scan.is_some());
         let mut overtaken = None;
         if updates.is_reset {
@@ -92,12 +101,12 @@ impl Mirror {
             // The journal may overflow during every scan of many busy locks. Such a scan is still
             // as good as a listing, which is enough for a watch, but not for an observer.
             let (table, _) = overtaken.filter(|_| matches!(self.scope, Scope::Prefix { .. }))?;
-            return Some(self.replace(table));
+            return Some(self.replace(table, scope_before));
         }
         let pending = mem::take(&mut self.pending).into_iter();
         if let Some((mut table, _)) = self.scan.take() {
             table.extend(pending);
-            return Some(self.replace(table));
+            return Some(self.replace(table, scope));
         }
         let transitions = pending.map(|update| Transition {
             name: update.name.clone(),
@@ -107,10 +116,17 @@ impl Mirror {
         Some(Progress::Followed(transitions.collect()))
     }
 
-    fn replace(&mut self, table: Table) -> Progress {
+    fn replace(&mut self, table: Table, scope: u64) -> Progress {
         let before = self.locks();
         self.table = table;
-        Progress::Scanned { before }
+        let is_rescoped = self
+            .table_scope
+            .replace(scope)
+            .is_some_and(|it| it != scope);
+        Progress::Scanned {
+            before,
+            is_rescoped,
+        }
     }
 
     /// The held locks, in the order of their names, with all their entries in the scope.

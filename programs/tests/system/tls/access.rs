@@ -491,8 +491,6 @@ async fn observers_and_watchers_see_only_what_the_current_policy_lets_them_look_
         pair.reload(server, "have changed").await;
     }
     assert!(is_denied(observation.next().await));
-    assert_eq!(
-        [next().await, next().await],
-        ["billing/a unlocked", "secret locked"]
-    );
+    // `billing/a` is still held. An event of it would come first.
+    assert_eq!(next().await, "secret locked");
 }

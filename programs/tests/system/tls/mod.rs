@@ -26,3 +26,4 @@ mod routing;
 mod secrets;
 mod tokens;
 mod torture;
+mod watch;

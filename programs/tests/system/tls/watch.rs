@@ -1,0 +1,84 @@
+//! A watch whose client's rights change.
+
+use std::fs;
+
+use lockservice::Clerk;
+use lockservice::clerk::{InspectError, Unavailable, Watch};
+use lockservice::testkit::{Process, wait_until};
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::certificates::Identity;
+use super::cluster::Cluster;
+use super::pair::{HOSTS, Pair, TIMEOUT};
+
+fn policy(visible: &str) -> String {
+    format!(
+        "[[identity]]\nname = 'app'\nsan = ['app']\nroles = ['app']\n\
+         [role.app]\n'*' = ['lock']\n'kept/*' = ['look']\n'{visible}/*' = ['look']\n"
+    )
+}
+
+async fn changes(watch: &mut Watch) -> Vec<String> {
+    let changes = watch.changes_now().await.expect("an answer").into_iter();
+    changes
+        .map(|it| format!("{} {}", it.name, it.event.name()))
+        .collect()
+}
+
+async fn reports_only_what_happened(
+    address: &str,
+    server: &Process,
+    app: &Identity,
+    withdraw: impl Fn(),
+) {
+    let builder = Clerk::builder(address.parse().expect("an address"));
+    let builder = builder.discovery(false).timeout(TIMEOUT).tls(app.tls());
+    let clerk = builder.connect().await.expect("it is let in");
+    for name in ["hidden/a", "kept/a", "kept/b"] {
+        assert_eq!(clerk.lock(name).await, Ok(true));
+    }
+    let _held = clerk.acquire("hidden/b").await.expect("it is free");
+    let mut watch = clerk.watch("");
+    assert_eq!(changes(&mut watch).await.len(), 4);
+    assert_eq!(clerk.unlock("kept/a").await, Ok(true));
+    withdraw();
+    let pid = Pid::from_raw(server.id().cast_signed()).expect("not zero");
+    kill_process(pid, Signal::HUP).expect("it runs");
+    let is_denied = async || {
+        let shown = clerk.show("hidden/a").await;
+        matches!(
+            shown,
+            Err(InspectError::Unavailable(Unavailable::Denied(_)))
+        )
+    };
+    wait_until("the new policy applies", TIMEOUT, is_denied).await;
+    assert_eq!(changes(&mut watch).await, ["kept/a unlocked"]);
+    assert_eq!(watch.gaps(), 1);
+    assert_eq!(clerk.unlock("kept/b").await, Ok(true));
+    assert_eq!(changes(&mut watch).await, ["kept/b unlocked"]);
+}
+
+#[tokio::test]
+async fn a_lock_that_a_pair_hides_is_not_reported_as_free() {
+    let mut pair = Pair::new();
+    let path = pair.path().join("access.toml");
+    let write = |visible| fs::write(&path, policy(visible)).expect("a file");
+    write("hidden");
+    let access = format!("--access={}", path.display());
+    let (server, app) = (pair.ca.server(HOSTS[0]), pair.ca.client("app"));
+    pair.start(0, &server, &["--alone", &access]).await;
+    reports_only_what_happened(&pair.addresses[0], pair.server(0), &app, || write("other")).await;
+}
+
+#[tokio::test]
+async fn a_lock_that_a_cluster_hides_is_not_reported_as_free() {
+    let cluster = Cluster::new();
+    let [access] = cluster.write_policy(&policy("hidden"));
+    let servers = format!("--servers={}", cluster.addresses[..3].join(","));
+    let options = [access, servers, "--bootstrap".to_owned()];
+    let members = cluster.start_three(&options).await;
+    let app = cluster.ca.client("app");
+    cluster.wait_until_whole(Some(&app)).await;
+    let withdraw = || drop(cluster.write_policy(&policy("other")));
+    reports_only_what_happened(&cluster.addresses[0], &members[0], &app, withdraw).await;
+}
