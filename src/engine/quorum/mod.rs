@@ -113,6 +113,8 @@ struct Shared {
     admission: Admission,
     /// The cluster of a server that has dialed another member at this address.
     expected_in: SetOnce<ClusterId>,
+    /// Whether it initializes its cluster unattended.
+    bootstraps: bool,
     /// Set once the member takes part in consensus.
     consensus: Arc<SetOnce<Consensus>>,
     /// When another member last sent something as leader.
@@ -191,6 +193,7 @@ impl QuorumHandle {
             addresses: addresses.clone(),
             admission: Admission::new(is_empty, &config.servers),
             expected_in: SetOnce::new(),
+            bootstraps: config.bootstrap,
             consensus: consensus.clone(),
             last_seen: watch::Sender::new(None),
             is_removed: AtomicBool::new(false),

@@ -129,7 +129,8 @@ impl Shared {
         let is_unused = timeout(UNUSED, belonging.wait_for(Option::is_some))
             .await
             .is_err();
-        if is_unused {
+        // A bootstrap logs what blocks it, which would block `lockc members init` too.
+        if is_unused && !self.bootstraps {
             tracing::info!(
                 "member {} belongs to no cluster yet: initialize one with `lockc members init`, \
                  or add it to one with `lockc members add`",

@@ -235,3 +235,28 @@ async fn case_44_quotas_hold_across_a_change_of_the_leader() {
     cluster.lockc(&app, &["unlock", "x"]).assert().code(0);
     cluster.lockc(&app, &["lock", "y"]).assert().code(0);
 }
+
+#[tokio::test]
+async fn a_bootstrap_that_tls_blocks_names_the_error_and_advises_no_init() {
+    let cluster = Cluster::new();
+    let servers = format!("--servers={}", cluster.addresses[..3].join(","));
+    let options = [servers, "--bootstrap".to_owned()];
+    let foreign = Ca::new(cluster.place.path(), "other").server(HOSTS[2]);
+    let identities = [
+        cluster.ca.server(HOSTS[0]),
+        cluster.ca.server(HOSTS[1]),
+        foreign,
+    ];
+    let mut members = vec![];
+    for (member, identity) in identities.iter().enumerate() {
+        members.push(cluster.start_with(member, identity, &options).await);
+    }
+    let is_named = async || members[0].log().contains("does not trust");
+    wait_until("the error is named", TIMEOUT, is_named).await;
+    // A member without the option starts later, so its advice is due later.
+    let plain = cluster.start(3, &cluster.ca.server(HOSTS[3])).await;
+    let advises = async || plain.log().contains("members init");
+    wait_until("the advice is due", TIMEOUT, advises).await;
+    let log = members[0].log();
+    assert!(!log.contains("members init"), "{log}");
+}
