@@ -6,28 +6,27 @@ mod tests;
 use std::num::NonZeroU32;
 use std::str::FromStr;
 
+use super::options::{self, Options, SHARED, VALUE, WEIGHT};
 use crate::lockc::locks::{Reason, ReasonError};
 use crate::lockc::{broken, change};
 use crate::text::abridged;
 use crate::view::locks::prefix;
 use lockservice::service::Verb;
-use lockservice::types::{LockName, NameError, Token};
+use lockservice::types::{LockName, LockValue, NameError, Token, ValueError};
 
 /// A command, from one line of input.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::lockc) enum ShellCommand {
     /// Lock or unlock an unowned lock.
     Call(Verb, LockName),
-    /// Acquire a lock, and wait for its turn.
-    Acquire(LockName),
-    /// Acquire a lock if nobody holds it or waits for it.
-    Try(LockName),
-    /// Acquire one of this many permits, and wait for its turn.
-    Permit(NonZeroU32, LockName),
-    /// Acquire one of this many permits without waiting.
-    TryPermit(NonZeroU32, LockName),
+    /// Acquire a lock or a permit, and wait for its turn.
+    Acquire(Acquisition),
+    /// Acquire a lock or a permit without waiting.
+    Try(Acquisition),
     /// Wait to be elected.
-    Elect(LockName),
+    Elect(Acquisition),
+    /// Replace the value of an acquired lock.
+    Update(LockName, LockValue),
     /// Release an acquired lock.
     Release(LockName),
     /// List the commands.
@@ -44,13 +43,24 @@ pub(in crate::lockc) enum ShellCommand {
     Break(LockName, Token, Reason),
 }
 
+/// What to acquire.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::lockc) struct Acquisition {
+    pub(super) name: LockName,
+    /// How many permits there are, if it is for a permit.
+    pub(super) permits: Option<NonZeroU32>,
+    pub(super) options: Options,
+}
+
 /// The most columns of a word that an error repeats: enough to find it.
 const LONGEST_ECHO: usize = 60;
 
 /// The answer to `help`: one line, like every answer.
-pub(super) const HELP: &str = "acquire NAME | try NAME | permit N NAME | try-permit N NAME | elect \
-    NAME | release NAME | lock NAME | unlock NAME | ls [PREFIX] | show NAME | why NAME | watch \
-    [PREFIX] | break NAME TOKEN REASON | help; each is answered in one line";
+pub(super) const HELP: &str = "acquire NAME [--shared] [--value TEXT] | try NAME [--shared] \
+    [--value TEXT] | permit N NAME [--weight N] [--value TEXT] | try-permit N NAME [--weight N] \
+    [--value TEXT] | elect NAME [--value TEXT] | update NAME --value TEXT | release NAME | lock \
+    NAME | unlock NAME | ls [PREFIX] | show NAME | why NAME | watch [PREFIX] | break NAME TOKEN \
+    REASON | help; each is answered in one line";
 
 /// Why a line is no [`ShellCommand`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -73,10 +83,15 @@ pub(in crate::lockc) enum ShellCommandError {
     Permits { text: String },
     #[error(transparent)]
     Reason(#[from] ReasonError),
-    #[error("the line is not UTF-8")]
-    NotUtf8,
-    #[error("the line has more than {} bytes", super::MAX_LINE_BYTES)]
-    TooLong,
+    #[error(transparent)]
+    Value(#[from] ValueError),
+    #[error(
+        "in the shell, this command has no option `{0}`: see `help`; if it is part of the name, \
+         write `--` before the name"
+    )]
+    Unsupported(&'static str),
+    #[error("{0}")]
+    Usage(&'static str),
 }
 
 impl ShellCommand {
@@ -93,24 +108,26 @@ impl ShellCommand {
 impl FromStr for ShellCommand {
     type Err = ShellCommandError;
 
-    /// The name is the rest of the line, because names may contain blanks; except for `break`,
-    /// where more follows.
+    /// The name is the rest of the line up to its options, because names may contain blanks; except
+    /// for `break`, where more follows.
     fn from_str(line: &str) -> Result<Self, ShellCommandError> {
         let (word, rest) = split(line.trim());
-        let name = || LockName::new(rest);
+        let text = || options::parse(rest, &[]).map(|(text, _)| text);
+        let name = || Ok::<_, ShellCommandError>(LockName::new(text()?)?);
         match word {
             "lock" => Ok(Self::Call(Verb::Lock, name()?)),
             "unlock" => Ok(Self::Call(Verb::Unlock, name()?)),
-            "acquire" => Ok(Self::Acquire(name()?)),
-            "try" => Ok(Self::Try(name()?)),
-            "permit" => permits(rest).map(|(most, name)| Self::Permit(most, name)),
-            "try-permit" => permits(rest).map(|(most, name)| Self::TryPermit(most, name)),
-            "elect" => Ok(Self::Elect(name()?)),
+            "acquire" => acquisition(rest, &[VALUE, SHARED]).map(Self::Acquire),
+            "try" => acquisition(rest, &[VALUE, SHARED]).map(Self::Try),
+            "permit" => permit(rest).map(Self::Acquire),
+            "try-permit" => permit(rest).map(Self::Try),
+            "elect" => acquisition(rest, &[VALUE]).map(Self::Elect),
+            "update" => update(rest),
             "release" => Ok(Self::Release(name()?)),
             "help" if rest.is_empty() => Ok(Self::Help),
             "show" => Ok(Self::Show(name()?)),
-            "ls" => Ok(Self::Ls(prefix(rest)?)),
-            "watch" => Ok(Self::Watch(prefix(rest)?)),
+            "ls" => Ok(Self::Ls(prefix(text()?)?)),
+            "watch" => Ok(Self::Watch(prefix(text()?)?)),
             "why" => Ok(Self::Why(name()?)),
             "break" => breaking(rest),
             _ => Err(ShellCommandError::UnknownCommand(word.to_owned())),
@@ -118,12 +135,30 @@ impl FromStr for ShellCommand {
     }
 }
 
-fn permits(rest: &str) -> Result<(NonZeroU32, LockName), ShellCommandError> {
-    let (most, name) = split(rest);
+fn acquisition(rest: &str, allowed: &[&str]) -> Result<Acquisition, ShellCommandError> {
+    let (name, options) = options::parse(rest, allowed)?;
+    Ok(Acquisition {
+        name: LockName::new(name)?,
+        permits: None,
+        options,
+    })
+}
+
+fn permit(rest: &str) -> Result<Acquisition, ShellCommandError> {
+    let (most, rest) = split(rest);
     let most = most.parse().map_err(|_| ShellCommandError::Permits {
         text: most.to_owned(),
     })?;
-    Ok((most, LockName::new(name)?))
+    Ok(Acquisition {
+        permits: Some(most),
+        ..acquisition(rest, &[VALUE, WEIGHT])?
+    })
+}
+
+fn update(rest: &str) -> Result<ShellCommand, ShellCommandError> {
+    let Acquisition { name, options, .. } = acquisition(rest, &[VALUE])?;
+    let missing = ShellCommandError::Usage("expected update NAME --value TEXT");
+    Ok(ShellCommand::Update(name, options.value.ok_or(missing)?))
 }
 
 fn breaking(rest: &str) -> Result<ShellCommand, ShellCommandError> {
@@ -137,7 +172,7 @@ fn breaking(rest: &str) -> Result<ShellCommand, ShellCommandError> {
 }
 
 /// Returns the first word, and the text after the blanks behind it.
-fn split(text: &str) -> (&str, &str) {
+pub(super) fn split(text: &str) -> (&str, &str) {
     let (word, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
     (word, rest.trim_start())
 }

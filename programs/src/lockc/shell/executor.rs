@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::command::{HELP, ShellCommand};
+use super::command::{Acquisition, HELP, ShellCommand};
 use super::refused::Refused;
 use super::watches::Watches;
 use crate::exit::Exit;
 use crate::lockc::lazy_client::{Failure, LazyClient};
 use crate::view::locks::{Listing, LockView, WhyView};
-use lockservice::clerk::{AcquireError, GuardState, LockGuard, LockRequest, TryAcquired};
+use lockservice::clerk::{AcquireError, Clerk, GuardState, LockGuard, LockRequest, TryAcquired};
 use lockservice::types::LockName;
 
 /// Executes commands. Holds the acquired locks until they are released.
@@ -63,22 +63,21 @@ impl Executor {
         match command {
             ShellCommand::Help => Ok(HELP.to_owned()),
             ShellCommand::Call(verb, name) => Ok(self.client.call(verb, &name).await?.to_string()),
-            ShellCommand::Acquire(name) => {
+            ShellCommand::Acquire(what) => {
                 let acquire = async |request: LockRequest| request.acquire().await;
-                self.wait_for(&name, acquire).await
+                self.wait_for(&what, acquire).await
             }
-            ShellCommand::Permit(most, name) => {
-                let permit = async |it: LockRequest| it.permits(most.get()).acquire().await;
-                self.wait_for(&name, permit).await
-            }
-            ShellCommand::Try(name) => self.try_acquire(&name, |request| request).await,
-            ShellCommand::TryPermit(most, name) => {
-                let permits = |request: LockRequest| request.permits(most.get());
-                self.try_acquire(&name, permits).await
-            }
-            ShellCommand::Elect(name) => {
+            ShellCommand::Try(what) => self.try_acquire(&what).await,
+            ShellCommand::Elect(what) => {
                 let campaign = async |request: LockRequest| request.campaign().await;
-                self.wait_for(&name, campaign).await
+                self.wait_for(&what, campaign).await
+            }
+            ShellCommand::Update(name, value) => {
+                let guard = self.owned.get(&name).and_then(|guards| guards.last());
+                let guard = guard.ok_or(Refused::NotOwned)?;
+                let set = async |_: &Clerk| guard.set_value(value.as_str()).await;
+                self.client.ask(set).await?;
+                Ok(true.to_string())
             }
             ShellCommand::Release(name) => {
                 let guard = self.newest(&name).ok_or(Refused::NotOwned)?;
@@ -115,25 +114,20 @@ impl Executor {
     /// Makes a request that waits for its turn, for at most the timeout.
     async fn wait_for(
         &mut self,
-        name: &LockName,
+        what: &Acquisition,
         make: impl AsyncFnOnce(LockRequest) -> Result<LockGuard, AcquireError>,
     ) -> Result<String, Refused> {
         // Only the request's own timeout can tell a held lock from silent servers.
         let clerk = self.client.clerk().await.map_err(Failure::from)?;
-        let request = clerk.request(name.as_str()).timeout(self.client.timeout);
+        let request = request(&clerk, what).timeout(self.client.timeout);
         let guard = make(request).await.map_err(Failure::from)?;
         Ok(self.keep(guard))
     }
 
-    async fn try_acquire(
-        &mut self,
-        name: &LockName,
-        how: impl FnOnce(LockRequest) -> LockRequest,
-    ) -> Result<String, Refused> {
-        let asked = self.client.ask(async |clerk| {
-            let request = how(clerk.request(name.as_str()));
-            request.try_acquire().await
-        });
+    async fn try_acquire(&mut self, what: &Acquisition) -> Result<String, Refused> {
+        let asked = self
+            .client
+            .ask(async |clerk| request(clerk, what).try_acquire().await);
         Ok(match asked.await? {
             TryAcquired::Acquired(guard) => self.keep(guard),
             TryAcquired::Held => false.to_string(),
@@ -163,4 +157,21 @@ impl Executor {
     pub(in crate::lockc) async fn close(self) {
         self.client.close().await;
     }
+}
+
+fn request(clerk: &Clerk, what: &Acquisition) -> LockRequest {
+    let mut request = clerk.request(what.name.as_str());
+    if what.options.is_shared {
+        request = request.shared();
+    }
+    if let Some(permits) = what.permits {
+        request = request.permits(permits.get());
+    }
+    if let Some(weight) = what.options.weight {
+        request = request.weight(weight.get());
+    }
+    if let Some(value) = &what.options.value {
+        request = request.value(value.as_str());
+    }
+    request
 }

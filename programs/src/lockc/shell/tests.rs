@@ -1,6 +1,7 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 
+use super::input::MAX_LINE_BYTES;
 use super::*;
 use lockservice::service::Verb;
 
@@ -52,6 +53,69 @@ async fn a_bad_line_is_answered_and_does_not_end_the_shell() {
     assert!(lines[1].starts_with("error: the line is not UTF-8"));
     assert!(lines[2].starts_with("error: the line has more than"));
     assert_eq!(lines[3], "true");
+}
+
+#[tokio::test]
+async fn input_is_the_same_however_an_editor_has_saved_it() {
+    // In UTF-16, these characters have the byte of a line feed.
+    let plain = "lock \u{10a}\u{a00}\nlock \u{10a}\u{a00}\nunlock \u{10a}\u{a00}";
+    let marked = format!("\u{feff}{plain}");
+    let joined = marked.replace('\n', "\r\n\u{feff}");
+    for text in [plain, &marked, &joined] {
+        let utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
+        let all: [Vec<u8>; 3] = [
+            text.into(),
+            utf16(u16::to_le_bytes),
+            utf16(u16::to_be_bytes),
+        ];
+        for input in all {
+            assert_eq!(answers(&input).await, "true\nfalse\ntrue\n", "{input:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn input_that_would_be_misread_is_refused_with_its_cause() {
+    let utf32 = |unit: fn(u32) -> [u8; 4]| {
+        let units = "\u{feff}lock a".chars().map(u32::from);
+        units.flat_map(unit).collect()
+    };
+    let all: [(Vec<u8>, _); 5] = [
+        (b"lock a\rlock b\r".into(), "must end with LF or CRLF"),
+        (b"lock caf\xe9".into(), "save the input as UTF-8"),
+        (b"l\0o\0c\0k\0 \0a\0b".into(), "save the input as UTF-8"),
+        (utf32(u32::to_le_bytes), "save the input as UTF-8"),
+        (utf32(u32::to_be_bytes), "save the input as UTF-8"),
+    ];
+    for (input, cause) in all {
+        let answers = answers(&input).await;
+        assert!(answers.contains(cause), "{answers}");
+        assert_eq!(answers.lines().count(), 1, "{answers}");
+    }
+}
+
+#[tokio::test]
+async fn the_first_end_of_the_input_ends_the_shell_as_at_a_terminal() {
+    // A file that grows goes on after its end too.
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let reader = Blocking(file.reopen().expect("it exists"));
+    let lines = Lines::begin(tokio::io::BufReader::new(reader)).await;
+    std::fs::write(&file, "lock a\n").expect("it is ours");
+    let line = lines.expect("it is read").next().await;
+    assert_eq!(line.expect("it is read"), None);
+}
+
+struct Blocking(std::fs::File);
+
+impl tokio::io::AsyncRead for Blocking {
+    fn poll_read(
+        mut self: std::pin::Pin<&mut Self>,
+        _: &mut std::task::Context<'_>,
+        buf: &mut tokio::io::ReadBuf<'_>,
+    ) -> std::task::Poll<io::Result<()>> {
+        let read = io::Read::read(&mut self.0, buf.initialize_unfilled());
+        std::task::Poll::Ready(read.map(|count| buf.advance(count)))
+    }
 }
 
 #[tokio::test]

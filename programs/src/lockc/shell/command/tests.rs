@@ -8,8 +8,13 @@ fn name(name: &str) -> LockName {
     name.parse().expect("a good name")
 }
 
-fn number(number: u32) -> NonZeroU32 {
-    number.try_into().expect("not zero")
+/// `permits`: 0 for a lock.
+fn plain(lock: &str, permits: u32) -> Acquisition {
+    Acquisition {
+        name: name(lock),
+        permits: NonZeroU32::new(permits),
+        options: Options::default(),
+    }
 }
 
 #[test]
@@ -23,19 +28,74 @@ fn a_name_is_the_rest_of_its_line() {
         ),
         ("lock lock", ShellCommand::Call(Verb::Lock, name("lock"))),
         ("lock \"ä\"", ShellCommand::Call(Verb::Lock, name("\"ä\""))),
-        ("acquire a b", ShellCommand::Acquire(name("a b"))),
-        ("try a", ShellCommand::Try(name("a"))),
-        ("permit 5 a b", ShellCommand::Permit(number(5), name("a b"))),
-        (
-            "try-permit  1  2",
-            ShellCommand::TryPermit(number(1), name("2")),
-        ),
+        ("acquire a b", ShellCommand::Acquire(plain("a b", 0))),
+        ("try a", ShellCommand::Try(plain("a", 0))),
+        ("permit 5 a b", ShellCommand::Acquire(plain("a b", 5))),
+        ("try-permit  1  2", ShellCommand::Try(plain("2", 1))),
         ("release a  b", ShellCommand::Release(name("a  b"))),
-        ("elect a b", ShellCommand::Elect(name("a b"))),
+        ("elect a b", ShellCommand::Elect(plain("a b", 0))),
         ("show a", ShellCommand::Show(name("a"))),
         ("why a b", ShellCommand::Why(name("a b"))),
     ] {
         assert_eq!(command(line), Ok(expected), "{line}");
+    }
+}
+
+#[test]
+fn a_name_and_a_value_each_extend_to_the_next_option() {
+    for (line, lock, value, is_shared) in [
+        ("acquire y --value v", "y", Some("v"), false),
+        ("acquire a b\t--value=c  d -s", "a b", Some("c  d"), true),
+        (
+            "acquire a --shared --value=--json",
+            "a",
+            Some("--json"),
+            true,
+        ),
+        ("acquire a --value=", "a", Some(""), false),
+        (
+            "acquire backup --full - -5",
+            "backup --full - -5",
+            None,
+            false,
+        ),
+        (
+            "acquire a--value --values",
+            "a--value --values",
+            None,
+            false,
+        ),
+        ("acquire -- a", "-- a", None, false),
+        ("acquire -- y --value v", "y --value v", None, false),
+    ] {
+        let mut expected = plain(lock, 0);
+        expected.options.value = value.map(|it| it.parse().expect("a value"));
+        expected.options.is_shared = is_shared;
+        assert_eq!(command(line), Ok(ShellCommand::Acquire(expected)), "{line}");
+    }
+}
+
+#[test]
+fn an_option_is_never_taken_for_a_part_of_a_name() {
+    for (line, cause) in [
+        ("elect y --lease 5s", "no option `--lease`"),
+        ("elect y --value v --lease=5s", "no option `--lease`"),
+        ("elect y -s", "no option `-s`"),
+        ("acquire y -w 5", "no option `-w`"),
+        ("acquire y --weight 2", "no option `--weight`"),
+        ("lock y --value v", "no option `--value`"),
+        ("release y --value v", "no option `--value`"),
+        ("ls --json", "no option `--json`"),
+        ("elect --value v y", "the name must come before"),
+        ("elect y --value", "needs a text"),
+        ("elect y --value a --value b", "repeated"),
+        ("try y --shared z", "no argument"),
+        ("permit 2 y --weight 0", "from 1 on"),
+        ("update y", "--value TEXT"),
+        (&format!("elect y --value {}", "x".repeat(1_025)), "1025"),
+    ] {
+        let error = command(line).expect_err(line).to_string();
+        assert!(error.contains(cause), "{line}: {error}");
     }
 }
 

@@ -84,3 +84,34 @@ async fn an_invalid_value_or_weight_is_a_usage_error_without_a_server() {
         assert!(ended.stderr.contains(cause), "{ended:?}");
     }
 }
+
+#[tokio::test]
+async fn a_shell_takes_options_and_changes_a_value() {
+    for mut group in [Group::pair(), Group::cluster()] {
+        group.start_all().await;
+        let clerk = group.clerk().await;
+        let holder = async |name: &str| clerk.show(name).await.expect(name).entries.remove(0);
+        let value = async |name| holder(name).await.value.expect(name).as_str().to_owned();
+        let mut shell = lockc(&group.servers().to_string(), &["shell"]);
+        let token = shell.answer("\u{feff}elect y --value db-1 7000").await;
+        assert!(token.parse::<u64>().is_ok(), "{token}");
+        assert_eq!(value("y").await, "db-1 7000");
+        assert_eq!(shell.answer("update y --value db-2").await, "true");
+        assert_eq!(value("y").await, "db-2");
+        let refused = shell.answer("update z --value v").await;
+        assert!(refused.contains("does not own"), "{refused}");
+        for (line, is_granted) in [
+            ("acquire s --shared", true),
+            ("try s -s", true),
+            ("permit 3 p --weight 2", true),
+            ("try-permit 3 p --weight 2", false),
+        ] {
+            let answer = shell.answer(line).await;
+            assert_eq!(
+                answer.parse::<u64>().is_ok(),
+                is_granted,
+                "{line}: {answer}"
+            );
+        }
+    }
+}
