@@ -1,5 +1,6 @@
 //! `lockc members`: initializes a cluster, and changes its members.
 
+use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -55,14 +56,51 @@ enum Command {
     ///
     /// Refused unless a majority of the remaining members respond.
     Remove {
-        /// Its id, as `lockc members list` shows it
-        member: MemberId,
+        /// Its id or address, as `lockc members list` shows them
+        member: Member,
     },
     /// Transfer leadership to a member
     Transfer {
-        /// Its id, as `lockc members list` shows it
-        member: MemberId,
+        /// Its id or address, as `lockc members list` shows them
+        member: Member,
     },
+}
+
+/// A member, as a command line names it.
+#[derive(Debug, Clone)]
+pub(super) enum Member {
+    Id(MemberId),
+    At(Addr),
+}
+
+impl FromStr for Member {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let member = text.parse().map(Self::Id);
+        let member = member.or_else(|_| options::address(text).map(Self::At));
+        member.map_err(|_| {
+            "expected a member's id (eight hexadecimal digits) or its address (HOST:PORT), as \
+             `lockc members list` shows them"
+        })
+    }
+}
+
+/// Returns the id of the only member at `address`.
+fn member_at(address: Addr, members: &[MemberInfo]) -> Result<MemberId, Failure> {
+    let found = members.iter().filter(|it| it.address == address);
+    match found.collect::<Vec<_>>()[..] {
+        [only] => Ok(only.member),
+        ref found => {
+            let all = members.iter();
+            let all = all.map(|it| format!("{} at {}", it.member, it.address));
+            Err(Failure::Address {
+                address,
+                found: found.len(),
+                members: all.collect::<Vec<_>>().join(", "),
+            })
+        }
+    }
 }
 
 /// Why a command was not carried out.
@@ -70,6 +108,15 @@ enum Command {
 enum Failure {
     #[error("a new cluster must have one, three or five members, but --servers lists {0}: {1}")]
     Count(usize, Servers),
+    #[error(
+        "expected one member at {address}, found {found}; nothing was changed. Name one by its id: \
+         {members}"
+    )]
+    Address {
+        address: Addr,
+        found: usize,
+        members: String,
+    },
     #[error(transparent)]
     Form(#[from] FormError),
     #[error(transparent)]
@@ -87,7 +134,7 @@ impl Failure {
             Self::Form(FormError::Denied { .. }) | Self::Command(CommandError::Denied { .. }) => {
                 Exit::Denied
             }
-            Self::Form(_) | Self::Command(_) => Exit::No,
+            Self::Address { .. } | Self::Form(_) | Self::Command(_) => Exit::No,
         }
     }
 }
@@ -107,8 +154,11 @@ async fn carry_out(
     timeout: Duration,
     command: Command,
 ) -> Result<Exit, Failure> {
-    let leader =
-        administration::Command::new(&cluster.network, cluster.servers.addresses(), timeout);
+    let leader = for_leader(cluster, timeout);
+    let id_of = async |member| match member {
+        Member::Id(id) => Ok(id),
+        Member::At(address) => member_at(address, &current_members(cluster, timeout).await?),
+    };
     let written = match command {
         Command::Init => {
             print(&format!(
@@ -127,10 +177,24 @@ async fn carry_out(
             written
         }
         Command::Add { address } => print(&leader.add(&address).await?.to_string()).await,
-        Command::Remove { member } => leader.remove(member).await.map(Ok)?,
-        Command::Transfer { member } => leader.transfer(member).await.map(Ok)?,
+        Command::Remove { member } => leader.remove(id_of(member).await?).await.map(Ok)?,
+        Command::Transfer { member } => leader.transfer(id_of(member).await?).await.map(Ok)?,
     };
     Ok(exit_after(written, Exit::Yes))
+}
+
+/// Starts the timeout of a command.
+pub(super) fn for_leader(cluster: &Cluster, timeout: Duration) -> administration::Command {
+    administration::Command::new(&cluster.network, cluster.servers.addresses(), timeout)
+}
+
+/// Lists the members. The list of a leader without a majority may be outdated.
+async fn current_members(cluster: &Cluster, timeout: Duration) -> Result<Vec<MemberInfo>, Failure> {
+    let members = for_leader(cluster, timeout).list().await?;
+    if members.iter().any(|member| member.leads) {
+        return Ok(members);
+    }
+    Err(CommandError::NoLeader(Refused::Unfollowed.to_string()).into())
 }
 
 async fn init(cluster: &Cluster, timeout: Duration) -> Result<ClusterId, Failure> {
@@ -212,5 +276,26 @@ impl Members {
         };
         let rows = self.members.iter().map(row).collect();
         table(&columns, rows, terminal_width())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_that_two_members_share_names_neither() {
+        let at = |address: &str| Addr::Tcp(address.to_owned());
+        let members = [(1, "a:1"), (2, "b:1"), (3, "b:1")].map(|(id, address)| MemberInfo {
+            member: MemberId(id),
+            address: at(address),
+            leads: id == 1,
+            votes: true,
+            answers: true,
+            lag: None,
+        });
+        assert_eq!(member_at(at("a:1"), &members).ok(), Some(MemberId(1)));
+        let error = member_at(at("b:1"), &members).expect_err("ambiguous");
+        assert!(error.to_string().contains("found 2"), "{error}");
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use clap::{Args, Command};
 use clap_complete::Shell;
 
-use self::names::names;
+use self::names::{members, names};
 use self::quoting::Typed;
 use self::word_kind::{Candidate, WordKind, classify};
 use crate::cluster::Cluster;
@@ -60,23 +60,22 @@ pub(super) async fn complete(lockc: Command, default: Cluster, options: Complete
         }
     };
     let found = classify(lockc, &words, typed.text());
-    let answer = match found.kind {
-        WordKind::Command { first } => format!("command {first}\n"),
-        WordKind::File => "files\n".to_owned(),
-        WordKind::Words(candidates) => lines(&typed, candidates),
-        WordKind::LockName => {
-            let asked = match found.servers {
-                Some(text) => servers(&text)
-                    .ok()
-                    .map(|servers| Cluster { servers, ..default }),
-                None => Some(default),
-            };
-            let names = match asked {
-                Some(cluster) => names(&cluster, typed.text(), options.within).await,
-                None => Vec::new(),
-            };
+    let asked = match found.servers {
+        Some(text) => servers(&text)
+            .ok()
+            .map(|servers| Cluster { servers, ..default }),
+        None => Some(default),
+    };
+    let answer = match (found.kind, asked) {
+        (WordKind::Command { first }, _) => format!("command {first}\n"),
+        (WordKind::File, _) => "files\n".to_owned(),
+        (WordKind::Words(candidates), _) => lines(&typed, candidates),
+        (WordKind::LockName, Some(cluster)) => {
+            let names = names(&cluster, typed.text(), options.within).await;
             lines(&typed, names.into_iter().map(Candidate::plain))
         }
+        (WordKind::Member, Some(cluster)) => lines(&typed, members(&cluster, options.within).await),
+        (WordKind::LockName | WordKind::Member, None) => lines(&typed, []),
     };
     match answer::write(answer).await {
         Ok(()) => Exit::Yes,

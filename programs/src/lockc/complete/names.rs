@@ -1,11 +1,13 @@
-//! Finds the names of locks at the servers, while somebody waits at a shell.
+//! Finds the names of locks and members at the servers, while somebody waits at a shell.
 
 use std::time::Duration;
 
 use tokio::time::timeout;
 
+use super::word_kind::Candidate;
 use crate::cluster::Cluster;
 use crate::escape::escaped;
+use crate::lockc::members::for_leader;
 use lockservice::clerk::ClerkBuilder;
 use lockservice::service::LockInfo;
 
@@ -24,6 +26,16 @@ pub(super) async fn names(cluster: &Cluster, prefix: &str, within: Duration) -> 
     let mut names: Vec<_> = names.take(MAX_NAMES).collect();
     names.sort();
     names
+}
+
+/// Returns the ids of the members, with their addresses as help. Empty if no leader answers.
+pub(super) async fn members(cluster: &Cluster, within: Duration) -> Vec<Candidate> {
+    let members = for_leader(cluster, within).list().await;
+    let candidates = members.into_iter().flatten().map(|it| Candidate {
+        word: it.member.to_string(),
+        help: Some(escaped(&it.address.to_string()).to_string()),
+    });
+    candidates.collect()
 }
 
 /// Ignores errors, as nobody would read them.

@@ -7,6 +7,7 @@ use std::any::TypeId;
 use clap::builder::StyledStr;
 use clap::{Arg, Command, ValueHint};
 
+use crate::lockc::members::Member;
 use lockservice::types::LockName;
 
 /// The arguments that take the beginning of a lock's name.
@@ -28,6 +29,8 @@ pub(super) struct Found {
 pub(super) enum WordKind {
     /// The name of a lock, or its beginning.
     LockName,
+    /// The id of a member.
+    Member,
     /// One of these; a word that cannot be listed if there are none.
     Words(Vec<Candidate>),
     /// A path.
@@ -214,6 +217,9 @@ fn values(arg: &Arg) -> WordKind {
     let parser = arg.get_value_parser();
     if parser.type_id() == TypeId::of::<LockName>() || arg.get_id() == PREFIX {
         return WordKind::LockName;
+    }
+    if parser.type_id() == TypeId::of::<Member>() {
+        return WordKind::Member;
     }
     if matches!(
         arg.get_value_hint(),

@@ -59,3 +59,32 @@ async fn elections_shells_measurements_and_limits_work_on_a_cluster_too() {
     let full = ["--timeout", "1s", "lock", "one-more"];
     cluster.refused(&full, 69, "too many held locks");
 }
+
+#[tokio::test]
+async fn a_member_is_named_by_its_address_or_by_an_id_that_completes() {
+    let cluster = Cluster::begun().await;
+    let next = (cluster.leader() + 1) % 3;
+    let (id, address) = (cluster.member_at(next), cluster.address(next));
+    for command in ["remove", "transfer"] {
+        let line = [
+            "__complete",
+            "--within=1m",
+            "--",
+            "members",
+            command,
+            &id[..7],
+        ];
+        let expected = format!("words\n{id}\t{address}\n");
+        cluster.lockc(&line).assert().stdout(expected);
+        cluster.refused(&["members", command, &cluster.address(3)], 1, &id);
+        cluster.refused(&["members", command, "lock-a"], 2, "HOST:PORT");
+    }
+    let transfer = ["members", "transfer", &address];
+    cluster.lockc(&transfer).assert().code(0);
+    assert_eq!(cluster.leader(), next);
+    let remove = ["members", "remove", &address];
+    cluster.lockc(&remove).assert().code(0);
+    let members = cluster.members();
+    assert_eq!(members.len(), 2);
+    assert!(members.iter().all(|it| it["member"] != id), "{members:?}");
+}
