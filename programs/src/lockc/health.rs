@@ -1,24 +1,30 @@
 //! `lockc health`: asks one server, for health checks.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::Args;
+use tokio::time::Instant;
 
 use crate::cluster::{ClientTlsOptions, Cluster};
 use crate::exit::{Exit, complain};
 use crate::options;
 use lockservice::clerk::status_at;
 use lockservice::service::RoleName;
-use lockservice::transport::{Addr, SystemNetwork};
+use lockservice::transport::{Addr, Network, SystemNetwork};
+
+/// Where a server listens without `--listen`.
+const DEFAULT_LISTEN: &str = "127.0.0.1:5100";
 
 /// The options of `lockc health`.
 #[derive(Debug, Args)]
 pub(super) struct HealthOptions {
     /// The server's address
     ///
-    /// By default, the server on this machine: at `LOCK_LISTEN`, or 127.0.0.1:5100. If --tls-cert
-    /// is that server's certificate, it need not be valid for the loopback address.
-    #[arg(value_name = "ADDR", env = "LOCK_ADVERTISE", value_parser = options::address)]
+    /// By default, the server on this machine: at `LOCK_LISTEN`, and if that fails or is not set,
+    /// at `LOCK_ADVERTISE`. Without either, at 127.0.0.1:5100. If --tls-cert is that server's
+    /// certificate, it need not be valid for the loopback address.
+    #[arg(value_name = "ADDR", value_parser = options::address)]
     address: Option<Addr>,
     /// The address that the server on this machine binds
     #[arg(
@@ -26,18 +32,55 @@ pub(super) struct HealthOptions {
         hide = true,
         value_name = "ADDR",
         env = "LOCK_LISTEN",
-        default_value = "127.0.0.1:5100",
         value_parser = options::address
     )]
-    listen: Addr,
+    listen: Option<Addr>,
+    /// The address at which others reach the server on this machine
+    #[arg(
+        long,
+        hide = true,
+        value_name = "ADDR",
+        env = "LOCK_ADVERTISE",
+        value_parser = options::address
+    )]
+    advertise: Option<Addr>,
 }
 
-/// Where this machine reaches a server that binds `listen`.
-fn local(listen: Addr) -> Addr {
+impl HealthOptions {
+    /// The addresses to try in turn, each with its network.
+    ///
+    /// The listen address comes first, because it needs no DNS: an outage of the resolver must not
+    /// make servers unready. The advertised one remains for a server whose arguments override
+    /// `LOCK_LISTEN`, and for a check that has a client's certificate.
+    fn routes(self, cluster: &Cluster, tls: &ClientTlsOptions) -> Vec<(Addr, Arc<dyn Network>)> {
+        let remote = |address| (address, cluster.network.clone());
+        let listen = match (self.address, self.listen, &self.advertise) {
+            (Some(address), ..) => return vec![remote(address)],
+            (None, Some(listen), _) => local(listen),
+            (None, None, Some(_)) => Vec::new(),
+            (None, None, None) => vec![Addr::Tcp(DEFAULT_LISTEN.to_owned())],
+        };
+        let tls = tls.load().ok().flatten();
+        let names = [self.advertise.as_slice(), cluster.servers.addresses()].concat();
+        let own = listen.into_iter().map(|address| {
+            let Some(tls) = &tls else {
+                return remote(address);
+            };
+            let system = Arc::new(SystemNetwork::default());
+            let network = tls.over_to_own_server(system, &address, &names);
+            (address, network)
+        });
+        own.chain(self.advertise.map(remote)).collect()
+    }
+}
+
+/// Where this machine reaches a server that binds `listen`. A container may have no `::1`.
+fn local(listen: Addr) -> Vec<Addr> {
+    let at = |host, port| Addr::Tcp(format!("{host}:{port}"));
     match listen.to_string().rsplit_once(':') {
-        Some(("0.0.0.0", port)) => Addr::Tcp(format!("127.0.0.1:{port}")),
-        Some(("[::]", port)) => Addr::Tcp(format!("[::1]:{port}")),
-        _ => listen,
+        Some(("0.0.0.0", port)) => vec![at("127.0.0.1", port)],
+        Some(("[::]", port)) => vec![at("[::1]", port), at("127.0.0.1", port)],
+        _ => vec![listen],
     }
 }
 
@@ -45,28 +88,27 @@ fn local(listen: Addr) -> Addr {
 pub(super) async fn health(
     cluster: &Cluster,
     tls: &ClientTlsOptions,
-    timeout: std::time::Duration,
+    timeout: Duration,
     options: HealthOptions,
 ) -> Exit {
-    let is_local = options.address.is_none();
-    let address = options.address.unwrap_or_else(|| local(options.listen));
-    let network = if is_local && let Ok(Some(tls)) = tls.load() {
-        let system = Arc::new(SystemNetwork::default());
-        tls.over_to_own_server(system, &address, cluster.servers.addresses())
-    } else {
-        cluster.network.clone()
-    };
-    match status_at(&network, &address, timeout).await {
-        Ok(status) => {
-            let exit = match status.role {
-                RoleName::Starting => Exit::No,
-                _ => Exit::Yes,
-            };
-            super::exit_after(super::print(&status.role.to_string()).await, exit)
+    let (begun, mut left) = (Instant::now(), timeout);
+    let mut failures = Vec::new();
+    for (address, network) in options.routes(cluster, tls) {
+        match status_at(&network, &address, left).await {
+            Ok(status) => {
+                let exit = match status.role {
+                    RoleName::Starting => Exit::No,
+                    _ => Exit::Yes,
+                };
+                return super::exit_after(super::print(&status.role.to_string()).await, exit);
+            }
+            Err(error) => failures.push(format!("{address} is unreachable: {error}")),
         }
-        Err(error) => {
-            complain("lockc", &format!("{address} is unreachable: {error}"));
-            Exit::Unavailable
+        left = timeout.saturating_sub(begun.elapsed());
+        if left.is_zero() {
+            break;
         }
     }
+    complain("lockc", &failures.join("; "));
+    Exit::Unavailable
 }

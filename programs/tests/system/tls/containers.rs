@@ -1,6 +1,6 @@
 //! Servers that are reached under another name than their own, as in containers.
 
-use super::certificates::Identity;
+use super::certificates::{Identity, san};
 use super::pair::{HOSTS, Pair};
 
 #[tokio::test]
@@ -21,6 +21,33 @@ async fn the_health_check_of_the_image_needs_no_certificate_for_loopback() {
         // The name is still checked.
         health(&own, &[&listen]).code(69);
         health(&pair.ca.server("other.test"), &[]).code(69);
+    }
+}
+
+#[tokio::test]
+async fn the_health_check_needs_no_resolver_and_falls_back_to_the_advertised_address() {
+    let mut pair = Pair::new();
+    let listen = pair.addresses[0].clone();
+    // No resolver knows this name.
+    let name = "lockd-0.invalid";
+    let own = pair
+        .ca
+        .issue(name, |it| it.subject_alt_names.push(san("localhost")));
+    let at = |host| listen.replace(HOSTS[0], host);
+    pair.addresses[0] = at("localhost");
+    pair.start(0, &own, &["--listen", &listen]).await;
+    let (client, elsewhere) = (pair.ca.client("probe"), pair.addresses[1].clone());
+    for (identity, listen, advertise, code) in [
+        (&own, at("0.0.0.0"), at(name), 1),
+        (&own, at("[::]"), at(name), 1),
+        (&own, String::new(), at("localhost"), 1),
+        (&own, elsewhere.clone(), at("localhost"), 1),
+        (&client, at("0.0.0.0"), at("localhost"), 1),
+        (&own, elsewhere.clone(), elsewhere, 69),
+    ] {
+        let mut lockc = pair.lockc(&["health"]);
+        lockc.envs([("LOCK_LISTEN", listen), ("LOCK_ADVERTISE", advertise)]);
+        lockc.args(identity.options()).assert().code(code);
     }
 }
 
