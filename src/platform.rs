@@ -12,7 +12,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use rustix::io::Errno;
-use tokio::net::{TcpSocket, TcpStream};
+use socket2::SockRef;
+use tokio::net::TcpStream;
 
 #[cfg(all(windows, feature = "server"))]
 compile_error!("the features `server`, `quorum` and `testkit` need Linux or macOS");
@@ -24,6 +25,10 @@ pub(crate) const NEEDS_REUSEADDR: bool = cfg!(unix);
 /// Whether a listener can bind a port that another socket has bound without listening.
 #[cfg(feature = "testkit")]
 pub(crate) const CAN_RESERVE_PORTS: bool = cfg!(target_os = "linux");
+
+/// Whether a segment size that is set before the handshake applies to both sides. macOS overwrites
+/// it in the handshake. Set afterwards, it limits only what this side sends.
+pub(crate) const NEGOTIATES_SEGMENTS: bool = cfg!(target_os = "linux");
 
 /// Two clocks that run at the same rate.
 #[derive(Debug, Clone, Copy)]
@@ -74,10 +79,11 @@ pub(crate) fn interface_index(name: &str) -> io::Result<u32> {
     }
 }
 
-/// Sets the maximum segment size of a socket that is not connected yet. Only servers need it.
-pub(crate) fn limit_segments(socket: &TcpSocket, bytes: u32) -> io::Result<()> {
+/// Lowers the maximum segment size of a socket. Only servers need it.
+pub(crate) fn limit_segments(socket: &SockRef<'_>, bytes: u32) -> io::Result<()> {
     cfg_select! {
-        unix => { socket2::SockRef::from(socket).set_tcp_mss(bytes) }
+        // macOS refuses to raise it.
+        unix => { socket.set_tcp_mss(bytes.min(socket.tcp_mss()?)) }
         _ => {
             let _ = (socket, bytes);
             Err(io::ErrorKind::Unsupported.into())
@@ -90,7 +96,7 @@ pub(crate) fn limit_segments(socket: &TcpSocket, bytes: u32) -> io::Result<()> {
 pub(crate) fn set_user_timeout(stream: &TcpStream, timeout: Duration) -> io::Result<()> {
     cfg_select! {
         target_os = "linux" => {
-            socket2::SockRef::from(stream).set_tcp_user_timeout(Some(timeout))
+            SockRef::from(stream).set_tcp_user_timeout(Some(timeout))
         }
         _ => {
             let _ = (stream, timeout);

@@ -7,7 +7,7 @@
 mod tests;
 
 use std::io;
-use std::net::{SocketAddr, SocketAddrV6};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
@@ -99,7 +99,7 @@ pub(super) async fn resolve(names: &Names, host_port: &str) -> io::Result<Vec<So
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Segments {
     Usual,
-    /// Both sides send at most [`SMALL_SEGMENT_BYTES`].
+    /// At most [`SMALL_SEGMENT_BYTES`], in both directions if [`platform::NEGOTIATES_SEGMENTS`].
     Small,
 }
 
@@ -123,17 +123,20 @@ async fn connect_to(addr: SocketAddr, segments: Segments) -> io::Result<TcpStrea
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
-    if segments == Segments::Small {
-        // The socket is not connected yet, so the other side learns the size too.
-        platform::limit_segments(&socket, SMALL_SEGMENT_BYTES)?;
+    let is_small = segments == Segments::Small;
+    if is_small && platform::NEGOTIATES_SEGMENTS {
+        platform::limit_segments(&SockRef::from(&socket), SMALL_SEGMENT_BYTES)?;
     }
     let stream = socket.connect(addr).await?;
-    set_options(&stream)?;
+    if is_small && !platform::NEGOTIATES_SEGMENTS {
+        platform::limit_segments(&SockRef::from(&stream), SMALL_SEGMENT_BYTES).map_err(as_reset)?;
+    }
+    set_options(&stream).map_err(as_reset)?;
     refuse_self_connection(stream)
 }
 
-/// Disables delays, and enables keepalive. A host that vanishes sends nothing, so without a timer
-/// its connections would stay open for ever.
+/// Sets `TCP_NODELAY`, and enables keepalive. A host that vanishes sends nothing, so without a
+/// timer its connections would stay open for ever.
 fn set_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let keepalive = TcpKeepalive::new()
@@ -142,6 +145,14 @@ fn set_options(stream: &TcpStream) -> io::Result<()> {
         .with_retries(KEEPALIVE_PROBES);
     SockRef::from(stream).set_tcp_keepalive(&keepalive)?;
     platform::set_user_timeout(stream, TCP_USER_TIMEOUT)
+}
+
+/// Translates an error of `setsockopt`, which on macOS is `EINVAL` once the connection was reset.
+fn as_reset(error: io::Error) -> io::Error {
+    match Errno::from_io_error(&error) {
+        Some(Errno::INVAL) => io::Error::new(io::ErrorKind::ConnectionReset, error),
+        _ => error,
+    }
 }
 
 fn refuse_self_connection(stream: TcpStream) -> io::Result<TcpStream> {
@@ -157,7 +168,7 @@ fn refuse_self_connection(stream: TcpStream) -> io::Result<TcpStream> {
 /// Listens on one port at all addresses of a host.
 ///
 /// Skips addresses that this machine does not have, such as `::1` without IPv6. An address in use
-/// is an error.
+/// is an error. Without IPv6, `[::]` is `0.0.0.0`.
 pub(super) async fn listen(names: &Names, host_port: &str) -> io::Result<Listener> {
     let (host, port) = parse(host_port)?;
     let addrs = match host {
@@ -181,7 +192,7 @@ fn bind_all(host_port: &str, addrs: &[SocketAddr]) -> io::Result<Incoming> {
     for addr in addrs {
         let mut addr = *addr;
         addr.set_port(port.unwrap_or_else(|| addr.port()));
-        match bind(addr) {
+        match bind(addr).or_else(|error| bind(without_ipv6(addr, error)?)) {
             Ok(listener) => {
                 port = Some(listener.local_addr()?.port());
                 listeners.push(listener);
@@ -207,6 +218,14 @@ fn bind_all(host_port: &str, addrs: &[SocketAddr]) -> io::Result<Incoming> {
         next: 0,
         local_addr,
     })
+}
+
+/// Returns the address to bind instead of `[::]` on a kernel without IPv6, and else the error.
+fn without_ipv6(addr: SocketAddr, error: io::Error) -> io::Result<SocketAddr> {
+    if addr.ip() == Ipv6Addr::UNSPECIFIED && is_absent(&error) {
+        return Ok((Ipv4Addr::UNSPECIFIED, addr.port()).into());
+    }
+    Err(error)
 }
 
 /// Whether an address cannot be bound because this machine does not have it.
@@ -240,14 +259,35 @@ impl Incoming {
         for _ in 0..self.listeners.len() {
             let at = self.next;
             self.next = (at + 1) % self.listeners.len();
-            if let Poll::Ready(accepted) = self.listeners[at].poll_accept(cx) {
-                let (stream, from) = accepted?;
-                set_options(&stream)?;
-                return Poll::Ready(Ok((stream, from)));
+            let accepted = skip_resets(|| {
+                let (stream, from) = ready!(self.listeners[at].poll_accept(cx))?;
+                set_options(&stream).map_err(as_reset)?;
+                Poll::Ready(Ok((stream, unmapped(from))))
+            });
+            if accepted.is_ready() {
+                return accepted;
             }
         }
         Poll::Pending
     }
+}
+
+/// Accepts the next connection that has not ended in the backlog. An error would pause the
+/// listener.
+fn skip_resets<T>(mut accept: impl FnMut() -> Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    use io::ErrorKind::{ConnectionAborted, ConnectionReset};
+    loop {
+        match ready!(accept()) {
+            Err(error) if matches!(error.kind(), ConnectionAborted | ConnectionReset) => {}
+            accepted => return Poll::Ready(accepted),
+        }
+    }
+}
+
+/// Returns the IPv4 address of a client that a listener at `[::]` sees as `::ffff:a.b.c.d`.
+fn unmapped(mut addr: SocketAddr) -> SocketAddr {
+    addr.set_ip(addr.ip().to_canonical());
+    addr
 }
 
 impl Accept for Incoming {

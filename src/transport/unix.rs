@@ -3,21 +3,39 @@
 //! A server that is killed leaves its socket file behind, and the next one could not bind. So a
 //! socket file without a listener is replaced. Other files, and the sockets of running servers, are
 //! never deleted. A listener that is dropped removes the file only if it is still its own.
+//!
+//! macOS also refuses a connection while the listener's backlog is full, so a refusal alone does
+//! not prove that a server is dead. A datagram socket tells the two apart: it is refused at a stale
+//! file, and fails with `EPROTOTYPE` where a stream socket is bound.
 
 use std::fs;
 use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
+use rustix::io::Errno;
 use tokio::net::{UnixListener, UnixStream};
 
 use super::stream::Security;
 use super::{Accept, Addr, Listener, Stream};
 
 pub(super) async fn connect(path: &Path) -> io::Result<Stream> {
-    UnixStream::connect(path).await.map(Stream::new)
+    match UnixStream::connect(path).await {
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && is_bound(path)? => {
+            // What Linux reports for a full backlog.
+            Err(Errno::AGAIN.into())
+        }
+        connected => connected.map(Stream::new),
+    }
+}
+
+/// Whether a process has a stream socket at `path`.
+fn is_bound(path: &Path) -> io::Result<bool> {
+    let connected = UnixDatagram::unbound()?.connect(path);
+    Ok(connected.is_err_and(|error| Errno::from_io_error(&error) == Some(Errno::PROTOTYPE)))
 }
 
 pub(super) async fn listen(path: &Path) -> io::Result<Listener> {
@@ -40,7 +58,7 @@ async fn clear(path: &Path) -> io::Result<()> {
     if !found.file_type().is_socket() {
         return Err(in_use(path, "it exists and is not a socket"));
     }
-    match UnixStream::connect(path).await {
+    match connect(path).await {
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => fs::remove_file(path),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         _ => Err(in_use(path, "a server is listening on it")),
@@ -109,7 +127,10 @@ fn identity(path: &Path) -> io::Result<(u64, u64)> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::testkit::wait_until;
 
     fn socket_path() -> (tempfile::TempDir, PathBuf) {
         let dir = tempfile::tempdir().expect("a directory");
@@ -140,6 +161,22 @@ mod tests {
             "{error}"
         );
         connect(&path).await.expect("the first one still listens");
+    }
+
+    /// A socket that does not listen refuses connections, as one with a full backlog does on macOS.
+    #[tokio::test]
+    async fn a_live_socket_that_refuses_connections_is_neither_dead_nor_stale() {
+        let (_dir, path) = socket_path();
+        let socket = tokio::net::UnixSocket::new_stream().expect("a socket");
+        socket.bind(&path).expect("bound");
+        let kind = async || connect(&path).await.expect_err("nobody accepts").kind();
+        assert_eq!(kind().await, io::ErrorKind::WouldBlock);
+        let error = listen(&path).await.expect_err("in use");
+        assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
+        drop(socket);
+        // Another test may have forked, and its child holds the socket until it executes.
+        let is_dead = async || kind().await == io::ErrorKind::ConnectionRefused;
+        wait_until("it is refused", Duration::from_mins(1), is_dead).await;
     }
 
     #[tokio::test]

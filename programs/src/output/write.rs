@@ -3,7 +3,7 @@
 use std::io;
 use std::os::fd::AsFd;
 
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
 
 /// Writes all of `bytes`. Blocks for as long as that takes.
@@ -48,16 +48,18 @@ fn wait_for_room(to: impl AsFd) -> io::Result<()> {
 
 /// Waits until a pipe or socket has no reader. Returns false if the system cannot tell.
 pub(super) fn wait_for_end(to: impl AsFd) -> bool {
-    loop {
-        // The system reports the end even if no event is requested.
-        let mut watched = [PollFd::new(&to, PollFlags::empty())];
-        match poll(&mut watched, None) {
-            // macOS cannot poll a device.
-            Ok(_) => return !watched[0].revents().contains(PollFlags::NVAL),
-            Err(Errno::INTR) => {}
-            Err(_) => return false,
-        }
-    }
+    // macOS reports the end only if an event is requested. This one hardly ever happens.
+    while poll(&mut [PollFd::new(&to, PollFlags::RDBAND)], None) == Err(Errno::INTR) {}
+    has_ended(to)
+}
+
+/// Whether a pipe or socket has no reader now. On macOS, [`wait_for_end`] also wakes for a device,
+/// for input, and if the other side has only stopped writing.
+fn has_ended(to: impl AsFd) -> bool {
+    let mut watched = [PollFd::new(&to, PollFlags::OUT)];
+    while poll(&mut watched, Some(&Timespec::default())) == Err(Errno::INTR) {}
+    let ended = PollFlags::HUP | PollFlags::ERR;
+    watched[0].revents().intersects(ended)
 }
 
 #[cfg(test)]
@@ -95,5 +97,15 @@ mod tests {
         let waiting = thread::spawn(move || wait_for_end(to));
         drop(from);
         assert!(waiting.join().expect("no panic"));
+        let (from, to) = io::pipe().expect("a pipe");
+        drop(from);
+        assert!(wait_for_end(to));
+    }
+
+    #[test]
+    fn a_reader_that_has_only_stopped_writing_has_not_gone() {
+        let (to, from) = UnixStream::pair().expect("a pair of sockets");
+        from.shutdown(std::net::Shutdown::Write).expect("connected");
+        assert!(!has_ended(to));
     }
 }

@@ -5,12 +5,13 @@ use rustix::net::sockopt;
 use super::*;
 
 #[tokio::test]
-async fn both_sides_use_small_segments() {
+async fn small_segments_apply_to_the_dialer_and_on_linux_to_both_sides() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let addr = listener.local_addr().expect("bound");
     let (near, far) = tokio::join!(connect_to(addr, Segments::Small), listener.accept());
     let (near, (far, _)) = (near.expect("it listens"), far.expect("one comes"));
-    for stream in [near, far] {
+    let far = cfg!(target_os = "linux").then_some(far);
+    for stream in [near].into_iter().chain(far) {
         let mss = SockRef::from(&stream).tcp_mss().expect("it is TCP");
         assert!(mss <= SMALL_SEGMENT_BYTES, "{mss}");
     }
@@ -55,6 +56,48 @@ async fn both_ends_notice_when_the_other_host_has_vanished() {
         assert_eq!(sockopt::tcp_keepcnt(&end), Ok(KEEPALIVE_PROBES));
         #[cfg(target_os = "linux")]
         assert_eq!(sockopt::tcp_user_timeout(&end), Ok(20_000));
+    }
+}
+
+#[test]
+fn a_connection_that_ended_in_the_backlog_is_no_error_of_the_listener() {
+    let mut results = [
+        Err(as_reset(Errno::INVAL.into())),
+        Err(as_reset(Errno::CONNRESET.into())),
+        Err(Errno::CONNABORTED.into()),
+        Ok(()),
+        Err(as_reset(Errno::MFILE.into())),
+    ]
+    .into_iter();
+    let mut accept = || {
+        let accepted = skip_resets(|| results.next().map_or(Poll::Pending, Poll::Ready));
+        accepted.map_err(|error| Errno::from_io_error(&error))
+    };
+    assert_eq!(accept(), Poll::Ready(Ok(())));
+    assert_eq!(accept(), Poll::Ready(Err(Some(Errno::MFILE))));
+    assert_eq!(accept(), Poll::Pending);
+}
+
+#[tokio::test]
+async fn a_listener_at_every_ipv6_address_knows_an_ipv4_client_by_its_own_address() {
+    let any = "[::]:0";
+    let mut incoming = bind_all(any, &[any.parse().expect("an address")]).expect("a free port");
+    let bound = incoming.listeners[0].local_addr().expect("an address");
+    let dialled = connect_to((Ipv4Addr::LOCALHOST, bound.port()).into(), Segments::Usual);
+    let dialled = dialled.await.expect("it listens");
+    let accepted = poll_fn(|cx| incoming.poll_stream(cx)).await;
+    assert_eq!(accepted.ok().map(|it| it.1), dialled.local_addr().ok());
+}
+
+#[test]
+fn only_the_ipv6_wildcard_falls_back_to_ipv4_and_only_without_ipv6() {
+    for (addr, errno, expected) in [
+        ("[::]:5100", Errno::AFNOSUPPORT, Some("0.0.0.0:5100")),
+        ("[::]:5100", Errno::ADDRINUSE, None),
+        ("[::1]:5100", Errno::AFNOSUPPORT, None),
+    ] {
+        let instead = without_ipv6(addr.parse().expect("an address"), errno.into());
+        assert_eq!(instead.ok().map(|it| it.to_string()).as_deref(), expected);
     }
 }
 
