@@ -22,6 +22,7 @@ use super::reload::TrustFiles;
 use super::tls::{self, OpenError, ServerTlsOptions};
 use crate::access::PolicyFileError;
 use crate::cluster::{TlsOptionError, TlsOptions};
+use crate::exit::Exit;
 use crate::options::{self, ClusterOptions};
 use lockservice::config::Limits;
 use lockservice::server::{MemberOptions, ServerConfig, Trust};
@@ -67,7 +68,8 @@ Signals:
 Exit codes:
   0    stopped on request
   2    invalid command line or configuration file
-  69   the address cannot be bound, or the data directory cannot be used
+  69   the address cannot be bound, the data directory cannot be used, or the
+       certificate is not valid yet
   70   internal error";
 
 fn after_help(examples: &str) -> String {
@@ -223,6 +225,18 @@ pub(super) enum TrustError {
     Open(#[from] OpenError),
     #[error(transparent)]
     Unproven(#[from] UnprovenError),
+}
+
+impl TrustError {
+    /// A service manager restarts a server unless that has exited with a usage error.
+    pub(super) fn exit(&self) -> Exit {
+        match self {
+            Self::Tls(TlsOptionError::Files(error)) if error.is_not_valid_yet() => {
+                Exit::Unavailable
+            }
+            _ => Exit::Usage,
+        }
+    }
 }
 
 /// A server to run.

@@ -1,16 +1,17 @@
-//! Refuses to listen where only this machine reaches a server whose peer is on another one.
+//! Checks that a server listens where the other servers will dial it.
 //!
 //! On Debian, the own name of a machine often means 127.0.1.1. A server that listens only there can
 //! dial its peer, and the two form a pair. But the peer finds nobody at the server's address, and
 //! takes over while it runs.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use futures::future::join_all;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-use lockservice::server::ServerConfig;
+use lockservice::server::{MemberOptions, ServerConfig};
 use lockservice::transport::Addr;
 
 /// How long a look-up may take.
@@ -47,6 +48,30 @@ pub(super) async fn check_peer_reach(config: &ServerConfig) -> Result<(), Loopba
     Ok(())
 }
 
+/// A member is to bootstrap a cluster, but none of the listed addresses is the one that it binds.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "this member listens on {0}, which --servers does not list, so it cannot bootstrap unless a \
+     proxy forwards to it: set --listen to its listed address, or to 0.0.0.0:PORT with --advertise"
+)]
+pub(super) struct Unlisted(SocketAddr);
+
+/// Checks the address that a member with `--bootstrap` binds. It may be the default of `--listen`.
+pub(super) async fn check_listed(options: &MemberOptions) -> Result<(), Unlisted> {
+    let Ok(listen) = options.listen.to_string().parse::<SocketAddr>() else {
+        return Ok(());
+    };
+    let is_translated = options.advertise.is_some() && !listen.ip().is_loopback();
+    if !options.bootstrap || is_translated || options.servers.contains(&options.listen) {
+        return Ok(());
+    }
+    let resolved = join_all(options.servers.iter().map(resolve)).await;
+    if listen.ip().is_unspecified() || resolved.concat().contains(&listen) {
+        return Ok(());
+    }
+    Err(Unlisted(listen))
+}
+
 fn is_ip(address: &Addr) -> bool {
     let host = address.host();
     host.is_some_and(|host| host.parse::<IpAddr>().is_ok())
@@ -55,11 +80,16 @@ fn is_ip(address: &Addr) -> bool {
 /// Returns an address of the host, and whether all of them are loopback addresses. None if there is
 /// no host, or it is not known.
 async fn look_up(address: &Addr) -> Option<(IpAddr, bool)> {
-    let Addr::Tcp(address) = address else {
-        return None;
-    };
-    let found = timeout(LOOK_UP_TIMEOUT, lookup_host(address)).await;
-    let ips: Vec<_> = found.ok()?.ok()?.map(|addr| addr.ip()).collect();
+    let ips: Vec<_> = resolve(address).await.iter().map(SocketAddr::ip).collect();
     let is_loopback = ips.iter().all(|ip| ip.to_canonical().is_loopback());
     Some((*ips.first()?, is_loopback))
+}
+
+/// Returns the addresses of the host; none if there is no host, or it is not known.
+async fn resolve(address: &Addr) -> Vec<SocketAddr> {
+    let Addr::Tcp(address) = address else {
+        return Vec::new();
+    };
+    let found = timeout(LOOK_UP_TIMEOUT, lookup_host(address)).await;
+    found.into_iter().flatten().flatten().collect()
 }

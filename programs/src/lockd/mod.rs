@@ -34,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::args::{Cli, Command, ServerOptions};
 use self::logs::LogError;
-use self::loopback::check_peer_reach;
+use self::loopback::{check_listed, check_peer_reach};
 use self::reload::TrustFiles;
 use super::cluster::network;
 use super::exit::{self, Exit, block_on, complain};
@@ -106,7 +106,7 @@ fn prepare(cli: &Cli, data_dir: Option<&Path>) -> Result<(Vec<ServerOptions>, Tr
     {
         return Err(fail(&format!("{error}{}", hint(&error)), Exit::Usage));
     }
-    let trust = cli.trust().map_err(|error| fail(&error, Exit::Usage))?;
+    let trust = cli.trust().map_err(|error| fail(&error, error.exit()))?;
     for server in &mut servers {
         *server.trust() = trust.trust();
     }
@@ -133,6 +133,11 @@ async fn serve(cli: &Cli, mut servers: Vec<ServerOptions>, trust: TrustFiles) ->
         {
             tracing::error!("{error}");
             return Exit::Usage;
+        }
+        if let ServerOptions::Member(options) = server
+            && let Err(unlisted) = check_listed(options).await
+        {
+            tracing::warn!("{unlisted}");
         }
     }
     let servers = match bind(servers).await {

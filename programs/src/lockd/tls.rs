@@ -30,11 +30,20 @@ pub(super) struct ServerTlsOptions {
 
 /// A server without certificates can be reached from other machines, and nobody has allowed that.
 #[derive(Debug, thiserror::Error)]
-#[error(
-    "other machines reach {0}, and without TLS anyone there could take and break locks: set \
-     --tls-cert (see `lockc cert init`), or allow plaintext with --tls off; `lockd dev` needs --tls"
-)]
-pub(super) struct OpenError(Addr);
+pub(super) enum OpenError {
+    #[error(
+        "other machines reach {0}, and without TLS anyone there could take and break locks: set \
+         --tls-cert (see `lockc cert init`), or allow plaintext with --tls off; `lockd dev` needs \
+         --tls"
+    )]
+    Locks(Addr),
+    #[error(
+        "other machines reach {0}, and without TLS anyone there could read the names, holders and \
+         values of all locks: set --tls-cert (see `lockc cert init`), or use a loopback address or \
+         a Unix socket; --tls off does not allow it"
+    )]
+    Admin(Addr),
+}
 
 /// Checks that servers without TLS listen only where this machine reaches them.
 pub(super) fn check_local<'a>(
@@ -45,7 +54,12 @@ pub(super) fn check_local<'a>(
         host.is_some_and(|ip| !ip.to_canonical().is_loopback())
     };
     let open = addresses.into_iter().find(is_open);
-    open.map_or(Ok(()), |address| Err(OpenError(address.clone())))
+    open.map_or(Ok(()), |address| Err(OpenError::Locks(address.clone())))
+}
+
+/// The same for the admin listener, which changes nothing, but shows everything.
+pub(super) fn check_local_admin(address: &Addr) -> Result<(), OpenError> {
+    check_local([address]).map_err(|_| OpenError::Admin(address.clone()))
 }
 
 impl ServerTlsOptions {

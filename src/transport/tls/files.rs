@@ -74,6 +74,18 @@ pub enum TlsError {
     },
 }
 
+/// How the problem of a certificate begins whose validity has not begun.
+pub(super) const NOT_VALID_YET: &str = "is not valid before";
+
+impl TlsError {
+    /// Whether the same files will be accepted later, or once the clock is set.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_not_valid_yet(&self) -> bool {
+        matches!(self, Self::Invalid { problem, .. } if problem.starts_with(NOT_VALID_YET))
+    }
+}
+
 /// Reads files, and keeps a digest of them.
 #[derive(Default)]
 pub(super) struct Reader {

@@ -10,7 +10,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use webpki::{EndEntityCert, Error, KeyUsage};
 
 use super::failure::{ALGORITHMS, defect};
-use super::files::{TlsError, TlsFiles, invalid};
+use super::files::{NOT_VALID_YET, TlsError, TlsFiles, invalid};
 use super::name_of;
 use super::verifier::Authorities;
 use super::x509::Certificate;
@@ -122,7 +122,7 @@ fn explain(files: &TlsFiles, leaf: &CertificateDer<'_>, error: &Error) -> String
             format!("{which}has expired ({end}): renew it")
         }
         Error::CertNotValidYet { not_before, .. } => format!(
-            "is not valid before {}: check this machine's clock",
+            "{NOT_VALID_YET} {}: check this machine's clock",
             format_rfc3339_seconds(time(not_before))
         ),
         Error::RequiredEkuNotFoundContext(_) => {

@@ -11,6 +11,9 @@ use crate::lockd::http::answer::{Answer, text};
 use lockservice::server::Trust;
 use lockservice::transport::Stream;
 
+/// The paths that need no certificate. They tell only the role of the server.
+const HEALTH_CHECKS: [&str; 2] = ["/livez", "/readyz"];
+
 /// Who gets answers.
 pub(super) enum Admission {
     /// Everybody who can connect: only this machine can.
@@ -18,7 +21,7 @@ pub(super) enum Admission {
         /// Whether to check the name in the requests.
         is_named: bool,
     },
-    /// Administrators, by their certificates.
+    /// Administrators, by their certificates. Others get only the [`HEALTH_CHECKS`].
     Administrators(Trust),
 }
 
@@ -73,8 +76,9 @@ impl http::Site for Gated {
 impl Gate {
     /// Why a request gets no other answer, if it does not.
     fn refuse<T>(&self, request: &Request<T>) -> Option<Answer> {
+        let is_health_check = HEALTH_CHECKS.contains(&request.uri().path());
         match self {
-            Self::Administrators(is_admin) if !is_admin() => {
+            Self::Administrators(is_admin) if !is_health_check && !is_admin() => {
                 let why = "administrators only: connect with TLS, and a certificate whose \
                            identity has `admin = true` in the access policy\n";
                 return Some(text(StatusCode::FORBIDDEN, why));

@@ -16,18 +16,18 @@ use clap::Args;
 use self::gate::{Admission, Gated};
 use self::site::Site;
 use super::http::{self, ListenError};
-use super::tls::check_local;
+use super::tls::check_local_admin;
 use crate::cluster::network;
 use crate::options;
 use lockservice::server::{Observer, Trust};
-use lockservice::transport::{Addr, Tls};
+use lockservice::transport::Addr;
 
 #[derive(Debug, Args)]
 pub(super) struct AdminOptions {
     /// Serve health checks, metrics and a status page over HTTP at this address
     ///
     /// For example 127.0.0.1:5180, or unix:PATH. A non-loopback address requires TLS, and an
-    /// administrator's client certificate.
+    /// administrator's client certificate for all but /livez and /readyz.
     #[arg(
         long = "admin",
         value_name = "ADDR",
@@ -46,9 +46,11 @@ pub(super) fn start(
     trust: Trust,
 ) -> Result<(), ListenError> {
     let tls = trust.tls.as_ref();
-    let (client, server) = (network(tls), network(tls.map(Tls::for_http).as_ref()));
+    // A load balancer has no certificate. The gate lets it see the health checks only.
+    let lenient = tls.map(|tls| tls.for_http().accepting_tokens());
+    let (client, server) = (network(tls), network(lenient.as_ref()));
     let site = move |address: &Addr| {
-        let admission = match check_local([address]) {
+        let admission = match check_local_admin(address) {
             Ok(()) => Admission::Local {
                 is_named: matches!(address, Addr::Tcp(_)),
             },

@@ -13,9 +13,9 @@ use rustix::io::Errno;
 
 use self::others::Others;
 use super::args::{Cli, ServerOptions, TrustError};
-use super::loopback::{LoopbackError, check_peer_reach};
+use super::loopback::{LoopbackError, check_listed, check_peer_reach};
 use super::reload::TrustFiles;
-use super::tls::{OpenError, check_local};
+use super::tls::{OpenError, check_local_admin};
 use super::{hint, prepare};
 use crate::escape::escaped;
 use crate::exit::{Exit, block_on, complain};
@@ -58,6 +58,9 @@ pub(super) fn run(cli: &Cli) -> Exit {
                 complain("lockd", &error);
                 return Exit::Usage;
             }
+            if let ServerOptions::Member(options) = &server {
+                lines.extend(check_listed(options).await.err().map(|it| it.to_string()));
+            }
             let expiry = trust.expiry();
             lines.extend(expiry.map(|text| format!("a certificate in this server's chain {text}")));
             lines.extend(Others::of(&server, cli, &trust).ask().await);
@@ -87,7 +90,7 @@ async fn check(cli: &Cli, server: &ServerOptions, trust: &TrustFiles) -> Result<
     if let Some(admin) = &cli.admin.address
         && trust.tls.is_none()
     {
-        check_local([&local(admin).await?])?;
+        check_local_admin(&local(admin).await?)?;
     }
     if let Some(http) = &cli.http.address {
         let reach = cli.check_reach(trust, &[local(http).await?]);

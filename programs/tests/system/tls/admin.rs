@@ -6,7 +6,7 @@ use lockservice::testkit::Reserved;
 
 use super::certificates::Ca;
 use super::pair::{HOSTS, Pair};
-use super::raw::get;
+use super::raw::{Oddity, client, get, get_with};
 
 const POLICY: &str = r#"
 [[identity]]
@@ -39,7 +39,7 @@ async fn only_administrators_get_in_from_other_machines() {
 
     let (code, log) = pair.ends(0, &["--tls=off", &admin]).await;
     assert_eq!(code, Some(2), "{log}");
-    assert!(log.contains("without TLS anyone there"), "{log}");
+    assert!(log.contains("without TLS anyone there could read"), "{log}");
 
     let identity = pair.ca.server(HOSTS[0]);
     pair.start(0, &identity, &[&admin, &access]).await;
@@ -52,7 +52,7 @@ async fn only_administrators_get_in_from_other_machines() {
         .expect_err("its CA is not trusted");
     let [ops, app] = ["ops", "app"].map(|name| pair.ca.client(name));
     for (client, status) in [(Some(&ops), "200"), (Some(&app), "403"), (None, "403")] {
-        let answer = get(client, &address, "/livez").await.expect("an answer");
+        let answer = get(client, &address, "/metrics").await.expect("an answer");
         assert_eq!(answer.split(' ').nth(1), Some(status), "{answer}");
     }
 
@@ -69,4 +69,31 @@ async fn only_administrators_get_in_from_other_machines() {
     assert!(handshakes().await > before);
     let log = pair.server(0).log();
     assert!(!log.contains("panicked"), "{log}");
+}
+
+#[tokio::test]
+async fn a_load_balancer_without_a_certificate_gets_the_health_checks_and_nothing_else() {
+    let mut pair = Pair::new();
+    let port = Reserved::tcp().expect("a free port");
+    let address = port.addr().to_string();
+    let admin = format!("--admin={}", address.replace(HOSTS[0], "0.0.0.0"));
+    let identity = pair.ca.server(HOSTS[0]);
+    pair.start(0, &identity, &[&admin]).await;
+    pair.logs(0, "health checks").await;
+    let anonymous = client(&identity, Oddity::HttpWithoutCertificate);
+    for tls in [None, Some(anonymous)] {
+        for (path, status) in [
+            ("/livez", "200"),
+            ("/readyz", "503"), // it waits for its peer
+            ("/", "403"),
+            ("/whole", "403"),
+            ("/metrics", "403"),
+            ("/api/v1/locks", "403"),
+            ("/api/v1/events?/readyz", "403"),
+            ("/readyz/../metrics", "403"),
+        ] {
+            let answer = get_with(tls.clone(), &address, path).await.expect(path);
+            assert_eq!(answer.split(' ').nth(1), Some(status), "{path}: {answer}");
+        }
+    }
 }

@@ -60,11 +60,13 @@ fn an_unusable_chain_is_refused_by_the_check_and_at_the_start_of_either_engine()
             let mut lockd = Command::new(env!("CARGO_BIN_EXE_lockd"));
             lockd.timeout(TIMEOUT).env_clear().current_dir(pair.path());
             lockd.env("LOCK_SERVERS", pair.addresses.join(","));
+            // A service manager must start it again if the cause passes by itself.
+            let passes = why == "is not valid before" && command[0] != "check";
             let refused = lockd
                 .args(command)
                 .args(identity.options())
                 .assert()
-                .code(2);
+                .code(if passes { 69 } else { 2 });
             let said = String::from_utf8_lossy(&refused.get_output().stderr);
             assert!(said.contains(why), "{why}: {said}");
         }

@@ -25,6 +25,7 @@ pub(crate) enum Oddity {
     OldVersion,
     OtherProtocol,
     Http,
+    HttpWithoutCertificate,
     Resumes,
 }
 
@@ -43,7 +44,10 @@ pub(crate) fn client(identity: &Identity, oddity: Oddity) -> TlsConnector {
         .with_protocol_versions(versions)
         .expect("it is known")
         .with_root_certificates(cas);
-    let mut config = if oddity == Oddity::NoCertificate {
+    let mut config = if matches!(
+        oddity,
+        Oddity::NoCertificate | Oddity::HttpWithoutCertificate
+    ) {
         config.with_no_client_auth()
     } else {
         let cert = CertificateDer::from_pem_slice(&fs::read(&identity.cert).expect("a file"));
@@ -55,7 +59,7 @@ pub(crate) fn client(identity: &Identity, oddity: Oddity) -> TlsConnector {
     };
     config.alpn_protocols = vec![match oddity {
         Oddity::OtherProtocol => b"h2".to_vec(),
-        Oddity::Http => b"http/1.1".to_vec(),
+        Oddity::Http | Oddity::HttpWithoutCertificate => b"http/1.1".to_vec(),
         _ => b"lockservice".to_vec(),
     }];
     if oddity == Oddity::Resumes {
@@ -83,12 +87,21 @@ pub(crate) async fn get(
     address: &str,
     path: &str,
 ) -> io::Result<String> {
+    get_with(identity.map(|it| client(it, Oddity::Http)), address, path).await
+}
+
+/// The same, over TLS if there is a connector.
+pub(crate) async fn get_with(
+    tls: Option<TlsConnector>,
+    address: &str,
+    path: &str,
+) -> io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     let mut answer = String::new();
-    if let Some(identity) = identity {
+    if let Some(tls) = tls {
         let name = ServerName::try_from(HOSTS[0]).expect("an address");
-        let mut stream = client(identity, Oddity::Http).connect(name, stream).await?;
+        let mut stream = tls.connect(name, stream).await?;
         stream.write_all(request.as_bytes()).await?;
         stream.read_to_string(&mut answer).await?;
     } else {

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use assert_cmd::Command;
 use futures::future::join_all;
 use lockservice::administration::Survey;
-use lockservice::testkit::{Proxy, wait_until};
+use lockservice::testkit::{Process, Proxy, Reserved, wait_until};
 use lockservice::{Network, Servers, SystemNetwork};
 
 use super::cluster::{Cluster, TIMEOUT};
@@ -165,4 +166,48 @@ async fn the_removed_first_server_of_a_grown_cluster_forms_no_second_cluster() {
     add(&cluster, 0);
     cluster.wait_until_whole();
     cluster.lockc_at(0, &["lock", "db"]).assert().code(1);
+}
+
+#[tokio::test]
+async fn a_member_that_listens_outside_its_bootstrap_list_says_so() {
+    let place = tempfile::tempdir().expect("a directory");
+    let ports = [(); 2].map(|()| Reserved::tcp().expect("a free port"));
+    let [own, other] = ports.each_ref().map(|it| it.addr().to_string());
+    let named = own.replace("127.0.0.1", "localhost");
+    let lockd = env!("CARGO_BIN_EXE_lockd");
+    for (number, (listed, advertise, is_warned)) in [
+        (&other, None, true),
+        (&other, Some(&other), true),
+        (&own, None, false),
+        (&named, Some(&named), false),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let data = place.path().join(number.to_string());
+        let mut args = vec![
+            "member",
+            "--bootstrap",
+            "--listen",
+            &own,
+            "--servers",
+            listed,
+        ];
+        args.extend(["--data-dir", data.to_str().expect("text")]);
+        args.extend(advertise.iter().flat_map(|it| ["--advertise", it]));
+        let check = Command::new(lockd)
+            .env_clear()
+            .arg("check")
+            .args(&args)
+            .assert();
+        let checked = String::from_utf8_lossy(&check.get_output().stdout);
+        let member = Process::start("lockd", lockd.as_ref(), args, data.with_extension("log"));
+        let member = member.expect("lockd starts");
+        let listens = async || member.log().contains("with its data in");
+        wait_until("it listens", TIMEOUT, listens).await;
+        let warning = format!("listens on {own}, which --servers does not list");
+        for said in [&*checked, &member.log()] {
+            assert_eq!(said.contains(&warning), is_warned, "{number}: {said}");
+        }
+    }
 }
