@@ -219,6 +219,7 @@ impl Silent {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs 127.0.0.9")]
 async fn a_name_is_reached_by_its_second_address_when_its_first_is_silent() {
     let nobody = Ipv4Addr::new(127, 0, 0, 9);
     let both = vec![nobody, Ipv4Addr::LOCALHOST];

@@ -17,15 +17,13 @@ jobs:
       # The toolchain is the one in rust-toolchain.toml.
       - run: .ci/run
 
-  # Many tests of the programs need `/proc` or GNU tools. These need neither.
+  # The README's command. Tests that need Linux are ignored or left out.
   macos:
     runs-on: macos-latest
-    timeout-minutes: 45
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - run: cargo test --locked --no-run
-      - run: cargo test --locked --test scenarios --test blocking --test fence
-      - run: cargo test --locked --test system -- cli::first_steps cli::run_portable
+      - run: cargo test --locked
 
   # Only the client: the tests need a server.
   windows:

@@ -222,6 +222,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     async fn a_paused_process_does_nothing_until_it_is_woken() {
         let mut shell = shell("echo up; read line; while :; do :; done");
         shell.wrote("up").await;
@@ -248,6 +249,7 @@ mod tests {
     }
 
     #[tokio::test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
     async fn no_process_is_left_behind_even_if_it_was_paused() {
         let shell = shell("trap '' TERM; echo up; exec sleep 1000");
         shell.wrote("up").await;

@@ -1,6 +1,11 @@
 //! The tests that run the programs. They are one binary, as cargo runs one binary after the other,
 //! and these tests wait most of the time.
 
+#![cfg_attr(
+    not(target_os = "linux"),
+    allow(dead_code, reason = "helpers of tests for Linux")
+)]
+
 mod admin;
 mod cli;
 mod compatibility;
@@ -11,4 +16,5 @@ mod locks;
 #[path = "../../../tests/scenarios/suite/mod.rs"]
 mod suite;
 mod support;
+#[cfg(target_os = "linux")] // for a loopback address of each server
 mod tls;

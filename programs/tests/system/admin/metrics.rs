@@ -61,6 +61,7 @@ fn names(series: &Series) -> BTreeSet<&str> {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn every_metric_is_documented_and_the_other_way_round() {
     let mut found = Series::new();
     for mut group in [Group::pair(), Group::cluster()] {
@@ -160,6 +161,7 @@ async fn the_metrics_move_with_what_happens() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn load_strangers_and_a_failover_show_in_the_metrics() {
     let begun = since_1970();
     let mut pair = Group::pair();
@@ -291,6 +293,7 @@ async fn rare_events_are_counted_too() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 async fn what_is_wrong_with_files_is_counted() {
     let pair = Group::pair();
     let access = pair.path().join("access.toml");
@@ -419,6 +422,7 @@ async fn a_member_tells_the_size_and_the_age_of_its_snapshot() {
 
 /// Many names, from a client that has one as well.
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn the_number_of_series_does_not_depend_on_what_clients_do() {
     let mut pair = Group::pair();
     pair.start_all().await;

@@ -69,6 +69,7 @@ fn every_released_command_has_its_options_and_variables() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn every_released_metric_has_its_type_and_labels() {
     let mut metrics = String::new();
     for site in [Site::pair(latest()).await, Site::member(latest()).await] {

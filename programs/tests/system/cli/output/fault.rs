@@ -9,16 +9,24 @@ use rustix::io::ioctl_fionbio;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 
 /// Longer than any step takes, even on a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
 
+/// The error of a write with [`Fault::Full`].
+pub(crate) const FULL: &str = if cfg!(target_os = "linux") {
+    "No space left on device (os error 28)"
+} else {
+    "Bad file descriptor (os error 9)"
+};
+
 /// What is wrong with an output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fault {
     Closed,
-    /// A full disk.
+    /// A full disk. Only Linux has a device for that; elsewhere, the output is open for reading.
     Full,
     /// A pipe that is full, and that nobody reads.
     Blocked,
@@ -52,11 +60,13 @@ impl Output {
                 reader: None,
             },
             Fault::Full => Self {
-                stdio: File::options()
-                    .write(true)
-                    .open("/dev/full")
-                    .expect("there is one")
-                    .into(),
+                stdio: if cfg!(target_os = "linux") {
+                    File::options().write(true).open("/dev/full")
+                } else {
+                    File::open("/dev/null")
+                }
+                .expect("there is one")
+                .into(),
                 reader: None,
             },
             Fault::Blocked => {
@@ -93,6 +103,8 @@ impl Faulty {
         (which, fault): (Which, Fault),
         other: Stdio,
     ) -> Self {
+        // A child inherits an ignored SIGHUP, as under nohup(1), but not a handler.
+        drop(signal(SignalKind::hangup()).expect("a handler"));
         let script = match (fault, which) {
             (Fault::Closed, Which::Stdout) => "exec \"$0\" \"$@\" >&-",
             (Fault::Closed, Which::Stderr) => "exec \"$0\" \"$@\" 2>&-",

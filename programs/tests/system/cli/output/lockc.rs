@@ -12,7 +12,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
 use super::fault::Fault::{Blocked, Closed, Full, ReaderGone};
 use super::fault::Which::{Stderr, Stdout};
-use super::fault::{Fault, Faulty, TIMEOUT, Which};
+use super::fault::{FULL, Fault, Faulty, TIMEOUT, Which};
 
 pub(crate) struct Fixture {
     pub(crate) pair: Pair,
@@ -74,10 +74,7 @@ impl Fixture {
 #[tokio::test]
 async fn what_was_changed_is_told_where_the_answer_could_not_be_written() {
     let fixture = Fixture::new().await;
-    for (fault, why) in [
-        (ReaderGone, "broken pipe"),
-        (Full, "No space left on device (os error 28)"),
-    ] {
+    for (fault, why) in [(ReaderGone, "broken pipe"), (Full, FULL)] {
         let told = |what| {
             let line = format!("lockc: {what}, but the answer could not be written: {why}\n");
             (Some(74), line)
@@ -112,8 +109,8 @@ async fn an_inspection_ends_quietly_without_a_reader_and_says_so_when_it_cannot_
         let ended = fixture.run(line, Stdout, ReaderGone).await;
         assert_eq!(ended, (Some(code), String::new()), "{line}");
         let (code, told) = fixture.run(line, Stdout, Full).await;
-        let expected = "lockc: cannot write the answer: No space left on device (os error 28)\n";
-        assert_eq!((code, told.as_str()), (Some(74), expected), "{line}");
+        let expected = format!("lockc: cannot write the answer: {FULL}\n");
+        assert_eq!((code, told), (Some(74), expected), "{line}");
     }
     let ended = fixture.run("ls", Stdout, Closed).await;
     assert_eq!(ended, (Some(0), String::new()));
@@ -199,8 +196,8 @@ async fn a_command_is_ended_in_time_though_nothing_can_be_said() {
 async fn a_candidate_that_cannot_print_that_it_leads_resigns() {
     let fixture = Fixture::new().await;
     let ended = fixture.run("elect x", Stdout, Full).await;
-    let expected = "lockc: cannot write the answer: No space left on device (os error 28)\n";
-    assert_eq!(ended, (Some(74), expected.to_owned()));
+    let expected = format!("lockc: cannot write the answer: {FULL}\n");
+    assert_eq!(ended, (Some(74), expected));
     assert!(!fixture.is_held("x").await);
 
     let (_, told) = fixture.run("elect x", Stdout, ReaderGone).await;
@@ -272,9 +269,9 @@ async fn a_shell_tells_what_it_has_changed_where_the_answer_could_not_be_written
     let fixture = Fixture::new().await;
     let mut shell = fixture.start("shell", Stdout, Full);
     shell.stdin.write_all(b"lock x\n").await.expect("it reads");
-    let expected = "lockc: the lock `x` is now held, but the answer could not be written: No space \
-                    left on device (os error 28)\n";
-    assert_eq!(shell.ended().await, (Some(74), expected.to_owned()));
+    let expected =
+        format!("lockc: the lock `x` is now held, but the answer could not be written: {FULL}\n");
+    assert_eq!(shell.ended().await, (Some(74), expected));
     assert!(fixture.is_held("x").await);
 }
 

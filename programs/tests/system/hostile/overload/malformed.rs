@@ -141,6 +141,7 @@ async fn attack_all(addr: &Addr, purpose: Purpose, known: &Known, frames: u32) {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn false_clients_disturb_no_honest_one() {
     let args = [&["--log-filter", "warn"], UNHURRIED].concat();
     let mut target = Target::start(&args, None).await;

@@ -2,6 +2,7 @@
 
 mod admission;
 mod crowd;
+#[cfg(target_os = "linux")] // for `/proc`
 mod exhaustion;
 mod malformed;
 mod target;
