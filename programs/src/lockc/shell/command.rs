@@ -6,13 +6,13 @@ mod tests;
 use std::num::NonZeroU32;
 use std::str::FromStr;
 
-use super::options::{self, Options, SHARED, VALUE, WEIGHT};
+use super::options::{self, OptionError, Options, SHARED, VALUE, WEIGHT};
 use crate::lockc::locks::{Reason, ReasonError};
 use crate::lockc::{broken, change};
 use crate::text::abridged;
 use crate::view::locks::prefix;
 use lockservice::service::Verb;
-use lockservice::types::{LockName, LockValue, NameError, Token, ValueError};
+use lockservice::types::{LockName, LockValue, NameError, Token};
 
 /// A command, from one line of input.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,14 +84,7 @@ pub(in crate::lockc) enum ShellCommandError {
     #[error(transparent)]
     Reason(#[from] ReasonError),
     #[error(transparent)]
-    Value(#[from] ValueError),
-    #[error(
-        "in the shell, this command has no option `{0}`: see `help`; if it is part of the name, \
-         write `--` before the name"
-    )]
-    Unsupported(&'static str),
-    #[error("{0}")]
-    Usage(&'static str),
+    Option(#[from] OptionError),
 }
 
 impl ShellCommand {
@@ -157,7 +150,7 @@ fn permit(rest: &str) -> Result<Acquisition, ShellCommandError> {
 
 fn update(rest: &str) -> Result<ShellCommand, ShellCommandError> {
     let Acquisition { name, options, .. } = acquisition(rest, &[VALUE])?;
-    let missing = ShellCommandError::Usage("expected update NAME --value TEXT");
+    let missing = OptionError::Usage("expected update NAME --value TEXT");
     Ok(ShellCommand::Update(name, options.value.ok_or(missing)?))
 }
 
@@ -172,7 +165,7 @@ fn breaking(rest: &str) -> Result<ShellCommand, ShellCommandError> {
 }
 
 /// Returns the first word, and the text after the blanks behind it.
-pub(super) fn split(text: &str) -> (&str, &str) {
+fn split(text: &str) -> (&str, &str) {
     let (word, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
     (word, rest.trim_start())
 }

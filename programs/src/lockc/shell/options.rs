@@ -6,8 +6,7 @@
 
 use std::num::NonZeroU32;
 
-use super::command::{ShellCommandError, split};
-use lockservice::types::LockValue;
+use lockservice::types::{LockValue, ValueError};
 
 pub(super) const VALUE: &str = "--value";
 pub(super) const SHARED: &str = "--shared";
@@ -41,17 +40,31 @@ pub(in crate::lockc) struct Options {
     pub(super) weight: Option<NonZeroU32>,
 }
 
+/// Why the options of a command are refused.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(in crate::lockc) enum OptionError {
+    #[error(
+        "in the shell, this command has no option `{0}`: see `help`; if it is part of the name, \
+         write `--` before the name"
+    )]
+    Unsupported(&'static str),
+    #[error(transparent)]
+    Value(#[from] ValueError),
+    #[error("{0}")]
+    Usage(&'static str),
+}
+
 /// Returns the name or prefix at the start of `text`, and the options after it.
 pub(super) fn parse<'a>(
     text: &'a str,
     allowed: &[&str],
-) -> Result<(&'a str, Options), ShellCommandError> {
+) -> Result<(&'a str, Options), OptionError> {
     let mut options = Options::default();
     let (name, mut rest) = until_option(text);
-    if let ("--", literal) = split(text)
+    if let Some(("--", literal)) = text.split_once(char::is_whitespace)
         && !rest.is_empty()
     {
-        return Ok((literal, options));
+        return Ok((literal.trim_start(), options));
     }
     while let Some(option) = option_at(rest) {
         let after = &rest[option.len()..];
@@ -62,12 +75,10 @@ pub(super) fn parse<'a>(
         };
         let long = if option == "-s" { SHARED } else { option };
         if !allowed.contains(&long) {
-            return Err(ShellCommandError::Unsupported(option));
+            return Err(OptionError::Unsupported(option));
         }
         if name.is_empty() {
-            return Err(ShellCommandError::Usage(
-                "the name must come before the options",
-            ));
+            return Err(OptionError::Usage("the name must come before the options"));
         }
         options.set(long, argument, after.starts_with('='))?;
     }
@@ -75,13 +86,8 @@ pub(super) fn parse<'a>(
 }
 
 impl Options {
-    fn set(
-        &mut self,
-        option: &str,
-        text: &str,
-        is_attached: bool,
-    ) -> Result<(), ShellCommandError> {
-        use ShellCommandError::Usage;
+    fn set(&mut self, option: &str, text: &str, is_attached: bool) -> Result<(), OptionError> {
+        use OptionError::Usage;
         let is_repeated = match option {
             VALUE if text.is_empty() && !is_attached => {
                 return Err(Usage("`--value` needs a text; `--value=` is the empty one"));
