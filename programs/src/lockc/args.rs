@@ -205,9 +205,9 @@ pub(super) enum Command {
     /// the lock that this shell acquired last under this name, or resigns. break NAME TOKEN REASON:
     /// like `lockc break`; this NAME must not contain spaces.
     ///
-    /// Options follow the name: --value TEXT for whatever answers with a token, --shared for
-    /// acquire and try, --weight N for permits. update NAME --value TEXT: replaces the value. Other
-    /// options, such as --lease, are errors; `--` before a name makes them part of it.
+    /// Options follow the name: `--value TEXT` for whatever answers with a token, `--shared` for
+    /// acquire and try, `--weight N` for permits. `update NAME --value=TEXT` replaces the value.
+    /// Other options, such as `--lease`, are errors; `--` before a name makes them part of it.
     ///
     /// ls PREFIX, show NAME and why NAME: answer with the JSON of `lockc ls --json`, and so on.
     /// watch PREFIX: answers with an array of the objects of `lockc watch --json`: the changes
