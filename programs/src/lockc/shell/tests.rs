@@ -82,7 +82,7 @@ async fn input_that_would_be_misread_is_refused_with_its_cause() {
     };
     let all: [(Vec<u8>, _); 5] = [
         (b"lock a\rlock b\r".into(), "must end with LF or CRLF"),
-        (b"lock caf\xe9".into(), "save the input as UTF-8"),
+        (b"lock \xe9".into(), "save the input as UTF-8"),
         (b"l\0o\0c\0k\0 \0a\0b".into(), "save the input as UTF-8"),
         (utf32(u32::to_le_bytes), "save the input as UTF-8"),
         (utf32(u32::to_be_bytes), "save the input as UTF-8"),
