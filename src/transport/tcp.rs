@@ -241,6 +241,10 @@ fn bind(addr: SocketAddr) -> io::Result<TcpListener> {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
+    if addr.ip() == Ipv6Addr::UNSPECIFIED {
+        // Whether `[::]` includes IPv4 is a setting of the system. OpenBSD refuses to change it.
+        let _ = SockRef::from(&socket).set_only_v6(false);
+    }
     socket.set_reuseaddr(platform::NEEDS_REUSEADDR)?;
     socket.bind(addr)?;
     socket.listen(BACKLOG)

@@ -84,6 +84,10 @@ fn local(listen: Addr) -> Vec<Addr> {
     }
 }
 
+fn port(address: &str) -> Option<&str> {
+    address.rsplit(':').next()
+}
+
 /// Prints the role of the server.
 pub(super) async fn health(
     cluster: &Cluster,
@@ -93,8 +97,19 @@ pub(super) async fn health(
 ) -> Exit {
     let (begun, mut left) = (Instant::now(), timeout);
     let mut failures = Vec::new();
+    let advertised = options
+        .advertise
+        .clone()
+        .filter(|_| options.address.is_none());
     for (address, network) in options.routes(cluster, tls) {
+        let other = advertised.as_ref().filter(|it| **it != address);
         match status_at(&network, &address, left).await {
+            // On the host's network, another container may have the image's `LOCK_LISTEN`.
+            Ok(status)
+                if other.is_some_and(|it| port(&it.to_string()) != port(&status.address)) =>
+            {
+                failures.push(format!("{address} is the server {}", status.address));
+            }
             Ok(status) => {
                 let exit = match status.role {
                     RoleName::Starting => Exit::No,

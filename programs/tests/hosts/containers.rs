@@ -55,3 +55,31 @@ pub(crate) fn without_proc() {
         "lockc: lockc run needs /proc, which is not mounted here\n"
     );
 }
+
+/// The image listens at `[::]`, also on a host whose sockets have one protocol by default.
+#[tokio::main(flavor = "current_thread")]
+pub(crate) async fn both_protocols() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let script = r#"ip link set lo up && echo 1 >/proc/sys/net/ipv6/bindv6only
+        exec "$0" member --listen '[::]:5100' --advertise 127.0.0.1:5100 \
+            --data-dir "$1" --tls off"#;
+    let data = directory.path().join("data").display().to_string();
+    let args = [
+        "--net",
+        "sh",
+        "-c",
+        script,
+        env!("CARGO_BIN_EXE_lockd"),
+        &data,
+    ];
+    let log = directory.path().join("log");
+    let container = Process::start("lockd", "unshare".as_ref(), args, log).expect("it starts");
+    let listens = async || container.log().contains("listens");
+    wait_until("it listens", TIMEOUT, listens).await;
+    let output = Command::new("nsenter")
+        .arg(format!("--net=/proc/{}/ns/net", container.id()))
+        .args([env!("CARGO_BIN_EXE_lockc"), "health", "127.0.0.1:5100"])
+        .output()
+        .expect("it runs");
+    assert_eq!(output.stdout, b"starting\n", "{output:?}");
+}

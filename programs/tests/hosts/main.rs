@@ -27,6 +27,10 @@ const SCENARIOS: [Scenario; 15] = [
         containers::without_proc,
     ),
     (
+        "the_unspecified_ipv6_address_includes_ipv4",
+        containers::both_protocols,
+    ),
+    (
         "a_dead_primary_whose_name_is_withdrawn_is_taken_over_from",
         names::withdrawn,
     ),

@@ -107,16 +107,18 @@ impl FromStr for ShellCommand {
         let (word, rest) = split(line.trim());
         let text = || options::parse(rest, &[]).map(|(text, _)| text);
         let name = || Ok::<_, ShellCommandError>(LockName::new(text()?)?);
+        // Whatever its name, a lock that is held must come free.
+        let held = || LockName::new(text().unwrap_or(rest));
         match word {
             "lock" => Ok(Self::Call(Verb::Lock, name()?)),
-            "unlock" => Ok(Self::Call(Verb::Unlock, name()?)),
+            "unlock" => Ok(Self::Call(Verb::Unlock, held()?)),
             "acquire" => acquisition(rest, &[VALUE, SHARED]).map(Self::Acquire),
             "try" => acquisition(rest, &[VALUE, SHARED]).map(Self::Try),
             "permit" => permit(rest).map(Self::Acquire),
             "try-permit" => permit(rest).map(Self::Try),
             "elect" => acquisition(rest, &[VALUE]).map(Self::Elect),
             "update" => update(rest),
-            "release" => Ok(Self::Release(name()?)),
+            "release" => Ok(Self::Release(held()?)),
             "help" if rest.is_empty() => Ok(Self::Help),
             "show" => Ok(Self::Show(name()?)),
             "ls" => Ok(Self::Ls(prefix(text()?)?)),

@@ -1,8 +1,8 @@
 //! Separates the name in a shell command from its options.
 //!
-//! A name may contain blanks and hyphens, as `backup --full` does. So only the options that `lockc`
-//! has for locks count as options, and each extends to the next one. Those that the shell lacks are
-//! errors: as part of a name, they would silently take another lock.
+//! A name may contain blanks and hyphens, as `backup --full` and `make -n` do. So only the long
+//! options that `lockc` has for locks count as options, and each extends to the next one. Those
+//! that the shell lacks are errors: as part of a name, they would silently take another lock.
 
 use std::num::NonZeroU32;
 
@@ -13,13 +13,10 @@ pub(super) const SHARED: &str = "--shared";
 pub(super) const WEIGHT: &str = "--weight";
 
 /// The words that end a name. An addition would change what existing scripts lock.
-const OPTIONS: [&str; 16] = [
+const OPTIONS: [&str; 13] = [
     VALUE,
     SHARED,
     WEIGHT,
-    "-s",
-    "-n",
-    "-w",
     "--at-least",
     "--conflict-exit-code",
     "--every",
@@ -73,14 +70,13 @@ pub(super) fn parse<'a>(
             Some(attached) => until_later_option(attached),
             None => until_option(after),
         };
-        let long = if option == "-s" { SHARED } else { option };
-        if !allowed.contains(&long) {
+        if !allowed.contains(&option) {
             return Err(OptionError::Unsupported(option));
         }
         if name.is_empty() {
             return Err(OptionError::Usage("the name must come before the options"));
         }
-        options.set(long, argument, after.starts_with('='))?;
+        options.set(option, argument, after.starts_with('='))?;
     }
     Ok((name, options))
 }

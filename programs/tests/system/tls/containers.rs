@@ -43,6 +43,8 @@ async fn the_health_check_needs_no_resolver_and_falls_back_to_the_advertised_add
         (&own, String::new(), at("localhost"), 1),
         (&own, elsewhere.clone(), at("localhost"), 1),
         (&client, at("0.0.0.0"), at("localhost"), 1),
+        // The server that listens there is not the advertised one, which is down.
+        (&own, at("0.0.0.0"), elsewhere.clone(), 69),
         (&own, elsewhere.clone(), elsewhere, 69),
     ] {
         let mut lockc = pair.lockc(&["health"]);

@@ -34,6 +34,11 @@ fn a_name_is_the_rest_of_its_line() {
         ("try-permit  1  2", ShellCommand::Try(plain("2", 1))),
         ("release a  b", ShellCommand::Release(name("a  b"))),
         ("elect a b", ShellCommand::Elect(plain("a b", 0))),
+        ("release a --json", ShellCommand::Release(name("a --json"))),
+        (
+            "unlock -- a --json",
+            ShellCommand::Call(Verb::Unlock, name("a --json")),
+        ),
         ("show a", ShellCommand::Show(name("a"))),
         ("why a b", ShellCommand::Why(name("a b"))),
     ] {
@@ -45,7 +50,12 @@ fn a_name_is_the_rest_of_its_line() {
 fn a_name_and_a_value_each_extend_to_the_next_option() {
     for (line, lock, value, is_shared) in [
         ("acquire y --value v", "y", Some("v"), false),
-        ("acquire a b\t--value=c  d -s", "a b", Some("c  d"), true),
+        (
+            "acquire a b\t--value=c  d --shared",
+            "a b",
+            Some("c  d"),
+            true,
+        ),
         (
             "acquire a --shared --value=--json",
             "a",
@@ -65,6 +75,7 @@ fn a_name_and_a_value_each_extend_to_the_next_option() {
             None,
             false,
         ),
+        ("acquire rsync -s -n -w", "rsync -s -n -w", None, false),
         ("acquire -- a", "-- a", None, false),
         ("acquire -- y --value v", "y --value v", None, false),
     ] {
@@ -80,11 +91,9 @@ fn an_option_is_never_taken_for_a_part_of_a_name() {
     for (line, cause) in [
         ("elect y --lease 5s", "no option `--lease`"),
         ("elect y --value v --lease=5s", "no option `--lease`"),
-        ("elect y -s", "no option `-s`"),
-        ("acquire y -w 5", "no option `-w`"),
+        ("elect y --shared", "no option `--shared`"),
         ("acquire y --weight 2", "no option `--weight`"),
         ("lock y --value v", "no option `--value`"),
-        ("release y --value v", "no option `--value`"),
         ("ls --json", "no option `--json`"),
         ("elect --value v y", "the name must come before"),
         ("elect y --value", "needs a text"),
