@@ -102,7 +102,7 @@ async fn a_shell_takes_options_and_changes_a_value() {
         assert!(refused.contains("does not own"), "{refused}");
         for (line, is_granted) in [
             ("acquire s --shared", true),
-            ("try s -s", true),
+            ("try s --shared", true),
             ("permit 3 p --weight 2", true),
             ("try-permit 3 p --weight 2", false),
         ] {
