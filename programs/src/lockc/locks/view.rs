@@ -18,7 +18,7 @@ pub(in crate::lockc) fn listing_table(locks: &[LockInfo], width: Option<usize>) 
         let name = escaped(lock.name.as_str()).to_string();
         let waiters = lock.waiters.to_string();
         if lock.is_unowned {
-            rows.push([&name, "nobody", "-", "-", &waiters, "", ""].map(str::to_owned));
+            rows.push([&name, "nobody", "-", "-", &waiters, "", "", ""].map(str::to_owned));
         }
         let mode = lock_mode(lock);
         for holder in lock.holders() {
@@ -26,7 +26,8 @@ pub(in crate::lockc) fn listing_table(locks: &[LockInfo], width: Option<usize>) 
             let who = HolderName(holder).to_string();
             let weight = (holder.weight != 1).then(|| holder.weight.to_string());
             let (token, weight) = (token(holder), weight.unwrap_or_default());
-            rows.push([name, who, mode, token, waiters, weight, value(holder)]);
+            let (retained, value) = (retention(holder), value(holder));
+            rows.push([name, who, mode, token, waiters, weight, retained, value]);
         }
     }
     let columns = [
@@ -36,6 +37,7 @@ pub(in crate::lockc) fn listing_table(locks: &[LockInfo], width: Option<usize>) 
         Column::Whole("TOKEN"),
         Column::Whole("WAITERS"),
         Column::Optional("WEIGHT"),
+        Column::Optional("RETAINED"),
         Column::Optional("VALUE"),
     ];
     table(&columns, rows, width)
@@ -56,13 +58,16 @@ pub(in crate::lockc) fn overview_table(locks: &[LockInfo], width: Option<usize>)
         }
         let name = escaped(lock.name.as_str()).to_string();
         let value = first.map(value).unwrap_or_default();
-        [name, who, lock_mode(lock), lock.waiters.to_string(), value]
+        let retained = first.map(retention).unwrap_or_default();
+        let waiters = lock.waiters.to_string();
+        [name, who, lock_mode(lock), waiters, retained, value]
     };
     let columns = [
         Column::Shrinks("NAME"),
         Column::Shrinks("HOLDER"),
         Column::Whole("MODE"),
         Column::Whole("WAITERS"),
+        Column::Optional("RETAINED"),
         Column::Optional("VALUE"),
     ];
     table(&columns, locks.iter().map(row).collect(), width)
@@ -205,6 +210,12 @@ pub(super) fn holder(entry: &QueueEntryInfo, now: SystemTime) -> String {
         };
     }
     format!("{text}, token {}{}", token(entry), value_suffix(entry))
+}
+
+/// `49 seconds left`, if the holder has released the lock, and only its retention holds it.
+fn retention(entry: &QueueEntryInfo) -> String {
+    let left = entry.retained_for.filter(|_| entry.is_left);
+    left.map_or_else(String::new, |left| format!("{} left", roughly(left)))
 }
 
 /// Formats a span in the largest unit that fits into it twice.

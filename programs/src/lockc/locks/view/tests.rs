@@ -182,6 +182,20 @@ fn a_lock_that_is_retained_is_told_with_the_time_when_it_is_released() {
 }
 
 #[test]
+fn the_tables_mark_a_finished_job_whose_lock_is_retained() {
+    let mut locks = [lock("a", &[(1, 10)], &[])];
+    locks[0].entries[0].retained_for = Some(Duration::from_millis(49_500));
+    for table in [listing_table, overview_table] {
+        for is_left in [false, true] {
+            locks[0].entries[0].is_left = is_left;
+            let table = table(&locks, Some(80));
+            assert_eq!(table.contains("RETAINED"), is_left, "{table}");
+            assert_eq!(table.ends_with("49 seconds left"), is_left, "{table}");
+        }
+    }
+}
+
+#[test]
 fn a_moment_that_is_yet_to_come_or_far_beyond_is_told_all_the_same() {
     let now = UnixTime(100).time();
     assert_eq!(since(UnixTime(101), now), "0s ago, 1970-01-01 00:01:41 UTC");

@@ -36,3 +36,23 @@ async fn a_small_terminal_shows_the_deadlock_a_full_pool_and_how_many_locks_are_
         }
     }
 }
+
+#[tokio::test]
+async fn ls_and_top_mark_a_finished_job_whose_lock_is_retained() {
+    for mut group in [Group::pair(), Group::cluster()] {
+        group.start_all().await;
+        let job = ["run", "--at-least", "1h", "job", "--", "/bin/sh", "-c", ":"];
+        group.lockc().args(job).assert().code(0);
+        let listed = group.lockc().arg("ls").output().expect("lockc runs");
+        let listed = String::from_utf8_lossy(&listed.stdout);
+        assert!(listed.contains("RETAINED"), "{listed}");
+        assert!(listed.contains(" minutes left"), "{listed}");
+
+        let mut script = Command::new("script");
+        script.env("LOCKC", env!("CARGO_BIN_EXE_lockc"));
+        script.env("LOCK_SERVERS", group.servers().to_string());
+        let mut terminal = Terminal::start(script, r#"stty rows 24 cols 80; "$LOCKC" top"#);
+        terminal.shows("RETAINED").await;
+        terminal.shows(" minutes left").await;
+    }
+}
