@@ -51,7 +51,7 @@ pub use self::quota::Quota;
 pub use self::refusal::{Refusal, Resource};
 pub use self::request::{Answer, Request};
 pub use self::session::{Opened, SessionTerms};
-pub use self::status::{MemberStatus, ServerStatus};
+pub use self::status::{MemberStatus, PeerStatus, ServerStatus};
 pub use self::timing::{MemberTiming, PeerTiming};
 #[cfg(test)]
 pub(crate) use self::versions::formats;

@@ -81,7 +81,8 @@ pub use crate::rpc::{DialError, Rejection};
 #[doc(inline)]
 pub use crate::service::{
     AccessStatus, Denial, DifferentLimits, LimitUsage, MemberTiming, Obstacle, Outdated,
-    PeerTiming, Refusal, Resource, Right, RoleName, ServerStatus, StateLimits, Versions,
+    PeerStatus, PeerTiming, Refusal, Resource, Right, RoleName, ServerStatus, StateLimits,
+    Versions,
 };
 
 use self::driven::{Driven, expect_runtime};

@@ -155,6 +155,8 @@ pub fn mix(reports: &[ServerReport]) -> Option<MixedClusters> {
 
 /// Whether the cluster survives the loss of any one server: one leads, all others follow it in the
 /// same view or term, and each is in sync. Where a majority must be left, that takes three.
+///
+/// A cluster of one survives no loss, but lacks nothing either: it is whole while its member leads.
 #[must_use]
 pub fn is_whole(reports: &[ServerReport]) -> bool {
     let servers: Option<Vec<_>> = reports
@@ -171,7 +173,11 @@ pub fn is_whole(reports: &[ServerReport]) -> bool {
         let servers = servers.iter().flatten();
         servers.filter(|it| roles.contains(&it.role)).count()
     };
-    let least = if first.member.is_some() { 2 } else { 1 };
+    let least = match first.member {
+        Some(member) if member.members == 1 => 0,
+        Some(_) => 2,
+        None => 1,
+    };
     others.len() >= least
         && stands(first) != (None, None)
         && others.iter().all(is_one)

@@ -7,6 +7,7 @@
 mod admission;
 mod budget;
 mod dialer;
+mod episode;
 pub mod leader;
 mod load_counter;
 mod now;
@@ -44,7 +45,7 @@ pub(crate) use self::trace::RequestTrace;
 use crate::config::{Limits, Timing};
 use crate::metrics::Metrics;
 use crate::rpc::{Purpose, Rejection, RunId};
-use crate::service::{Answer, Answers, MemberTiming, Refusal, Request, sole_answer};
+use crate::service::{Answer, Answers, MemberTiming, PeerStatus, Refusal, Request, sole_answer};
 use crate::throttle::Warnings;
 use crate::transport::{Addr, Network, Servers, Stream};
 use crate::types::{ClusterId, IdentityHash, ServerId};
@@ -215,6 +216,15 @@ impl Engine {
             Self::Pair(_) => None,
             #[cfg(feature = "quorum")]
             Self::Quorum(quorum) => quorum.timing(),
+        }
+    }
+
+    /// Why a member of a cluster serves no client, and how it sees the other members.
+    pub(crate) fn problems(&self) -> (Option<String>, Vec<PeerStatus>) {
+        match self {
+            Self::Pair(_) => (None, Vec::new()),
+            #[cfg(feature = "quorum")]
+            Self::Quorum(quorum) => quorum.problems(),
         }
     }
 

@@ -11,7 +11,10 @@ use crate::types::NameError;
 pub enum Refusal {
     /// The server has not met its peer yet, or has no role. This attempt was not executed; an
     /// earlier one may have been.
-    #[error("the server is not ready: it waits for other servers, or stops; its log says more")]
+    #[error(
+        "the server is not ready: it has no leader, waits for its peer, or is stopping (its log \
+         says more)"
+    )]
     NotReady,
     /// The server lost its role before it could answer. The call may have been executed.
     #[error("the server lost its role before it could answer")]

@@ -35,6 +35,21 @@ pub struct MemberStatus {
     pub members: u64,
 }
 
+/// Another member, as a member sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PeerStatus {
+    /// Its id.
+    pub member: MemberId,
+    /// Its advertised address.
+    pub address: String,
+    /// Whether it is connected, and has replied lately.
+    pub is_reachable: bool,
+    /// What is wrong with it, as text that follows its name. Only a leader knows whether a member
+    /// that it reaches is in sync.
+    pub problem: Option<String>,
+}
+
 /// A server's view of itself and its peer.
 // A new field goes to the end, also one that only members have: see `Extensible`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,7 +69,8 @@ pub struct ServerStatus {
     pub digest: Digest,
     /// The last op that the backup acknowledged; only at a primary.
     pub acked: Option<OpNumber>,
-    /// Whether it is confirmed, and its stream with the peer works.
+    /// Whether it is confirmed, and its stream with the peer works. A leader is in sync if all
+    /// members are: [`Self::peers`] names those that are not.
     pub in_sync: bool,
     /// Whether the others must confirm it before it answers: it was paused, and may have been
     /// replaced meanwhile, or it leads and no majority has answered it lately.
@@ -107,6 +123,14 @@ pub struct ServerStatus {
     pub leader: Option<String>,
     /// The latencies that a member measures; `None` for a server of a pair.
     pub timing: Option<MemberTiming>,
+    /// Why a member serves no client, as text for people. `None` if it serves, for a server of a
+    /// pair, and from a release that does not report it.
+    #[serde(default)]
+    pub reason: Option<String>,
+    /// The other members. Empty for a server of a pair, and from a release that does not report
+    /// them.
+    #[serde(default)]
+    pub peers: Vec<PeerStatus>,
 }
 
 impl ServerStatus {
@@ -158,6 +182,8 @@ impl ServerStatus {
             servers: Vec::new(),
             leader: None,
             timing: None,
+            reason: None,
+            peers: Vec::new(),
         }
     }
 }

@@ -28,7 +28,7 @@ use super::inbox::{FromPeer, PeerInbox};
 use super::peer::Peer;
 use super::probe::{self, ProbeRequest};
 use super::relay::RelayQueue;
-use super::report::{Reporter, report};
+use super::report::Reporter;
 use crate::engine::pair::protocol::{Frame, FrameAnswer, Introduction};
 use crate::engine::requests::{FromClient, ReplyTo};
 use crate::engine::{LoadCounter, Now};
@@ -130,6 +130,7 @@ impl Driver {
             let (obstacle, peer_timeout) = (self.core.obstacle(), self.core.peer_timeout());
             self.reporter
                 .tell_waiting(state, obstacle, &self.peer, peer_timeout);
+            self.reporter.tell_alone(&self.peer);
             // Nearly every message delays the wake a little. Reset the timer only if it is too
             // late, or much too early.
             let wake_at = self.wake_at();
@@ -359,7 +360,7 @@ impl Driver {
             Effect::AnnounceView { view } => self.announce_view(view),
             Effect::Relay { relay, request } => self.relay(relay, &request),
             Effect::AbandonRelays => self.relays = None,
-            Effect::Event(event) => report(&event, &self.peer),
+            Effect::Event(event) => self.reporter.report(&event, &self.peer),
             Effect::FrameAnswer(_) | Effect::Introduction(_) => {
                 debug_assert!(false, "answers come in the step of their request");
             }

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::core::{Event, ProbeResult};
 use super::peer::Peer;
+use crate::engine::episode::Episode;
 use crate::engine::pair::protocol::PeerState;
 use crate::engine::report::report_leader;
 use crate::metrics::Metrics;
@@ -23,6 +24,8 @@ pub(super) struct Reporter {
     waiting: Throttle,
     /// The result of the last probe.
     probed: Option<&'static str>,
+    /// Exists while the server is a primary without a backup.
+    alone: Option<Episode>,
 }
 
 impl Reporter {
@@ -32,6 +35,35 @@ impl Reporter {
             waits_since: None,
             waiting: Throttle::default(),
             probed: None,
+            alone: None,
+        }
+    }
+
+    /// Logs an event, and notes whether it leaves the server alone.
+    pub(super) fn report(&mut self, event: &Event, peer: &Peer) {
+        report(event, peer);
+        match event {
+            Event::FormedStandalone { .. }
+            | Event::TookOver { .. }
+            | Event::WentStandalone { .. } => {
+                self.alone.get_or_insert_default();
+            }
+            Event::BackupJoined { .. } | Event::SteppedDown { .. } | Event::Retired { .. } => {
+                self.alone = None;
+            }
+            _ => {}
+        }
+    }
+
+    /// Warns while the server is alone. The event of the backup's return ends that in the log.
+    pub(super) fn tell_alone(&mut self, peer: &Peer) {
+        if let Some(age) = self.alone.as_mut().and_then(|it| it.lasts(Instant::now())) {
+            tracing::warn!(
+                "the `{}` at {} is down or not in sync (for {age}): this server serves alone, and \
+                 its failure would cost the locks",
+                started_as(peer.me.peer()),
+                peer.address,
+            );
         }
     }
 
@@ -86,7 +118,7 @@ impl Reporter {
 }
 
 /// Logs an event, and counts it.
-pub(super) fn report(event: &Event, peer: &Peer) {
+fn report(event: &Event, peer: &Peer) {
     if let Some(change) = role_change(event) {
         peer.metrics.role_changes.add(change);
     }

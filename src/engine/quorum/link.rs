@@ -78,15 +78,25 @@ impl Links {
             address: address.clone(),
             state: watch::Sender::new(State::Dialling),
             health: Mutex::default(),
+            dial_error: watch::Sender::new(None),
         });
         let task = tokio::spawn(peer.clone().maintain(self.refused.clone())).abort_handle();
         Link(Arc::new(Handle { peer, task }))
     }
 
+    fn shared(&self, member: MemberId) -> Option<Arc<Handle>> {
+        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        open.get(&member)?.upgrade()
+    }
+
     /// The health of the shared connection to a member, if there is one.
     pub(super) fn health(&self, member: MemberId) -> Option<Health> {
-        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        Some(open.get(&member)?.upgrade()?.peer.health(|health| *health))
+        Some(self.shared(member)?.peer.health(|health| *health))
+    }
+
+    /// Why the last dial of the shared connection to a member failed, if it did.
+    pub(super) fn dial_error(&self, member: MemberId) -> Option<String> {
+        self.shared(member)?.peer.dial_error.borrow().clone()
     }
 
     /// Whether a member has replied lately.
@@ -106,6 +116,8 @@ impl Links {
 /// What a connection has shown of its member.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Health {
+    /// When the connection was opened; none while it is closed.
+    pub(super) connected_at: Option<Instant>,
     /// The last reply that was not an error.
     pub(super) replied_at: Option<Instant>,
     /// The last reply that accepted this member as leader.
@@ -181,6 +193,8 @@ struct Peer {
     address: Addr,
     state: watch::Sender<State>,
     health: Mutex<Health>,
+    /// Why the last dial failed, if it did.
+    dial_error: watch::Sender<Option<String>>,
 }
 
 #[derive(Debug)]
@@ -205,7 +219,10 @@ impl Peer {
             self.state.send_replace(State::Dialling);
             let begun = Instant::now();
             let mut longest_pause = self.dialler.timeouts.redial;
-            match self.dial().await {
+            let dialled = self.dial().await;
+            let error = dialled.as_ref().err().map(ToString::to_string);
+            self.dial_error.send_replace(error);
+            match dialled {
                 Ok((stream, version)) => {
                     self.dialler.versions.note(self.id, version);
                     let is_excluded = tokio::select! {
@@ -213,6 +230,7 @@ impl Peer {
                         () = self.dialler.versions.excluded(self.id) => true,
                         () = self.run(stream, version) => false,
                     };
+                    self.health(|health| health.connected_at = None);
                     if is_excluded && !was_excluded {
                         tracing::error!("member {} is shut out: {TooOld}", self.id);
                     }
@@ -259,6 +277,7 @@ impl Peer {
         let capacity = self.dialler.relays.max(CONSENSUS_REQUESTS);
         let (batcher, dispatch) = Batcher::over(stream, version, capacity);
         let client = Client::from(batcher.stub());
+        self.health(|health| health.connected_at = Some(Instant::now()));
         self.state.send_replace(State::Connected(batcher));
         tokio::select! {
             biased;

@@ -11,6 +11,7 @@
 //!   has moved, and the member when it was removed.
 //! - [`admission`] decides which servers to trust; [`bootstrap`] initializes a cluster unattended,
 //!   and [`founder`] prevents a second one where a cluster of one began.
+//! - [`diagnosis`] says whether the member serves and who is missing; [`status`] reports that.
 //! - [`compaction`] decides when a snapshot replaces the log.
 //! - [`versions`] knows which releases the members run, and which can read the data.
 //!
@@ -21,9 +22,11 @@ mod addresses;
 mod admission;
 mod belonging;
 mod bootstrap;
+mod catch_up;
 mod compaction;
 mod completion;
 mod core;
+mod diagnosis;
 pub(crate) mod disk;
 mod driver;
 mod entry;
@@ -54,6 +57,7 @@ use self::admission::Admission;
 use self::belonging::Belonging;
 use self::compaction::compact;
 use self::core::{Settings, Timeouts};
+use self::diagnosis::Replicas;
 #[cfg(feature = "testkit")]
 pub use self::disk::simulated;
 use self::driver::{Driver, Sources};
@@ -119,6 +123,7 @@ struct Shared {
     last_seen: watch::Sender<Option<Instant>>,
     /// Whether the leader has said that this is no member any more.
     is_removed: AtomicBool,
+    replicas: Replicas,
     /// Held during a change of the members, so that there is one at a time.
     changing: Semaphore,
 }
@@ -194,6 +199,7 @@ impl QuorumHandle {
             consensus: consensus.clone(),
             last_seen: watch::Sender::new(None),
             is_removed: AtomicBool::new(false),
+            replicas: Replicas::default(),
             changing: Semaphore::new(1),
         }));
         let mut tasks = JoinSet::new();
@@ -238,7 +244,11 @@ impl QuorumHandle {
     fn spawn_upkeep(&self, initial: Option<Vec<Addr>>, tasks: &mut JoinSet<EngineFailure>) {
         let shared = self.0.clone();
         tasks.spawn(async move {
-            tokio::join!(shared.report_raft_state(), shared.report_timing());
+            tokio::join!(
+                shared.report_raft_state(),
+                shared.report_problems(),
+                shared.report_timing()
+            );
             std::future::pending().await
         });
         let shared = self.0.clone();

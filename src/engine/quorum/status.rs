@@ -1,23 +1,27 @@
 //! A member's status, for its operator and its log.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
+use super::diagnosis::Outage;
 use super::disk::SnapshotFile;
 use super::entry::Membership;
 use super::raft::Consensus;
 use super::raft_state::{RaftRole, RaftState};
 use super::{QuorumHandle, Shared};
 use crate::engine::EngineStatus;
-use crate::service::{MemberStatus, MemberTiming, Obstacle, RoleName};
+use crate::engine::episode::Episode;
+use crate::service::{MemberStatus, MemberTiming, Obstacle, PeerStatus, RoleName};
 use crate::transport::Addr;
+use crate::types::MemberId;
 
-/// How long a member waits for a leader before it logs that: far longer than an election takes.
-const REPORT: Duration = Duration::from_secs(10);
+/// The longest pause between two diagnoses for the log, however long the election timeout is.
+const CHECK: Duration = Duration::from_millis(500);
 
-/// How often it logs it again.
+/// How often a member logs again that its timeouts are too tight.
 const REMIND: Duration = Duration::from_mins(1);
 
 /// How long a new member waits for a cluster before it logs how to get into one: `lockd dev` begins
@@ -35,6 +39,13 @@ impl QuorumHandle {
         self.0.timing()
     }
 
+    /// Why the member serves no client, and how it sees the others.
+    pub(crate) fn problems(&self) -> (Option<String>, Vec<PeerStatus>) {
+        let diagnosis = self.0.diagnose();
+        let reason = diagnosis.role.err().map(|outage| outage.to_string());
+        (reason, diagnosis.peers)
+    }
+
     /// Returns the status. A stopping member reports that it is starting.
     pub(crate) async fn status(&self) -> EngineStatus {
         let state = self.0.requests.status().await;
@@ -42,26 +53,23 @@ impl QuorumHandle {
         let consensus = self.0.consensus.get();
         let progress = consensus.map(Consensus::progress).unwrap_or_default();
         let leads = raft_state.role == RaftRole::Leader;
-        let hears_leader = self.0.hears_leader();
         let snapshot = self.0.storage.snapshots().current();
         let is_removed = self.0.is_removed.load(Ordering::Relaxed);
-        let (role, in_sync) = match raft_state.role {
-            _ if consensus.is_some_and(Consensus::is_stalled) => (RoleName::Starting, false),
-            RaftRole::Leader if progress.is_followed() => {
-                let members = consensus.map(Consensus::members);
-                let answer = members.is_some_and(|members| members.iter().all(|it| it.answers));
-                let is_safe = answer && !raft_state.membership.is_changing();
-                (RoleName::Leader, is_safe && state.in_sync)
-            }
-            RaftRole::Follower if hears_leader => (RoleName::Follower, true),
-            RaftRole::Learner if hears_leader => (RoleName::Learner, true),
-            _ => (RoleName::Starting, false),
+        let diagnosis = self.0.diagnose();
+        let is_leaderless = matches!(diagnosis.role, Err(Outage::NoLeader(_)));
+        let role = diagnosis.role.unwrap_or(RoleName::Starting);
+        // A leader vouches for all members: clients and alerts that know only some rely on that.
+        let in_sync = if role == RoleName::Leader {
+            let are_in_sync = diagnosis.peers.iter().all(|it| it.problem.is_none());
+            are_in_sync && state.in_sync && !raft_state.membership.is_changing()
+        } else {
+            diagnosis.is_caught_up
         };
         EngineStatus {
             cluster: *self.0.cluster.borrow(),
             role,
             in_sync,
-            unconfirmed: leads && !progress.is_followed(),
+            unconfirmed: leads && (is_leaderless || !progress.is_followed()),
             last_contact: if leads {
                 progress.last_answered
             } else {
@@ -123,7 +131,7 @@ impl Shared {
         }
     }
 
-    /// Logs each change of the leader or the members, and what a member without a leader waits for.
+    /// Logs each change of the leader or the members.
     pub(super) async fn report_raft_state(&self) {
         let mut belonging = self.belonging.subscribe();
         let is_unused = timeout(UNUSED, belonging.wait_for(Option::is_some))
@@ -139,7 +147,6 @@ impl Shared {
         let mut raft_state = self.raft_state.clone();
         let mut told = (RaftState::default().term, None);
         let mut members = Membership::default();
-        let mut wait = REPORT;
         loop {
             let now = raft_state.borrow_and_update().clone();
             if now.membership != members {
@@ -150,40 +157,48 @@ impl Shared {
                 told = (now.term, now.leader);
                 self.report_leader(&now);
             }
-            match timeout(wait, raft_state.changed()).await {
-                Ok(Ok(())) => wait = REPORT,
-                Ok(Err(_)) => return,
-                Err(_) => {
-                    wait = REMIND;
-                    if self.is_removed.load(Ordering::Relaxed) {
-                        self.report_removal();
-                    } else if !self.is_led(&now) {
-                        self.report_wait(&now);
-                    }
-                }
+            if raft_state.changed().await.is_err() {
+                return;
             }
         }
     }
 
-    /// Whether a leader is there, as far as this member knows.
-    fn is_led(&self, raft_state: &RaftState) -> bool {
-        let progress = self.consensus.get().map(Consensus::progress);
-        let is_followed = progress.is_some_and(|progress| progress.is_followed());
-        self.hears_leader() || raft_state.role == RaftRole::Leader && is_followed
+    /// Logs while this member has no leader or misses another one, and when that ends.
+    pub(super) async fn report_problems(&self) {
+        let (mut own, mut peers) = (Episode::default(), BTreeMap::new());
+        loop {
+            sleep(self.timeouts.probe.min(CHECK)).await;
+            let diagnosis = self.diagnose();
+            self.report_outage(diagnosis.role.as_ref().err(), &mut own);
+            // A removed member is refused by all others, which is no fault of theirs.
+            if diagnosis.role != Err(Outage::Removed) {
+                report_peers(&diagnosis.peers, &mut peers);
+            }
+        }
     }
 
-    fn report_wait(&self, raft_state: &RaftState) {
-        let members = raft_state.membership.members.keys();
-        let others = members.filter(|id| **id != self.me);
-        let others = others.filter_map(|id| Some(format!("{id} at {}", self.addresses.of(*id)?)));
-        let others: Vec<_> = others.collect();
-        if !others.is_empty() {
-            tracing::warn!(
-                "there is no leader, so no request is served: an election needs a majority, and \
-                 this member is trying {}; if they have moved, run `lockc members init` with their \
-                 new addresses",
-                others.join(", ")
-            );
+    fn report_outage(&self, outage: Option<&Outage>, episode: &mut Episode) {
+        let (me, now) = (self.me, Instant::now());
+        let Some(outage) = outage else {
+            if let Some(age) = episode.ends(now) {
+                tracing::info!("member {me} serves again after {age}");
+            }
+            return;
+        };
+        // These have their own lines.
+        if matches!(outage, Outage::NoCluster | Outage::Stalled) {
+            return;
+        }
+        match (episode.lasts(now), outage) {
+            (None, _) => {}
+            (Some(_), Outage::Removed) => self.report_removal(),
+            (Some(age), Outage::NoLeader(unreachable)) if !unreachable.is_empty() => {
+                tracing::warn!(
+                    "member {me} has not served for {age}: {outage}; start them, or if they have \
+                     moved, run `lockc members init` with their new addresses"
+                );
+            }
+            (Some(age), _) => tracing::warn!("member {me} has not served for {age}: {outage}"),
         }
     }
 
@@ -203,6 +218,22 @@ impl Shared {
                 tracing::info!("member {} follows {leader}{at} in term {term}", self.me);
             }
             None => {}
+        }
+    }
+}
+
+fn report_peers(peers: &[PeerStatus], episodes: &mut BTreeMap<MemberId, Episode>) {
+    episodes.retain(|member, _| peers.iter().any(|peer| peer.member == *member));
+    let now = Instant::now();
+    for peer in peers {
+        let (member, address) = (peer.member, &peer.address);
+        let episode = episodes.entry(member).or_default();
+        if let Some(problem) = &peer.problem {
+            if let Some(age) = episode.lasts(now) {
+                tracing::warn!("member {member} at {address} {problem} (for {age})");
+            }
+        } else if let Some(age) = episode.ends(now) {
+            tracing::info!("member {member} at {address} is back after {age}");
         }
     }
 }

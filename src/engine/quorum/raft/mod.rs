@@ -5,6 +5,7 @@
 
 mod acknowledged;
 mod config;
+mod contact;
 mod election;
 mod heartbeat;
 mod log_store;
