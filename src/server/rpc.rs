@@ -171,6 +171,7 @@ impl Shared {
         let own_limit = limits.memory.map(|_| limits.lock_bytes());
         let uptime = self.started.elapsed();
         let servers = self.engine.servers();
+        let (reason, peers) = self.engine.problems();
         ServerStatus {
             address: self.engine.address().to_string(),
             servers: servers.iter().map(ToString::to_string).collect(),
@@ -207,6 +208,8 @@ impl Shared {
             access,
             usage: Some(status.usage),
             timing: self.engine.timing(),
+            reason,
+            peers,
         }
     }
 }
