@@ -10,16 +10,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not responding"
           description: >-
-            The other servers continue. The next failure can stop the service, and cost a pair its
-            locks. Start the server again.
+            Start the server again. Until then, the next failure can stop the service, and cost a
+            pair its locks.
 
+      # A leader or primary is not in sync while another server is missing: name that one instead.
       - alert: LockdNotWhole
-        expr: lockd_in_sync == 0
+        expr: |
+          lockd_peer_in_sync == 0
+          or (lockd_in_sync == 0 unless on (job, instance) lockd_peer_in_sync == 0)
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} is not in sync with the others"
-          description: The next failure can cost a pair its locks. `lockc status` says what is wrong.
+          summary: "{{ or $labels.address $labels.instance }} is down or not in sync"
+          description: >-
+            The next failure can stop the service, and cost a pair its locks. `lockc status` says
+            what is wrong.
 
       - alert: LockdTwoPrimaries
         expr: sum by (job) (lockd_role{role="primary"}) > 1
@@ -33,13 +38,13 @@ groups:
 
       - alert: LockdNobodyLeads
         expr: |
-          count by (job) (lockd_answers)
+          count by (job) (lockd_answers or up{job="lockd"})
           unless on (job) count by (job) (lockd_role{role=~"primary|leader"})
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: There is no primary or leader
-          description: All servers wait for others. Their logs say for which.
+          description: No request is served. The logs of the servers that run say which are missing.
 
       - alert: LockdFailsOver
         expr: changes(lockd_view[15m]) >= 4 or changes(lockd_term[15m]) >= 4

@@ -81,3 +81,31 @@ tests:
           - { labels: '{alertname="LockdOverloaded"}', value: 1 }
           - { labels: '{alertname="LockdDiskStalled"}', value: 1 }
           - { labels: '{alertname="LockdTimingTooTight"}', value: 1 }
+
+  - name: a dead follower is named, and not its leader
+    interval: 1m
+    input_series:
+      - { series: 'lockd_in_sync{job="lockd", instance="a"}', values: "0x10" }
+      - { series: 'lockd_peer_in_sync{job="lockd", instance="a", peer="2", address="b:5100"}', values: "1x10" }
+      - { series: 'lockd_peer_in_sync{job="lockd", instance="a", peer="3", address="c:5100"}', values: "0x10" }
+    alert_rule_test:
+      - alertname: LockdNotWhole
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: lockd, instance: a, peer: "3", address: "c:5100" }
+            exp_annotations:
+              summary: c:5100 is down or not in sync
+              description: >-
+                The next failure can stop the service, and cost a pair its locks. `lockc status`
+                says what is wrong.
+
+  - name: all servers are down
+    interval: 1m
+    input_series:
+      - { series: 'up{job="lockd", instance="a"}', values: "0x10" }
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="LockdDown"}', value: 1 }
+          - { labels: '{alertname="LockdNobodyLeads"}', value: 1 }

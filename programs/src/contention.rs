@@ -14,7 +14,7 @@ use lockservice::types::LockName;
 const MAX_QUEUES_SEARCHED: usize = 64;
 
 /// The result of a search.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Contention {
     /// Those with the most waiters first.
     pub(crate) locks: Vec<LockInfo>,

@@ -21,6 +21,7 @@ mod manual;
 mod options;
 mod output;
 mod platform;
+mod recheck;
 mod signals;
 mod text;
 mod usage;

@@ -205,12 +205,21 @@ async fn status(client: LazyClient, wait: Wait, json: bool) -> Exit {
     } else {
         let timeout = humantime::format_duration(client.timeout);
         let servers = &client.cluster.servers;
-        let mut message = format!("no server of {servers} answered within {timeout}");
-        if status.is_nobody_there() {
-            message = format!("{message}; {NOBODY_LISTENS}");
+        let early = format!("every attempt failed before the timeout of {timeout}");
+        let message = if status.is_nobody_there() {
+            format!("no server of {servers} answered: {early}; {NOBODY_LISTENS}")
         } else if status.has_full_server() {
-            message = format!("no server of {servers} has room for another connection");
-        }
+            format!("no server of {servers} has room for another connection")
+        } else if status.is_tls_refused() {
+            format!(
+                "TLS failed with every server of {servers}; check --tls-cert, --tls-key and \
+                 --tls-ca"
+            )
+        } else if status.has_silent_server() {
+            format!("no server of {servers} answered within {timeout}")
+        } else {
+            format!("no server of {servers} answered: {early}")
+        };
         complain("lockc", &message);
         Exit::Unavailable
     };

@@ -7,6 +7,7 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 
 use crate::cluster::Cluster;
+use crate::recheck::recheck;
 use lockservice::clerk::{AttemptError, ServerReport, ServerStatus, advertised, status_at};
 use lockservice::transport::Addr;
 use lockservice::types::ServerId;
@@ -68,7 +69,9 @@ pub(super) async fn survey(cluster: &Cluster, timeout: Duration, wait: Wait) -> 
         let status = survey.status_of(&addr).cloned();
         ServerReport::new(id, addr, status)
     };
-    ids.zip(survey.rows()).map(report).collect()
+    let mut reports: Vec<_> = ids.zip(survey.rows()).map(report).collect();
+    recheck(&cluster.network, &mut reports, timeout.min(GRACE)).await;
+    reports
 }
 
 struct Survey<'a> {

@@ -4,6 +4,7 @@ mod summary;
 #[cfg(test)]
 pub(crate) mod tests;
 mod timing;
+mod verdict;
 
 use std::ops::Not;
 
@@ -11,9 +12,8 @@ use serde::Serialize;
 
 use self::timing::Timing;
 use super::table::{Column, table};
-use crate::escape::escaped;
 use lockservice::clerk::{AttemptError, DialError, ServerReport, is_whole, mix};
-use lockservice::service::{MemberStatus, RoleName, ServerStatus};
+use lockservice::service::{MemberStatus, Obstacle, PeerStatus, RoleName, ServerStatus};
 
 /// The rows of the table. Each server has a column, so addresses and numbers fit into 80 columns.
 const ROWS: [&str; 10] = [
@@ -33,9 +33,11 @@ const WARNING_DAYS: u64 = 21;
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct ClusterStatus {
     whole: bool,
-    /// Whether a majority of the members answers requests; only for a cluster that has members.
+    /// Whether some server says that requests are executed.
+    serves: bool,
+    /// What it means for the service that it is not whole.
     #[serde(skip_serializing_if = "Option::is_none")]
-    serves: Option<bool>,
+    reason: Option<String>,
     /// The cluster of each server, if they differ.
     #[serde(skip_serializing_if = "Option::is_none")]
     mixed_clusters: Option<String>,
@@ -49,6 +51,9 @@ pub(crate) struct ClusterStatus {
     /// Why servers did not answer.
     #[serde(skip)]
     errors: Vec<AttemptError>,
+    /// The other members, as the leader sees them.
+    #[serde(skip)]
+    followers: Vec<PeerStatus>,
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -59,6 +64,9 @@ struct ServerLine {
     /// Why it is not reachable.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
+    /// The id of a member that is not reachable, if another one knows it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    member_id: Option<String>,
     #[serde(flatten)]
     state: Option<Known>,
 }
@@ -80,6 +88,9 @@ struct Known {
     /// Why it cannot pair with the other server.
     #[serde(skip_serializing_if = "Option::is_none")]
     obstacle: Option<String>,
+    /// Why a member serves no client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reason: Option<String>,
     clients: u64,
     locks: u64,
     /// Those of them that no session owns.
@@ -112,6 +123,10 @@ struct Known {
 #[derive(Debug, Clone, Serialize)]
 struct Member {
     id: String,
+    /// Its role, or for `starting`, what it lacks.
+    state: &'static str,
+    /// Whether this member itself is in sync. A leader's `in_sync` is about all members.
+    up_to_date: bool,
     term: u64,
     leader: Option<String>,
     last: Option<u64>,
@@ -124,23 +139,6 @@ struct Member {
     snapshot_bytes: u64,
     snapshot_age_seconds: Option<u64>,
     members: u64,
-}
-
-/// Whether a majority of members answers requests, if the servers are members: then one leads it.
-/// That one may be missing in the list.
-fn serves(reports: &[ServerReport]) -> Option<bool> {
-    let servers = reports
-        .iter()
-        .filter_map(|report| report.status.as_ref().ok());
-    let members = servers.filter_map(|server| Some((server.role, server.member.as_ref()?)));
-    let members: Vec<_> = members.collect();
-    let is_listed = |leader| members.iter().any(|(_, member)| member.id == leader);
-    let is_led = |(role, member): &(RoleName, &MemberStatus)| match role {
-        RoleName::Leader => true,
-        RoleName::Follower => member.leader.is_some_and(|leader| !is_listed(leader)),
-        _ => false,
-    };
-    (!members.is_empty()).then(|| members.iter().any(is_led))
 }
 
 /// Whether the attempt found that nobody listens.
@@ -161,113 +159,66 @@ pub(crate) const fn role_name(role: RoleName) -> &'static str {
     }
 }
 
+/// The role of a member for people: instead of `starting`, what it lacks.
+pub(crate) fn member_state(server: &ServerStatus) -> &'static str {
+    let is_stalled = server.timing.as_ref().is_some_and(|it| it.disk_stalled);
+    match server.role {
+        RoleName::Starting if server.cluster.is_none() => "no cluster",
+        RoleName::Starting if server.obstacle == Some(Obstacle::Removed) => "removed",
+        RoleName::Starting if is_stalled => "disk stalled",
+        RoleName::Starting => "no leader",
+        role => role_name(role),
+    }
+}
+
 impl ClusterStatus {
     pub(crate) fn new(reports: &[ServerReport]) -> Self {
         let mix = mix(reports);
         let errors = reports.iter().filter_map(|it| it.status.as_ref().err());
-        Self {
+        let servers = reports.iter().filter_map(|it| it.status.as_ref().ok());
+        let servers: Vec<_> = servers.collect();
+        let leaders = servers.iter().filter(|it| it.role == RoleName::Leader);
+        // One that was replaced may not know it yet.
+        let leader = leaders.max_by_key(|it| it.member.map(|it| it.term));
+        let leader = leader.copied();
+        let line = |report| ServerLine::new(report, leader, &servers);
+        let mut status = Self {
             whole: is_whole(reports),
-            serves: serves(reports).map(|serves| serves && mix.is_none()),
+            serves: verdict::serves(&servers) && mix.is_none(),
+            reason: None,
             mixed_clusters: mix.map(|mix| mix.to_string()),
             different_limits: reports.iter().find_map(different_limits),
             different_access_policies: have_different_policies(reports),
-            servers: lines(reports),
+            servers: reports.iter().map(line).collect(),
             errors: errors.cloned().collect(),
-        }
+            followers: leader.map(|it| it.peers.clone()).unwrap_or_default(),
+        };
+        status.reason = (!status.whole).then(|| status.verdict());
+        status
     }
 
     pub(crate) fn is_answered(&self) -> bool {
         self.servers.iter().any(|server| server.reachable)
     }
 
-    /// Whether the cluster survives the loss of any one server.
+    /// Whether every server is there, and in sync.
     pub(crate) const fn is_whole(&self) -> bool {
         self.whole
     }
 
-    /// Whether no server runs at all.
-    pub(crate) fn is_nobody_there(&self) -> bool {
-        !self.is_answered() && self.errors.iter().all(is_refused)
-    }
-
-    pub(crate) fn has_full_server(&self) -> bool {
-        self.errors.iter().any(AttemptError::is_connection_limit)
-    }
-
-    /// Whether limits of connections are all that kept servers from answering.
-    fn is_full(&self) -> bool {
-        self.has_full_server() && self.errors.iter().all(AttemptError::is_connection_limit)
+    /// Whether requests are executed.
+    pub(crate) const fn serves(&self) -> bool {
+        self.serves
     }
 
     pub(crate) fn json(&self) -> serde_json::Result<String> {
         serde_json::to_string_pretty(self)
     }
 
-    /// Describes in sentences what is wrong, and whether the cluster survives a failure.
-    pub(crate) fn sentences(&self) -> Vec<String> {
-        // A client may know only two members of a cluster.
-        let (group, any) = match (self.serves, self.servers.len()) {
-            (None, 1 | 2) => ("pair", "either"),
-            _ => ("cluster", "any"),
-        };
-        let verdict = match (self.whole, self.serves) {
-            (true, _) => format!("The {group} is whole: it survives the loss of {any} server."),
-            (false, None | Some(true)) if self.is_full() => {
-                "The state of the servers is unknown: `--max-connections` is reached.".to_owned()
-            }
-            (false, None) if self.servers.len() == 1 => {
-                "The state of the other servers is unknown.".to_owned()
-            }
-            (false, None) => {
-                format!("The {group} is NOT whole: a failure now can cost the locks.")
-            }
-            (false, Some(true)) if self.members() < 3 => {
-                "The cluster serves, but tolerates no failure: that takes three members. \
-                 `lockc members add` adds one."
-                    .to_owned()
-            }
-            (false, Some(true)) if self.servers.len() < 3 => {
-                "The cluster serves. Not all members were asked: `lockc members list` shows them."
-                    .to_owned()
-            }
-            (false, Some(true)) => {
-                "The cluster is NOT whole. It serves: a majority answers, and the locks are on \
-                 disk. `lockc members list` shows every member."
-                    .to_owned()
-            }
-            (false, Some(false)) if !self.has_begun() => {
-                "The cluster is not initialized: run `lockc members init`.".to_owned()
-            }
-            (false, Some(false)) => {
-                "The cluster does NOT serve: no member leads a majority. The locks are on \
-                 disk."
-                    .to_owned()
-            }
-        };
-        let complaints = self.servers.iter().map(|server| self.complaint(server));
-        let mut lines: Vec<_> = complaints.flatten().collect();
-        lines.extend(self.servers.iter().filter_map(ServerLine::expiry));
-        lines.extend(self.servers.iter().filter_map(ServerLine::timing_warning));
-        let mix = self.mixed_clusters.as_ref();
-        lines.extend(mix.map(|mix| format!("Not a {group}: {mix}.")));
-        let limits = self.different_limits.as_ref();
-        lines.extend(limits.map(|limits| {
-            format!("The limits of the servers differ, and the smaller ones apply: {limits}.")
-        }));
-        if self.different_access_policies {
-            let advice = "The access policies of the servers differ: give them the same file.";
-            lines.push(advice.to_owned());
-        }
-        if self.mixed_clusters.is_none() {
-            lines.push(verdict);
-        }
-        lines
-    }
-
     /// Returns a table for a terminal with `width` columns; of any width if there is none.
     pub(crate) fn table(&self, width: Option<usize>) -> String {
         let more = MEMBER_ROWS.iter().chain(&timing::ROWS);
-        let more = more.filter(|_| self.serves.is_some());
+        let more = more.filter(|_| self.has_members());
         let rows = ROWS.iter().chain(more);
         let mut rows: Vec<_> = rows.map(|row| vec![(*row).to_owned()]).collect();
         let mut columns = vec![Column::Whole("SERVER")];
@@ -281,69 +232,14 @@ impl ClusterStatus {
         format!("{table}\n\n{}", self.sentences().join("\n"))
     }
 
-    /// The size of the cluster, according to the member that has applied the most.
-    fn members(&self) -> u64 {
-        let states = self.servers.iter().filter_map(|it| it.state.as_ref());
-        let members = states.filter_map(|state| state.member.as_ref());
-        members
-            .max_by_key(|it| it.applied)
-            .map_or(0, |it| it.members)
+    /// The servers that have replied.
+    fn states(&self) -> impl Iterator<Item = &Known> {
+        self.servers.iter().filter_map(|it| it.state.as_ref())
     }
 
-    /// Whether any server belongs to a cluster.
-    fn has_begun(&self) -> bool {
-        let mut states = self.servers.iter().filter_map(|it| it.state.as_ref());
-        states.any(|state| state.cluster.is_some())
+    fn has_members(&self) -> bool {
+        self.states().any(|state| state.member.is_some())
     }
-
-    /// Describes what is wrong with a server.
-    fn complaint(&self, of: &ServerLine) -> Option<String> {
-        let server = &of.server;
-        if let Some(error) = &of.error {
-            return Some(format!("{server} is unreachable: {}", escaped(error)));
-        }
-        let state = of.state.as_ref()?;
-        if state.member.is_some() && state.cluster.is_none() && self.has_begun() {
-            let address = &of.address;
-            return Some(format!(
-                "{server} belongs to no cluster yet: `lockc members add {address}` adds it"
-            ));
-        }
-        let obstacle = state.obstacle.as_ref().map(|text| escaped(text));
-        if state.member.is_some() {
-            return obstacle.map(|obstacle| format!("{server} is not participating: {obstacle}"));
-        }
-        let others = self.servers.iter().filter(|other| other.server != *server);
-        let is_alone = others.clone().all(|other| !other.reachable);
-        let others: Vec<_> = others.map(|other| other.server.as_str()).collect();
-        let others = if others.is_empty() {
-            "its peer".to_owned()
-        } else {
-            others.join(" and ")
-        };
-        match obstacle {
-            Some(obstacle) => Some(format!("{server} cannot pair with {others}: {obstacle}")),
-            None if state.unconfirmed => Some(format!(
-                "{server} was paused: it is unconfirmed until {others} answers it"
-            )),
-            None if is_alone && state.role == "starting" => Some(format!(
-                "{server} cannot serve until it reaches {others}: start it, or if it is gone \
-                 for good, start {server} with --alone"
-            )),
-            None => None,
-        }
-    }
-}
-
-fn lines(reports: &[ServerReport]) -> Vec<ServerLine> {
-    let servers = reports.iter().filter_map(|it| it.status.as_ref().ok());
-    let leaders = servers.filter(|server| server.role == RoleName::Leader);
-    let leaders = leaders.filter_map(|server| server.member);
-    // One that was replaced may not know it yet.
-    let leader = leaders.max_by_key(|leader| leader.term);
-    let last = leader.and_then(|leader| leader.last);
-    let lines = reports.iter().map(|report| ServerLine::new(report, last));
-    lines.collect()
 }
 
 /// The limits that differ, as one of the servers knows them: also while the other one is away.
@@ -361,19 +257,30 @@ fn have_different_policies(reports: &[ServerReport]) -> bool {
 }
 
 impl ServerLine {
-    /// `last`: the last entry of the leader's log.
-    fn new(report: &ServerReport, last: Option<u64>) -> Self {
+    /// `servers` are all that have replied.
+    fn new(
+        report: &ServerReport,
+        leader: Option<&ServerStatus>,
+        servers: &[&ServerStatus],
+    ) -> Self {
+        let (address, status) = (report.address.to_string(), report.status.as_ref());
+        let witnesses = leader.iter().chain(servers);
+        let mut peers = witnesses.flat_map(|server| &server.peers);
+        let peer = peers.find(|peer| status.is_err() && peer.address == address);
         Self {
             server: report.server.to_string(),
-            address: report.address.to_string(),
-            reachable: report.status.is_ok(),
-            error: report.status.as_ref().err().map(ToString::to_string),
-            state: report
-                .status
-                .as_ref()
-                .ok()
-                .map(|status| Known::new(status, last)),
+            reachable: status.is_ok(),
+            error: status.err().map(ToString::to_string),
+            member_id: peer.map(|peer| peer.member.to_string()),
+            state: status.ok().map(|status| Known::new(status, leader)),
+            address,
         }
+    }
+
+    /// The id of a member.
+    fn id(&self) -> Option<&String> {
+        let member = self.state.as_ref().and_then(|it| it.member.as_ref());
+        member.map(|it| &it.id).or(self.member_id.as_ref())
     }
 
     /// Warns of a certificate that expires soon.
@@ -402,6 +309,9 @@ impl ServerLine {
                 vec!["-".to_owned(); ROWS.len() + MEMBER_ROWS.len() + timing::ROWS.len()];
             cells[0] = address;
             "unreachable".clone_into(&mut cells[1]);
+            if let Some(id) = &self.member_id {
+                cells[ROWS.len()].clone_from(id);
+            }
             return cells;
         };
         let of_member = state.member.as_ref().map(Member::cells);
@@ -412,9 +322,14 @@ impl ServerLine {
 }
 
 impl Member {
-    fn new(status: &MemberStatus, last: Option<u64>) -> Self {
+    fn new(server: &ServerStatus, status: &MemberStatus, leader: Option<&ServerStatus>) -> Self {
+        let last = leader.and_then(|leader| leader.member?.last);
+        let mut followers = leader.iter().flat_map(|leader| &leader.peers);
+        let is_missed = followers.any(|it| it.member == status.id && it.problem.is_some());
         Self {
             id: status.id.to_string(),
+            state: member_state(server),
+            up_to_date: (server.in_sync || server.role == RoleName::Leader) && !is_missed,
             term: status.term.0,
             leader: status.leader.map(|leader| leader.to_string()),
             last: status.last,
@@ -445,7 +360,7 @@ impl Member {
 }
 
 impl Known {
-    fn new(status: &ServerStatus, last: Option<u64>) -> Self {
+    fn new(status: &ServerStatus, leader: Option<&ServerStatus>) -> Self {
         Self {
             cluster: status.cluster.map(|cluster| cluster.to_string()),
             role: role_name(status.role),
@@ -457,6 +372,7 @@ impl Known {
             in_sync: status.in_sync,
             unconfirmed: status.unconfirmed,
             obstacle: status.obstacle.map(|obstacle| obstacle.to_string()),
+            reason: status.reason.clone(),
             clients: status.clients,
             locks: status.locks,
             unowned_locks: status.unowned_locks,
@@ -471,7 +387,9 @@ impl Known {
             version: status.version.clone(),
             certificate_seconds: status.certificate.map(|left| left.as_secs()),
             access_policy: status.access.as_ref().map(|it| it.policy.to_string()),
-            member: status.member.map(|member| Member::new(&member, last)),
+            member: status
+                .member
+                .map(|member| Member::new(status, &member, leader)),
             timing: status.timing.as_ref().map(Timing::new),
         }
     }
@@ -495,12 +413,16 @@ impl Known {
             .as_ref()
             .map(|member| format!("term {}", member.term));
         let uptime = std::time::Duration::from_secs(self.uptime_seconds);
+        let (role, in_sync) = match &self.member {
+            Some(member) => (member.state, member.up_to_date),
+            None => (self.role, self.in_sync),
+        };
         [
             address,
-            format!("{}{}", self.role, if self.alone { " (alone)" } else { "" }),
+            format!("{role}{}", if self.alone { " (alone)" } else { "" }),
             view.or(term).unwrap_or_else(|| "-".to_owned()),
             self.op.to_string(),
-            if self.in_sync { "yes" } else { "no" }.to_owned(),
+            if in_sync { "yes" } else { "no" }.to_owned(),
             self.clients.to_string(),
             self.locks.to_string(),
             self.waiters.to_string(),

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use clap::Args;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
+use tokio::sync::{Notify, mpsc};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 use self::screen::{Size, report, screen};
 use super::lazy_client::LazyClient;
@@ -24,6 +25,16 @@ use lockservice::server::SomeLocks;
 
 /// Among how many locks to look for the busiest.
 const MAX_LOCKS: usize = 10_000;
+
+/// How long a frame waits for the listing, before it shows the last one. The first frame has none,
+/// and waits for the whole timeout.
+const LISTING_WAIT: Duration = Duration::from_millis(500);
+
+/// How long a frame waits for servers that have all gone silent, beyond twice the time that their
+/// last status took.
+const STATUS_WAIT: Duration = Duration::from_secs(3);
+
+const NOT_LISTED: &str = "waiting for a server that can list them";
 
 /// The options of `lockc top`.
 #[derive(Debug, Args)]
@@ -64,19 +75,58 @@ pub(super) async fn top(mut client: LazyClient, options: &TopOptions) -> Exit {
     exit
 }
 
+/// Draws the frames. The locks are listed beside that, because a listing takes its whole timeout
+/// just when the status matters most.
 async fn show(client: &mut LazyClient, every: Duration, terminal: &Terminal) -> Unwritten {
-    loop {
-        let text = describe(client, terminal.size()).await;
-        if let Err(unwritten) = terminal.draw(&text).await {
-            return unwritten;
+    let (cluster, longest) = (client.cluster.clone(), client.timeout);
+    let (wanted, (tell, mut listed)) = (Notify::new(), mpsc::channel(1));
+    let list = async {
+        loop {
+            wanted.notified().await;
+            // The receiver lives as long as this.
+            let _ = tell.send(search(client).await).await;
         }
-        sleep(every).await;
+    };
+    let draw = async {
+        let (mut status_timeout, mut listing_wait) = (longest, longest);
+        let mut found = Err(NOT_LISTED.to_owned());
+        loop {
+            let begun = Instant::now();
+            let status = ClusterStatus::new(&reports(&cluster, status_timeout).await);
+            // Servers that seem silent may only have become slow.
+            status_timeout = longest.min(begun.elapsed().saturating_mul(2) + STATUS_WAIT);
+            // A listing that came too late for its frame.
+            if let Ok(late) = listed.try_recv() {
+                found = late;
+            }
+            if status.serves() {
+                wanted.notify_one();
+                if let Ok(Some(new)) = timeout(listing_wait, listed.recv()).await {
+                    found = new;
+                }
+            } else {
+                found = Err(NOT_LISTED.to_owned());
+            }
+            listing_wait = LISTING_WAIT;
+            let text = match terminal.size() {
+                Some(size) => screen(&status, found.clone(), size),
+                None => report(&status, found.clone()),
+            };
+            if let Err(unwritten) = terminal.draw(&text).await {
+                return unwritten;
+            }
+            sleep(every).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        unwritten = draw => unwritten,
+        never = list => never,
     }
 }
 
-/// Describes the servers and their busiest locks, for a terminal of this size if there is one.
-async fn describe(client: &mut LazyClient, size: Option<Size>) -> String {
-    let status = ClusterStatus::new(&reports(&client.cluster, client.timeout).await);
+/// Searches for the busiest locks.
+async fn search(client: &mut LazyClient) -> Result<Contention, String> {
     let search = client.inspect(async |clerk| {
         let list = || async {
             let mut locks = Vec::new();
@@ -89,15 +139,7 @@ async fn describe(client: &mut LazyClient, size: Option<Size>) -> String {
         };
         Contention::search(list, |name| clerk.show(name)).await
     });
-    let found = if status.is_answered() {
-        search.await.map_err(|failure| failure.to_string())
-    } else {
-        Err("no server answers".to_owned())
-    };
-    match size {
-        Some(size) => screen(&status, found, size),
-        None => report(&status, found),
-    }
+    search.await.map_err(|failure| failure.to_string())
 }
 
 /// The terminal of this program, if it has one. Otherwise each text follows the last.

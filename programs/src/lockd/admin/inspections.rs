@@ -1,7 +1,8 @@
 //! Inspects the servers and their locks, for the API.
 //!
-//! One task asks, one question after the other, and repeats an answer for a second. So any number
-//! of pages costs the servers no more than one.
+//! A task asks one question after the other, and repeats an answer for a second. So any number of
+//! pages costs the servers no more than one. The status has a task of its own, because questions
+//! about locks can hang just when the status matters most.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -15,6 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::contention::Contention;
 use crate::lockd::http::answer::{self, Answer, MAX_LOCKS, json, text};
+use crate::recheck::recheck;
 use crate::view::locks::{CycleEdgeView, prefix};
 use crate::view::status::ClusterStatus;
 use lockservice::clerk::{ServerReport, status};
@@ -81,20 +83,33 @@ impl Question {
 
 type PendingQuestion = (Question, oneshot::Sender<Answer>);
 
-/// Asks the task that inspects.
-pub(super) struct Inspections(mpsc::Sender<PendingQuestion>);
+/// Asks the tasks that inspect.
+pub(super) struct Inspections {
+    status: mpsc::Sender<PendingQuestion>,
+    locks: mpsc::Sender<PendingQuestion>,
+}
 
 impl Inspections {
     pub(super) fn start(observers: Vec<Observer>, network: Arc<dyn Network>) -> Self {
-        let (ask, asked) = mpsc::channel(MAX_WAITING);
+        let start = |inspector: Inspector| {
+            let (ask, asked) = mpsc::channel(MAX_WAITING);
+            tokio::spawn(inspector.run(asked));
+            ask
+        };
         let inspector = Inspector { observers, network };
-        tokio::spawn(inspector.run(asked));
-        Self(ask)
+        Self {
+            status: start(inspector.clone()),
+            locks: start(inspector),
+        }
     }
 
     pub(super) async fn ask(&self, question: Question) -> Answer {
+        let task = match question {
+            Question::Whole | Question::Status => &self.status,
+            _ => &self.locks,
+        };
         let (to, answer) = oneshot::channel();
-        let _ = self.0.send((question, to)).await;
+        let _ = task.send((question, to)).await;
         let gone = |_| {
             text(
                 StatusCode::INTERNAL_SERVER_ERROR,
@@ -105,6 +120,7 @@ impl Inspections {
     }
 }
 
+#[derive(Clone)]
 struct Inspector {
     observers: Vec<Observer>,
     network: Arc<dyn Network>,
@@ -187,6 +203,7 @@ impl Inspector {
             }
             _ => vec![],
         };
+        recheck(&self.network, &mut reports, STATUS_TIMEOUT).await;
         for observer in &self.observers {
             let (Some(address), Some(status)) = (observer.address(), observer.status().await)
             else {

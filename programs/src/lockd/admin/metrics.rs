@@ -82,6 +82,7 @@ impl Collector for Scrape {
             servers: &self.0,
         };
         state(&mut output)?;
+        peers(&mut output)?;
         usage::limits(&mut output)?;
         usage::identities(&mut output)?;
         member(&mut output)?;
@@ -196,6 +197,31 @@ fn state(output: &mut Output<'_, '_>) -> fmt::Result {
                 .and_then(|status| status.access.as_ref());
             let sample = access.map(|it| (vec![("digest", it.policy.to_string())], 1.0));
             sample.into_iter().collect()
+        },
+    )
+}
+
+/// Names the servers that a leader or primary misses: its own `lockd_in_sync` does not say which.
+fn peers(output: &mut Output<'_, '_>) -> fmt::Result {
+    output.gauges(
+        "lockd_peer_in_sync",
+        "Whether each other server is there and in sync; only at a leader or primary.",
+        |server| {
+            let Some(status) = server.status.as_ref().filter(|it| it.role.leads()) else {
+                return vec![];
+            };
+            let sample = |peer: String, address: &String, in_sync| {
+                let labels = vec![("peer", peer), ("address", address.clone())];
+                (labels, yes(in_sync))
+            };
+            let backup = status.server.and_then(|own| {
+                let address = status.servers.get(own.peer().index())?;
+                Some(sample(own.peer().to_string(), address, status.in_sync))
+            });
+            let members = status.peers.iter();
+            let members =
+                members.map(|it| sample(it.member.to_string(), &it.address, it.problem.is_none()));
+            members.chain(backup).collect()
         },
     )
 }

@@ -11,6 +11,7 @@ use super::inspections::{Inspections, Question};
 use super::latency::Latency;
 use super::{events, metrics};
 use crate::lockd::http::answer::{Answer, JSON, text, typed};
+use crate::view::status::member_state;
 use lockservice::server::Observer;
 use lockservice::service::{RoleName, ServerStatus};
 use lockservice::transport::Network;
@@ -121,7 +122,10 @@ fn state(status: &ServerStatus) -> String {
     } else {
         ""
     };
-    format!("{}{unconfirmed}", status.role)
+    match status.member {
+        Some(_) => format!("{}{unconfirmed}", member_state(status)),
+        None => format!("{}{unconfirmed}", status.role),
+    }
 }
 
 #[cfg(test)]

@@ -7,15 +7,13 @@ use crate::view::table::{Column, table};
 const SHOWN: [&str; 6] = ["address", "role", "in sync", "clients", "locks", "waiters"];
 
 impl ClusterStatus {
-    /// Names the members of a cluster by their ids, as its events do. The id of one that is
-    /// unreachable is unknown, so its address stands for it.
+    /// Names the members of a cluster by their ids, as its events do. The address stands for an id
+    /// that nobody knows.
     pub(crate) fn by_member_id(&self) -> Self {
         let mut named = self.clone();
-        if self.serves.is_some() {
+        if self.has_members() {
             for line in &mut named.servers {
-                let member = line.state.as_ref().and_then(|it| it.member.as_ref());
-                line.server
-                    .clone_from(member.map_or(&line.address, |it| &it.id));
+                line.server = line.id().unwrap_or(&line.address).clone();
             }
         }
         named

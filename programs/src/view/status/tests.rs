@@ -265,6 +265,60 @@ fn a_cluster_of_one_tolerates_no_failure() {
 }
 
 #[test]
+fn one_member_is_whole_only_if_it_is_the_whole_cluster() {
+    for (members, is_whole) in [(1, true), (2, false), (3, false)] {
+        let mut leader = status(ServerId::A, RoleName::Leader);
+        leader.member.insert(member(1, 1)).members = members;
+        let status = ClusterStatus::new(&[report(ServerId::A, Ok(leader))]);
+        assert_eq!(status.is_whole(), is_whole, "{members}");
+    }
+}
+
+#[test]
+fn a_client_that_reaches_only_the_leader_is_told_what_the_leader_sees() {
+    let mut leader = status(ServerId::A, RoleName::Leader);
+    leader.member = Some(member(1, 1));
+    let peer = |id: u32, address, problem: Option<&str>| {
+        json!({
+            "member": id, "address": address, "is_reachable": problem.is_none(), "problem": problem,
+        })
+    };
+    let peers = json!([
+        peer(2, "host-B:5100", None),
+        peer(3, "host-C:5100", None),
+        peer(4, "host-D:5100", Some("is unreachable: \u{1b}")),
+    ]);
+    leader.peers = serde_json::from_value(peers).expect("peers");
+    let others = [1, 2].map(|place| ServerId::at(place).expect("a place"));
+    let mut reports = vec![report(ServerId::A, Ok(leader))];
+    reports.extend(others.map(|server| report(server, Err(AttemptError::NoAnswer))));
+    let status = ClusterStatus::new(&reports);
+    assert!(status.serves());
+    assert_eq!(
+        status.sentences(),
+        [
+            "B is unreachable: no answer; the leader reaches it",
+            "C is unreachable: no answer; the leader reaches it",
+            "According to the leader, 00000004 at host-D:5100 is unreachable: \\u{1b}",
+            "The cluster serves, according to the members that reply. The others are unreachable \
+             from here.",
+        ]
+    );
+}
+
+#[test]
+fn a_wiped_server_is_no_reason_to_initialize_while_others_are_down() {
+    let mut reports = half();
+    let mut wiped = ServerStatus::starting(ServerId::B);
+    wiped.member = Some(member(2, 2));
+    reports[1].status = Ok(wiped);
+    let table = ClusterStatus::new(&reports).table(None);
+    assert!(!table.contains("members init"), "{table}");
+    let table = ClusterStatus::new(&reports[1..]).table(None);
+    assert!(table.contains("members init"), "{table}");
+}
+
+#[test]
 fn a_cluster_serves_although_its_leader_is_not_listed() {
     let led_by = |leader| {
         let reports = pair(|one, other| {

@@ -156,3 +156,14 @@ async fn a_clerk_that_has_been_connected_retries_until_its_timeout() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_status_of_a_client_without_a_certificate_blames_tls_and_not_the_servers() {
+    let pair = Pair::whole().await;
+    let refused = pair.lockc(&["status"]).assert().code(69);
+    let output = refused.get_output();
+    for said in [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it)) {
+        assert!(said.contains("TLS failed with every server"), "{said}");
+        assert!(!said.contains("within") && !said.contains("cost"), "{said}");
+    }
+}

@@ -8,6 +8,7 @@ const LISTED_VALUE = 60; // characters of a value in the listing; the lock's own
 const byId = (id) => document.getElementById(id);
 let chosen = null; // the lock whose queue is shown
 let search = { deadlocks: [], truncated: false }; // the last search for deadlocks
+let last = null; // the last status; null while this server does not answer
 
 const ask = async (path) => {
   const answer = await fetch(path, { signal: AbortSignal.timeout(10000) });
@@ -59,6 +60,9 @@ const span = (seconds) => {
 const since = (moment) => (moment == null ? "-" : span(Date.now() / 1000 - moment));
 const micros = (us) => (us < 1000 ? `${us.toFixed(0)} us` : `${(us / 1000).toFixed(1)} ms`);
 const who = (entry) => entry.session_name ?? `${entry.client}/${entry.session}`;
+const retention = (entry) => (
+  entry?.is_left ? `retained, ${span(entry.retained_seconds)} left` : undefined
+);
 const mode = (entry) => {
   if (entry.mode !== "permits") return entry.mode;
   return `pool of ${entry.permits}${entry.weight ? `, weight ${entry.weight}` : ""}`;
@@ -74,14 +78,19 @@ const usage = (holders, isPartial) => {
 
 const edgesAt = (name) => search.deadlocks.flat().filter((it) => it.waits_for === name);
 
-// A row that is marked if it is part of a deadlock, and not by colour alone.
-const lockRow = (cells, isDeadlocked) => {
-  if (!isDeadlocked) return row(cells);
-  const made = row(cells, "degraded");
+const mark = (cell, text) => {
   const badge = document.createElement("span");
   badge.className = "badge";
-  badge.textContent = "deadlock";
-  made.cells[0].append(badge);
+  badge.textContent = text;
+  cell.append(badge);
+};
+
+// A row that is marked if it is part of a deadlock, and not by colour alone, or if its holder has
+// finished, and only a retention holds the lock.
+const lockRow = (cells, isDeadlocked, holder) => {
+  const made = row(cells, isDeadlocked && "degraded");
+  if (isDeadlocked) mark(made.cells[0], "deadlock");
+  if (retention(holder)) mark(made.cells[0], retention(holder));
   return made;
 };
 
@@ -97,15 +106,14 @@ const showBanner = (state, verdict, messages) => {
   announce("verdict", verdict);
   const incomplete = "The search for deadlocks was incomplete: too many locks or waiters.";
   byId("messages").replaceChildren(...items(messages.concat(search.truncated ? incomplete : [])));
-  const health = state === "whole" ? "whole" : "NOT whole";
+  const health = { whole: "whole", degraded: "NOT whole", broken: "NOT serving" }[state];
   document.title = `${count ? "possible deadlock - " : ""}${health} - lockd`;
 };
 
 const showStatus = (status) => {
   const messages = status.messages.slice();
   const verdict = messages.pop();
-  const answers = status.servers.some((it) => ["primary", "leader"].includes(it.role));
-  const state = status.whole ? "whole" : answers ? "degraded" : "broken";
+  const state = status.whole ? "whole" : status.serves ? "degraded" : "broken";
   showBanner(state, verdict, messages);
   const isCluster = status.servers.some((it) => it.member);
   byId("server-title").textContent = isCluster ? "Member" : "Server";
@@ -113,18 +121,20 @@ const showStatus = (status) => {
   const lastOp = Math.max(...status.servers.map((it) => it.op ?? 0));
   const columns = byId("servers").tHead.rows[0].cells.length;
   byId("servers").tBodies[0].replaceChildren(...status.servers.map((it) => {
-    const name = isCluster ? it.member?.id : it.server;
+    const name = isCluster ? it.member?.id ?? it.member_id : it.server;
     if (!it.reachable) {
       const unknown = Array(columns - 3).fill("-");
       return row([name, it.address, "unreachable", ...unknown], "broken");
     }
     const days = it.certificate_seconds == null ? "-" : `${span(it.certificate_seconds)} left`;
     const view = it.view == null ? it.member?.term : `${it.view}${it.view_primary}`;
+    const role = it.member?.state ?? it.role + (it.alone ? " (alone)" : "");
+    const isInSync = it.member?.up_to_date ?? it.in_sync;
     return row([
-      name, it.address, it.role + (it.alone ? " (alone)" : ""), it.in_sync ? "yes" : "no",
+      name, it.address, role, isInSync ? "yes" : "no",
       view, lastOp - it.op, it.clients, it.locks, it.waiters,
       `${(it.state_bytes / 1048576).toFixed(1)} MiB`, span(it.uptime_seconds), it.version, days,
-    ], it.in_sync ? "" : "degraded");
+    ], isInSync ? "" : "degraded");
   }));
 };
 
@@ -148,7 +158,7 @@ const showLocks = ({ locks, truncated }) => {
     return lockRow([
       open, lock.waiters, holder, first?.value && abridged(first.value),
       usage(lock.holders, isPartial) ?? first?.mode, since(first?.since), first?.token,
-    ], isDeadlocked(lock));
+    ], isDeadlocked(lock), first);
   }));
 };
 
@@ -163,7 +173,7 @@ const showLock = (lock) => {
   const entry = (place) => (it, index) => lockRow([
     place ?? `waits, ${index + 1}`, who(it), it.address, it.value, mode(it), since(it.since),
     it.token,
-  ], edges.some((edge) => (place ? edge.token === it.token : edge.session === it.session)));
+  ], edges.some((edge) => (place ? edge.token === it.token : edge.session === it.session)), it);
   const rows = [...lock.holders.map(entry("holds")), ...lock.queue.map(entry())];
   byId("lock").querySelector("tbody").replaceChildren(...rows);
 };
@@ -225,24 +235,43 @@ const refreshLock = async () => {
   if (name === chosen) showLock(lock);
 };
 
-const refresh = async () => {
-  let status;
+// What is shown of locks that cannot be listed would pass for the present.
+const hideLocks = (why) => {
+  search = { deadlocks: [], truncated: false };
+  showDeadlocks();
+  showLock(null);
+  byId("count").textContent = `The locks are not shown: ${why}`;
+  byId("locks").tBodies[0].replaceChildren();
+};
+
+const refreshStatus = async () => {
   try {
-    status = await ask("/api/v1/status");
+    last = await ask("/api/v1/status");
   } catch (error) {
+    last = null;
     showBanner("broken", "This server does not answer. What follows is old.", [error.message]);
+    document.title = "no answer - lockd";
     return;
   }
-  // The search may be slow, or fail, just when the status matters most.
-  showStatus(status);
+  if (!last.serves) hideLocks("waiting for a server that can list them");
+  showStatus(last);
+  await Promise.allSettled([
+    ask("/api/v1/latency").then(showLatency),
+    ask("/api/v1/events").then(showEvents),
+  ]);
+};
+
+const refreshLocks = async () => {
+  if (!last?.serves) return;
   search = await ask("/api/v1/deadlocks").catch(() => search);
-  showStatus(status);
+  if (last) showStatus(last);
   showDeadlocks();
   const prefix = encodeURIComponent(byId("prefix").value);
   await Promise.allSettled([
-    ask(`/api/v1/locks?prefix=${prefix}`).then((locks) => keepFocus(() => showLocks(locks))),
-    ask("/api/v1/latency").then(showLatency),
-    ask("/api/v1/events").then(showEvents),
+    ask(`/api/v1/locks?prefix=${prefix}`).then(
+      (locks) => keepFocus(() => showLocks(locks)),
+      (error) => last && hideLocks(error.message),
+    ),
     refreshLock(),
   ]);
 };
@@ -261,10 +290,13 @@ byId("close").addEventListener("click", () => {
   (open ?? byId("prefix")).focus();
 });
 
-const repeat = async () => {
+const repeat = async (refresh) => {
   if (!document.hidden) await refresh();
-  setTimeout(repeat, PERIOD);
+  setTimeout(() => repeat(refresh), PERIOD);
 };
-byId("prefix").addEventListener("input", refresh);
-document.addEventListener("visibilitychange", () => document.hidden || refresh());
-repeat();
+byId("prefix").addEventListener("input", refreshLocks);
+document.addEventListener("visibilitychange", () => {
+  if (!document.hidden) refreshStatus().then(refreshLocks);
+});
+// Each has its own pace: a listing may hang just when the status matters most.
+repeat(refreshStatus).then(() => repeat(refreshLocks));

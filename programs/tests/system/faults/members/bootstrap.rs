@@ -89,6 +89,12 @@ async fn a_cluster_of_one_serves_and_grows_to_three() {
     bootstrap(&mut cluster, 0, &[0]).await;
     assert_eq!(cluster.leader(), 0);
     cluster.lockc(&["health", &only]).assert().code(0);
+    let is_whole = async || {
+        let status = cluster.lockc(&["--servers", &only, "status"]).output();
+        let status = status.expect("lockc runs").stdout;
+        String::from_utf8_lossy(&status).contains("is whole, but tolerates no failure")
+    };
+    wait_until("a cluster of one is whole", TIMEOUT, is_whole).await;
     for member in [1, 2] {
         // The same command line starts no second cluster on another machine.
         bootstrap(&mut cluster, member, &[0]).await;

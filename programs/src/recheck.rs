@@ -1,0 +1,34 @@
+//! Keeps a status from mixing replies from before a failure with the silence after it.
+//!
+//! Servers that run reply at once, while those that hang take a timeout to count as unreachable. By
+//! then the first replies are old: a leader may have lost the majority that it reported.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use lockservice::clerk::{ServerReport, status_at};
+use lockservice::transport::Network;
+
+/// Asks the servers that have replied again, unless they are a majority.
+pub(crate) async fn recheck(
+    network: &Arc<dyn Network>,
+    reports: &mut [ServerReport],
+    timeout: Duration,
+) {
+    let replied = reports.iter().filter(|it| it.status.is_ok()).count();
+    if 2 * replied > reports.len() {
+        return;
+    }
+    let ask = async |report: &mut ServerReport| {
+        // Behind a load balancer, another server may reply.
+        if let Ok(old) = &mut report.status
+            && let Ok(new) = status_at(network, &report.address, timeout).await
+            && new.name() == old.name()
+        {
+            *old = new;
+        }
+    };
+    join_all(reports.iter_mut().map(ask)).await;
+}

@@ -1,0 +1,260 @@
+//! Whether the servers serve, and the sentences that say so and name what is wrong.
+
+use super::{ClusterStatus, ServerLine, is_refused};
+use crate::escape::escaped;
+use lockservice::clerk::{AttemptError, DialError, Rejection};
+use lockservice::service::{RoleName, ServerStatus};
+
+/// Whether one of the servers that have replied executes requests, or relays them to one that has
+/// not replied: a client may know or reach only some.
+pub(super) fn serves(servers: &[&ServerStatus]) -> bool {
+    let has_replied = |id| {
+        servers
+            .iter()
+            .any(|it| it.member.is_some_and(|it| it.id == id))
+    };
+    servers.iter().any(|server| match server.role {
+        RoleName::Follower => {
+            let leader = server.member.and_then(|member| member.leader);
+            leader.is_some_and(|leader| !has_replied(leader))
+        }
+        RoleName::Backup => server.in_sync && servers.len() == 1,
+        role => role.leads() && !server.unconfirmed,
+    })
+}
+
+fn is_tls_refusal(error: &AttemptError) -> bool {
+    use DialError::{Rejected, Tls};
+    let AttemptError::Dial(error) = error else {
+        return false;
+    };
+    matches!(**error, Tls(_) | Rejected(Rejection::Plaintext))
+}
+
+impl ClusterStatus {
+    /// Whether no server runs at all.
+    pub(crate) fn is_nobody_there(&self) -> bool {
+        !self.is_answered() && self.errors.iter().all(is_refused)
+    }
+
+    /// Whether all servers run, and none agrees with this client on TLS.
+    pub(crate) fn is_tls_refused(&self) -> bool {
+        !self.is_answered() && self.errors.iter().all(is_tls_refusal)
+    }
+
+    pub(crate) fn has_full_server(&self) -> bool {
+        self.errors.iter().any(AttemptError::is_connection_limit)
+    }
+
+    /// Whether some server was given up for its silence.
+    pub(crate) fn has_silent_server(&self) -> bool {
+        let is_silent = |it| matches!(it, &(AttemptError::NoAnswer | AttemptError::NoConnection));
+        self.errors.iter().any(is_silent)
+    }
+
+    /// Whether limits of connections are all that kept servers from answering.
+    fn is_full(&self) -> bool {
+        self.has_full_server() && self.errors.iter().all(AttemptError::is_connection_limit)
+    }
+
+    /// Describes in sentences what is wrong, and last, what that means for the service.
+    pub(crate) fn sentences(&self) -> Vec<String> {
+        let complaints = self.servers.iter().map(|server| self.complaint(server));
+        let mut lines: Vec<_> = complaints.flatten().collect();
+        lines.extend(self.unlisted_complaints());
+        lines.extend(self.servers.iter().filter_map(ServerLine::expiry));
+        lines.extend(self.servers.iter().filter_map(ServerLine::timing_warning));
+        let limits = self.different_limits.as_ref();
+        lines.extend(limits.map(|limits| {
+            format!("The limits of the servers differ, and the smaller ones apply: {limits}.")
+        }));
+        if self.different_access_policies {
+            let advice = "The access policies of the servers differ: give them the same file.";
+            lines.push(advice.to_owned());
+        }
+        lines.push(self.verdict());
+        lines
+    }
+
+    /// Whether the service is whole and serves, in one or two sentences.
+    pub(super) fn verdict(&self) -> String {
+        // A client may know only two members of a cluster.
+        let (group, any) = if self.has_members() || self.servers.len() > 2 {
+            ("cluster", "any")
+        } else {
+            ("pair", "either")
+        };
+        if let Some(mix) = &self.mixed_clusters {
+            return format!("Not a {group}: {mix}.");
+        }
+        if self.whole && self.servers.len() > 1 {
+            return format!("The {group} is whole: it survives the loss of {any} server.");
+        }
+        let verdict = if self.is_full() {
+            "The state of the servers is unknown: `--max-connections` is reached."
+        } else if !self.is_answered() {
+            self.verdict_without_reply()
+        } else if group == "cluster" {
+            self.cluster_verdict()
+        } else {
+            self.pair_verdict()
+        };
+        verdict.to_owned()
+    }
+
+    fn verdict_without_reply(&self) -> &'static str {
+        if self.is_tls_refused() {
+            "The state of the servers is unknown: TLS failed with every server."
+        } else if !self.is_nobody_there() {
+            "The state of the servers is unknown: they are down, or unreachable from here."
+        } else if self.servers.len() > 2 {
+            "The cluster does NOT serve: no member is running. The locks are on disk."
+        } else {
+            "No server is running at these addresses. A cluster keeps its locks on disk; a pair \
+             that has lost both servers holds none."
+        }
+    }
+
+    fn cluster_verdict(&self) -> &'static str {
+        let replied = self.states().count();
+        match self.serves {
+            true if self.whole => {
+                "The cluster of one is whole, but tolerates no failure: `lockc members add` adds \
+                 a member."
+            }
+            true if self.members().is_some_and(|members| members < 3) => {
+                "The cluster serves, but tolerates no failure: that takes three members. \
+                 `lockc members add` adds one."
+            }
+            true if self.servers.len() < 3 => {
+                "The cluster serves. Not all members were asked: `lockc members list` shows them."
+            }
+            true if 2 * replied <= self.servers.len() => {
+                "The cluster serves, according to the members that reply. The others are \
+                 unreachable from here."
+            }
+            true => {
+                "The cluster is NOT whole. It serves: a majority answers, and the locks are on \
+                 disk. `lockc members list` shows every member."
+            }
+            false if self.has_begun() => {
+                "The cluster does NOT serve: there is no leader. The locks are on disk."
+            }
+            false if self.errors.is_empty() => {
+                "The cluster is not initialized: run `lockc members init`."
+            }
+            false => {
+                "The cluster does NOT serve: the servers that reply belong to no cluster yet. \
+                 Start the others."
+            }
+        }
+    }
+
+    fn pair_verdict(&self) -> &'static str {
+        if self.servers.len() == 1 {
+            "The state of the other servers is unknown."
+        } else if self
+            .states()
+            .filter(|state| state.role == "primary")
+            .count()
+            > 1
+        {
+            "The pair is NOT whole: both servers are primary, and may grant the same lock."
+        } else if !self.serves {
+            "The pair is NOT whole, and does NOT serve: there is no confirmed primary."
+        } else if !self.errors.is_empty() && self.states().all(|state| state.in_sync) {
+            "The pair serves, and is in sync according to the server that replies. The other one \
+             is unreachable from here."
+        } else {
+            "The pair is NOT whole: a failure now can cost the locks."
+        }
+    }
+
+    /// The size of the cluster, according to the member that has applied the most.
+    fn members(&self) -> Option<u64> {
+        let members = self.states().filter_map(|state| state.member.as_ref());
+        members.max_by_key(|it| it.applied).map(|it| it.members)
+    }
+
+    /// Whether any server belongs to a cluster.
+    fn has_begun(&self) -> bool {
+        self.states().any(|state| state.cluster.is_some())
+    }
+
+    /// Names the members that the leader misses, and that were not asked.
+    fn unlisted_complaints(&self) -> impl Iterator<Item = String> {
+        self.followers.iter().filter_map(|peer| {
+            let (id, address) = (peer.member.to_string(), escaped(&peer.address));
+            let problem = escaped(peer.problem.as_ref()?);
+            let is_listed = self.servers.iter().any(|it| it.id() == Some(&id));
+            (!is_listed).then(|| format!("According to the leader, {id} at {address} {problem}"))
+        })
+    }
+
+    /// Describes what is wrong with a server.
+    fn complaint(&self, of: &ServerLine) -> Option<String> {
+        let server = &of.server;
+        let mut followers = self.followers.iter();
+        let follower = followers.find(|peer| of.id() == Some(&peer.member.to_string()));
+        if let Some(error) = &of.error {
+            let is_reached = follower.is_some_and(|peer| peer.is_reachable);
+            let note = if is_reached {
+                "; the leader reaches it"
+            } else {
+                ""
+            };
+            return Some(format!("{server} is unreachable: {}{note}", escaped(error)));
+        }
+        let state = of.state.as_ref()?;
+        let Some(member) = &state.member else {
+            return self.pair_complaint(of);
+        };
+        if state.cluster.is_none() {
+            let address = &of.address;
+            return self.has_begun().then(|| {
+                format!("{server} belongs to no cluster yet: `lockc members add {address}` adds it")
+            });
+        }
+        if let Some(obstacle) = &state.obstacle {
+            return Some(format!(
+                "{server} is not participating: {}",
+                escaped(obstacle)
+            ));
+        }
+        if let Some(reason) = &state.reason {
+            return Some(format!("{server} does not serve: {}", escaped(reason)));
+        }
+        if let Some(problem) = follower.and_then(|peer| peer.problem.as_ref()) {
+            return Some(format!(
+                "According to the leader, {server} {}",
+                escaped(problem)
+            ));
+        }
+        let is_behind = state.role != "starting" && !member.up_to_date;
+        is_behind.then(|| format!("{server} is not in sync: it is applying its log"))
+    }
+
+    fn pair_complaint(&self, of: &ServerLine) -> Option<String> {
+        let (server, state) = (&of.server, of.state.as_ref()?);
+        let obstacle = state.obstacle.as_ref().map(|text| escaped(text));
+        let others = self.servers.iter().filter(|other| other.server != *server);
+        let is_alone = others.clone().all(|other| !other.reachable);
+        let others: Vec<_> = others.map(|other| other.server.as_str()).collect();
+        let others = if others.is_empty() {
+            "its peer".to_owned()
+        } else {
+            others.join(" and ")
+        };
+        match obstacle {
+            Some(obstacle) => Some(format!("{server} cannot pair with {others}: {obstacle}")),
+            None if state.unconfirmed => Some(format!(
+                "{server} was paused: it is unconfirmed until {others} answers it"
+            )),
+            None if is_alone && state.role == "starting" => Some(format!(
+                "{server} cannot serve until it reaches {others}: start it, or if it is gone \
+                 for good, start {server} with --alone"
+            )),
+            None => None,
+        }
+    }
+}
