@@ -5,6 +5,8 @@ mod breaking;
 mod distance;
 mod expiry;
 mod failures;
+#[cfg(target_os = "linux")]
+mod matrix;
 mod members;
 mod scenarios;
 mod stopping;

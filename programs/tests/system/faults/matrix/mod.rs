@@ -1,0 +1,81 @@
+//! What the log, `status`, `top`, the page and the alert rules say at the start and at the end of
+//! each failure in the manual's tables.
+
+/// Defines a test for each row, so that they run in parallel, and `ROWS`, their failures.
+macro_rules! rows {
+    ($(
+        $test:ident: $failure:literal, $setup:ident,
+        $start:expr, $told:expr, $end:expr, $logs:expr;
+    )*) => {
+        pub(super) const ROWS: &[&str] = &[$($failure),*];
+        $(
+            #[tokio::test]
+            async fn $test() {
+                super::play(super::site::Setup::$setup, $start, $told, $end, $logs).await;
+            }
+        )*
+    };
+}
+
+mod alerts;
+mod cluster;
+mod pair;
+mod site;
+mod views;
+
+use std::collections::BTreeSet;
+
+use self::site::{Setup, Site, Who};
+use self::views::{Operator, Told};
+
+const WHOLE: Told = Told {
+    whole: true,
+    serves: true,
+    verdict: "is whole: it survives",
+    details: &[],
+    blamed: &[],
+    page: (Who::Leader, None),
+    alerts: &[],
+    logs: &[],
+};
+
+/// Starts a failure and expects what is `told`. Then ends it, and expects that all is whole, with
+/// new lines in the `logs`.
+async fn play(
+    setup: Setup,
+    start: impl AsyncFnOnce(&mut Site),
+    told: Told,
+    end: impl AsyncFnOnce(&mut Site),
+    logs: &'static [(Who, &'static str)],
+) {
+    let mut site = Site::start(setup).await;
+    let mut operator = Operator::watch(&site).await;
+    operator.mark_logs(&site);
+    start(&mut site).await;
+    operator.expect(&site, &told).await;
+    for frame in operator.frames() {
+        let is_minority = frame.matches(" is unreachable: ").count() > 1;
+        let serves = frame.contains("It serves") || frame.contains("cluster serves");
+        assert!(told.serves || !(is_minority && serves), "{frame}");
+    }
+    operator.mark_logs(&site);
+    end(&mut site).await;
+    operator.expect(&site, &Told { logs, ..WHOLE }).await;
+}
+
+#[test]
+fn the_matrix_has_every_failure_of_the_manual() {
+    let clusters = include_str!("../../../../../docs/clusters.md");
+    let operations = include_str!("../../../../../docs/operations.md");
+    for (page, rows) in [(clusters, cluster::ROWS), (operations, pair::ROWS)] {
+        let (_, table) = page.split_once("| failure |").expect("the table");
+        let lines = table
+            .lines()
+            .skip(2)
+            .map_while(|row| row.strip_prefix("| "));
+        let failures = lines.filter_map(|row| row.split(" |").next());
+        let documented: BTreeSet<_> = failures.map(|it| it.replace("**", "")).collect();
+        let tested: BTreeSet<_> = rows.iter().map(|&row| row.to_owned()).collect();
+        assert_eq!(documented, tested);
+    }
+}

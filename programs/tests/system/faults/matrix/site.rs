@@ -1,0 +1,391 @@
+//! A pair or a cluster of processes, and the faults that can befall it.
+//!
+//! Addresses are relative paths, and each process has a working directory with links of these
+//! names. So the path from any process to any server can lead through a proxy of its own.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::Output;
+
+use lockservice::testkit::{Process, Proxy, wait_until};
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::net::UnixStream;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use crate::support::group::{TIMEOUT, exchange};
+
+/// The socket of each server, and then those to which they move.
+const SOCKETS: [&str; 6] = ["a", "b", "c", "x", "y", "z"];
+
+/// The number of the directory in which clients run.
+const CLIENT: usize = 3;
+
+/// A server, by its role before the fault. A pair has the first two.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Who {
+    Leader,
+    Follower,
+    Third,
+}
+
+/// What runs, and what it needs for the fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Setup {
+    Pair,
+    PairWithProxies,
+    Cluster,
+    ClusterWithProxies,
+    ClusterWithFaultyDisks,
+}
+
+struct Server {
+    process: Option<Process>,
+    socket: &'static str,
+    is_hung: bool,
+    /// Its id before the fault, if it is a member.
+    id: String,
+}
+
+pub(super) struct Site {
+    setup: Setup,
+    servers: Vec<Server>,
+    /// The number of the leader.
+    leader: usize,
+    /// By who dials, and whom.
+    proxies: BTreeMap<(usize, usize), Proxy>,
+    dir: TempDir,
+}
+
+impl Site {
+    /// Starts all servers, and waits until they are whole.
+    pub(super) async fn start(setup: Setup) -> Self {
+        let is_pair = matches!(setup, Setup::Pair | Setup::PairWithProxies);
+        let server = |&socket| Server {
+            process: None,
+            socket,
+            is_hung: false,
+            id: String::new(),
+        };
+        let sockets = &SOCKETS[..if is_pair { 2 } else { 3 }];
+        let mut site = Self {
+            setup,
+            servers: sockets.iter().map(server).collect(),
+            leader: 0,
+            proxies: BTreeMap::new(),
+            dir: tempfile::tempdir().expect("a directory"),
+        };
+        site.wire().await;
+        if setup == Setup::ClusterWithFaultyDisks {
+            let source = include_str!("faulty_disk.c");
+            fs::write(site.path("disk.c"), source).expect("it is written");
+            site.run("cc -shared -fPIC -o ../disk.so ../disk.c").await;
+        }
+        site.start_all().await;
+        if !is_pair {
+            site.succeed("members init").await;
+        }
+        let status = site.wait_until_whole().await;
+        for (number, server) in site.servers.iter_mut().enumerate() {
+            let told = &status["servers"][number];
+            let id = told["member"]["id"].as_str();
+            server.id = id.map(str::to_owned).unwrap_or_default();
+            if told["role"] == "leader" || told["role"] == "primary" {
+                site.leader = number;
+            }
+        }
+        site
+    }
+
+    async fn wire(&mut self) {
+        let has_proxies = [Setup::PairWithProxies, Setup::ClusterWithProxies].contains(&self.setup);
+        for from in 0..=CLIENT {
+            let home = self.path(from);
+            fs::create_dir(&home).expect("a directory");
+            for (to, socket) in SOCKETS.into_iter().enumerate() {
+                let mut target = self.path(socket);
+                if has_proxies && from != to && from.max(to) < self.servers.len() {
+                    let upstream = format!("unix:{}", target.display());
+                    let proxy = Proxy::start(upstream.parse().expect("an address")).await;
+                    let proxy = proxy.expect("a proxy");
+                    target = proxy.addr().to_string()["unix:".len()..].into();
+                    self.proxies.insert((from, to), proxy);
+                }
+                symlink(target, home.join(socket)).expect("a link");
+            }
+        }
+    }
+
+    pub(super) fn path(&self, name: impl Display) -> PathBuf {
+        self.dir.path().join(name.to_string())
+    }
+
+    pub(super) fn everyone(&self) -> &'static [Who] {
+        &[Who::Leader, Who::Follower, Who::Third][..self.servers.len()]
+    }
+
+    /// The place of a server in the list.
+    pub(super) fn number(&self, who: Who) -> usize {
+        (self.leader + who as usize) % self.servers.len()
+    }
+
+    fn server(&mut self, who: Who) -> &mut Server {
+        let number = self.number(who);
+        &mut self.servers[number]
+    }
+
+    pub(super) fn process(&mut self, who: Who) -> &mut Process {
+        self.server(who).process.as_mut().expect("it was started")
+    }
+
+    pub(super) fn address(&self, who: Who) -> String {
+        format!("unix:{}", self.servers[self.number(who)].socket)
+    }
+
+    /// The value of `--servers`.
+    pub(super) fn list(&self) -> String {
+        let addresses = self.servers.iter().map(|it| format!("unix:{}", it.socket));
+        addresses.collect::<Vec<_>>().join(",")
+    }
+
+    pub(super) fn data(&self, who: Who) -> PathBuf {
+        self.path(self.number(who)).join("data")
+    }
+
+    /// What all processes of a server have logged.
+    pub(super) fn log(&self, who: Who) -> String {
+        let log = self.path(self.number(who)).join("log");
+        fs::read_to_string(log).unwrap_or_default()
+    }
+
+    /// Starts a command in the directory of that number.
+    fn spawn(&self, home: usize, command: &[String], log: PathBuf) -> Process {
+        let home = self.path(home).display().to_string();
+        let args = ["-i", "-C", &home].map(str::to_owned);
+        let (name, args) = (log.display().to_string(), args.iter().chain(command));
+        Process::start(name, Path::new("/usr/bin/env"), args, log).expect("it starts")
+    }
+
+    /// Starts a server, which may exit at once.
+    pub(super) fn launch(&mut self, who: Who) {
+        let process = self.lockd(who, self.servers[self.number(who)].socket, "");
+        self.server(who).process = Some(process);
+    }
+
+    /// Runs a second process on a copy of the data of a server, until it exits.
+    pub(super) async fn run_copy(&self, who: Who) {
+        self.copy_data(who, "data", "data2").await;
+        let mut copy = self.lockd(who, SOCKETS[3], "2");
+        assert!(!copy.wait(TIMEOUT).await.success());
+    }
+
+    /// `suffix` ends the names of its data directory and its admin socket.
+    fn lockd(&self, who: Who, socket: &str, suffix: &str) -> Process {
+        let number = self.number(who);
+        let mut command = Vec::new();
+        if self.setup == Setup::ClusterWithFaultyDisks {
+            command.push(format!("LD_PRELOAD={}", self.path("disk.so").display()));
+        }
+        command.push(env!("CARGO_BIN_EXE_lockd").to_owned());
+        let role = if self.servers.len() == 2 {
+            format!(
+                "{} --servers={}",
+                ["primary", "backup"][number],
+                self.list()
+            )
+        } else {
+            format!("member --data-dir=data{suffix} --advertise=unix:{socket}")
+        };
+        command.extend(role.split(' ').map(str::to_owned));
+        command.push(format!("--admin=unix:admin{suffix}"));
+        command.push(format!("--listen=unix:{}", self.path(socket).display()));
+        self.spawn(number, &command, self.path(number).join("log"))
+    }
+
+    pub(super) async fn restart(&mut self, who: Who) {
+        self.launch(who);
+        let listens = async || self.get(who, "/livez").await.is_some();
+        wait_until("the server listens", TIMEOUT, listens).await;
+    }
+
+    pub(super) async fn start_all(&mut self) {
+        for &who in self.everyone() {
+            self.restart(who).await;
+        }
+    }
+
+    pub(super) fn kill(&mut self, who: Who) {
+        self.process(who).kill();
+    }
+
+    /// Kills all at once: none sees another one go.
+    pub(super) fn kill_all(&mut self) {
+        for &who in self.everyone() {
+            self.process(who).stop();
+        }
+        for &who in self.everyone() {
+            self.kill(who);
+        }
+    }
+
+    pub(super) async fn terminate(&mut self, who: Who) {
+        self.process(who).terminate();
+        assert!(self.process(who).wait(TIMEOUT).await.success());
+    }
+
+    /// Waits until a server has exited with an error.
+    pub(super) async fn fails(&mut self, who: Who) {
+        assert!(!self.process(who).wait(TIMEOUT).await.success());
+    }
+
+    pub(super) fn hang(&mut self, servers: &[Who]) {
+        for &who in servers {
+            self.process(who).stop();
+            self.server(who).is_hung = true;
+        }
+    }
+
+    /// Gives a server that does not run another address.
+    pub(super) fn relocate(&mut self, who: Who) {
+        self.server(who).socket = SOCKETS[3 + self.number(who)];
+    }
+
+    /// The proxies on the paths to a server.
+    pub(super) fn paths_to(&self, who: Who) -> impl Iterator<Item = &Proxy> {
+        let paths = self.proxies.iter();
+        paths.filter_map(move |((_, to), proxy)| (*to == self.number(who)).then_some(proxy))
+    }
+
+    /// The proxies on the paths to and from a server.
+    pub(super) fn paths_of(&self, who: Who) -> impl Iterator<Item = &Proxy> {
+        let (paths, number) = (self.proxies.iter(), self.number(who));
+        paths.filter_map(move |((from, to), it)| [*from, *to].contains(&number).then_some(it))
+    }
+
+    /// Lets clients reach a server, or no longer.
+    pub(super) fn set_client_path(&self, who: Who, is_open: bool) {
+        let socket = self.servers[self.number(who)].socket;
+        let link = self.path(CLIENT).join(socket);
+        let changed = if is_open {
+            symlink(self.path(socket), link)
+        } else {
+            fs::remove_file(link)
+        };
+        changed.expect("the link is changed");
+    }
+
+    /// `fault` is the size that `faulty_disk.c` reads.
+    pub(super) fn set_disk(&self, who: Who, fault: usize) {
+        let (home, new) = (self.path(self.number(who)), self.path("fault"));
+        fs::write(&new, vec![0; fault]).expect("it is written");
+        fs::rename(new, home.join("fault")).expect("it is moved");
+    }
+
+    /// Ends all faults of processes, connections and disks, and starts the servers that are down.
+    pub(super) async fn heal(&mut self) {
+        self.proxies.values().for_each(Proxy::pass);
+        for &who in self.everyone() {
+            self.set_disk(who, 0);
+            self.server(who).is_hung = false;
+            if self.process(who).status().is_some() {
+                self.restart(who).await;
+            } else {
+                self.process(who).wake();
+            }
+        }
+    }
+
+    pub(super) async fn copy_data(&self, who: Who, from: &str, to: &str) {
+        let number = self.number(who);
+        self.run(&format!("rm -rf ../{number}/{to}")).await;
+        self.run(&format!("cp -a ../{number}/{from} ../{number}/{to}"))
+            .await;
+    }
+
+    /// Starts a server with an empty data directory.
+    pub(super) async fn wipe(&mut self, who: Who) {
+        if self.process(who).status().is_none() {
+            self.kill(who);
+        }
+        fs::remove_dir_all(self.data(who)).expect("it is removed");
+        self.restart(who).await;
+    }
+
+    pub(super) async fn remove(&self, who: Who) {
+        let id = &self.servers[self.number(who)].id;
+        self.succeed(&format!("members remove {id}")).await;
+    }
+
+    pub(super) async fn add(&self, who: Who) {
+        let address = self.address(who);
+        self.succeed(&format!("members add {address}")).await;
+    }
+
+    /// Replaces a member as the manual says.
+    pub(super) async fn replace(&mut self, who: Who) {
+        self.remove(who).await;
+        self.wipe(who).await;
+        self.add(who).await;
+    }
+
+    async fn run(&self, command: &str) {
+        let mut words = command.split(' ');
+        let mut command = Command::new(words.next().expect("a program"));
+        let output = command.args(words).current_dir(self.path(CLIENT)).output();
+        let output = output.await.expect("it runs");
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    /// Starts `lockc` with these words, and its output in the file `log`.
+    pub(super) fn spawn_lockc(&self, args: &str, log: &str) -> Process {
+        let list = self.list();
+        let words = [env!("CARGO_BIN_EXE_lockc"), "--servers", &list].into_iter();
+        let command: Vec<_> = words.chain(args.split(' ')).map(str::to_owned).collect();
+        self.spawn(CLIENT, &command, self.path(log))
+    }
+
+    /// Runs `lockc` with these words.
+    pub(super) async fn lockc(&self, args: &str) -> Output {
+        let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));
+        lockc.env_clear().env("LOCK_SERVERS", self.list());
+        lockc.current_dir(self.path(CLIENT)).kill_on_drop(true);
+        let output = timeout(TIMEOUT, lockc.args(args.split(' ')).output()).await;
+        output.expect("it ends in time").expect("it runs")
+    }
+
+    pub(super) async fn succeed(&self, args: &str) {
+        let output = self.lockc(&format!("--timeout=50s {args}")).await;
+        assert!(output.status.success(), "{args}: {output:?}");
+    }
+
+    pub(super) async fn status(&self) -> Value {
+        let output = self.lockc("--timeout=2s status --json").await;
+        serde_json::from_slice(&output.stdout).expect("JSON")
+    }
+
+    pub(super) async fn wait_until_whole(&self) -> Value {
+        let mut status = Value::Null;
+        let is_whole = async || {
+            status = self.status().await;
+            status["whole"] == true
+        };
+        wait_until("the servers are whole", TIMEOUT, is_whole).await;
+        status
+    }
+
+    /// Asks the admin listener of a server. None if the server is down or hangs.
+    pub(super) async fn get(&self, who: Who, path: &str) -> Option<String> {
+        let number = self.number(who);
+        if self.servers[number].is_hung {
+            return None;
+        }
+        let stream = UnixStream::connect(self.path(number).join("admin")).await;
+        let request =
+            format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+        Some(exchange(stream.ok()?, &request).await.ok()?.body)
+    }
+}
