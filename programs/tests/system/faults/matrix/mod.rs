@@ -53,7 +53,9 @@ async fn play(
     operator.mark_logs(&site);
     start(&mut site).await;
     operator.expect(&site, &told).await;
-    for frame in operator.frames() {
+    // Without a survivor, a frame may have the last words of one that fell a moment later.
+    let has_survivor = site.get(told.page.0, "/livez").await.is_some();
+    for frame in operator.frames().iter().filter(|_| has_survivor) {
         let is_minority = frame.matches(" is unreachable: ").count() > 1;
         let serves = frame.contains("It serves") || frame.contains("cluster serves");
         assert!(told.serves || !(is_minority && serves), "{frame}");
