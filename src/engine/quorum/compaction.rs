@@ -48,11 +48,11 @@ impl Trigger {
 }
 
 /// Keeps the log small: writes a snapshot whenever one is due, and removes what is more than
-/// `log_bytes` before it.
+/// `log_bytes` or `kept_entries` before it.
 pub(super) async fn compact(
     consensus: &Consensus,
     member: &Shared,
-    log_bytes: u64,
+    (log_bytes, kept_entries): (u64, u64),
     limits: &Limits,
 ) -> Stopped {
     let trigger = Trigger::new(log_bytes, limits);
@@ -60,14 +60,14 @@ pub(super) async fn compact(
     loop {
         checks.tick().await;
         let progress = consensus.progress();
-        let done = if bytes_after_snapshot(&progress) >= threshold_of(member, trigger) {
-            consensus.compact().await
-        } else if let Some(last) = surplus(&progress, log_bytes) {
-            consensus.purge(last).await
-        } else {
-            Ok(())
-        };
-        if let Err(stopped) = done {
+        if let Some(last) = surplus(&progress, log_bytes).max(excess(&progress, kept_entries))
+            && let Err(stopped) = consensus.purge(last).await
+        {
+            return stopped;
+        }
+        if bytes_after_snapshot(&progress) >= threshold_of(member, trigger)
+            && let Err(stopped) = consensus.compact().await
+        {
             return stopped;
         }
     }
@@ -90,8 +90,6 @@ fn bytes_after_snapshot(progress: &Progress) -> u64 {
 }
 
 /// Returns the last entry to remove, so that the log before the snapshot has at most `most` bytes.
-///
-/// openraft keeps a number of entries, however long they are.
 fn surplus(progress: &Progress, most: u64) -> Option<u64> {
     let before = entries_up_to(progress.snapshot).saturating_sub(entries_up_to(progress.purged));
     let bytes = bytes(progress, before);
@@ -101,6 +99,12 @@ fn surplus(progress: &Progress, most: u64) -> Option<u64> {
     let kept = u128::from(before) * u128::from(most) / u128::from(bytes);
     let kept = u64::try_from(kept).unwrap_or(before);
     progress.snapshot.map(|last| last.saturating_sub(kept))
+}
+
+/// Returns the last entry to remove, so that at most `most` entries stay before the snapshot.
+fn excess(progress: &Progress, most: u64) -> Option<u64> {
+    let last = progress.snapshot?.checked_sub(most);
+    last.filter(|_| last > progress.purged)
 }
 
 const fn entries_up_to(index: Option<u64>) -> u64 {
@@ -184,6 +188,17 @@ mod tests {
         progress.snapshot = progress.last;
         progress.purged = progress.last;
         assert_eq!(bytes_after_snapshot(&progress), 0, "after all of it");
+    }
+
+    #[test]
+    fn many_entries_before_the_snapshot_are_removed() {
+        let mut progress = Progress::default();
+        assert_eq!(excess(&progress, 0), None, "without a snapshot");
+        progress.snapshot = Some(799);
+        assert_eq!(excess(&progress, 800), None);
+        assert_eq!(excess(&progress, 100), Some(699));
+        progress.purged = Some(699);
+        assert_eq!(excess(&progress, 100), None, "after that");
     }
 
     #[test]

@@ -228,7 +228,7 @@ impl QuorumHandle {
             };
             // Nothing else sets it.
             let _ = consensus.set(joined.clone());
-            let compacting = compact(&joined, &shared, log_bytes, &config.limits);
+            let compacting = compact(&joined, &shared, (log_bytes, kept_entries), &config.limits);
             tokio::select! {
                 biased;
                 error = disk.failed() => EngineFailure(error.to_string()),

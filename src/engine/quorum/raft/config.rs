@@ -25,7 +25,9 @@ pub(super) fn config(timeouts: Timeouts, kept_entries: u64) -> Result<Arc<Config
         enable_leader_restore: Some(false),
         // The engine writes snapshots by the size of the log.
         snapshot_policy: SnapshotPolicy::Never,
-        max_in_snapshot_log_to_keep: kept_entries,
+        // It also purges the log. openraft's own purge may fall short of one that is still pending,
+        // which breaks an assertion there.
+        max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: kept_entries,
         backoff: "10ms 20ms ..200ms".to_owned(),
         ..Config::default()
