@@ -141,7 +141,8 @@ impl ClusterStatus {
                 "The cluster does NOT serve: there is no leader. The locks are on disk."
             }
             false if self.errors.is_empty() => {
-                "The cluster is not initialized: run `lockc members init`."
+                "The cluster is not initialized: run `lockc members init`. If it exists on other \
+                 servers, run `lockc members add` there instead: see the logs."
             }
             false => {
                 "The cluster does NOT serve: the servers that reply belong to no cluster yet. \
