@@ -9,6 +9,7 @@ mod member;
 mod pattern;
 mod server;
 mod session;
+mod ticket;
 mod value;
 
 use std::borrow::Cow;
@@ -32,6 +33,7 @@ pub use self::member::{MemberId, MemberIdError, Term};
 pub use self::pattern::{LockPattern, LockPatterns, PatternError};
 pub use self::server::{ServerId, ServerIdError};
 pub use self::session::{ClientAddress, Retention, RetentionError, SessionName, SessionNameError};
+pub use self::ticket::{ParseTicketError, Ticket};
 pub use self::value::{LockValue, ValueError};
 
 /// The name of a lock: 1 to 1,024 bytes of UTF-8, with any characters.

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::Lease;
+
 /// Identifies a clerk to the servers: 96 random bits that it has chosen, and who it is, by the
 /// access policy of the server that it is connected to.
 ///
@@ -20,8 +22,12 @@ impl ClientId {
     const IDENTITY: u128 = 0xffff_ffff << 64;
 
     /// The variant bits of a UUID. Those of a clerk's id are `10`.
-    #[cfg(feature = "server")]
     const STATELESS: u128 = 0b11 << 62;
+
+    /// The version digit of a UUID, within [`IDENTITY`](Self::IDENTITY). It is 4 in a random id,
+    /// and 8, "custom", in one that states a lease.
+    const VERSION: u32 = 0xf000;
+    const STATES_LEASE: u32 = 0x8000;
 
     /// Returns a new random id.
     #[must_use]
@@ -29,10 +35,22 @@ impl ClientId {
         Self(Uuid::new_v4())
     }
 
-    /// Returns a new random id for a client of the gateway.
-    #[cfg(all(feature = "server", feature = "tls"))]
-    pub(crate) fn stateless() -> Self {
-        Self::from_u128(Self::random().as_u128() | Self::STATELESS)
+    /// Returns a new random id for a ticket, or a client of the gateway.
+    ///
+    /// Whoever resumes a ticket must know its `lease`, and no request returns that. So the id
+    /// states it, around the version digit, in the bits that every server overwrites.
+    pub(crate) fn stateless(lease: Lease) -> Self {
+        let millis = lease.millis();
+        let stated = (millis >> 12) << 16 | Self::STATES_LEASE | millis & 0xfff;
+        let random = Self::random().as_u128() & !Self::IDENTITY;
+        Self::from_u128(random | Self::STATELESS | u128::from(stated) << 64)
+    }
+
+    /// The lease that a [stateless](Self::stateless) id states; none for that of an older server.
+    pub(crate) fn lease(self) -> Option<Lease> {
+        let stated = self.identity()?.0.get();
+        let lease = Lease::try_from((stated >> 16) << 12 | stated & 0xfff).ok();
+        lease.filter(|_| stated & Self::VERSION == Self::STATES_LEASE)
     }
 
     /// Whether the client keeps no state: it reads the number of each call from its session, so
@@ -146,6 +164,17 @@ mod tests {
         assert_eq!(client.to_string(), "01234567");
         assert_eq!(format!("{client:?}"), "ClientId(01234567...)");
         assert_eq!(client.prefix().to_string(), "01234567");
+    }
+
+    #[test]
+    fn a_stateless_id_states_its_lease_in_bits_that_servers_ignore() {
+        for millis in [100, 4_095, 4_096, 1_800_001, 3_600_000] {
+            let lease = Lease::try_from(millis).expect("a lease");
+            let client = ClientId::stateless(lease);
+            assert_eq!(client.lease(), Some(lease));
+            assert_eq!(client.seen_as(None).lease(), None);
+        }
+        assert_eq!(ClientId::from_u128(0x0001_4000 << 64).lease(), None);
     }
 
     #[test]
