@@ -2,6 +2,7 @@
 
 mod attempt;
 mod environment;
+mod jobs;
 mod mixed;
 mod owned;
 mod too_long;
@@ -9,6 +10,7 @@ mod unavailable;
 
 pub use self::attempt::{AttemptError, AttemptReport, ServerAttempts};
 pub use self::environment::EnvError;
+pub use self::jobs::{OnceError, TicketError};
 pub use self::mixed::MixedClusters;
 pub use self::owned::{AcquireError, LossReason, ReleaseError, WithLockError};
 pub use self::too_long::TooLongError;
@@ -61,6 +63,12 @@ pub enum Error {
     /// An environment variable is invalid.
     #[error(transparent)]
     Env(#[from] EnvError),
+    /// A job that runs once was not begun, or its success was not recorded.
+    #[error(transparent)]
+    Once(#[from] OnceError),
+    /// A ticket was not renewed, released or resumed.
+    #[error(transparent)]
+    Ticket(#[from] TicketError),
 }
 
 impl Error {
@@ -72,6 +80,8 @@ impl Error {
             Self::Call(error) => error.may_have_happened(),
             Self::Release(error) => error.may_have_happened(),
             Self::WithLock(error) => error.was_begun(),
+            Self::Once(error) => error.was_begun(),
+            Self::Ticket(error) => matches!(error, TicketError::Unavailable(_)),
             Self::Lost(_) => true,
             Self::Connect(_)
             | Self::Acquire(_)
@@ -90,6 +100,11 @@ impl Error {
             | Self::Acquire(AcquireError::Unavailable(reason))
             | Self::WithLock(WithLockError::Acquire(AcquireError::Unavailable(reason)))
             | Self::Release(ReleaseError::Unavailable { reason, .. })
+            | Self::Once(
+                OnceError::Acquire(AcquireError::Unavailable(reason))
+                | OnceError::NotRecorded(reason),
+            )
+            | Self::Ticket(TicketError::Unavailable(reason))
             | Self::Inspect(InspectError::Unavailable(reason)) => Some(reason),
             _ => None,
         }

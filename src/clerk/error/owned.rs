@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Unavailable;
 use super::unavailable::roughly;
-use crate::types::{LockName, NameError, RetentionError, ValueError};
+use crate::types::{LeaseError, LockName, NameError, RetentionError, ValueError};
 
 /// Why a guard no longer holds its lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
@@ -91,6 +91,13 @@ pub enum AcquireError {
         /// Its number of permits: 1 for an exclusive lock.
         permits: u32,
     },
+    /// [`Clerk::acquire_any`](crate::clerk::Clerk::acquire_any) was given no names.
+    #[error("at least one lock name must be given")]
+    NoNames,
+    /// The lease given to [`Clerk::acquire_ticket`](crate::clerk::Clerk::acquire_ticket) is too
+    /// short or too long.
+    #[error(transparent)]
+    InvalidLease(#[from] LeaseError),
 }
 
 impl From<LossReason> for AcquireError {

@@ -1,0 +1,83 @@
+//! What can go wrong with a job that runs once, and with a ticket.
+
+use std::time::Duration;
+
+use super::{AcquireError, LossReason, Unavailable};
+use crate::types::LockName;
+
+/// Why a job that runs [once](crate::Clerk::once) was not begun, or has no record of its success.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum OnceError {
+    /// The period is not whole seconds, or longer than a success can be remembered.
+    #[error(
+        "the period must be whole seconds, from a second to a day, but is {}; a success is \
+         remembered for at most a day",
+        humantime::format_duration(*.0)
+    )]
+    InvalidPeriod(Duration),
+    /// The key has no characters.
+    #[error("the key must not be empty")]
+    EmptyKey,
+    /// The name of the record, which has the lock's name and the key, would be too long.
+    #[error(
+        "the lock name and the key or period make a record name of {bytes} bytes, which must \
+         have at most {}",
+        LockName::MAX_BYTES
+    )]
+    TooLong {
+        /// The length of that name.
+        bytes: usize,
+    },
+    /// The lock was not acquired, or the record could not be read. The job was not begun.
+    #[error(transparent)]
+    Acquire(#[from] AcquireError),
+    /// The lock was lost before the success was recorded. The job may run again.
+    #[error("the lock was lost before the success was recorded: {0}")]
+    Lost(LossReason),
+    /// The job succeeded, but the servers did not confirm the record. The job may run again.
+    #[error("the job succeeded, but may run again, as its record was not confirmed: {0}")]
+    NotRecorded(Unavailable),
+    /// The job succeeded, but another client uses the name of its record as a lock. The job may
+    /// run again.
+    #[error("the job succeeded, but may run again: {0:?} must not be used as a lock")]
+    RecordHeld(LockName),
+}
+
+impl OnceError {
+    /// Whether the job was begun.
+    #[must_use]
+    pub const fn was_begun(&self) -> bool {
+        matches!(
+            self,
+            Self::Lost(_) | Self::NotRecorded(_) | Self::RecordHeld(_)
+        )
+    }
+}
+
+/// Why a [`Ticket`](crate::Ticket) was not renewed, released or resumed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TicketError {
+    /// The ticket holds no lock. Others may have held it since, and none of them was affected.
+    ///
+    /// Under an access policy, the servers say the same of another identity's ticket.
+    #[error(
+        "the ticket's lock has ended: it was released, or its lease expired (or the ticket \
+         belongs to other servers, or to another identity)"
+    )]
+    Ended,
+    /// The lock was taken from the ticket by [`Clerk::break_lock`](crate::Clerk::break_lock).
+    #[error("the ticket's lock has ended: it was broken")]
+    Broken,
+    /// It is the secret of an HTTP session that has several locks. No lock was changed.
+    #[error("a ticket must have one lock, but this session has several")]
+    SeveralLocks,
+    /// The servers did not answer, or could not take the request. It may have been executed, and
+    /// can be repeated.
+    #[error(transparent)]
+    Unavailable(#[from] Unavailable),
+    /// [`Clerk::close`](crate::Clerk::close) was called on a clone of this clerk.
+    #[error("the clerk is closed")]
+    Closed,
+}
