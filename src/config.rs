@@ -246,6 +246,10 @@ pub const LEASE_LEFT_TO_HURRY: u32 = 37;
 /// with [`HEDGE_DELAY`] on top, it learns of a grant by the next leader within 3 s.
 pub const WAITER_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The longest time between two renewals of a resumed ticket, which are how it learns of a break or
+/// of a release by another process. 2 s: it costs the servers as much as a waiter.
+pub const TICKET_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
 /// The minimum pause between two renewals, and between two keepalives, of a session that nothing
 /// happens to, whatever a server says.
 pub const MIN_RENEWAL_PAUSE: Duration = Duration::from_millis(10);

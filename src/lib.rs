@@ -161,9 +161,10 @@ mod throttle;
 // The client.
 #[doc(no_inline)]
 pub use clerk::{
-    AcquireError, AllRequest, BreakOutcome, CallError, Clerk, ClerkBuilder, ConnectError, Error,
-    GuardState, GuardWatcher, InspectError, IntoLockName, LockGuard, LockGuards, LockRequest,
-    LossReason, Observation, ReleaseError, TryAcquired, Unavailable, Watch, WatchEvent,
+    AcquireError, AllRequest, AnyRequest, BreakOutcome, CallError, Clerk, ClerkBuilder,
+    ConnectError, Error, GuardState, GuardWatcher, InspectError, IntoLockName, LockGuard,
+    LockGuards, LockRequest, LossReason, Observation, Once, OnceError, OnceGuard, OnceRequest,
+    ReleaseError, TicketError, TicketGuard, TryAcquired, Unavailable, Watch, WatchEvent,
     WithLockError,
 };
 // Inspected locks.
@@ -182,7 +183,8 @@ pub use transport::{Addr, AddrError, MemoryNetwork, Network, Servers, SystemNetw
 // Identifiers.
 #[doc(no_inline)]
 pub use types::{
-    LockName, LockValue, NameError, ServerId, SessionId, SessionName, Token, ValueError,
+    LockName, LockValue, NameError, ParseTicketError, ServerId, SessionId, SessionName, Ticket,
+    Token, ValueError,
 };
 // The service between clients and servers.
 #[cfg(all(feature = "server", feature = "internals"))]

@@ -85,9 +85,9 @@ impl AcquireTerms {
 /// A request whose time limit has started. It can acquire several locks, one after another.
 #[derive(Debug, Clone)]
 pub(super) struct TimedRequest {
-    clerk: Clerk,
-    mode: LockMode,
-    claim: Claim,
+    pub(super) clerk: Clerk,
+    pub(super) mode: LockMode,
+    pub(super) claim: Claim,
     pub(super) limit: Option<TimeLimit>,
     limits_reply: bool,
 }
@@ -216,15 +216,19 @@ impl TimedRequest {
             return Ok(pending.granted().await);
         };
         let granted = timeout_at(limit.deadline, pending.granted()).await;
-        granted.map_err(|_| AcquireError::TimedOut {
+        granted.map_err(|_| self.timed_out(name, limit))
+    }
+
+    pub(super) fn timed_out(&self, name: &LockName, limit: TimeLimit) -> AcquireError {
+        AcquireError::TimedOut {
             name: name.clone(),
             after: limit.after,
             is_own: (self.clerk.shared.own).exclude(name, self.mode, self.claim.weight.get()),
-        })
+        }
     }
 
     /// How long the servers' answer may take.
-    fn answer_limit(&self) -> TimeLimit {
+    pub(super) fn answer_limit(&self) -> TimeLimit {
         let call = TimeLimit::new(self.clerk.shared.timeout);
         let outer = self.limit.filter(|_| self.limits_reply);
         outer.map_or(call, |outer| call.within(outer))

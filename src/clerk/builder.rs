@@ -257,6 +257,7 @@ impl ClerkBuilder {
             shared,
             _keepalive: keepalive,
             sessions: Arc::default(),
+            tickets: Arc::default(),
         })
     }
 }

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
 use super::driven::Driven;
-use super::error::{LossReason, ReleaseError};
+use super::error::{AcquireError, LossReason, ReleaseError};
 use super::session::{GuardState, GuardView, PendingAcquisition};
 use crate::service::{CallId, LockMode, Request};
 use crate::types::{LockName, LockValue, Retention, Seq, SessionId, Token};
@@ -100,6 +100,16 @@ impl LockGuard {
     /// Why the guard is lost, if it is.
     pub(super) fn loss(&self) -> Option<LossReason> {
         self.acquisition.loss()
+    }
+
+    /// Returns the guard of a grant that may have waited for its caller's poll, unless it is lost.
+    pub(super) fn unless_lost(self) -> Result<Self, AcquireError> {
+        self.loss().map_or(Ok(self), |reason| Err(reason.into()))
+    }
+
+    /// Asks the servers whether the lock is still held.
+    pub(super) async fn confirm(&self) -> Result<(), ReleaseError> {
+        self.acquisition.confirm(self.token).await
     }
 
     /// Waits until the guard is lost. Work under the lock must stop then.

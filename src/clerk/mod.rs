@@ -23,8 +23,12 @@ mod environment;
 mod request;
 
 mod all;
+mod any;
 
 mod with_lock;
+
+mod once;
+mod ticket;
 
 mod inspect;
 mod observe;
@@ -55,26 +59,30 @@ use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 
-use futures::future::join;
+use futures::future::join3;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 pub use self::all::AllRequest;
+pub use self::any::AnyRequest;
 pub use self::builder::ClerkBuilder;
 pub use self::error::{
     AcquireError, AttemptError, AttemptReport, CallError, ConnectError, EnvError, Error,
-    InspectError, LossReason, MixedClusters, ReleaseError, ServerAttempts, TooLongError,
-    Unavailable, WithLockError,
+    InspectError, LossReason, MixedClusters, OnceError, ReleaseError, ServerAttempts, TicketError,
+    TooLongError, Unavailable, WithLockError,
 };
 pub use self::guard::{GuardWatcher, LockGuard, LockGuards, TryAcquired};
 pub use self::inspect::BreakOutcome;
 pub use self::observe::Observation;
+pub use self::once::{Once, OnceGuard, OnceRequest};
 pub use self::request::LockRequest;
 #[cfg(feature = "internals")]
 #[doc(hidden)]
 pub use self::server_list::advertised;
 pub use self::session::GuardState;
 pub use self::status::{ServerReport, is_whole, mix, status, status_at, status_of};
+pub use self::ticket::TicketGuard;
 pub use self::watch::{Watch, WatchEvent};
 #[doc(inline)]
 pub use crate::rpc::{DialError, Rejection};
@@ -88,7 +96,9 @@ use self::driven::{Driven, expect_runtime};
 #[cfg(feature = "blocking")]
 pub(crate) use self::exit::PendingReleases;
 use self::session::CurrentSession;
+use self::session::ticket::TicketTasks;
 use self::shared::Shared;
+use crate::config::CLOSE_SESSION_TIMEOUT;
 use crate::service::Verb;
 use crate::types::{ClientPrefix, LockName, NameError};
 
@@ -111,6 +121,7 @@ pub struct Clerk {
     _keepalive: mpsc::Sender<Infallible>,
     /// The session that owns locks.
     sessions: Arc<CurrentSession>,
+    tickets: Arc<TicketTasks>,
 }
 
 impl Clerk {
@@ -206,7 +217,8 @@ impl Clerk {
         let closed = self.sessions.close();
         let runtime = Handle::try_current().unwrap_or_else(|_| self.shared.runtime.clone());
         let closing = runtime.spawn(async move {
-            join(self.shared.close_current(), closed).await;
+            let tickets = timeout(CLOSE_SESSION_TIMEOUT, self.tickets.ended());
+            let _ = join3(self.shared.close_current(), closed, tickets).await;
             self.shared.servers.disconnect();
             drop(self);
         });

@@ -142,8 +142,8 @@ impl Clerk {
 #[must_use = "nothing happens before `acquire`, `try_acquire` or `campaign`"]
 pub struct LockRequest {
     pub(super) clerk: Clerk,
-    name: Result<LockName, NameError>,
-    terms: AcquireTerms,
+    pub(super) name: Result<LockName, NameError>,
+    pub(super) terms: AcquireTerms,
 }
 
 impl LockRequest {

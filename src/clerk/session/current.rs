@@ -12,12 +12,13 @@ use tokio_util::sync::CancellationToken;
 use super::acquisitions::Acquisitions;
 use super::life::{Life, Sent};
 use super::{LeasedSession, standby};
-use crate::clerk::call::{AskError, TimeLimit, expect_runtime};
+use crate::clerk::call::{AskError, Call, TimeLimit, expect_runtime};
 use crate::clerk::error::{AcquireError, LossReason};
 use crate::clerk::open_session::OpenSession;
 use crate::clerk::shared::Shared;
 use crate::clerk::single_flight::SingleFlight;
 use crate::config::CLOSE_SESSION_TIMEOUT;
+use crate::service::{Answer, Refusal, Request, Verb};
 use crate::types::{LockName, SessionId};
 
 /// The clerk's current session.
@@ -135,6 +136,41 @@ impl SessionHandle {
         });
         standby::start(&session);
         Ok(Arc::new(Self { session }))
+    }
+
+    /// Whether any session holds the lock `name`; none if this one was lost before the answer.
+    ///
+    /// It asks by `unlock`, which needs only the right to lock, and frees only an unowned lock.
+    pub(in crate::clerk) async fn is_owned(
+        &self,
+        name: &LockName,
+        limit: &mut TimeLimit,
+    ) -> Result<Option<bool>, AcquireError> {
+        let (session, after) = (self.session.clone(), limit.after);
+        let begun = session.begin_call(&session.shared.servers, limit).await;
+        let (number, turn) = begun.map_err(|error| error.unavailable(after))?;
+        let request = Request::Call {
+            id: number.id(session.shared.client),
+            verb: Verb::Unlock,
+            name: name.clone(),
+        };
+        let call = Call {
+            request,
+            turn,
+            number,
+            limit: *limit,
+            unless: || async move { session.life.lost().await },
+        };
+        match call.send().await {
+            Ok(Ok(Answer::Call(_))) => Ok(Some(false)),
+            Ok(Ok(answer)) => unreachable!("an unlock was answered with {answer:?}"),
+            Ok(Err(AskError::Refused(Refusal::Owned, _))) => Ok(Some(true)),
+            Ok(Err(AskError::Refused(..))) | Err(_) => {
+                self.session.life.end(LossReason::SessionLost);
+                Ok(None)
+            }
+            Ok(Err(error)) => Err(error.unavailable(after).into()),
+        }
     }
 
     fn is_usable(&self, now: Instant) -> bool {

@@ -12,6 +12,7 @@ mod pending_acquisition;
 mod renewal;
 mod standby;
 mod task;
+pub(super) mod ticket;
 
 use std::sync::Arc;
 

@@ -12,7 +12,9 @@ use crate::clerk::call::{AskError, Call, TimeLimit};
 use crate::clerk::driven::{Driven, expect_runtime};
 use crate::clerk::error::{AcquireError, LossReason, ReleaseError};
 use crate::clerk::open_session::NumberedCall;
-use crate::service::{AcquireOptions, Acquired, Answer, CallId, Claim, LockMode, Request};
+use crate::service::{
+    AcquireOptions, Acquired, Answer, CallId, Claim, HoldingState, LockMode, Request,
+};
 use crate::types::{LockName, Seq, SessionId, Token, View};
 
 /// A queue entry, from before it is requested until it is dropped.
@@ -270,6 +272,39 @@ impl PendingAcquisition {
         let (session, acquired) = (self.handle.session.clone(), self.acquisition.acquired);
         let request = move |id| request(id, acquired);
         Driven::call(async move { session.change(&session.shared.servers, request).await }).await
+    }
+
+    /// Asks the servers whether the lock is still held by `token`.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    pub(in crate::clerk) async fn confirm(&self, token: Token) -> Result<(), ReleaseError> {
+        let shared = &self.session().shared;
+        let request = Request::Holdings {
+            client: shared.client,
+            session: self.session_id(),
+            from: self.acquisition.acquired,
+        };
+        let TimeLimit { now, deadline, .. } = TimeLimit::new(shared.timeout);
+        let first = match shared.servers.ask(&request, now, deadline).await {
+            Ok(Answer::Holdings(page)) => page.answer.holdings.first().map(|it| it.state),
+            Ok(answer) => unreachable!("holdings was answered with {answer:?}"),
+            Err(AskError::Refused(..)) => return Err(ReleaseError::Lost(LossReason::SessionLost)),
+            Err(error) => {
+                return Err(ReleaseError::Unavailable {
+                    reason: error.unavailable(shared.timeout),
+                    may_have_happened: false,
+                });
+            }
+        };
+        match first {
+            Some(HoldingState::Held { token: held, .. }) if held == token => Ok(()),
+            Some(HoldingState::Broken) => Err(ReleaseError::Lost(LossReason::Broken)),
+            _ => Err(ReleaseError::Lost(
+                self.loss().unwrap_or(LossReason::Diverged),
+            )),
+        }
     }
 
     /// Notes that a guard has it.

@@ -1,0 +1,179 @@
+//! Any one of several owned locks.
+//!
+//! A request first tries the names one after another, so that it takes only one of several free
+//! locks, and tells no holder of a waiter. If all are held, it waits in all of their queues. So it
+//! has its fair place in each, and no lock stays free while it waits.
+//!
+//! The race: several queues may grant before the request has left them. It keeps the first grant,
+//! and releases the others, which passes them on. It is [`Driven`], so that this does not wait for
+//! its caller's poll.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use tokio::time::timeout;
+
+use super::acquire::{AcquireTerms, TimedRequest};
+use super::driven::Driven;
+use super::error::AcquireError;
+use super::guard::{LockGuard, TryAcquired};
+use super::{Clerk, IntoLockName, checked};
+use crate::config::HEDGE_DELAY;
+use crate::types::{LockName, LockValue, NameError};
+
+impl Clerk {
+    /// Acquires exactly one of `names` as its only owner: the first that is free, or else the first
+    /// whose turn comes. The guard's [`name`](LockGuard::name) says which.
+    ///
+    /// It waits in the queues of all the locks, first come, first served. A repeated name counts
+    /// once. There is no time limit; [`request_any`](Self::request_any) can set one.
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError`]; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the locks and queue entries that it has are released in the background.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(clerk: lockservice::Clerk) -> Result<(), lockservice::Error> {
+    /// let gpu = clerk.acquire_any(["gpu/0", "gpu/1", "gpu/2"]).await?;
+    /// println!("training on {}", gpu.name());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn acquire_any(
+        &self,
+        names: impl IntoIterator<Item: IntoLockName>,
+    ) -> Result<LockGuard, AcquireError> {
+        self.request_any(names).acquire().await
+    }
+
+    /// Returns a request for any one of `names`, to acquire it without waiting, or within a time
+    /// limit.
+    pub fn request_any(&self, names: impl IntoIterator<Item: IntoLockName>) -> AnyRequest {
+        AnyRequest {
+            clerk: self.clone(),
+            names: names.into_iter().map(checked).collect(),
+            terms: AcquireTerms::new(),
+        }
+    }
+}
+
+/// A request for any one of several exclusive locks. [`Clerk::request_any`] creates it.
+#[derive(Debug, Clone)]
+#[must_use = "nothing happens before `acquire` or `try_acquire`"]
+pub struct AnyRequest {
+    clerk: Clerk,
+    names: Result<Vec<LockName>, NameError>,
+    terms: AcquireTerms,
+}
+
+impl AnyRequest {
+    /// Publishes `value` with the lock. See [`LockRequest::value`](super::LockRequest::value).
+    pub fn value(mut self, value: impl Into<String>) -> Self {
+        self.terms.value = Some(LockValue::new(value.into()));
+        self
+    }
+
+    /// Limits how long the request waits. Default: no limit. [`AcquireError::TimedOut`] names one
+    /// of the locks.
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.terms.timeout = Some(timeout);
+        self
+    }
+
+    /// Limits only the wait in the queues: the servers have the clerk's whole timeout to reply.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub const fn queue_timeout(mut self, timeout: Duration) -> Self {
+        self.terms.limits_reply = false;
+        self.timeout(timeout)
+    }
+
+    /// Acquires one of the locks. See [`Clerk::acquire_any`].
+    ///
+    /// # Errors
+    ///
+    /// The first [`AcquireError`] of any of the locks; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the locks and queue entries that it has are released in the background.
+    pub async fn acquire(self) -> Result<LockGuard, AcquireError> {
+        let (request, names) = self.begin()?;
+        let guard = Driven::call(async move {
+            match first_free(&request, &names).await? {
+                TryAcquired::Acquired(guard) => Ok(guard),
+                TryAcquired::Held => first_granted(&request, &names).await,
+            }
+        });
+        guard.await?.unless_lost()
+    }
+
+    /// Acquires the first of the locks that nobody holds or waits for. Does not wait.
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError`]; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the lock, if it was granted, is released in the background.
+    pub async fn try_acquire(self) -> Result<TryAcquired, AcquireError> {
+        let (request, names) = self.begin()?;
+        first_free(&request, &names).await
+    }
+
+    fn begin(self) -> Result<(TimedRequest, Vec<LockName>), AcquireError> {
+        let (mut names, mut seen) = (self.names?, BTreeSet::new());
+        names.retain(|name| seen.insert(name.clone()));
+        if names.is_empty() {
+            return Err(AcquireError::NoNames);
+        }
+        Ok((self.terms.begin(self.clerk)?, names))
+    }
+}
+
+async fn first_free(
+    request: &TimedRequest,
+    names: &[LockName],
+) -> Result<TryAcquired, AcquireError> {
+    for name in names {
+        if let acquired @ TryAcquired::Acquired(_) = request.try_acquire(name).await? {
+            return Ok(acquired);
+        }
+    }
+    Ok(TryAcquired::Held)
+}
+
+async fn first_granted(
+    request: &TimedRequest,
+    names: &[LockName],
+) -> Result<LockGuard, AcquireError> {
+    let mut waits: FuturesUnordered<_> = names.iter().map(|it| request.acquire(it)).collect();
+    let guard = waits.next().await.ok_or(AcquireError::NoNames)??;
+    drop(waits);
+    // The holder may block its thread or start a process, so the other locks are passed on first.
+    // A failover does not hold it up: the releases then go on in the background.
+    let left = names.iter().map(|it| request.clerk.sessions.released(it));
+    let _ = timeout(HEDGE_DELAY, join_all(left)).await;
+    Ok(guard)
+}

@@ -1,0 +1,129 @@
+//! The guard of a job that is due, and the recording of its success.
+
+use std::ops::Deref;
+
+use futures::future::join;
+
+use super::record::Record;
+use crate::clerk::Clerk;
+use crate::clerk::driven::Driven;
+use crate::clerk::error::{AcquireError, LossReason, OnceError, ReleaseError};
+use crate::clerk::guard::LockGuard;
+
+/// Whether a job has to run.
+#[derive(Debug)]
+#[must_use = "the job may be due, and a guard that is dropped releases its lock"]
+pub enum Once<G = OnceGuard> {
+    /// No success is recorded, and the caller holds the job's lock.
+    Due(G),
+    /// The job has succeeded already for this key or period.
+    Done,
+}
+
+impl<G> Once<G> {
+    /// Returns the guard if the job is due.
+    #[must_use = "a guard that is dropped releases its lock"]
+    pub fn due(self) -> Option<G> {
+        match self {
+            Self::Due(guard) => Some(guard),
+            Self::Done => None,
+        }
+    }
+}
+
+/// The lock of a job that is due. It derefs to the [`LockGuard`], for its token and its state.
+///
+/// Call [`succeed`](Self::succeed) after the job has succeeded. Dropping or releasing the guard
+/// records nothing, so the next candidate runs the job.
+#[derive(Debug)]
+#[must_use = "a guard that is dropped releases its lock, and records no success"]
+pub struct OnceGuard {
+    pub(crate) lock: LockGuard,
+    pub(super) clerk: Clerk,
+    pub(super) record: Record,
+}
+
+impl OnceGuard {
+    /// The first second of the period, as Unix time; none for a key.
+    #[must_use]
+    pub const fn period(&self) -> Option<u64> {
+        self.record.period
+    }
+
+    /// Records the success, and then releases the lock.
+    ///
+    /// # Errors
+    ///
+    /// [`OnceError`] if the lock was lost, or the record was not confirmed. The job may then run
+    /// again. The guard is gone in any case.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe, but the success may or may not be recorded. The lock is released in the background.
+    pub async fn succeed(self) -> Result<(), OnceError> {
+        Driven::call(async move {
+            let record = tokio::select! {
+                biased;
+                reason = self.lock.lost() => return Err(OnceError::Lost(reason)),
+                record = self.record() => record?,
+            };
+            // The record stands, and a release that fails goes on in the background.
+            let _ = join(record.release(), self.lock.release()).await;
+            Ok(())
+        })
+        .await
+    }
+
+    /// Releases the lock without a record, so that the next candidate runs the job.
+    ///
+    /// # Errors
+    ///
+    /// [`ReleaseError`], as [`LockGuard::release`].
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the lock is released in the background.
+    pub async fn release(self) -> Result<(), ReleaseError> {
+        self.lock.release().await
+    }
+
+    async fn record(&self) -> Result<LockGuard, OnceError> {
+        // A guard learns of a break only afterwards, so the servers are asked.
+        self.lock.confirm().await.map_err(not_recorded)?;
+        let name = &self.record.name;
+        let record = match self.clerk.request(name).shared().try_acquire().await {
+            Ok(record) => record.acquired(),
+            Err(AcquireError::Unavailable(reason)) => return Err(OnceError::NotRecorded(reason)),
+            Err(AcquireError::Closed) => return Err(OnceError::Lost(LossReason::Closed)),
+            Err(AcquireError::Ended) => return Err(OnceError::Lost(LossReason::Broken)),
+            Err(_) => return Err(OnceError::Lost(LossReason::SessionLost)),
+        };
+        let record = record.ok_or_else(|| OnceError::RecordHeld(name.clone()))?;
+        let retained = record.retain(self.record.retention).await;
+        retained.map(|()| record).map_err(not_recorded)
+    }
+}
+
+fn not_recorded(error: ReleaseError) -> OnceError {
+    match error {
+        ReleaseError::Unavailable { reason, .. } => OnceError::NotRecorded(reason),
+        ReleaseError::Lost(reason) => OnceError::Lost(reason),
+        _ => OnceError::Lost(LossReason::Broken),
+    }
+}
+
+impl Deref for OnceGuard {
+    type Target = LockGuard;
+
+    fn deref(&self) -> &LockGuard {
+        &self.lock
+    }
+}

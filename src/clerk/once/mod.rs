@@ -1,0 +1,292 @@
+//! A job that succeeds once for each key or period, on any one of its candidates.
+//!
+//! The job runs under its lock. Its success is a *record*: a second lock, named after the key or
+//! period, that the servers retain. Four rules make that safe.
+//!
+//! - **Only a success holds a record.** A candidate reads it by `unlock`, which the servers refuse
+//!   for an owned lock, and which changes nothing otherwise. So a candidate that dies leaves
+//!   nothing that looks like a record, and needs no right to inspect locks.
+//! - **A record is true before it is retained.** Its holder takes it only after the servers have
+//!   confirmed that the job's lock was held until the success. If the holder dies then, the record
+//!   ends with its session, and the job runs again.
+//! - **The read that decides is made under the job's lock**, which a success releases last. Reads
+//!   before that only spare a late candidate the wait for another period's run.
+//! - **A waiter misses no record.** It may wait for longer than a record is kept, so it reads
+//!   several times within that time.
+
+mod guard;
+mod record;
+
+use std::time::{Duration, SystemTime};
+
+use tokio::time::sleep;
+
+pub use self::guard::{Once, OnceGuard};
+
+use self::record::{Occasion, Record};
+use super::acquire::{AcquireTerms, TimedRequest};
+use super::call::TimeLimit;
+use super::driven::Driven;
+use super::error::{AcquireError, OnceError};
+use super::guard::{LockGuard, TryAcquired};
+use super::{Clerk, IntoLockName, checked};
+use crate::types::{LockName, LockValue, NameError};
+
+/// How often a waiter reads a record within its retention. 4: two reads in a row may fail.
+const READS_IN_RETENTION: u32 = 4;
+
+impl Clerk {
+    /// Returns a request to run the job `name` until it has succeeded once for `key`, such as a
+    /// date. The servers remember a success for a day.
+    ///
+    /// The job runs under the lock `name`, so runs never overlap, even for different keys. After a
+    /// failure or the holder's death, the next candidate runs. The job runs a second time if its
+    /// process dies between the success and its record, or if a pair loses both servers.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn report() {}
+    /// # async fn example(clerk: lockservice::Clerk) -> Result<(), lockservice::Error> {
+    /// if let Some(job) = clerk.once("reports/daily", "2031-04-05").begin().await?.due() {
+    ///     report().await;
+    ///     job.succeed().await?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn once(&self, name: impl IntoLockName, key: impl Into<String>) -> OnceRequest {
+        self.once_for(checked(name), Occasion::Key(key.into()))
+    }
+
+    /// Like [`once`](Self::once), for the current `period`: whole seconds, at most a day.
+    ///
+    /// Periods count from the Unix epoch, by this machine's clock when the request begins. The
+    /// servers remember a success for two periods: at least a period and a minute, at most a day.
+    pub fn once_per(&self, name: impl IntoLockName, period: Duration) -> OnceRequest {
+        self.once_for(checked(name), Occasion::Period(period))
+    }
+
+    fn once_for(&self, name: Result<LockName, NameError>, occasion: Occasion) -> OnceRequest {
+        OnceRequest {
+            clerk: self.clone(),
+            name,
+            occasion,
+            at: None,
+            terms: AcquireTerms::new(),
+        }
+    }
+}
+
+/// A request to run a job once. [`Clerk::once`] and [`Clerk::once_per`] create it.
+#[derive(Debug, Clone)]
+#[must_use = "nothing happens before `begin`, `try_begin` or `run`"]
+pub struct OnceRequest {
+    clerk: Clerk,
+    name: Result<LockName, NameError>,
+    occasion: Occasion,
+    at: Option<SystemTime>,
+    terms: AcquireTerms,
+}
+
+impl OnceRequest {
+    /// Takes the period that contains `time`, such as the time for which a scheduler has planned
+    /// the run. Default: the time when the request begins. A key ignores it.
+    pub const fn at(mut self, time: SystemTime) -> Self {
+        self.at = Some(time);
+        self
+    }
+
+    /// Publishes `value` with the lock. See [`LockRequest::value`](super::LockRequest::value).
+    pub fn value(mut self, value: impl Into<String>) -> Self {
+        self.terms.value = Some(LockValue::new(value.into()));
+        self
+    }
+
+    /// Limits how long the request waits for the lock, not the job. Default: no limit.
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.terms.timeout = Some(timeout);
+        self
+    }
+
+    /// Limits only the wait in the queue: the servers have the clerk's whole timeout to reply.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub const fn queue_timeout(mut self, timeout: Duration) -> Self {
+        self.terms.limits_reply = false;
+        self.timeout(timeout)
+    }
+
+    /// Returns the error that [`begin`](Self::begin) would find without asking a server.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), OnceError> {
+        self.clone().candidate().map(drop)
+    }
+
+    /// Returns that the job is done, or else its guard. Waits while another candidate runs it.
+    ///
+    /// # Errors
+    ///
+    /// [`OnceError`]; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: a lock or queue entry that it has is released in the background.
+    pub async fn begin(self) -> Result<Once, OnceError> {
+        // Servers do not answer a request that waits with `Held`.
+        let once = self.decide(true).await?.acquired();
+        Ok(once.ok_or(AcquireError::Ended)?)
+    }
+
+    /// Like [`begin`](Self::begin), but does not wait: returns [`TryAcquired::Held`] if the job is
+    /// not done, and others hold its lock, for any key or period.
+    ///
+    /// # Errors
+    ///
+    /// [`OnceError`]; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the lock, if it was granted, is released in the background.
+    pub async fn try_begin(self) -> Result<TryAcquired<Once>, OnceError> {
+        self.decide(false).await
+    }
+
+    /// Runs `job` unless it is done, and records a success if it returns `Ok`. Returns its output,
+    /// or none if it was done.
+    ///
+    /// If the lock is lost, the job is dropped at its current await, as in [`Clerk::with_lock`].
+    ///
+    /// # Errors
+    ///
+    /// [`OnceError`], which says whether the job was begun. Its output is dropped.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `job` panics; then nothing is recorded.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, so is the job, and the lock is released in the background.
+    pub async fn run<T, E>(
+        self,
+        job: impl AsyncFnOnce(&OnceGuard) -> Result<T, E>,
+    ) -> Result<Option<Result<T, E>>, OnceError> {
+        let Once::Due(guard) = self.begin().await? else {
+            return Ok(None);
+        };
+        let output = tokio::select! {
+            biased;
+            reason = guard.lost() => return Err(OnceError::Lost(reason)),
+            output = job(&guard) => output,
+        };
+        if output.is_ok() {
+            guard.succeed().await?;
+        } else {
+            // The job's own error says more than one of the release.
+            let _ = guard.release().await;
+        }
+        Ok(Some(output))
+    }
+
+    async fn decide(self, waits: bool) -> Result<TryAcquired<Once>, OnceError> {
+        let decided = Driven::call(self.candidate()?.decide(waits)).await?;
+        // The guard may have waited for this poll for longer than a lease.
+        if let TryAcquired::Acquired(Once::Due(guard)) = &decided
+            && let Some(reason) = guard.loss()
+        {
+            return Err(AcquireError::from(reason).into());
+        }
+        Ok(decided)
+    }
+
+    fn candidate(self) -> Result<Candidate, OnceError> {
+        let name = self.name.map_err(AcquireError::from)?;
+        let now = self.at.unwrap_or_else(SystemTime::now);
+        Ok(Candidate {
+            record: Record::of(&name, &self.occasion, now)?,
+            request: self.terms.begin(self.clerk)?,
+            name,
+        })
+    }
+}
+
+/// A request whose period is fixed, and whose time limit has started.
+struct Candidate {
+    request: TimedRequest,
+    name: LockName,
+    record: Record,
+}
+
+impl Candidate {
+    async fn decide(self, waits: bool) -> Result<TryAcquired<Once>, AcquireError> {
+        const DONE: TryAcquired<Once> = TryAcquired::Acquired(Once::Done);
+        if self.is_recorded(self.request.answer_limit()).await? {
+            return Ok(DONE);
+        }
+        let lock = tokio::select! {
+            biased;
+            lock = self.acquire(waits) => lock?,
+            () = self.recorded() => return Ok(DONE),
+        };
+        // Also without the lock: its holder may be a candidate that only reads the record.
+        if self.is_recorded(self.call_limit()).await? {
+            if let Some(lock) = lock {
+                // A release that fails goes on in the background.
+                let _ = lock.release().await;
+            }
+            return Ok(DONE);
+        }
+        let (clerk, record) = (self.request.clerk, self.record);
+        Ok(lock.map_or(TryAcquired::Held, |lock| {
+            TryAcquired::Acquired(Once::Due(OnceGuard {
+                lock,
+                clerk,
+                record,
+            }))
+        }))
+    }
+
+    async fn acquire(&self, waits: bool) -> Result<Option<LockGuard>, AcquireError> {
+        if waits {
+            return self.request.acquire(&self.name).await.map(Some);
+        }
+        Ok(self.request.try_acquire(&self.name).await?.acquired())
+    }
+
+    /// Returns when there is a record.
+    async fn recorded(&self) {
+        loop {
+            sleep(self.record.retention / READS_IN_RETENTION).await;
+            if self.is_recorded(self.call_limit()).await == Ok(true) {
+                return;
+            }
+        }
+    }
+
+    async fn is_recorded(&self, mut limit: TimeLimit) -> Result<bool, AcquireError> {
+        let Clerk {
+            sessions, shared, ..
+        } = &self.request.clerk;
+        loop {
+            let session = sessions.current(shared, &mut limit).await?;
+            match session.is_owned(&self.record.name, &mut limit).await? {
+                Some(is_owned) => return Ok(is_owned),
+                None => limit.resume(None),
+            }
+        }
+    }
+
+    fn call_limit(&self) -> TimeLimit {
+        TimeLimit::new(self.request.clerk.shared.timeout)
+    }
+}
