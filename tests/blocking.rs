@@ -1,7 +1,7 @@
 //! The blocking client, on threads without a runtime and inside of one.
 
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use lockservice::blocking::Clerk;
 use lockservice::clerk::WithLockError;
@@ -216,4 +216,34 @@ fn work_under_several_locks_fails_if_one_was_lost() {
     worked.expect_err("one was broken");
     let next = clerk.campaign("b").expect("the other was released");
     assert_eq!(next.state(), GuardState::Held);
+}
+
+#[test]
+fn threads_run_a_job_once_take_any_lock_and_pass_a_ticket_on_both_engines() {
+    let fixture = Fixture::start();
+    let cluster = fixture.runtime.block_on(Cluster::start(3));
+    for servers in [fixture.servers(), cluster.servers().clone()] {
+        let connect = || Clerk::connect(servers.clone()).expect("a server answers");
+        let (alice, bob) = (connect(), connect());
+        let job = || alice.once_per("job", LONG).at(UNIX_EPOCH + LONG * 3 / 2);
+        assert_eq!(job().run(|_| Err::<(), _>(1)), Ok(Some(Err(1))));
+        let period = job().run(|guard| {
+            assert!(!job().try_begin().expect("an answer").is_acquired());
+            guard.period().ok_or(())
+        });
+        assert_eq!(period, Ok(Some(Ok(60))));
+        assert_eq!(job().run(|_| Err::<(), _>(1)), Ok(None));
+
+        let first = alice.acquire_any(["a", "b"]).expect("both are free");
+        let second = bob.request_any(["a", "b"]).try_acquire();
+        let second = second.expect("an answer").acquired().expect("one is free");
+        assert_eq!([first.name().as_str(), second.name().as_str()], ["a", "b"]);
+
+        let (ticket, token) = alice.acquire_ticket("deploy", LONG).expect("it is free");
+        let ticket = bob.resume_ticket(&ticket).expect("it is held").detach();
+        assert_eq!(bob.renew_ticket(&ticket), Ok(token));
+        let guard = bob.resume_ticket(&ticket).expect("it is held");
+        assert_eq!(alice.release_ticket(&ticket), Ok(()));
+        assert_eq!(guard.lost_within(LONG), Some(LossReason::SessionLost));
+    }
 }

@@ -23,16 +23,22 @@
 //! blocking call panics** with "Cannot start a runtime from within a runtime". Use the async
 //! [`Clerk`](crate::Clerk) there, or `tokio::task::spawn_blocking`, inside which these calls work.
 
+mod any;
 mod guard;
 mod observe;
+mod once;
 mod request;
 mod runtime;
+mod ticket;
 
 use std::sync::Arc;
 
+pub use self::any::AnyRequest;
 pub use self::guard::LockGuard;
 pub use self::observe::{Observation, Watch};
+pub use self::once::{OnceGuard, OnceRequest};
 pub use self::request::LockRequest;
+pub use self::ticket::TicketGuard;
 
 use self::runtime::RuntimeThread;
 use crate::clerk::{

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::LockGuard;
 use super::runtime::RuntimeThread;
 use crate::clerk::{self, AcquireError, TryAcquired, WithLockError};
+use crate::types::{Ticket, Token};
 
 /// A request for an owned lock. [`Clerk::request`](super::Clerk::request) creates it.
 #[derive(Debug, Clone)]
@@ -92,12 +93,39 @@ impl LockRequest {
     ///
     /// In a task of Tokio.
     pub fn try_acquire(self) -> Result<TryAcquired<LockGuard>, AcquireError> {
-        Ok(match self.runtime.block_on(self.request.try_acquire())? {
-            TryAcquired::Acquired(guard) => {
-                TryAcquired::Acquired(LockGuard::new(guard, self.runtime))
-            }
-            TryAcquired::Held => TryAcquired::Held,
-        })
+        let tried = self.runtime.block_on(self.request.try_acquire())?;
+        Ok(tried.map(|guard| LockGuard::new(guard, self.runtime)))
+    }
+
+    /// Acquires the lock as a ticket with this `lease`, and returns its fencing token too. Waits
+    /// for its turn. See [`clerk::Clerk::acquire_ticket`].
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError`]; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// In a task of Tokio.
+    pub fn acquire_ticket(self, lease: Duration) -> Result<(Ticket, Token), AcquireError> {
+        self.runtime.block_on(self.request.acquire_ticket(lease))
+    }
+
+    /// Acquires the lock as a ticket if nobody holds it or waits for it. Does not wait.
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError`]; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// In a task of Tokio.
+    pub fn try_acquire_ticket(
+        self,
+        lease: Duration,
+    ) -> Result<TryAcquired<(Ticket, Token)>, AcquireError> {
+        self.runtime
+            .block_on(self.request.try_acquire_ticket(lease))
     }
 
     /// Acquires the lock as [`acquire`](Self::acquire) does, and waits through outages and lost

@@ -152,8 +152,9 @@ impl LockGuard {
     /// so time without one does not count. A failover adds at most a minute, and a planned handover
     /// at most a second.
     ///
-    /// This is for a job that must run once a period, on the first of several machines that begins,
-    /// if their clocks differ by less than `time`.
+    /// For a job that must run once a period, use [`Clerk::once_per`](super::Clerk::once_per). A
+    /// retention does that only if `time` is above the lateness of any candidate, and below the
+    /// period less that lateness.
     ///
     /// # Errors
     ///
@@ -397,6 +398,12 @@ impl<G> TryAcquired<G> {
             Self::Acquired(guard) => Some(guard),
             Self::Held => None,
         }
+    }
+
+    #[cfg(feature = "blocking")]
+    pub(crate) fn map<T>(self, convert: impl FnOnce(G) -> T) -> TryAcquired<T> {
+        let acquired = self.acquired().map(convert);
+        acquired.map_or(TryAcquired::Held, TryAcquired::Acquired)
     }
 
     /// Whether the lock was acquired.

@@ -8,6 +8,7 @@ mod exit;
 mod polling;
 mod program;
 mod runtimes;
+mod tickets;
 
 use std::env;
 use std::process::{ExitCode, Stdio};
@@ -37,9 +38,14 @@ macro_rules! shapes {
 use shapes;
 
 fn all_shapes() -> impl Iterator<Item = &'static Shape> {
-    [exit::SHAPES, polling::SHAPES, runtimes::SHAPES]
-        .into_iter()
-        .flatten()
+    [
+        exit::SHAPES,
+        polling::SHAPES,
+        runtimes::SHAPES,
+        tickets::SHAPES,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 /// The servers of all tests.

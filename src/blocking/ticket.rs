@@ -1,0 +1,142 @@
+//! Locks that outlive the process that acquired them, for threads.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::time::timeout;
+
+use super::Clerk;
+use super::runtime::RuntimeThread;
+use crate::clerk::{
+    self, AcquireError, GuardState, IntoLockName, LossReason, ReleaseError, TicketError,
+};
+use crate::types::{SessionId, Ticket, Token};
+
+impl Clerk {
+    /// Acquires `name` for other processes to use. Returns the ticket, and the fencing token.
+    /// Nothing renews the lock. See [`clerk::Clerk::acquire_ticket`].
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError`]; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// In a task of Tokio.
+    pub fn acquire_ticket(
+        &self,
+        name: impl IntoLockName,
+        lease: Duration,
+    ) -> Result<(Ticket, Token), AcquireError> {
+        self.request(name).acquire_ticket(lease)
+    }
+
+    /// Restarts the lease of a ticket. Returns the fencing token of its lock.
+    ///
+    /// # Errors
+    ///
+    /// [`TicketError`] if the lock has ended, or the servers are unavailable.
+    ///
+    /// # Panics
+    ///
+    /// In a task of Tokio.
+    pub fn renew_ticket(&self, ticket: &Ticket) -> Result<Token, TicketError> {
+        self.block_on(self.clerk.renew_ticket(ticket))
+    }
+
+    /// Releases the lock of a ticket, and confirms that it was held until then.
+    ///
+    /// # Errors
+    ///
+    /// [`TicketError`] if the lock has ended, or the servers are unavailable.
+    ///
+    /// # Panics
+    ///
+    /// In a task of Tokio.
+    pub fn release_ticket(&self, ticket: &Ticket) -> Result<(), TicketError> {
+        self.block_on(self.clerk.release_ticket(ticket))
+    }
+
+    /// Returns a guard that renews the lock of a ticket, reports its loss, and releases it.
+    ///
+    /// # Errors
+    ///
+    /// [`TicketError`] if the lock has ended, or the servers are unavailable.
+    ///
+    /// # Panics
+    ///
+    /// In a task of Tokio.
+    pub fn resume_ticket(&self, ticket: &Ticket) -> Result<TicketGuard, TicketError> {
+        let mut guard = self.block_on(self.clerk.resume_ticket(ticket))?;
+        guard.blocking_task = tokio::task::try_id();
+        let runtime = self.runtime.clone();
+        Ok(TicketGuard { guard, runtime })
+    }
+}
+
+/// The lock of a ticket, renewed until the guard is released, dropped, lost or detached. See
+/// [`clerk::TicketGuard`].
+#[derive(Debug)]
+#[must_use = "a guard that is dropped releases its lock"]
+pub struct TicketGuard {
+    // Dropped before the thread that it needs.
+    guard: clerk::TicketGuard,
+    runtime: Arc<RuntimeThread>,
+}
+
+impl TicketGuard {
+    /// The fencing token of the ticket's grant.
+    #[must_use]
+    pub const fn token(&self) -> Token {
+        self.guard.token()
+    }
+
+    /// The session that holds the lock.
+    #[must_use]
+    pub fn session(&self) -> SessionId {
+        self.guard.session()
+    }
+
+    /// The moment until which the lock is certainly held, unless it is broken, or released by
+    /// another bearer of the ticket.
+    #[must_use]
+    pub fn safe_until(&self) -> Instant {
+        self.guard.safe_until()
+    }
+
+    /// The guard's state now.
+    #[must_use]
+    pub fn state(&self) -> GuardState {
+        self.guard.state()
+    }
+
+    /// Waits until the guard is lost, for at most `limit`. Returns none if it is still held.
+    ///
+    /// # Panics
+    ///
+    /// In a task of Tokio.
+    #[must_use]
+    pub fn lost_within(&self, limit: Duration) -> Option<LossReason> {
+        let lost = async { timeout(limit, self.guard.lost()).await };
+        self.runtime.block_on(lost).ok()
+    }
+
+    /// Stops renewing, and returns the ticket. The lock stays held until its lease ends.
+    #[must_use = "only the ticket can renew or release the lock"]
+    pub fn detach(self) -> Ticket {
+        self.guard.detach()
+    }
+
+    /// Releases the lock, and confirms that it was held until then.
+    ///
+    /// # Errors
+    ///
+    /// [`ReleaseError`]. The guard is gone in any case.
+    ///
+    /// # Panics
+    ///
+    /// In a task of Tokio.
+    pub fn release(self) -> Result<(), ReleaseError> {
+        self.runtime.block_on(self.guard.release())
+    }
+}
