@@ -6,7 +6,7 @@ mod tests;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand, value_parser};
+use clap::{Arg, Args, Parser, Subcommand, value_parser};
 use clap_complete::Shell;
 
 use super::access::AccessCommand;
@@ -18,6 +18,7 @@ use super::locks::{
 };
 use super::members::MembersOptions;
 use super::run::RunOptions;
+use super::ticket::{AcquireOptions, TicketOptions};
 use super::top::TopOptions;
 use crate::cluster::{ClientOptions, ClientTlsOptions};
 use crate::options::{self, ClusterOptions};
@@ -31,6 +32,9 @@ Examples:
 
 const MORE_HELP: &str = "
   lockc run -n jobs/nightly -- ./nightly    only if nobody else runs it
+  lockc run --once-per 1h a -- ./report     once an hour, on any one machine
+  export LOCK_TICKET=$(lockc acquire a)     hold it across processes, until
+  lockc release                             this, or the end of its lease
   lockc elect leaders/mail                  be the leader until interrupted
   lockc observe leaders/mail                print each new leader and its value
   lockc lock flags/frozen                   an unowned lock: it stays held until
@@ -65,8 +69,18 @@ Examples:
   lockc run -s db/schema -- ./read           hold a shared lock
   lockc run --permits 3 api/calls -- ./call  run at most three at a time
   lockc run a -- sh -c 'one; two'            several commands
+  lockc run --once-per 1h a -- ./report      once an hour, on any one machine
+  lockc run --once $(date +%F) a -- ./bill   once for each date
+  lockc run --any gpu/0 gpu/1 -- ./train     one of them: $LOCK_NAME says which
 
 Everything after `--` is the command and its arguments.";
+
+const ACQUIRE_EXAMPLES: &str = "\
+Examples:
+  LOCK_TICKET=$(lockc acquire deploy/prod --lease 30m) || exit
+  export LOCK_TICKET
+  lockc renew      restart the lease, in any process that has the ticket
+  lockc release    release the lock";
 
 /// Command-line client for lockservice
 ///
@@ -78,7 +92,8 @@ Everything after `--` is the command and its arguments.";
     version,
     after_help = EXAMPLES,
     after_long_help = format!("{EXAMPLES}{MORE_HELP}"),
-    subcommand_required = true
+    subcommand_required = true,
+    mut_args = without_tls_in_short_help
 )]
 pub(crate) struct Cli {
     #[command(flatten)]
@@ -104,6 +119,14 @@ pub(crate) struct Cli {
     pub(super) command: Command,
 }
 
+/// The commands need the room, for `lockc -h` to fit a screen.
+fn without_tls_in_short_help(arg: Arg) -> Arg {
+    if arg.get_long().is_some_and(|long| long.starts_with("tls-")) {
+        return arg.hide_short_help(true);
+    }
+    arg
+}
+
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Run a command while a lock is held
@@ -126,9 +149,30 @@ pub(super) enum Command {
     /// the command ran; 126 and 127: the command cannot be executed, or was not found.
     #[command(
         after_help = RUN_EXAMPLES,
-        override_usage = "lockc run [OPTIONS] <NAME> -- <COMMAND> [ARGUMENT]..."
+        override_usage = "lockc run [OPTIONS] <NAME> -- <COMMAND> [ARGUMENT]...\n       \
+                          lockc run [OPTIONS] --any <NAME>... -- <COMMAND> [ARGUMENT]..."
     )]
     Run(RunOptions),
+    /// Acquire a lock for other processes: prints a ticket for `renew` and `release`
+    ///
+    /// Waits for its turn, as `lockc run` does. The lock stays held when this program exits, until
+    /// `lockc release`, or until its lease ends. The ticket is a secret: keep it in `LOCK_TICKET`,
+    /// and out of logs. It is also valid in the `Lock-Session` header of the HTTP API.
+    ///
+    /// Exit code 0; 1, or that of -E: others hold the lock; 69: no server responded in time; 74:
+    /// the ticket could not be written; 128 plus the signal's number if SIGINT, SIGTERM or SIGHUP
+    /// ended it. Without a ticket, it leaves nothing held.
+    #[command(after_help = ACQUIRE_EXAMPLES)]
+    Acquire(AcquireOptions),
+    /// Restart the lease of the ticket in `LOCK_TICKET`
+    ///
+    /// Exit code 0 if the ticket holds its lock; 1 if the lock has ended.
+    Renew(TicketOptions),
+    /// Release the lock of the ticket in `LOCK_TICKET`
+    ///
+    /// Exit code 0 if the ticket held its lock until now; 1 if the lock had ended. A later holder
+    /// is never affected.
+    Release(TicketOptions),
     /// Take an unowned lock without waiting: prints true, or false if it is held
     ///
     /// The lock stays held when this program exits, until anybody runs `lockc unlock`. To hold a

@@ -14,12 +14,15 @@ mod locks;
 mod members;
 mod nesting;
 mod progress;
+mod request;
 mod run;
 mod session_name;
 mod shell;
 mod survey;
+mod ticket;
 mod top;
 mod torture;
+mod waiting;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -102,9 +105,15 @@ async fn run(cli: Cli) -> Exit {
         Command::Bench(options) => bench::run(&client.cluster, timeout, &options).await,
         Command::Torture(options) => torture::run(&client.cluster, client.timeout, options).await,
         Command::Run(mut options) => {
-            options.has_timeout = cli.timeout.is_some();
+            options.request.has_timeout = cli.timeout.is_some();
             run::run(&client.cluster, timeout, options).await
         }
+        Command::Acquire(mut options) => {
+            options.request.has_timeout = cli.timeout.is_some();
+            ticket::acquire(&client, &options).await
+        }
+        Command::Renew(options) => ticket::renew(client, &options).await,
+        Command::Release(options) => ticket::release(client, &options).await,
         Command::Completions { shell } => {
             exit_after(complete::print_script(Cli::command(), shell), Exit::Yes)
         }

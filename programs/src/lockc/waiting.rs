@@ -28,7 +28,7 @@ const EVERY: Duration = Duration::from_secs(1);
 /// # Cancel safety
 ///
 /// Safe.
-pub(super) async fn tell(clerk: &Clerk, name: &LockName) -> Infallible {
+pub(super) async fn tell(clerk: &Clerk, names: &[LockName]) -> Infallible {
     if !io::stderr().is_terminal() {
         return pending().await;
     }
@@ -37,18 +37,23 @@ pub(super) async fn tell(clerk: &Clerk, name: &LockName) -> Infallible {
     loop {
         // A background process must not write into the line that the user is typing.
         if tcgetpgrp(io::stderr()) == Ok(getpgrp()) {
-            let shown = timeout(EVERY, clerk.show(name.as_str())).await;
-            let now = SystemTime::now();
-            line.say(&match shown {
-                // It may wait for the lock, but not look at it.
-                Ok(Err(InspectError::Unavailable(Unavailable::Denied(_)))) => waiting_for(name),
-                shown => {
-                    let seen = shown.ok().and_then(Result::ok);
-                    waiting(name, seen.as_ref(), clerk.client(), now)
-                }
+            line.say(&match names {
+                [name] => waiting_now(clerk, name).await,
+                names => format!("waiting for any of {}", listed(names)),
             });
         }
         sleep(EVERY).await;
+    }
+}
+
+async fn waiting_now(clerk: &Clerk, name: &LockName) -> String {
+    match timeout(EVERY, clerk.show(name.as_str())).await {
+        // It may wait for the lock, but not look at it.
+        Ok(Err(InspectError::Unavailable(Unavailable::Denied(_)))) => waiting_for(name),
+        shown => {
+            let seen = shown.ok().and_then(Result::ok);
+            waiting(name, seen.as_ref(), clerk.client(), SystemTime::now())
+        }
     }
 }
 
@@ -57,19 +62,32 @@ pub(super) async fn tell(clerk: &Clerk, name: &LockName) -> Infallible {
 /// # Cancel safety
 ///
 /// Safe.
-pub(super) async fn refusal(clerk: &Clerk, name: &LockName, exit: u8, is_chosen: bool) -> String {
-    // The outcome is known, so the name of the holder is not worth a long wait.
-    let shown = timeout(EVERY, clerk.show(name.as_str())).await;
-    let seen = shown.ok().and_then(Result::ok);
+pub(super) async fn refusal(
+    clerk: &Clerk,
+    names: &[LockName],
+    exit: u8,
+    is_chosen: bool,
+) -> String {
     let hint = if is_chosen {
         ""
     } else {
         " (-E chooses another)"
     };
-    let why = seen.and_then(|lock| held_by(&lock, SystemTime::now()));
-    let why = why.unwrap_or_else(|| "was held by others".to_owned());
-    let name = escaped(name.as_str());
-    format!("not run: {name} {why}; exit code {exit}{hint}")
+    let why = if let [name] = names {
+        // The outcome is known, so the name of the holder is not worth a long wait.
+        let shown = timeout(EVERY, clerk.show(name.as_str())).await;
+        let seen = shown.ok().and_then(Result::ok);
+        let why = seen.and_then(|lock| held_by(&lock, SystemTime::now()));
+        why.unwrap_or_else(|| "was held by others".to_owned())
+    } else {
+        "were all held by others".to_owned()
+    };
+    format!("{} {why}; exit code {exit}{hint}", listed(names))
+}
+
+fn listed(names: &[LockName]) -> String {
+    let names: Vec<_> = names.iter().map(LockName::as_str).collect();
+    escaped(&names.join(", ")).to_string()
 }
 
 fn waiting_for(name: &LockName) -> String {

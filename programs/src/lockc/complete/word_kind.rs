@@ -100,9 +100,14 @@ impl<'a> Walk<'a> {
     }
 
     fn pass(&mut self, word: &str) {
-        if let Some(option) = self.pending.take() {
+        let is_option = self.is_option(word);
+        self.pending.take_if(|option| is_list(option) && is_option);
+        if self.pending.is_some_and(is_list) {
+            // The names of `--any` stand in place of the first positional argument.
+            self.positionals = 1;
+        } else if let Some(option) = self.pending.take() {
             self.pass_value(option, word);
-        } else if self.is_option(word) {
+        } else if is_option {
             match word.strip_prefix("--") {
                 Some("") => self.is_escaped = true,
                 Some(long) => self.pass_long(long),
@@ -170,7 +175,8 @@ impl<'a> Walk<'a> {
     }
 
     fn kind(&self, current: &str, at: usize) -> WordKind {
-        if let Some(option) = self.pending {
+        let ends_list = |option: &&Arg| is_list(option) && current.starts_with('-');
+        if let Some(option) = self.pending.filter(|option| !ends_list(option)) {
             values(option)
         } else if !self.is_escaped && current.starts_with('-') {
             WordKind::Words(self.options())
@@ -209,6 +215,11 @@ fn takes_value(option: &Arg) -> bool {
     option.get_action().takes_values()
 }
 
+/// Whether an option takes all words up to the next option.
+fn is_list(option: &Arg) -> bool {
+    option.get_num_args().is_some_and(|it| it.max_values() > 1)
+}
+
 /// Returns what kind of word a value of `arg` is.
 fn values(arg: &Arg) -> WordKind {
     let parser = arg.get_value_parser();
@@ -240,6 +251,14 @@ mod tests {
         let mut words: Vec<_> = line.split(' ').map(str::to_owned).collect();
         let current = words.pop().expect("a word");
         classify(Cli::command(), &words[1..], &current)
+    }
+
+    #[test]
+    fn the_names_of_any_are_followed_by_the_command() {
+        assert_eq!(found("lockc run --any a b ").kind, WordKind::LockName);
+        let command = WordKind::Command { first: 7 };
+        assert_eq!(found("lockc run --any a b -n -- l").kind, command);
+        assert!(words("lockc run --any a --").contains(&"--wait".to_owned()));
     }
 
     fn words(line: &str) -> Vec<String> {

@@ -1,78 +1,104 @@
-//! Acquires the lock.
+//! What `lockc run` asks for: one lock, any one of several, or the lock of a job that is due.
 
-use std::future::pending;
-
-use tokio::time::Instant;
+use std::time::SystemTime;
 
 use super::options::RunOptions;
-use crate::lockc::nesting;
-use lockservice::clerk::{AcquireError, Clerk, LockGuard, TryAcquired};
-use lockservice::types::SessionId;
+use crate::lockc::request::QueueTime;
+use lockservice::clerk::{
+    AcquireError, AnyRequest, Clerk, LockGuard, LockRequest, Once, OnceError, OnceGuard,
+    OnceRequest,
+};
 
-/// Acquires the lock. Returns none if it was not granted in time, counted from `begun`.
-///
-/// # Errors
-///
-/// If no server has answered.
-///
-/// # Cancel safety
-///
-/// Safe.
-pub(super) async fn acquire(
-    clerk: &Clerk,
-    options: &RunOptions,
-    begun: Instant,
-) -> Result<Option<LockGuard>, AcquireError> {
-    if let Some(limit) = options.connect_limit() {
-        clerk.connect_within(limit).await?;
-    }
-    let deadline = options.wait.and_then(|wait| begun.checked_add(wait));
-    loop {
-        match acquire_by(clerk, options, deadline).await {
-            Err(AcquireError::TimedOut { .. }) => return Ok(None),
-            // Its queue entry is lost, so it queues again. If no server is there, that fails.
-            Err(AcquireError::SessionLost | AcquireError::Ended) => {}
-            acquired => return acquired,
+/// A request that can be repeated.
+pub(super) enum Wanted {
+    One(LockRequest),
+    Any(AnyRequest),
+    Once(OnceRequest),
+}
+
+/// The lock that the command runs under.
+pub(super) enum Hold {
+    Lock(LockGuard),
+    Job(OnceGuard),
+}
+
+impl Hold {
+    pub(super) fn guard(&self) -> &LockGuard {
+        match self {
+            Self::Lock(guard) => guard,
+            Self::Job(job) => job,
         }
     }
 }
 
-/// Waits until it is certain that this program would wait for itself. Returns the session that
-/// holds the lock around it.
-///
-/// # Cancel safety
-///
-/// Safe.
-pub(super) async fn held_around(clerk: &Clerk, options: &RunOptions) -> SessionId {
-    if options.outer().is_none() || !options.waits() {
-        return pending().await;
+impl Wanted {
+    /// `started`: when this program did. That fixes its period, however often it has to ask.
+    pub(super) fn new(
+        clerk: &Clerk,
+        options: &RunOptions,
+        started: SystemTime,
+    ) -> Result<Self, OnceError> {
+        let (name, value) = (&options.name, options.request.value.as_deref());
+        let once = match (&options.once, options.once_per) {
+            (Some(key), _) => clerk.once(name, key),
+            (None, Some(period)) => clerk.once_per(name, period).at(started),
+            (None, None) if options.any.is_empty() => {
+                return Ok(Self::One(options.request.request(clerk, name)));
+            }
+            (None, None) => {
+                let any = clerk.request_any(&options.any);
+                return Ok(Self::Any(value.into_iter().fold(any, AnyRequest::value)));
+            }
+        };
+        once.check()?;
+        Ok(Self::Once(value.into_iter().fold(once, OnceRequest::value)))
     }
-    let name = options.name.as_str();
-    nesting::held_around(clerk, name, options.mode(), options.weight()).await
+
+    /// Asks once. Returns none if others hold the lock.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    pub(super) async fn attempt(
+        &self,
+        time: QueueTime,
+    ) -> Result<Option<Once<Hold>>, AcquireError> {
+        let guard = match self {
+            Self::One(request) => one(request.clone(), time).await?,
+            Self::Any(request) => any(request.clone(), time).await?,
+            Self::Once(request) => {
+                let job = |it: Once| it.due().map_or(Once::Done, |it| Once::Due(Hold::Job(it)));
+                return match once(request.clone(), time).await {
+                    Ok(once) => Ok(once.map(job)),
+                    Err(OnceError::Acquire(error)) => Err(error),
+                    Err(error) => unreachable!("the request was checked: {error}"),
+                };
+            }
+        };
+        Ok(guard.map(|guard| Once::Due(Hold::Lock(guard))))
+    }
 }
 
-async fn acquire_by(
-    clerk: &Clerk,
-    options: &RunOptions,
-    deadline: Option<Instant>,
-) -> Result<Option<LockGuard>, AcquireError> {
-    let mut request = clerk.request(options.name.as_str());
-    if options.shared {
-        request = request.shared();
+async fn one(request: LockRequest, time: QueueTime) -> Result<Option<LockGuard>, AcquireError> {
+    match time {
+        QueueTime::Zero => Ok(request.try_acquire().await?.acquired()),
+        QueueTime::AtMost(left) => request.queue_timeout(left).acquire().await.map(Some),
+        QueueTime::Unlimited => request.acquire().await.map(Some),
     }
-    if let Some(permits) = options.permits {
-        request = request.permits(permits.get()).weight(options.weight());
+}
+
+async fn any(request: AnyRequest, time: QueueTime) -> Result<Option<LockGuard>, AcquireError> {
+    match time {
+        QueueTime::Zero => Ok(request.try_acquire().await?.acquired()),
+        QueueTime::AtMost(left) => request.queue_timeout(left).acquire().await.map(Some),
+        QueueTime::Unlimited => request.acquire().await.map(Some),
     }
-    if let Some(value) = &options.value {
-        request = request.value(value.as_str());
+}
+
+async fn once(request: OnceRequest, time: QueueTime) -> Result<Option<Once>, OnceError> {
+    match time {
+        QueueTime::Zero => Ok(request.try_begin().await?.acquired()),
+        QueueTime::AtMost(left) => request.queue_timeout(left).begin().await.map(Some),
+        QueueTime::Unlimited => request.begin().await.map(Some),
     }
-    if let Some(deadline) = deadline {
-        let left = deadline.saturating_duration_since(Instant::now());
-        if !left.is_zero() {
-            return request.queue_timeout(left).acquire().await.map(Some);
-        }
-    } else if !options.nonblock {
-        return request.acquire().await.map(Some);
-    }
-    request.try_acquire().await.map(TryAcquired::acquired)
 }

@@ -19,22 +19,22 @@ mod process;
 mod signals;
 mod supervise;
 mod terminal;
-mod waiting;
 mod watchdog;
 
 use std::env;
 use std::fs;
 use std::io;
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use futures::FutureExt as _;
 use rustix::process::Signal;
 use tokio::time::Instant;
 
 pub(super) use self::options::{GRACE_IN_LEASE, RunOptions};
 pub(super) use self::signals::note_ignored as note_ignored_signals;
 
-use self::acquire::{acquire, held_around};
+use self::acquire::{Hold, Wanted};
 use self::options::{GraceError, NoNameError, Terms};
 use self::signals::{Signals, stop_job};
 use self::supervise::{Cut, Ended, supervise};
@@ -44,11 +44,12 @@ use crate::environment::parse;
 use crate::exit::{self, Exit, complain};
 use crate::lockc::lazy_client::Failure;
 use crate::lockc::nesting;
+use crate::lockc::request::RequestError;
 use crate::lockc::session_name::session_name;
 use crate::output::stderr;
 use crate::platform;
-use lockservice::clerk::{Clerk, ReleaseError};
-use lockservice::types::{LockName, SessionId};
+use lockservice::clerk::{Clerk, Once, OnceError, ReleaseError};
+use lockservice::types::LockName;
 
 /// Runs the watchdog or a command, if a `lockc run` has started this program for that.
 pub(super) fn help() -> Option<ExitCode> {
@@ -66,14 +67,14 @@ enum Unfinished {
     Grace(#[from] GraceError),
     #[error(transparent)]
     NoName(#[from] NoNameError),
-    #[error("--weight {weight} must not exceed --permits {permits}")]
-    Overweight { weight: u32, permits: u32 },
     #[error(transparent)]
-    NoLock(#[from] Failure),
+    NoLock(#[from] RequestError),
+    #[error("{0}; a job that runs once needs the right to `lock` {1}, and {1}/.once*")]
+    NoRecord(RequestError, LockName),
+    #[error(transparent)]
+    Once(#[from] OnceError),
     #[error("not run: the lock was granted, but --at-least was not confirmed: {0}")]
     NotRetained(Failure),
-    #[error("{name} is held around this command, by session {holder}: it would wait for itself")]
-    WaitsForItself { name: LockName, holder: SessionId },
     #[error("lockc run needs /proc, which is not mounted here")]
     NoProc,
     #[error("cannot supervise the command: {0}")]
@@ -87,13 +88,12 @@ enum Unfinished {
 impl Unfinished {
     const fn exit(&self) -> Exit {
         match self {
-            Self::Grace(_)
-            | Self::NoName(_)
-            | Self::Overweight { .. }
-            | Self::WaitsForItself { .. } => Exit::Usage,
-            Self::NoLock(failure) | Self::NotRetained(failure) => failure.exit(),
+            Self::NoLock(error) | Self::NoRecord(error, _) => error.exit(),
+            Self::NotRetained(failure) => failure.exit(),
+            Self::Once(OnceError::NotRecorded(_) | OnceError::RecordHeld(_)) => Exit::Unavailable,
             Self::NoProc | Self::System(_) | Self::CutShort(Cut::NoWatchdog(_)) => Exit::Internal,
-            Self::CutShort(_) | Self::Lost(_) => Exit::Lost,
+            Self::CutShort(_) | Self::Lost(_) | Self::Once(OnceError::Lost(_)) => Exit::Lost,
+            Self::Grace(_) | Self::NoName(_) | Self::Once(_) => Exit::Usage,
         }
     }
 }
@@ -116,10 +116,6 @@ async fn connect_and_run(
 ) -> Result<Exit, Unfinished> {
     options.check_name(env::args_os())?;
     let terms = options.terms()?;
-    let (weight, permits) = (options.weight(), options.mode().most_holders());
-    if weight > permits {
-        return Err(Unfinished::Overweight { weight, permits });
-    }
     if fs::symlink_metadata(platform::this_program()?).is_err() {
         return Err(Unfinished::NoProc);
     }
@@ -129,12 +125,13 @@ async fn connect_and_run(
         .clerk()
         .timeout(timeout)
         .lease(terms.lease)
-        .name(session_name(cluster, &options.command[0]));
-    if let Some(outer) = options.outer() {
+        .name(session_name(cluster, &options.command()[0]));
+    if let Some(outer) = options.request.outer() {
         builder = builder.inside(outer);
     }
     // It needs no session but the one with the lease.
-    let clerk = builder.connect_lazily().map_err(Failure::from)?;
+    let clerk = builder.connect_lazily();
+    let clerk = clerk.map_err(|error| RequestError::Failed(error.into()))?;
     let exit = acquire_and_run(&clerk, &mut signals, terms, options, begun).await;
     clerk.close().await;
     exit
@@ -147,19 +144,33 @@ async fn acquire_and_run(
     options: &RunOptions,
     begun: Instant,
 ) -> Result<Exit, Unfinished> {
+    let started = SystemTime::now();
+    let wanted = Wanted::new(clerk, options, started)?;
+    let (request, names) = (&options.request, options.names());
+    let attempt = async |time| wanted.attempt(time).await;
     let acquired = tokio::select! {
         biased;
         exit = interruption(signals) => return Ok(exit),
-        acquired = acquire(clerk, options, begun) => acquired.map_err(Failure::from)?,
-        never = waiting::tell(clerk, &options.name) => match never {},
-        holder = held_around(clerk, options) => return Err(Unfinished::WaitsForItself {
-            name: options.name.clone(),
-            holder,
-        }),
+        acquired = request.acquire(clerk, names, begun, attempt) => acquired,
     };
-    let Some(guard) = acquired else {
-        return Ok(refuse(clerk, options).await);
-    };
+    match acquired {
+        Ok(Some(Once::Due(hold))) => run_under(hold, signals, terms, options).await,
+        Ok(Some(Once::Done)) => Ok(skip(options, started)),
+        Ok(None) => Ok(request.refuse(clerk, names, "not run").await),
+        Err(error) if error.exit() == Exit::Denied && matches!(wanted, Wanted::Once(_)) => {
+            Err(Unfinished::NoRecord(error, options.name.clone()))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+async fn run_under(
+    hold: Hold,
+    signals: &mut Signals,
+    terms: Terms,
+    options: &RunOptions,
+) -> Result<Exit, Unfinished> {
+    let guard = hold.guard();
     if let Some(time) = options.at_least {
         tokio::select! {
             biased;
@@ -169,40 +180,74 @@ async fn acquire_and_run(
     }
     // Clear the line about the wait before the command writes to the terminal.
     stderr::finish();
-    let environment = [
-        (nesting::NAME, guard.name().to_string()),
-        ("LOCK_TOKEN", guard.token().to_string()),
-        (nesting::SESSION, guard.session().to_string()),
-    ];
     let Ended {
         exit,
         cut_short,
         left,
-    } = supervise(&options.command, &environment, &guard, signals, terms).await?;
+    } = supervise(
+        &options.command(),
+        &environment(&hold),
+        guard,
+        signals,
+        terms,
+    )
+    .await?;
     if !left.is_empty() {
         complain("lockc", &left);
     }
     if let Some(cut) = cut_short {
         return Err(cut.into());
     }
+    let release = match hold {
+        // No signal interrupts this, or the job would run again. The timeout limits it.
+        Hold::Job(job) if exit == Exit::Code(0) => {
+            return Ok(job.succeed().await.map(|()| exit)?);
+        }
+        Hold::Job(job) => job.release().left_future(),
+        Hold::Lock(guard) => guard.release().right_future(),
+    };
     let released = tokio::select! {
         biased;
         exit = interruption(signals) => return Ok(exit),
-        released = guard.release() => released,
+        released = release => released,
     };
     judge(released)?;
     Ok(exit)
 }
 
-/// Reports that the lock was not granted, unless that is no failure.
-async fn refuse(clerk: &Clerk, options: &RunOptions) -> Exit {
-    let code = options.conflict_exit_code();
-    if code != 0 {
-        let is_chosen = options.conflict_exit_code.is_some();
-        let refusal = waiting::refusal(clerk, &options.name, code, is_chosen).await;
-        complain("lockc", &refusal);
+/// The variables that tell the command about its lock.
+fn environment(hold: &Hold) -> Vec<(&'static str, String)> {
+    let guard = hold.guard();
+    let mut environment = vec![
+        (nesting::NAME, guard.name().to_string()),
+        ("LOCK_TOKEN", guard.token().to_string()),
+        (nesting::SESSION, guard.session().to_string()),
+    ];
+    if let Hold::Job(job) = hold {
+        environment.extend(job.period().map(|it| ("LOCK_PERIOD", it.to_string())));
     }
-    Exit::Code(code)
+    environment
+}
+
+/// Reports that the command has succeeded already.
+fn skip(options: &RunOptions, started: SystemTime) -> Exit {
+    let occasion = match (&options.once, options.once_per) {
+        (Some(key), _) => format!("for the key `{key}`"),
+        (None, period) => {
+            let now = started.duration_since(UNIX_EPOCH).unwrap_or_default();
+            let over = now.as_secs() % period.map_or(1, |it| it.as_secs());
+            let start = humantime::format_rfc3339_seconds(started - Duration::from_secs(over));
+            format!("in the period that began at {start}")
+        }
+    };
+    if !options.quiet {
+        let name = options.name.as_str();
+        complain(
+            "lockc",
+            &format!("not run: {name} has succeeded already {occasion}"),
+        );
+    }
+    Exit::Yes
 }
 
 /// Checks that the lock was held until the command ended.

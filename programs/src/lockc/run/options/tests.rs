@@ -1,6 +1,10 @@
+use std::num::NonZeroU32;
+
 use super::*;
 use crate::lockc::args::{Cli, Command};
+use crate::lockc::request::Outer;
 use crate::options::tests::parse;
+use lockservice::types::SessionId;
 
 fn run(line: &str) -> RunOptions {
     match parse::<Cli>(line).expect(line).command {
@@ -28,7 +32,7 @@ fn what_follows_the_name_and_its_options_belongs_to_the_command() {
         assert_eq!(options.name.as_str(), "a", "{line}");
         assert_eq!(options.command.join(" ".as_ref()), command, "{line}");
     }
-    assert!(!run("lockc run a ls -n").nonblock);
+    assert!(!run("lockc run a ls -n").request.nonblock);
 }
 
 #[test]
@@ -40,6 +44,9 @@ fn the_first_word_of_a_command_is_no_name() {
         ("lockc run a git log -- x", Ok(())),
         ("lockc run a -- git log -- x", Ok(())),
         ("lockc run -- -a make", Ok(())),
+        ("lockc run --any a b -- make", Ok(())),
+        ("lockc run x --any a b -- make", Err(NoNameError)),
+        ("lockc run --any a b -n make", Err(NoNameError)),
     ] {
         let words: Vec<_> = line.split(' ').map(OsString::from).collect();
         assert_eq!(run(line).check_name(words.into_iter()), checked, "{line}");
@@ -54,35 +61,74 @@ fn options_stand_before_or_after_the_name() {
         "lockc run -s a -w 1500ms -E 9 --lease 4s ls",
     ] {
         let options = run(line);
-        assert!(options.shared, "{line}");
-        assert_eq!(options.wait, Some(Duration::from_millis(1_500)), "{line}");
-        assert_eq!(options.conflict_exit_code(), 9, "{line}");
+        assert!(options.request.shared, "{line}");
+        assert_eq!(
+            options.request.wait,
+            Some(Duration::from_millis(1_500)),
+            "{line}"
+        );
+        assert_eq!(options.request.conflict_exit_code(), 9, "{line}");
         let [lease, grace] = [4_000, 800].map(Duration::from_millis);
         assert_eq!(options.terms(), Ok(Terms { lease, grace }), "{line}");
     }
 }
 
 #[test]
+fn the_names_of_any_end_at_an_option_or_at_the_command() {
+    for (line, names, command) in [
+        ("lockc run --any a -- ls", &["a"][..], "ls"),
+        (
+            "lockc run --any a b -- git log -- x",
+            &["a", "b"],
+            "git log -- x",
+        ),
+        (
+            "lockc run --any a b -n --any c -- ls -n",
+            &["a", "b", "c"],
+            "ls -n",
+        ),
+    ] {
+        let options = run(line);
+        let found: Vec<_> = options.names().iter().map(LockName::as_str).collect();
+        assert_eq!(found, names, "{line}");
+        assert_eq!(options.command().join(" ".as_ref()), command, "{line}");
+    }
+}
+
+#[test]
 fn a_lock_can_have_permits() {
-    let permits = run("lockc run --permits 5 a ls").permits;
+    let permits = run("lockc run --permits 5 a ls").request.permits;
     assert_eq!(permits.map(NonZeroU32::get), Some(5));
 }
 
 #[test]
 fn the_defaults_are_those_that_the_help_tells() {
     let options = run("lockc run a ls");
-    assert_eq!((options.shared, options.permits), (false, None));
+    assert_eq!(
+        (options.request.shared, options.request.permits),
+        (false, None)
+    );
     let [lease, grace] = [10, 2].map(Duration::from_secs);
     assert_eq!(options.terms(), Ok(Terms { lease, grace }));
-    assert_eq!((options.wait, options.conflict_exit_code()), (None, 1));
-    assert_eq!(run("lockc run -w 0 a ls").wait, Some(Duration::ZERO));
+    assert_eq!(
+        (options.request.wait, options.request.conflict_exit_code()),
+        (None, 1)
+    );
+    assert_eq!(
+        run("lockc run -w 0 a ls").request.wait,
+        Some(Duration::ZERO)
+    );
 }
 
 #[test]
 fn a_wait_is_seconds_or_a_duration_and_not_negative() {
     for (wait, millis) in [("0", 0), ("0.5", 500), ("30", 30_000), ("2m", 120_000)] {
         let options = run(&format!("lockc run -w {wait} a ls"));
-        assert_eq!(options.wait, Some(Duration::from_millis(millis)), "{wait}");
+        assert_eq!(
+            options.request.wait,
+            Some(Duration::from_millis(millis)),
+            "{wait}"
+        );
     }
     for wait in ["-1", "-0.1", "-1s"] {
         let error = parse::<Cli>(&format!("lockc run -w {wait} a ls")).expect_err(wait);
@@ -113,7 +159,7 @@ fn a_lock_is_kept_for_a_day_at_most() {
 
 #[test]
 fn an_outer_session_is_a_number_and_anything_else_is_none() {
-    assert_eq!(run("lockc run a ls").outer(), None);
+    assert_eq!(run("lockc run a ls").request.outer(), None);
     for (text, number) in [("17", Some(17)), ("", None), ("x", None), ("-1", None)] {
         assert_eq!(Outer::from(text), Outer(number.map(SessionId)), "{text}");
     }
@@ -150,6 +196,17 @@ fn what_makes_no_sense_is_refused() {
         "lockc run --lease 2h a ls",
         "lockc run --lease 0.05 a ls",
         "lockc run -x a ls",
+        "lockc run --any a b",
+        "lockc run --any -- ls",
+        "lockc run -s --any a b -- ls",
+        "lockc run --permits 2 --any a b -- ls",
+        "lockc run --once k --any a b -- ls",
+        "lockc run --once k --once-per 1h a ls",
+        "lockc run --once k -s a ls",
+        "lockc run --once-per 1h --permits 2 a ls",
+        "lockc run --once-per 1h --at-least 1m a ls",
+        "lockc run --once-per 0 a ls",
+        "lockc run -q a ls",
     ] {
         refused(line);
     }

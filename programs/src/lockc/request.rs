@@ -1,0 +1,235 @@
+//! How `lockc run` and `lockc acquire` ask for a lock. The options are like those of flock(1).
+
+use std::future::pending;
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+use clap::Args;
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use super::lazy_client::Failure;
+use super::{nesting, waiting};
+use crate::exit::{Exit, complain};
+use crate::options;
+use lockservice::clerk::{AcquireError, Clerk, LockRequest};
+use lockservice::service::LockMode;
+use lockservice::types::{LockName, LockValue, SessionId};
+
+/// The exit code if others hold the lock, as for flock(1).
+const CONFLICT: u8 = 1;
+
+/// The shortest time to connect, however short the wait for the lock. Twice the default
+/// `--peer-timeout`: by then, the backup of a dead server answers.
+const SHORTEST_CONNECT: Duration = Duration::from_secs(2);
+
+/// The mode of a request, and how long it waits.
+#[derive(Debug, Args)]
+pub(super) struct RequestOptions {
+    /// Fail immediately if others hold the lock
+    #[arg(short, long, conflicts_with = "wait")]
+    pub(super) nonblock: bool,
+    /// Fail if the lock is not granted within this many seconds; default: no limit
+    ///
+    /// `0.5`, or a duration: `500ms`
+    #[arg(
+        short,
+        long,
+        value_name = "SECS",
+        value_parser = options::span,
+        allow_hyphen_values = true
+    )]
+    pub(super) wait: Option<Duration>,
+    /// Acquire a shared lock
+    #[arg(short, long)]
+    pub(super) shared: bool,
+    /// Allow at most N concurrent holders; if requests differ, the smallest number applies
+    #[arg(long, value_name = "N", conflicts_with = "shared")]
+    pub(super) permits: Option<NonZeroU32>,
+    /// Take N of the permits instead of one
+    #[arg(
+        long,
+        value_name = "N",
+        requires = "permits",
+        conflicts_with = "shared"
+    )]
+    weight: Option<NonZeroU32>,
+    /// Publish this text with the lock, such as an address: up to 1,024 bytes
+    #[arg(long, value_name = "TEXT")]
+    pub(super) value: Option<LockValue>,
+    /// Exit with this code if others hold the lock; default: 1
+    ///
+    /// A command under the lock may exit with 1 too. With 0, a held lock is not a failure, and
+    /// nothing is printed.
+    #[arg(short = 'E', long, value_name = "CODE", allow_negative_numbers = true)]
+    conflict_exit_code: Option<u8>,
+    /// The session that this program runs inside
+    #[arg(long, env = "LOCK_SESSION", hide = true, default_value = "")]
+    outer: Outer,
+    /// Whether the user has set `--timeout`.
+    #[arg(skip)]
+    pub(super) has_timeout: bool,
+}
+
+/// The session that this program runs inside, if any.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Outer(pub(super) Option<SessionId>);
+
+impl From<&str> for Outer {
+    /// `lockc run` sets a number. Any other value is ignored.
+    fn from(text: &str) -> Self {
+        Self(text.parse().ok().map(SessionId))
+    }
+}
+
+/// How long one attempt may wait in the queue.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum QueueTime {
+    Zero,
+    AtMost(Duration),
+    Unlimited,
+}
+
+/// Why a lock was neither granted nor found held.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RequestError {
+    #[error("--weight {weight} must not exceed --permits {permits}")]
+    Overweight { weight: u32, permits: u32 },
+    #[error("{name} is held around this command, by session {holder}: it would wait for itself")]
+    WaitsForItself { name: LockName, holder: SessionId },
+    #[error(transparent)]
+    Failed(#[from] Failure),
+}
+
+impl RequestError {
+    pub(super) const fn exit(&self) -> Exit {
+        match self {
+            Self::Overweight { .. } | Self::WaitsForItself { .. } => Exit::Usage,
+            Self::Failed(failure) => failure.exit(),
+        }
+    }
+}
+
+impl RequestOptions {
+    /// The exit code if others hold the lock.
+    pub(super) fn conflict_exit_code(&self) -> u8 {
+        self.conflict_exit_code.unwrap_or(CONFLICT)
+    }
+
+    /// The session that this program runs inside, if any.
+    pub(super) const fn outer(&self) -> Option<SessionId> {
+        self.outer.0
+    }
+
+    /// Returns the request for the lock `name`, with the mode and the value.
+    pub(super) fn request(&self, clerk: &Clerk, name: &LockName) -> LockRequest {
+        let mut request = clerk.request(name);
+        if self.shared {
+            request = request.shared();
+        }
+        if let Some(permits) = self.permits {
+            request = request.permits(permits.get()).weight(self.weight());
+        }
+        if let Some(value) = &self.value {
+            request = request.value(value.as_str());
+        }
+        request
+    }
+
+    /// Acquires one of `names`, which are at least one, by `attempt`. Shows on a terminal what it
+    /// waits for. Returns none if no lock was granted in time, counted from `begun`.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    pub(super) async fn acquire<T>(
+        &self,
+        clerk: &Clerk,
+        names: &[LockName],
+        begun: Instant,
+        attempt: impl AsyncFn(QueueTime) -> Result<Option<T>, AcquireError>,
+    ) -> Result<Option<T>, RequestError> {
+        let (weight, permits) = (self.weight(), self.mode().most_holders());
+        if weight > permits {
+            return Err(RequestError::Overweight { weight, permits });
+        }
+        tokio::select! {
+            biased;
+            acquired = self.attempts(clerk, begun, attempt) => Ok(acquired.map_err(Failure::from)?),
+            never = waiting::tell(clerk, names) => match never {},
+            holder = self.held_around(clerk, names) => Err(RequestError::WaitsForItself {
+                name: names[0].clone(),
+                holder,
+            }),
+        }
+    }
+
+    async fn attempts<T>(
+        &self,
+        clerk: &Clerk,
+        begun: Instant,
+        attempt: impl AsyncFn(QueueTime) -> Result<Option<T>, AcquireError>,
+    ) -> Result<Option<T>, AcquireError> {
+        if let Some(limit) = self.connect_limit() {
+            clerk.connect_within(limit).await?;
+        }
+        loop {
+            match attempt(self.queue_time(begun)).await {
+                Err(AcquireError::TimedOut { .. }) => return Ok(None),
+                // Its queue entry is lost, so it queues again. If no server is there, that fails.
+                Err(AcquireError::SessionLost | AcquireError::Ended) => {}
+                acquired => return acquired,
+            }
+        }
+    }
+
+    fn queue_time(&self, begun: Instant) -> QueueTime {
+        let deadline = self.wait.and_then(|wait| begun.checked_add(wait));
+        match deadline.map(|it| it.saturating_duration_since(Instant::now())) {
+            None if !self.nonblock => QueueTime::Unlimited,
+            None | Some(Duration::ZERO) => QueueTime::Zero,
+            Some(left) => QueueTime::AtMost(left),
+        }
+    }
+
+    /// Waits until it is certain that this program would wait for itself, for each of `names`.
+    /// Returns the session that holds the first one around it.
+    async fn held_around(&self, clerk: &Clerk, names: &[LockName]) -> SessionId {
+        if self.outer().is_none() || self.nonblock || self.wait == Some(Duration::ZERO) {
+            return pending().await;
+        }
+        let (mode, weight) = (self.mode(), self.weight());
+        let names = names.iter().map(LockName::as_str);
+        join_all(names.map(|name| nesting::held_around(clerk, name, mode, weight))).await[0]
+    }
+
+    /// Reports that no lock was granted, unless that is no failure. `outcome`: what that means.
+    pub(super) async fn refuse(&self, clerk: &Clerk, names: &[LockName], outcome: &str) -> Exit {
+        let code = self.conflict_exit_code();
+        if code != 0 {
+            let is_chosen = self.conflict_exit_code.is_some();
+            let refusal = waiting::refusal(clerk, names, code, is_chosen).await;
+            complain("lockc", &format!("{outcome}: {refusal}"));
+        }
+        Exit::Code(code)
+    }
+
+    /// How long to try to connect: not much longer than to wait for the lock, unless the user has
+    /// set a timeout. Later steps always get the whole timeout, as the lock may be granted by then.
+    fn connect_limit(&self) -> Option<Duration> {
+        let wait = self.nonblock.then_some(Duration::ZERO).or(self.wait)?;
+        (!self.has_timeout).then(|| wait.max(SHORTEST_CONNECT))
+    }
+
+    const fn mode(&self) -> LockMode {
+        match self.permits {
+            Some(permits) => LockMode::Permits(permits),
+            None if self.shared => LockMode::Shared,
+            None => LockMode::Exclusive,
+        }
+    }
+
+    fn weight(&self) -> u32 {
+        self.weight.map_or(1, NonZeroU32::get)
+    }
+}
