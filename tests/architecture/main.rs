@@ -516,7 +516,7 @@ fn nothing_is_written_to_stderr_in_place() {
         [
             // These ask whether it is a terminal, and how wide.
             "programs/src/lockc/progress.rs",
-            "programs/src/lockc/run/waiting.rs",
+            "programs/src/lockc/waiting.rs",
             "programs/src/lockd/logs.rs",
             "programs/src/output/stderr.rs",
         ],

@@ -153,6 +153,19 @@ pub(super) enum Command {
                           lockc run [OPTIONS] --any <NAME>... -- <COMMAND> [ARGUMENT]..."
     )]
     Run(RunOptions),
+    /// Take an unowned lock without waiting: prints true, or false if it is held
+    ///
+    /// The lock stays held when this program exits, until anybody runs `lockc unlock`. To hold a
+    /// lock while a command runs, use `lockc run`.
+    Lock {
+        /// Lock name: 1 to 1,024 bytes of UTF-8
+        name: LockName,
+    },
+    /// Unlock an unowned lock: prints true, or false if it was free already
+    Unlock {
+        /// Lock name: 1 to 1,024 bytes of UTF-8
+        name: LockName,
+    },
     /// Acquire a lock for other processes: prints a ticket for `renew` and `release`
     ///
     /// Waits for its turn, as `lockc run` does. The lock stays held when this program exits, until
@@ -173,19 +186,6 @@ pub(super) enum Command {
     /// Exit code 0 if the ticket held its lock until now; 1 if the lock had ended. A later holder
     /// is never affected.
     Release(TicketOptions),
-    /// Take an unowned lock without waiting: prints true, or false if it is held
-    ///
-    /// The lock stays held when this program exits, until anybody runs `lockc unlock`. To hold a
-    /// lock while a command runs, use `lockc run`.
-    Lock {
-        /// Lock name: 1 to 1,024 bytes of UTF-8
-        name: LockName,
-    },
-    /// Unlock an unowned lock: prints true, or false if it was free already
-    Unlock {
-        /// Lock name: 1 to 1,024 bytes of UTF-8
-        name: LockName,
-    },
     /// List held locks with their holders and number of waiters
     ///
     /// Prints a row for each holder, at most 256 for one lock, sorted by name. HOLDER is the name

@@ -7,6 +7,7 @@ use std::ffi::OsString;
 use std::slice;
 use std::time::Duration;
 
+use clap::builder::ArgPredicate;
 use clap::{ArgAction, Args, ValueHint};
 
 use crate::lockc::request::RequestOptions;
@@ -25,6 +26,12 @@ const LONGEST_GRACE_IN_LEASE: u32 = 2;
 #[derive(Debug, Args)]
 pub(in crate::lockc) struct RunOptions {
     /// Lock name: 1 to 1,024 bytes of UTF-8
+    // Without `--`, the names of `--any` take all words. `check_name` explains that.
+    #[arg(
+        required = false,
+        required_unless_present = "any",
+        default_value_if("any", ArgPredicate::IsPresent, "-")
+    )]
     pub(super) name: LockName,
     #[command(flatten)]
     pub(in crate::lockc) request: RequestOptions,

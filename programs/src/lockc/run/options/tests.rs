@@ -45,6 +45,7 @@ fn the_first_word_of_a_command_is_no_name() {
         ("lockc run a -- git log -- x", Ok(())),
         ("lockc run -- -a make", Ok(())),
         ("lockc run --any a b -- make", Ok(())),
+        ("lockc run --any a b make", Err(NoNameError)),
         ("lockc run x --any a b -- make", Err(NoNameError)),
         ("lockc run --any a b -n make", Err(NoNameError)),
     ] {
@@ -196,7 +197,6 @@ fn what_makes_no_sense_is_refused() {
         "lockc run --lease 2h a ls",
         "lockc run --lease 0.05 a ls",
         "lockc run -x a ls",
-        "lockc run --any a b",
         "lockc run --any -- ls",
         "lockc run -s --any a b -- ls",
         "lockc run --permits 2 --any a b -- ls",
