@@ -3,6 +3,7 @@
 mod config;
 mod descriptors;
 mod first_steps;
+mod jobs;
 mod lock_commands;
 mod output;
 mod programs;

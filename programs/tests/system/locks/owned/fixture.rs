@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lockservice::clerk::Clerk;
-use lockservice::testkit::PairOptions;
+use lockservice::testkit::{PairOptions, wait_until};
 use lockservice::transport::Servers;
 
 pub(crate) use crate::suite::engines::Replicas;
@@ -55,4 +55,10 @@ impl Replicas {
             }
         }
     }
+}
+
+/// Waits until the lock `name` has exactly `count` waiters.
+pub(crate) async fn has_waiters(clerk: &Clerk, name: &str, count: u64) {
+    let has = async || clerk.show(name).await.expect("an answer").waiters == count;
+    wait_until("the queue has that length", LONG, has).await;
 }

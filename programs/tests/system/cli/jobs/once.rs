@@ -1,0 +1,149 @@
+//! `lockc run --once` and `--once-per`.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::fs;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use futures::future::join_all;
+use lockservice::testkit::wait_until;
+use rustix::process::{Signal, getuid};
+use tokio::time::sleep;
+
+use super::{Ended, on_both_engines, recipe};
+use crate::support::group::{Group, TIMEOUT};
+
+const PERIOD: Duration = Duration::from_secs(1);
+const PERIODS: usize = 20;
+
+/// Runs a candidate. Returns its period, and whether it ran the job.
+async fn candidate(group: &Group) -> (u64, bool) {
+    let script = "exec lockc run --once-per 1s --lease 30s job -- sh -c 'echo $LOCK_PERIOD'";
+    let Ended { code, out, err } = group.script(script).await;
+    assert_eq!(code, Some(0), "{err}");
+    if let Ok(period) = out.trim().parse() {
+        return (period, true);
+    }
+    let (_, start) = err.trim().rsplit_once(" began at ").expect(&err);
+    let start = humantime::parse_rfc3339(start).expect(&err);
+    let since = start.duration_since(UNIX_EPOCH).expect("a later time");
+    (since.as_secs(), false)
+}
+
+/// On a busy machine, a replica may miss a period. So each candidate says which period it had, and
+/// the schedule goes on until twenty have had one.
+#[tokio::test]
+async fn three_late_replicas_run_each_of_twenty_periods_once_through_a_leader_change() {
+    on_both_engines(async |group| {
+        let (tried, runs) = (RefCell::new(BTreeSet::new()), RefCell::new(Vec::new()));
+        let periods = || tried.borrow().len();
+        let replica = async |number: u32| {
+            for round in (number..).take_while(|_| periods() < PERIODS) {
+                let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("later");
+                let lateness = PERIOD / 4 * (round % 3);
+                sleep(PERIOD.saturating_sub(Duration::new(0, now.subsec_nanos())) + lateness).await;
+                let (period, has_run) = candidate(&group).await;
+                tried.borrow_mut().insert(period);
+                runs.borrow_mut().extend(has_run.then_some(period));
+            }
+        };
+        let failure = async {
+            wait_until("half are over", 3 * TIMEOUT, async || {
+                periods() >= PERIODS / 2
+            })
+            .await;
+            group.kill_leader().await;
+        };
+        tokio::join!(join_all((0..3).map(replica)), failure);
+        runs.borrow_mut().sort_unstable();
+        assert_eq!(runs.take(), Vec::from_iter(tried.take()));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_crontab_runs_each_job_on_one_machine_through_a_killed_leader() {
+    let jobs = recipe("A cron job on several machines").lines().skip(2);
+    let command = |line: &str| line.split_once("  ").expect(line).1.replace("\\%", "%");
+    let jobs: Vec<_> = jobs.map(command).collect();
+    assert_eq!(jobs.len(), 2);
+    on_both_engines(async |group| {
+        let report = "echo $LOCK_NAME ${LOCK_PERIOD:-$(date +%F)}; cat";
+        group.install("report", report).await;
+        let (mut runs, mut machines) = (Vec::new(), Vec::new());
+        for job in &jobs {
+            let mut first = group.start_script(job);
+            let run = first.line().await;
+            machines.extend([first, group.start_script(job)]);
+            let (name, _) = run.split_once(' ').expect("a name");
+            group.has_waiters(name, 1).await;
+            runs.push(run);
+        }
+        group.kill_leader().await;
+        machines.extend(jobs.iter().map(|job| group.start_script(job)));
+        for ended in join_all(machines.into_iter().map(Ended::of)).await {
+            // Only if the hour or the day has changed meanwhile.
+            for run in ended.expect(0, "").lines() {
+                assert!(!runs.iter().any(|it| it == run), "{run} ran twice");
+                runs.push(run.to_owned());
+            }
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_next_candidate_runs_after_a_failure_a_death_or_a_loss() {
+    on_both_engines(async |group| {
+        let run = |words: &str| format!("exec lockc run --once key job {words}");
+        group.script(&run("-- sh -c 'exit 3'")).await.expect(3, "");
+
+        let mut dying = group.start_script(&run("--lease 3s -- sh -c 'echo runs; cat'"));
+        assert_eq!(dying.line().await, "runs");
+        let job = "-- sh -c 'trap \"exit 0\" TERM; echo $LOCK_TOKEN; read line'";
+        let mut broken = group.start_script(&run(job));
+        dying.send(Signal::KILL);
+        let token = broken.line().await;
+        let refused = group.script(&run("-n -- true")).await;
+        refused.expect(1, "not run: job ");
+        let breaks = format!("lockc break job --reason test --token {token}");
+        group.script(&breaks).await.expect(0, "");
+        assert_eq!(broken.exited().await.code(), Some(75));
+
+        let job = run("-- echo runs");
+        assert_eq!(group.script(&job).await.expect(0, ""), "runs\n");
+        let said = "lockc: not run: job has succeeded already for the key `key`\n";
+        assert_eq!(group.script(&job).await.expect(0, said), "");
+        assert_eq!(
+            group.script(&run("-q -n -- echo runs")).await.expect(0, ""),
+            ""
+        );
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_job_needs_only_the_right_to_lock_a_prefix_and_is_refused_before_it_runs() {
+    for group in [Group::pair(), Group::cluster()] {
+        let policy = format!(
+            "[[identity]]\nname = 'cron'\nuid = [{}]\nroles = ['cron']\n\
+             [role.cron]\n'jobs/*' = ['lock']\n'exact' = ['lock']\nadmin = true\n",
+            getuid().as_raw()
+        );
+        let file = group.path().join("access.toml");
+        fs::write(&file, policy).expect("a file");
+        let mut group = group.with(&[format!("--access={}", file.display())]);
+        group.start_all().await;
+        for (words, code, said, printed) in [
+            ("--once k jobs/a", 0, "", "runs\n"),
+            ("--once k jobs/a", 0, "succeeded already", ""),
+            ("--once k exact", 77, "and exact/.once*", ""),
+            ("--once '' jobs/a", 2, "must not be empty", ""),
+            ("--once-per 25h jobs/a", 2, "at most a day", ""),
+            ("--once-per 1.5 jobs/a", 2, "whole seconds", ""),
+        ] {
+            let script = format!("lockc run {words} -- echo runs");
+            assert_eq!(group.script(&script).await.expect(code, said), printed);
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Locks that one clerk acquires, and others renew, resume and release.
+
+use std::time::{Duration, Instant};
+
+use lockservice::testkit::{Uplink, wait_until};
+use lockservice::{
+    AcquireError, Clerk, GuardState, LossReason, ReleaseError, Ticket, TicketError, TicketGuard,
+};
+use tokio::time::timeout;
+
+use super::fixture::{Engine, LONG, has_waiters};
+
+/// No test waits it out: a lock that comes free was released.
+const HOUR: Duration = Duration::from_hours(1);
+
+/// Tests wait it out.
+const SHORT: Duration = Duration::from_secs(3);
+
+async fn ticket(clerk: &Clerk, lease: Duration) -> Ticket {
+    let acquired = clerk.request("job").timeout(LONG).acquire_ticket(lease);
+    acquired.await.expect("it comes free").0
+}
+
+async fn resume(clerk: &Clerk, ticket: &Ticket) -> TicketGuard {
+    clerk.resume_ticket(ticket).await.expect("it is held")
+}
+
+async fn lost(guard: &TicketGuard) -> LossReason {
+    timeout(LONG, guard.lost()).await.expect("it is lost")
+}
+
+async fn is_held(clerk: &Clerk) -> bool {
+    clerk.show("job").await.expect("an answer").is_held()
+}
+
+#[tokio::test]
+async fn a_ticket_outlives_its_clerk_and_a_leader_and_never_touches_the_next_holder() {
+    for engine in Engine::BOTH {
+        let mut replicas = engine.start().await;
+        let (alice, bob) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let (ticket, token) = alice.acquire_ticket("job", HOUR).await.expect("free");
+        assert!(!ticket.to_string().starts_with(&alice.client().to_string()));
+        alice.close().await;
+        let next = tokio::spawn(bob.request("job").acquire_ticket(HOUR));
+        has_waiters(&bob, "job", 1).await;
+
+        replicas.kill_leader().await;
+        assert_eq!(bob.renew_ticket(&ticket).await, Ok(token));
+        assert_eq!(bob.release_ticket(&ticket).await, Ok(()));
+        let (next, next_token) = next.await.expect("no panic").expect("its turn");
+        assert!(next_token > token);
+        assert_eq!(bob.renew_ticket(&ticket).await, Err(TicketError::Ended));
+        assert_eq!(bob.release_ticket(&ticket).await, Err(TicketError::Ended));
+        let resumed = bob.resume_ticket(&ticket).await;
+        assert_eq!(resumed.err(), Some(TicketError::Ended));
+        assert_eq!(bob.renew_ticket(&next).await, Ok(next_token));
+    }
+}
+
+#[tokio::test]
+async fn a_request_without_a_ticket_leaves_nothing() {
+    for engine in Engine::BOTH {
+        let replicas = engine.start().await;
+        let (alice, bob) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let held = alice.acquire("job").await.expect("it is free");
+        let tried = bob.request("job").try_acquire_ticket(HOUR).await;
+        assert!(!tried.expect("an answer").is_acquired());
+        let short = bob.request("job").queue_timeout(Duration::from_millis(50));
+        let error = short.acquire_ticket(HOUR).await.expect_err("it is held");
+        assert!(matches!(error, AcquireError::TimedOut { .. }), "{error}");
+        let error = bob.acquire_ticket("job", 2 * HOUR).await.expect_err("long");
+        assert!(matches!(error, AcquireError::InvalidLease(_)), "{error}");
+        has_waiters(&alice, "job", 0).await;
+
+        let closed = replicas.clerk(LONG).await;
+        let waiter = tokio::spawn(closed.request("job").acquire_ticket(HOUR));
+        has_waiters(&alice, "job", 1).await;
+        closed.close().await;
+        assert_eq!(waiter.await.expect("no panic"), Err(AcquireError::Closed));
+        has_waiters(&alice, "job", 0).await;
+
+        // It is granted, and dropped before its caller has seen that.
+        let mut waiter = Box::pin(bob.acquire_ticket("job", HOUR));
+        assert!(futures::poll!(&mut waiter).is_pending());
+        has_waiters(&alice, "job", 1).await;
+        held.release().await.expect("it is held");
+        drop(waiter);
+        wait_until("it is free", LONG, async || !is_held(&alice).await).await;
+    }
+}
+
+#[tokio::test]
+async fn a_guard_renews_the_tickets_own_lease_until_it_is_detached() {
+    let check = async |engine: Engine| {
+        let replicas = engine.start().await;
+        let clerk = replicas.clerk(HOUR).await;
+        let guard = resume(&clerk, &ticket(&clerk, SHORT).await).await;
+        let first = guard.safe_until();
+        assert!(first <= Instant::now() + SHORT);
+        let is_renewed = async || guard.safe_until() > first + SHORT + SHORT / 4;
+        wait_until("it has outlasted a lease", LONG, is_renewed).await;
+        let (token, detached) = (guard.token(), guard.detach());
+        assert_eq!(clerk.renew_ticket(&detached).await, Ok(token));
+        wait_until("it expires", LONG, async || !is_held(&clerk).await).await;
+    };
+    futures::future::join_all(Engine::BOTH.map(check)).await;
+}
+
+#[tokio::test]
+async fn two_guards_of_a_ticket_are_one_holder_and_learn_of_its_end() {
+    let check = async |engine: Engine| {
+        let replicas = engine.start().await;
+        let (alice, bob) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let shared = ticket(&alice, HOUR).await;
+        let (one, other) = (resume(&alice, &shared).await, resume(&bob, &shared).await);
+        assert_eq!(one.token(), other.token());
+        assert!(one.safe_until() > Instant::now() + HOUR / 2);
+        one.release().await.expect("it is held");
+        let next = ticket(&alice, HOUR).await;
+        assert_eq!(lost(&other).await, LossReason::SessionLost);
+        let error = ReleaseError::Lost(LossReason::SessionLost);
+        assert_eq!(other.release().await, Err(error));
+
+        let guard = resume(&bob, &next).await;
+        let broken = alice.break_lock("job", guard.token(), "test").await;
+        assert!(broken.expect("an answer").is_broken());
+        assert_eq!(lost(&guard).await, LossReason::Broken);
+        assert_eq!(alice.release_ticket(&next).await, Err(TicketError::Broken));
+
+        drop(resume(&bob, &ticket(&alice, HOUR).await).await);
+        let guard = resume(&bob, &ticket(&alice, HOUR).await).await;
+        bob.close().await;
+        assert_eq!(lost(&guard).await, LossReason::Closed);
+        wait_until("it is free", LONG, async || !is_held(&alice).await).await;
+    };
+    futures::future::join_all(Engine::BOTH.map(check)).await;
+}
+
+#[tokio::test]
+async fn a_guard_that_is_cut_off_is_lost_and_leaves_the_lock_to_the_one_that_took_over() {
+    let check = async |engine: Engine| {
+        let replicas = engine.start().await;
+        let (clerk, uplink) = (
+            replicas.clerk(LONG).await,
+            Uplink::to(replicas.servers()).await,
+        );
+        let cut_off = uplink.builder().connect().await.expect("a server answers");
+        let ticket = ticket(&clerk, SHORT).await;
+        let (old, new) = (
+            resume(&cut_off, &ticket).await,
+            resume(&clerk, &ticket).await,
+        );
+        uplink.cut();
+        assert_eq!(lost(&old).await, LossReason::Expired);
+        uplink.mend();
+        drop(old);
+        cut_off.close_with_tickets().await;
+        assert_ne!(new.state(), GuardState::Lost);
+        assert_eq!(new.release().await, Ok(()));
+    };
+    futures::future::join_all(Engine::BOTH.map(check)).await;
+}
