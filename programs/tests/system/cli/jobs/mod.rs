@@ -88,9 +88,15 @@ impl Group {
         fs::set_permissions(self.path().join(name), executable).expect("it is ours");
     }
 
+    /// Waits until any server can be lost: a busy machine may have caused a failover by itself.
     async fn leader(&self) -> usize {
-        let status = self.script("lockc status --json").await.out;
-        let status: Value = serde_json::from_str(&status).expect("JSON");
+        let mut status = Value::Null;
+        wait_until("the servers are whole", TIMEOUT, async || {
+            let printed = self.script("lockc status --json").await.out;
+            status = serde_json::from_str(&printed).expect("JSON");
+            status["whole"] == true
+        })
+        .await;
         let mut servers = status["servers"].as_array().expect("servers").iter();
         let leads = |it: &Value| it["role"] == "primary" || it["role"] == "leader";
         servers.position(leads).expect("one leads")

@@ -6,6 +6,7 @@ use lockservice::testkit::wait_until;
 use lockservice::{Ticket, TicketError};
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::{Ended, on_both_engines, recipe};
 use crate::http::api::Api;
@@ -56,11 +57,15 @@ async fn an_acquire_that_is_refused_interrupted_or_unheard_leaves_nothing() {
         let unread = group.script("lockc acquire job | true").await;
         unread.expect(0, "cannot write the ticket");
 
-        // Its servers are in a failover, which takes longer than a clerk's usual exit.
-        let waiter = group.start_script("exec lockc acquire job --lease 1h");
+        // Its servers hang for longer than a clerk usually waits at its exit.
+        let mut waiter = group.start_script("exec lockc acquire job --lease 1h");
         group.has_waiters("job", 1).await;
-        group.signal(group.leader().await, Signal::STOP);
+        let signal_all = |signal| (0..group.size()).for_each(|it| group.signal(it, signal));
+        signal_all(Signal::STOP);
         waiter.send(Signal::TERM);
+        let exited = timeout(Duration::from_secs(3), waiter.exited()).await;
+        signal_all(Signal::CONT);
+        assert!(exited.is_err(), "it has left its request behind");
         assert_eq!(Ended::of(waiter).await.expect(143, ""), "");
         with_ticket(&group, &ticket, "release").await.expect(0, "");
         group.script("lockc show job").await.expect(1, "");
