@@ -11,7 +11,7 @@ use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
 use super::driven::Driven;
-use super::error::{LossReason, ReleaseError};
+use super::error::{AcquireError, LossReason, ReleaseError};
 use super::session::{GuardState, GuardView, PendingAcquisition};
 use crate::service::{CallId, LockMode, Request};
 use crate::types::{LockName, LockValue, Retention, Seq, SessionId, Token};
@@ -102,6 +102,16 @@ impl LockGuard {
         self.acquisition.loss()
     }
 
+    /// Returns the guard of a grant that may have waited for its caller's poll, unless it is lost.
+    pub(super) fn unless_lost(self) -> Result<Self, AcquireError> {
+        self.loss().map_or(Ok(self), |reason| Err(reason.into()))
+    }
+
+    /// Asks the servers whether the lock is still held.
+    pub(super) async fn confirm(&self) -> Result<(), ReleaseError> {
+        self.acquisition.confirm(self.token).await
+    }
+
     /// Waits until the guard is lost. Work under the lock must stop then.
     ///
     /// If the lease expires, this returns before the servers can grant the lock to another, also
@@ -142,8 +152,9 @@ impl LockGuard {
     /// so time without one does not count. A failover adds at most a minute, and a planned handover
     /// at most a second.
     ///
-    /// This is for a job that must run once a period, on the first of several machines that begins,
-    /// if their clocks differ by less than `time`.
+    /// For a job that must run once a period, use [`Clerk::once_per`](super::Clerk::once_per). A
+    /// retention does that only if `time` is above the lateness of any candidate, and below the
+    /// period less that lateness.
     ///
     /// # Errors
     ///
@@ -387,6 +398,12 @@ impl<G> TryAcquired<G> {
             Self::Acquired(guard) => Some(guard),
             Self::Held => None,
         }
+    }
+
+    #[cfg(feature = "blocking")]
+    pub(crate) fn map<T>(self, convert: impl FnOnce(G) -> T) -> TryAcquired<T> {
+        let acquired = self.acquired().map(convert);
+        acquired.map_or(TryAcquired::Held, TryAcquired::Acquired)
     }
 
     /// Whether the lock was acquired.

@@ -516,7 +516,7 @@ fn nothing_is_written_to_stderr_in_place() {
         [
             // These ask whether it is a terminal, and how wide.
             "programs/src/lockc/progress.rs",
-            "programs/src/lockc/run/waiting.rs",
+            "programs/src/lockc/waiting.rs",
             "programs/src/lockd/logs.rs",
             "programs/src/output/stderr.rs",
         ],
@@ -542,6 +542,8 @@ fn a_server_reads_the_wall_clock_when_it_starts_and_to_say_what_time_it_is() {
     assert_eq!(
         readers,
         [
+            // A job's period is by its caller's clock.
+            "src/clerk/once/mod.rs",
             "src/engine/pair/driver.rs",
             "src/engine/pair/mod.rs",
             "src/engine/quorum/driver.rs",
