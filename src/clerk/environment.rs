@@ -61,6 +61,15 @@ impl ClerkBuilder {
     pub fn from_env() -> Result<Self, EnvError> {
         Environment(std::env::var_os::<&'static str>).builder()
     }
+
+    /// As [`from_env`](Self::from_env), with the variables that `look_up` returns.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub fn from_variables(
+        look_up: impl Fn(&'static str) -> Option<OsString>,
+    ) -> Result<Self, EnvError> {
+        Environment(look_up).builder()
+    }
 }
 
 /// Looks up variables by name.

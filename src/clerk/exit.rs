@@ -161,6 +161,11 @@ impl PendingReleases {
         PendingRelease(self.clone())
     }
 
+    #[cfg(feature = "internals")]
+    pub(super) fn is_empty(&self) -> bool {
+        *locked(&self.count) == 0
+    }
+
     pub(super) fn may_wait(&self) -> bool {
         let has_given_up = GAVE_UP.get().is_some_and(|at| at.elapsed() < CALL_TIMEOUT);
         !has_given_up && !IS_STANDBY.get() && self.process == process::id()

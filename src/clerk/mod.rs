@@ -178,6 +178,23 @@ impl Clerk {
         .await
     }
 
+    /// Waits until the dropped guards and requests of the lock `name` are released, for at most the
+    /// clerk's timeout.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub async fn await_releases(&self, name: &LockName) {
+        // The releases go on in the background.
+        let _ = self.sessions.released(name).await;
+    }
+
+    /// Whether anything that was dropped is not released yet.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_pending_releases(&self) -> bool {
+        !self.shared.exit.releases.is_empty()
+    }
+
     #[cfg(feature = "blocking")]
     pub(crate) fn pending_releases(&self) -> Arc<PendingReleases> {
         self.shared.exit.releases.clone()
