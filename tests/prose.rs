@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 const COLUMNS: usize = 100;
 
 /// The folders with source or pages.
-const PLACES: [&str; 7] = [
+const PLACES: [&str; 8] = [
     "src",
     "programs",
     "tests",
@@ -16,6 +16,7 @@ const PLACES: [&str; 7] = [
     "examples",
     "fuzz/harness",
     "docs",
+    "python/native",
 ];
 
 /// The pages at the root.

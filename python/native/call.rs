@@ -1,0 +1,147 @@
+//! An operation that runs on the runtime while Python waits for a file descriptor.
+
+use std::mem;
+use std::os::fd::RawFd;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use pyo3::IntoPyObjectExt as _;
+use pyo3::prelude::*;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use crate::failure::Failure;
+use crate::mailbox::{Mailbox, locked};
+use crate::process::{Local, Process};
+
+/// How long a cancelled call waits for its cleanup, which goes on after that. It is the longest
+/// that silent servers delay an interrupt.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+type Work<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// A result that has yet to become a Python object. Dropping it releases a lock in it.
+type Output = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
+
+/// Tells Python the keys of the calls that have ended.
+#[pyclass(frozen, module = "lockservice._native")]
+pub(crate) struct Bell(Local<Arc<Mailbox<u64>>>);
+
+#[pymethods]
+impl Bell {
+    #[new]
+    fn new() -> PyResult<Self> {
+        // Each call posts once.
+        Ok(Self(Local::new(Arc::new(Mailbox::new(usize::MAX)?))))
+    }
+
+    fn fileno(&self) -> PyResult<RawFd> {
+        Ok(self.0.get()?.fileno())
+    }
+
+    fn take(&self) -> PyResult<Vec<u64>> {
+        Ok(self.0.get()?.take())
+    }
+}
+
+/// Rings when it is dropped, so also if its task panics.
+struct Ring(Arc<Mailbox<u64>>, u64);
+
+impl Drop for Ring {
+    fn drop(&mut self) {
+        self.0.post(self.1);
+    }
+}
+
+#[derive(Default)]
+enum Stage {
+    Ready(Work<Output>),
+    Started(JoinHandle<()>, oneshot::Receiver<Output>),
+    #[default]
+    Over,
+}
+
+/// An operation. Dropping it cancels it.
+#[pyclass(frozen, module = "lockservice._native")]
+pub(crate) struct Call {
+    stage: Local<Mutex<Stage>>,
+    cleanup: Local<Mutex<Option<Work<()>>>>,
+}
+
+impl Call {
+    pub(crate) fn new<T>(work: impl Future<Output = Result<T, Failure>> + Send + 'static) -> Self
+    where
+        T: for<'py> IntoPyObject<'py> + Send + 'static,
+    {
+        let work = Box::pin(async {
+            let result = work.await;
+            Box::new(|py: Python<'_>| result?.into_py_any(py)) as Output
+        });
+        Self {
+            stage: Local::new(Mutex::new(Stage::Ready(work))),
+            cleanup: Local::new(Mutex::new(None)),
+        }
+    }
+
+    /// Runs `cleanup` after the call was cancelled, and its result dropped.
+    pub(crate) fn on_cancel(mut self, cleanup: impl Future<Output = ()> + Send + 'static) -> Self {
+        self.cleanup = Local::new(Mutex::new(Some(Box::pin(cleanup))));
+        self
+    }
+
+    fn take(&self) -> Result<Stage, Failure> {
+        Ok(mem::take(&mut locked(self.stage.get()?)))
+    }
+}
+
+#[pymethods]
+impl Call {
+    /// Runs the call, and then posts `key` to `bell`.
+    fn start(&self, py: Python<'_>, bell: &Bell, key: u64) -> PyResult<()> {
+        let ring = Ring(bell.0.get()?.clone(), key);
+        let Stage::Ready(work) = self.take()? else {
+            return Err(Failure::new("LockError", "the call was started before").into());
+        };
+        let (mut reply, output) = oneshot::channel();
+        let task = Process::current(py)?.runtime.spawn(async move {
+            let _ring = ring;
+            tokio::select! {
+                biased;
+                () = reply.closed() => {}
+                output = work => drop(reply.send(output)),
+            }
+        });
+        *locked(self.stage.get()?) = Stage::Started(task, output);
+        Ok(())
+    }
+
+    /// Returns or raises the result of a call that has rung.
+    fn result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
+        if let Stage::Started(_, mut output) = self.take()?
+            && let Ok(output) = output.try_recv()
+        {
+            return output(py);
+        }
+        Err(Failure::new("LockError", "internal error: the call has no result").into())
+    }
+
+    /// Cancels the call at once. If it has a cleanup, returns a call that waits for that.
+    fn cancel(&self) -> Option<Self> {
+        let task = match self.take().ok()? {
+            Stage::Started(task, _) => Some(task),
+            Stage::Ready(_) | Stage::Over => None,
+        };
+        let cleanup = locked(self.cleanup.get().ok()?).take()?;
+        let cleaned = Process::running()?.runtime.spawn(async {
+            if let Some(task) = task {
+                let _ = task.await;
+            }
+            cleanup.await;
+        });
+        Some(Self::new(async {
+            Ok(timeout(CLEANUP_TIMEOUT, cleaned).await.is_ok())
+        }))
+    }
+}

@@ -1,0 +1,173 @@
+//! The clerk.
+
+use std::collections::HashMap;
+use std::ffi::OsString;
+use std::sync::Mutex;
+
+use lockservice::{ClerkBuilder, InspectError, LockMode, QueueEntryInfo, Ticket};
+use pyo3::prelude::*;
+
+use crate::call::Call;
+use crate::failure::Failure;
+use crate::guard::{Guard, Kind};
+use crate::mailbox::locked;
+use crate::process::{Local, Process};
+use crate::request::{self, Occasion, Terms, Wait, duration};
+
+/// The client of one process.
+#[pyclass(frozen, module = "lockservice._native")]
+pub(crate) struct Clerk(Local<lockservice::Clerk>);
+
+#[pymethods]
+impl Clerk {
+    #[new]
+    #[expect(clippy::needless_pass_by_value, reason = "PyO3 creates the map")]
+    fn new(py: Python<'_>, variables: HashMap<String, OsString>, lease: f64) -> PyResult<Self> {
+        let builder = ClerkBuilder::from_variables(|name| variables.get(name).cloned());
+        let builder = builder.map_err(Failure::from)?.lease(duration(lease));
+        let context = Process::current(py)?.runtime.enter();
+        let clerk = builder.connect_lazily();
+        drop(context);
+        Ok(Self(Local::new(clerk.map_err(Failure::from)?)))
+    }
+
+    #[getter]
+    fn is_inherited(&self) -> bool {
+        self.0.get().is_err()
+    }
+
+    fn acquire(&self, terms: Terms, wait: Option<f64>, campaigns: bool) -> PyResult<Call> {
+        Ok(request::one(
+            self.0.get()?,
+            terms,
+            Wait::new(wait),
+            campaigns,
+        ))
+    }
+
+    fn acquire_any(&self, names: Vec<String>, wait: Option<f64>) -> PyResult<Call> {
+        Ok(request::any(self.0.get()?, names, Wait::new(wait)))
+    }
+
+    fn once(
+        &self,
+        name: String,
+        occasion: Occasion,
+        at: Option<f64>,
+        wait: Option<f64>,
+    ) -> PyResult<Call> {
+        Ok(request::once(
+            self.0.get()?,
+            name,
+            occasion,
+            at,
+            Wait::new(wait),
+        ))
+    }
+
+    fn acquire_ticket(&self, terms: Terms, wait: Option<f64>, lease: f64) -> PyResult<Call> {
+        Ok(request::ticket(
+            self.0.get()?,
+            terms,
+            Wait::new(wait),
+            duration(lease),
+        ))
+    }
+
+    fn renew_ticket(&self, secret: &str) -> PyResult<Call> {
+        let (clerk, ticket) = (self.0.get()?.clone(), ticket(secret)?);
+        Ok(Call::new(async move {
+            Ok(clerk.renew_ticket(&ticket).await?.0)
+        }))
+    }
+
+    fn release_ticket(&self, secret: &str) -> PyResult<Call> {
+        let (clerk, ticket) = (self.0.get()?.clone(), ticket(secret)?);
+        Ok(Call::new(async move {
+            Ok(clerk.release_ticket(&ticket).await?)
+        }))
+    }
+
+    fn resume_ticket(&self, secret: &str) -> PyResult<Call> {
+        let (clerk, ticket) = (self.0.get()?.clone(), ticket(secret)?);
+        Ok(Call::new(async move {
+            let guard = clerk.resume_ticket(&ticket).await?;
+            Ok(Guard::new(clerk, Kind::Ticket(guard)))
+        }))
+    }
+
+    fn show(&self, name: String) -> PyResult<Call> {
+        let clerk = self.0.get()?.clone();
+        Ok(Call::new(async move {
+            let lock = clerk.show(name).await?;
+            let (holders, queue) = (entries(lock.holders()), entries(lock.queue()));
+            Ok((lock.is_unowned, holders, queue, lock.waiters))
+        }))
+    }
+
+    fn observe(&self, name: String) -> PyResult<Observation> {
+        Ok(Observation::new(self.0.get()?.observe(name)))
+    }
+
+    fn close(&self) -> PyResult<Call> {
+        let clerk = self.0.get()?.clone();
+        Ok(Call::new(async move {
+            clerk.close().await;
+            Ok(())
+        }))
+    }
+}
+
+fn ticket(secret: &str) -> Result<Ticket, Failure> {
+    let invalid = |error| Failure::new("InvalidArgument", error);
+    secret.parse().map_err(invalid)
+}
+
+/// The rest of a stream of holders.
+#[pyclass(frozen, module = "lockservice._native")]
+pub(crate) struct Observation(Local<Mutex<Option<lockservice::Observation>>>);
+
+impl Observation {
+    fn new(stream: lockservice::Observation) -> Self {
+        Self(Local::new(Mutex::new(Some(stream))))
+    }
+}
+
+#[pymethods]
+impl Observation {
+    /// Uses this one up. The call returns the next holders, and the rest. None in a forked child.
+    fn next(&self) -> Option<Call> {
+        let mut stream = locked(self.0.get().ok()?).take()?;
+        Some(Call::new(async move {
+            let holders = stream.next().await.unwrap_or(Err(InspectError::Closed))?;
+            Ok((entries(holders.iter()), Self::new(stream)))
+        }))
+    }
+}
+
+/// The fields of `Entry` in `_info.py`, as a dictionary.
+#[derive(IntoPyObject)]
+struct Entry {
+    token: Option<u64>,
+    value: Option<String>,
+    session: u64,
+    session_name: Option<String>,
+    address: Option<String>,
+    since: Option<u64>,
+    permits: Option<u32>,
+    weight: u32,
+}
+
+fn entries<'a>(all: impl Iterator<Item = &'a QueueEntryInfo>) -> Vec<Entry> {
+    let entry = |it: &QueueEntryInfo| Entry {
+        token: it.token.map(|token| token.0),
+        value: it.value.as_deref().map(str::to_owned),
+        session: it.session.0,
+        session_name: it.name.as_ref().map(|name| name.as_str().to_owned()),
+        address: it.address.as_ref().map(|it| it.as_str().to_owned()),
+        since: it.since.map(|since| since.0),
+        permits: (it.mode != LockMode::Shared).then(|| it.mode.most_holders()),
+        weight: it.weight,
+    };
+    all.map(entry).collect()
+}

@@ -1,0 +1,30 @@
+//! The native half of the Python package: the clerk's operations as [`Call`](call::Call)s.
+//!
+//! No Rust thread ever touches Python. A call runs on the runtime of this process, and signals a
+//! file descriptor. Python waits for that in its own way, and then takes the result. So signals,
+//! greenlets and event loops work as with any socket, and the interpreter can exit at any moment.
+//!
+//! `src/lockservice/_native.pyi` has the types of this module.
+
+mod call;
+mod clerk;
+mod failure;
+mod guard;
+mod logs;
+mod mailbox;
+mod process;
+mod request;
+
+#[pyo3::pymodule]
+mod _native {
+    #[pymodule_export]
+    use crate::call::{Bell, Call};
+    #[pymodule_export]
+    use crate::clerk::{Clerk, Observation};
+    #[pymodule_export]
+    use crate::guard::Guard;
+    #[pymodule_export]
+    use crate::logs::{log_fileno, take_logs};
+    #[pymodule_export]
+    use crate::process::{Pause, note_exit, pause};
+}

@@ -1,0 +1,58 @@
+//! A queue from Rust threads to Python.
+
+use std::io::{self, Read as _, Write as _};
+use std::mem;
+use std::os::fd::{AsRawFd as _, RawFd};
+use std::os::unix::net::UnixStream;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// A queue with a file descriptor that is readable while there are items, and at times without any.
+pub(crate) struct Mailbox<T> {
+    items: Mutex<Vec<T>>,
+    capacity: usize,
+    reader: UnixStream,
+    writer: UnixStream,
+}
+
+impl<T> Mailbox<T> {
+    pub(crate) fn new(capacity: usize) -> io::Result<Self> {
+        let (reader, writer) = UnixStream::pair()?;
+        reader.set_nonblocking(true)?;
+        writer.set_nonblocking(true)?;
+        Ok(Self {
+            items: Mutex::default(),
+            capacity,
+            reader,
+            writer,
+        })
+    }
+
+    /// Adds `item`, unless the mailbox is full. Never blocks.
+    pub(crate) fn post(&self, item: T) {
+        let mut items = locked(&self.items);
+        let was_empty = items.is_empty();
+        if items.len() < self.capacity {
+            items.push(item);
+        }
+        drop(items);
+        if was_empty {
+            // A full socket is readable already.
+            let _ = (&self.writer).write(&[0]);
+        }
+    }
+
+    pub(crate) fn take(&self) -> Vec<T> {
+        // First, or the signal of an item that is posted in between would be lost.
+        let _ = (&self.reader).read(&mut [0; 64]);
+        mem::take(&mut locked(&self.items))
+    }
+
+    pub(crate) fn fileno(&self) -> RawFd {
+        self.reader.as_raw_fd()
+    }
+}
+
+/// Every value behind a mutex of this crate is consistent after each step.
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

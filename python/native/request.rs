@@ -1,0 +1,200 @@
+//! The calls that acquire a lock, and the cleanup after each.
+
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, UNIX_EPOCH};
+
+use lockservice::clerk::{AnyRequest, OnceRequest};
+use lockservice::{Clerk, LockName, LockRequest, TryAcquired};
+use pyo3::prelude::*;
+use tokio::time::{sleep, timeout};
+
+use crate::call::Call;
+use crate::failure::Failure;
+use crate::guard::{Guard, Kind};
+
+/// The servers have at least this long to reply, however short the wait for a lock is. Otherwise
+/// `acquire(timeout=0.001)` would fail for a lock that is free.
+const SHORTEST_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How often a cleanup checks whether the session of a dropped ticket is closed.
+const TICKET_CLEANUP_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Python has checked that `seconds` is a number, and not negative.
+pub(crate) fn duration(seconds: f64) -> Duration {
+    Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
+}
+
+/// How long a request waits for its lock; none for no limit.
+#[derive(Clone, Copy)]
+pub(crate) struct Wait(Option<Duration>);
+
+type Limit<R> = fn(R, Duration) -> R;
+
+impl Wait {
+    pub(crate) fn new(seconds: Option<f64>) -> Self {
+        Self(seconds.map(duration))
+    }
+
+    fn is_zero(self) -> bool {
+        self.0 == Some(Duration::ZERO)
+    }
+
+    fn short(self) -> Option<Duration> {
+        (self.0).filter(|it| !it.is_zero() && *it < SHORTEST_REPLY_TIMEOUT)
+    }
+
+    fn limit<R>(self, request: R, whole: Limit<R>, queue_only: Limit<R>) -> R {
+        match (self.short(), self.0) {
+            (Some(wait), _) => queue_only(request, wait),
+            (None, Some(wait)) if !wait.is_zero() => whole(request, wait),
+            _ => request,
+        }
+    }
+
+    /// Limits the wait for the servers, where [`limit`](Self::limit) has not.
+    async fn run<T>(self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        let Some(limit) = self.short().map(|wait| wait + SHORTEST_REPLY_TIMEOUT) else {
+            return work.await;
+        };
+        let silent = |_| Failure::new("Unavailable", format!("no server answered in {limit:?}"));
+        timeout(limit, work).await.map_err(silent)?
+    }
+}
+
+/// `Terms` of `_settings.py`.
+#[derive(FromPyObject)]
+pub(crate) struct Terms {
+    name: String,
+    value: Option<String>,
+    shared: bool,
+    permits: Option<u32>,
+    weight: u32,
+}
+
+impl Terms {
+    fn request(self, clerk: &Clerk, wait: Wait) -> LockRequest {
+        let mut request = clerk.request(self.name).weight(self.weight);
+        if self.shared {
+            request = request.shared();
+        }
+        if let Some(permits) = self.permits {
+            request = request.permits(permits);
+        }
+        if let Some(value) = self.value {
+            request = request.value(value);
+        }
+        wait.limit(request, LockRequest::timeout, LockRequest::queue_timeout)
+    }
+}
+
+/// What a job runs once for.
+#[derive(FromPyObject)]
+pub(crate) enum Occasion {
+    Key(String),
+    Period(f64),
+}
+
+fn tried<G>(tried: TryAcquired<G>, name: &str) -> Result<G, Failure> {
+    let held = || Failure::new("LockTimeout", "held by others").about(name);
+    tried.acquired().ok_or_else(held)
+}
+
+pub(crate) fn one(clerk: &Clerk, terms: Terms, wait: Wait, campaigns: bool) -> Call {
+    let (owner, name) = (clerk.clone(), terms.name.clone());
+    let cleanup = locks_released(clerk.clone(), vec![name.clone()]);
+    let request = terms.request(clerk, wait);
+    let acquired = async move {
+        let guard = if wait.is_zero() {
+            tried(request.try_acquire().await?, &name)?
+        } else if campaigns {
+            request.campaign().await?
+        } else {
+            request.acquire().await?
+        };
+        Ok(Guard::new(owner, Kind::Lock(guard)))
+    };
+    Call::new(wait.run(acquired)).on_cancel(cleanup)
+}
+
+pub(crate) fn any(clerk: &Clerk, names: Vec<String>, wait: Wait) -> Call {
+    let (owner, all, request) = (clerk.clone(), names.join(", "), clerk.request_any(&names));
+    let request = wait.limit(request, AnyRequest::timeout, AnyRequest::queue_timeout);
+    let acquired = async move {
+        let guard = if wait.is_zero() {
+            tried(request.try_acquire().await?, &all)?
+        } else {
+            request.acquire().await?
+        };
+        Ok(Guard::new(owner, Kind::Lock(guard)))
+    };
+    Call::new(wait.run(acquired)).on_cancel(locks_released(clerk.clone(), names))
+}
+
+/// The call returns no guard if the job is done. `at` is Unix time.
+pub(crate) fn once(
+    clerk: &Clerk,
+    name: String,
+    occasion: Occasion,
+    at: Option<f64>,
+    wait: Wait,
+) -> Call {
+    let mut request = match occasion {
+        Occasion::Key(key) => clerk.once(&name, key),
+        Occasion::Period(seconds) => clerk.once_per(&name, duration(seconds)),
+    };
+    if let Some(at) = at {
+        request = request.at(UNIX_EPOCH + duration(at));
+    }
+    let request = wait.limit(request, OnceRequest::timeout, OnceRequest::queue_timeout);
+    let (owner, cleanup) = (
+        clerk.clone(),
+        locks_released(clerk.clone(), vec![name.clone()]),
+    );
+    let begun = async move {
+        let once = if wait.is_zero() {
+            tried(request.try_begin().await?, &name)?
+        } else {
+            request.begin().await?
+        };
+        Ok(once.due().map(|job| Guard::new(owner, Kind::Job(job))))
+    };
+    Call::new(wait.run(begun)).on_cancel(cleanup)
+}
+
+/// The call returns the ticket's text and its token.
+pub(crate) fn ticket(clerk: &Clerk, terms: Terms, wait: Wait, lease: Duration) -> Call {
+    let (clerk, name) = (clerk.clone(), terms.name.clone());
+    let request = terms.request(&clerk, wait);
+    // Unlike a guard, a ticket that Python never takes does not release its lock.
+    let issued = Arc::new(OnceLock::new());
+    let untaken = issued.clone();
+    let acquired = async move {
+        let (ticket, token) = if wait.is_zero() {
+            tried(request.try_acquire_ticket(lease).await?, &name)?
+        } else {
+            request.acquire_ticket(lease).await?
+        };
+        Ok((issued.get_or_init(|| ticket).to_string(), token.0))
+    };
+    Call::new(wait.run(acquired)).on_cancel(async move {
+        if let Some(ticket) = untaken.get()
+            && let Err(error) = clerk.release_ticket(ticket).await
+        {
+            tracing::warn!(target: "lockservice", %error, "an unused ticket is not released");
+        }
+        tickets_released(&clerk).await;
+    })
+}
+
+/// Waits until the clerk has released what was dropped of these locks.
+pub(crate) async fn locks_released(clerk: Clerk, names: Vec<String>) {
+    for name in names.iter().flat_map(|it| it.parse::<LockName>()) {
+        clerk.await_releases(&name).await;
+    }
+}
+
+pub(crate) async fn tickets_released(clerk: &Clerk) {
+    while clerk.has_pending_releases() {
+        sleep(TICKET_CLEANUP_INTERVAL).await;
+    }
+}

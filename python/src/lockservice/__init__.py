@@ -1,0 +1,50 @@
+"""A client of lockservice: distributed locks with leases, fair queues and fencing tokens.
+
+    client = lockservice.Client()
+    with client.lock("jobs/nightly") as held:
+        write(rows, token=held.token)
+
+Native threads renew the leases, also while the interpreter is busy. `lockservice.asyncio` has the
+same client for asyncio.
+"""
+
+from . import asyncio as asyncio
+from ._blocking import Client, Held, Lock, Observer, Once, RLock
+from ._errors import (
+    AccessDenied,
+    ClientClosed,
+    InvalidArgument,
+    LockError,
+    LockLost,
+    LockTimeout,
+    NotHeld,
+    NotRecorded,
+    Unavailable,
+)
+from ._info import Entry, LockInfo, Ticket
+
+# Without `asyncio`, which `import *` would put in the place of the standard module.
+__all__ = [
+    "AccessDenied",
+    "Client",
+    "ClientClosed",
+    "Entry",
+    "Held",
+    "InvalidArgument",
+    "Lock",
+    "LockError",
+    "LockInfo",
+    "LockLost",
+    "LockTimeout",
+    "NotHeld",
+    "NotRecorded",
+    "Observer",
+    "Once",
+    "RLock",
+    "Ticket",
+    "Unavailable",
+]
+
+# Tracebacks and `repr` should show the names that users import.
+for _name in __all__:
+    globals()[_name].__module__ = __name__

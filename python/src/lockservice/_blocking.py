@@ -1,0 +1,208 @@
+"""The client for threads and greenlets."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import threading
+from collections.abc import Callable, Iterator
+from types import TracebackType
+from typing import TYPE_CHECKING, TypeVar
+
+from ._base import (
+    BaseClient,
+    BaseHeld,
+    BaseLock,
+    BaseObserver,
+    BaseOnce,
+    is_collected_at_exit,
+    leaving_block,
+)
+from ._errors import LockLost, LockTimeout, NotHeld
+from ._info import Entry, LockInfo, Ticket, lock_info, secret_of
+from ._settings import Duration, Terms, wait_limit
+from ._wait import block
+
+if TYPE_CHECKING:
+    from typing_extensions import ParamSpec
+
+    P = ParamSpec("P")
+
+T = TypeVar("T")
+
+
+class Held(BaseHeld):
+    """One grant of a lock."""
+
+    def wait_lost(self, timeout: Duration | None = None) -> bool:
+        """Waits until the lock is lost or released, or `timeout` passes. Returns `lost`."""
+        with contextlib.suppress(LockLost, NotHeld):
+            block(self._guard.watch(wait_limit(timeout)))
+        return self.lost
+
+    def set_value(self, value: str) -> None:
+        """Replaces the value that others see. The token stays."""
+        block(self._guard.set_value(value))
+
+    def _release(self, has_succeeded: bool = False) -> None:
+        with self._releasing() as guard:
+            block(guard.release(has_succeeded))
+
+
+class Lock(BaseLock[Held]):
+    """A distributed lock with the interface of `threading.Lock`. Threads may share it."""
+
+    def _owner(self) -> object:
+        return threading.get_ident()
+
+    def _acquire(self, limit: float | None) -> Held:
+        return self._reenter() or Held(block(self._request(limit)))
+
+    def acquire(self, blocking: bool = True, timeout: Duration | None = -1) -> bool:
+        """Waits for the lock, in order of arrival. Returns False if others still hold it."""
+        try:
+            self._add(self._acquire(self._limit(blocking, timeout)), pin=True)
+        except LockTimeout:
+            return False
+        return True
+
+    def release(self) -> None:
+        """Releases the lock. Raises `LockLost` if it was not held until now."""
+        if held := self._remove():
+            held._release()
+
+    def locked(self) -> bool:
+        """Asks the servers whether any client holds the lock; for `lock_any`, each of them."""
+        clerk = self._connection.clerk()
+        return all(lock_info(name, *block(clerk.show(name))).locked for name in self._names)
+
+    def __enter__(self) -> Held:
+        return self._add(self._acquire(self._timeout), pin=False)
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if not is_collected_at_exit(error):
+            with leaving_block(error):
+                self.release()
+
+
+class RLock(Lock):
+    """A lock that its thread can acquire again, and that no other thread can release."""
+
+    _is_reentrant = True
+
+
+@contextlib.contextmanager
+def _holding(held: Held) -> Iterator[None]:
+    """Releases at the end of the block. For a job, an end without an exception is a success."""
+    error = None
+    try:
+        yield
+    except BaseException as raised:
+        error = raised
+        raise
+    finally:
+        if not is_collected_at_exit(error):
+            with leaving_block(error):
+                held._release(has_succeeded=error is None)
+
+
+class Once(BaseOnce):
+    """A decorator, or a `with` block that gets None if the job is done and must then do nothing."""
+
+    @contextlib.contextmanager
+    def _run(self) -> Iterator[Held | None]:
+        if guard := block(self._begin()):
+            with _holding(held := Held(guard)):
+                yield held
+        else:
+            yield None
+
+    def __call__(self, job: Callable[P, T]) -> Callable[P, T | None]:
+        """Returns a function that calls `job` if it is due, and otherwise returns None."""
+        self._check_decorated(job, is_async=False)
+
+        @functools.wraps(job)
+        def run(*args: P.args, **kwargs: P.kwargs) -> T | None:
+            with self._run() as due:
+                return job(*args, **kwargs) if due else None
+
+        return run
+
+    def __enter__(self) -> Held | None:
+        self._use_as_block()
+        self._block = self._run()
+        return self._block.__enter__()
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        self._block.__exit__(kind, error, traceback)
+
+
+class Observer(BaseObserver):
+    """An endless iterator over the holders of a lock."""
+
+    def __iter__(self) -> Observer:
+        return self
+
+    def __next__(self) -> list[Entry]:
+        return self._received(*block(self._next()))
+
+
+class Client(BaseClient[Lock, RLock, Once]):
+    """A client of the lock servers. Threads may share it, and a forked child may use it."""
+
+    _lock_type, _rlock_type, _once_type = Lock, RLock, Once
+
+    def show(self, name: str) -> LockInfo:
+        """Returns the holders and waiters of a lock."""
+        return lock_info(name, *block(self._connection.clerk().show(name)))
+
+    def observe(self, name: str) -> Observer:
+        """Yields the holders of a lock: as they are now, and after each change."""
+        return Observer(self._connection, name)
+
+    def acquire_ticket(
+        self,
+        name: str,
+        *,
+        lease: Duration,
+        timeout: Duration | None = None,
+        shared: bool = False,
+        permits: int | None = None,
+        weight: int = 1,
+        value: str | None = None,
+    ) -> Ticket:
+        """Acquires a lock for other processes. Nothing renews it: it ends after `lease`."""
+        terms = Terms(name, value, shared, permits, weight)
+        return Ticket(*block(self._ticket(terms, lease, timeout)))
+
+    def renew_ticket(self, ticket: Ticket | str) -> int:
+        """Restarts the lease of a ticket, and returns its token. `LockLost` if it has ended."""
+        return block(self._connection.clerk().renew_ticket(secret_of(ticket)))
+
+    def release_ticket(self, ticket: Ticket | str) -> None:
+        """Releases the lock of a ticket. Raises `LockLost` if it was not held until now."""
+        block(self._connection.clerk().release_ticket(secret_of(ticket)))
+
+    @contextlib.contextmanager
+    def resume_ticket(self, ticket: Ticket | str) -> Iterator[Held]:
+        """Holds and renews the lock of a ticket during a block, and then releases it."""
+        held = Held(block(self._connection.clerk().resume_ticket(secret_of(ticket))))
+        with _holding(held):
+            yield held
+
+    def close(self) -> None:
+        """Frees all locks of this client at once, so finish the work under them first."""
+        if call := self._connection.close():
+            block(call)
+
+    def __enter__(self) -> Client:
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if not is_collected_at_exit(error):
+            self.close()

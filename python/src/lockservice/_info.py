@@ -1,0 +1,63 @@
+"""The plain data that calls return."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from datetime import datetime, timezone
+from typing import Any
+
+
+@dataclass(frozen=True)
+class Entry:
+    """A holder or a waiter. A waiter has no `token` and no `since`, a shared lock no `permits`."""
+
+    token: int | None
+    value: str | None
+    session: int
+    session_name: str | None
+    address: str | None
+    since: datetime | None
+    permits: int | None
+    weight: int
+
+
+@dataclass(frozen=True)
+class LockInfo:
+    """The state of a lock. It lists at most 256 entries, but `waiting` counts all waiters."""
+
+    name: str
+    unowned: bool
+    holders: list[Entry]
+    waiters: list[Entry]
+    waiting: int
+
+    @property
+    def locked(self) -> bool:
+        """Whether any client holds the lock."""
+        return self.unowned or bool(self.holders)
+
+
+@dataclass(frozen=True)
+class Ticket:
+    """A lock for other processes. Whoever has the `secret` can renew, resume and release it."""
+
+    secret: str = field(repr=False)
+    token: int
+
+
+def secret_of(ticket: Ticket | str) -> str:
+    return ticket.secret if isinstance(ticket, Ticket) else ticket
+
+
+def utc(unix_time: int | None) -> datetime | None:
+    return None if unix_time is None else datetime.fromtimestamp(unix_time, timezone.utc)
+
+
+def entries(native: list[dict[str, Any]]) -> list[Entry]:
+    return [Entry(**{**fields, "since": utc(fields["since"])}) for fields in native]
+
+
+def lock_info(
+    name: str, unowned: bool, holders: list[dict[str, Any]], queue: list[dict[str, Any]], count: int
+) -> LockInfo:
+    return LockInfo(name, unowned, entries(holders), entries(queue), count)

@@ -1,0 +1,103 @@
+"""The two ways to wait for a native call: by `poll`, and in an event loop.
+
+A call that fails or is interrupted may leave a queue entry or a grant, which the clerk releases in
+the background. Both ways wait briefly for that before they raise, as the process may exit next.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import select
+from collections.abc import Callable
+from typing import TypeVar
+
+from . import _native, _process
+
+T = TypeVar("T")
+
+# Each has two file descriptors, and serves one waiting thread at a time.
+_MOST_IDLE_BELLS = 16
+
+_keys = itertools.count()
+
+
+def block(call: _native.Call[T]) -> T:
+    """Runs `call`, and blocks the thread or greenlet until it ends. Signal handlers run."""
+    idle, key = _process.current().idle_bells, next(_keys)
+    try:
+        try:
+            bell = idle.pop()
+        except IndexError:
+            bell = _native.Bell()
+        call.start(bell, key)
+        poller = select.poll()
+        poller.register(bell.fileno(), select.POLLIN)
+        poller.poll()
+        while key not in bell.take():
+            poller.poll()
+        if len(idle) < _MOST_IDLE_BELLS:
+            idle.append(bell)
+        return call.result()
+    except BaseException:
+        if cleanup := call.cancel():
+            block(cleanup)
+        raise
+
+
+class Dispatcher:
+    """Runs the callbacks of one event loop's calls. It must not refer to the loop, its key."""
+
+    def __init__(self) -> None:
+        self._bell = _native.Bell()
+        self._callbacks: dict[int, Callable[[], object]] = {}
+
+    @staticmethod
+    def of(loop: asyncio.AbstractEventLoop) -> Dispatcher:
+        loops = _process.current().loops
+        dispatcher: Dispatcher | None = loops.get(loop)
+        if dispatcher is None:
+            dispatcher = Dispatcher()
+            loop.add_reader(dispatcher._bell.fileno(), dispatcher._dispatch)
+            loops[loop] = dispatcher
+        return dispatcher
+
+    def start(self, call: _native.Call[object], when_done: Callable[[], object]) -> int:
+        """Starts `call`, and returns the key for `forget`."""
+        key = next(_keys)
+        call.start(self._bell, key)
+        self._callbacks[key] = when_done
+        return key
+
+    def forget(self, key: int) -> None:
+        self._callbacks.pop(key, None)
+
+    def _dispatch(self) -> None:
+        for key in self._bell.take():
+            if callback := self._callbacks.pop(key, None):
+                callback()
+
+
+async def complete(call: _native.Call[T]) -> T:
+    """Runs `call`, and suspends the task until it ends.
+
+    The result stays in the call until the task runs, so a cancellation cannot lose a grant.
+    """
+    loop, key = asyncio.get_running_loop(), -1
+    dispatcher, done = Dispatcher.of(loop), loop.create_future()
+
+    def wake() -> None:
+        if not done.done():
+            done.set_result(None)
+
+    try:
+        key = dispatcher.start(call, wake)
+        await done
+        return call.result()
+    except BaseException as error:
+        dispatcher.forget(key)
+        cleanup = call.cancel()
+        # A coroutine that is being closed must not suspend.
+        if cleanup and not isinstance(error, GeneratorExit):
+            await complete(cleanup)
+        raise

@@ -1,0 +1,103 @@
+"""Servers with TLS that are killed or hang."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from support import LONG_LEASE, PATIENCE, SHORT_LEASE, Servers, running, wait_until
+
+import lockservice
+from lockservice import Client, LockLost, Unavailable
+
+POLICY = """
+identity = [{ name = "client", san = ["client"], roles = ["client"] }]
+role.client = { "allowed/*" = ["lock"] }
+"""
+
+
+def tls_arguments(servers: Servers) -> dict[str, str]:
+    return {f"tls_{it}": servers.env[f"LOCK_TLS_{it.upper()}"] for it in ("cert", "key", "ca")}
+
+
+def test_holders_and_waiters_outlast_a_killed_leader(own_servers: Servers, name: str) -> None:
+    async def wait() -> int:
+        async with lockservice.asyncio.Client(lease=LONG_LEASE).lock(name) as held:
+            return held.token
+
+    with ThreadPoolExecutor(1) as pool, Client(lease=LONG_LEASE, timeout=PATIENCE) as client:
+        with client.lock(name) as held:
+            waiter = pool.submit(asyncio.run, wait())
+            wait_until(lambda: client.show(name).waiting == 1)
+            own_servers.kill_leader()
+            held.set_value("after")
+            info = client.show(name)
+            assert ([it.token for it in info.holders], info.waiting) == ([held.token], 1)
+        assert waiter.result(PATIENCE) > held.token
+
+
+def test_tls_comes_from_variables_or_arguments(
+    own_servers: Servers, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert not Client(own_servers.addresses).show(name).locked
+    for variable in own_servers.env:
+        monkeypatch.delenv(variable)
+    assert Client(own_servers.addresses, **tls_arguments(own_servers)).lock(name).acquire()
+    with pytest.raises(Unavailable, match="TLS"):
+        Client(own_servers.addresses).show(name)
+
+
+def test_silent_servers_end_the_lease_but_no_campaign(
+    own_servers: Servers, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def main() -> None:
+        client = lockservice.asyncio.Client(lease=SHORT_LEASE, timeout=1)
+        with pytest.raises(LockLost, match="expired"):
+            async with client.campaign(name):
+                own_servers.send(signal.SIGSTOP)
+                await asyncio.Event().wait()
+        candidate = asyncio.create_task(client.campaign(name).acquire())
+        while "still campaigning" not in caplog.text:
+            assert not candidate.done()
+            await asyncio.sleep(0.01)
+        own_servers.send(signal.SIGCONT)
+        assert await candidate
+
+    asyncio.run(main())
+    assert "the lock is at risk" in caplog.text
+
+
+def test_an_unconfirmed_release_is_an_error_of_release_but_not_of_a_block(
+    own_servers: Servers, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    client = Client(lease=LONG_LEASE, timeout=1)
+    lock = client.campaign(name)
+    lock.acquire()
+    with client.campaign(f"{name}/block"):
+        own_servers.send(signal.SIGSTOP)
+        with pytest.raises(Unavailable) as raised:
+            lock.release()
+    assert raised.value.may_have_happened and "a release is not confirmed" in caplog.text
+    own_servers.send(signal.SIGCONT)
+    assert Client().campaign(name).acquire(timeout=PATIENCE)
+
+
+def test_a_success_without_a_record_is_an_error(own_servers: Servers, name: str) -> None:
+    client = Client(lease=LONG_LEASE, timeout=1)
+    client.campaign(f"{name}/connects").acquire()
+    with pytest.raises(lockservice.NotRecorded) as raised, client.once(name, "a"):
+        own_servers.send(signal.SIGSTOP)
+    assert raised.value.may_have_happened
+
+
+def test_a_denial_is_an_error_of_its_own(tmp_path: Path) -> None:
+    policy = tmp_path / "access.toml"
+    policy.write_text(POLICY)
+    with running("pair", f"--access={policy}", tls=True) as servers:
+        client = Client(servers.addresses, **tls_arguments(servers))
+        assert client.lock("allowed/a").acquire()
+        with pytest.raises(lockservice.AccessDenied):
+            client.campaign("other").acquire()

@@ -1,0 +1,184 @@
+"""Once per period, any one of several, and tickets, in both forms."""
+
+from __future__ import annotations
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta, timezone
+
+import pytest
+from support import LONG_LEASE, PATIENCE, SHORT_LEASE, Servers, Start, wait_until
+
+import lockservice
+from lockservice import Client, InvalidArgument, LockLost, LockTimeout
+
+AsyncClient = lockservice.asyncio.Client
+HOUR = timedelta(hours=1)
+NOON = datetime(2031, 4, 5, 12, tzinfo=timezone.utc)
+
+
+def test_a_job_runs_until_it_has_succeeded_for_its_key(client: Client, name: str) -> None:
+    keys = iter("aaab")
+
+    @client.once(name, lambda: next(keys))
+    def divide(by: int) -> float:
+        assert client.lock(name).locked()
+        return 1 / by
+
+    with pytest.raises(ZeroDivisionError):
+        divide(0)
+    assert [divide(1), divide(2), divide(by=4)] == [1, None, 0.25]
+    assert divide.__name__ == "divide" and not client.lock(name).locked()
+
+
+def test_one_of_several_threads_runs_each_period(client: Client, name: str) -> None:
+    def run(minutes: int) -> datetime | None:
+        with client.once_per(name, HOUR, at=NOON + timedelta(minutes=minutes)) as due:
+            return due and due.period
+
+    with ThreadPoolExecutor(4) as pool:
+        periods = filter(None, pool.map(run, range(0, 120, 15)))
+    assert sorted(periods) == [NOON, NOON + HOUR]
+
+
+def test_a_job_that_runs_elsewhere_is_a_timeout(client: Client, name: str) -> None:
+    with client.once(name, "a"):
+        for timeout in (0, 0.01):
+            with pytest.raises(LockTimeout), client.once(name, "a", timeout=timeout):
+                pytest.fail("entered")
+    with client.once(name, "a", timeout=0) as due:
+        assert due is None
+
+
+def test_a_job_that_lost_its_lock_is_not_recorded(
+    client: Client, servers: Servers, name: str
+) -> None:
+    with pytest.raises(LockLost), client.once(name, "a") as due:
+        servers.break_lock(name, due.token)
+    with client.once(name, "a") as due:
+        assert due
+
+
+def test_an_asyncio_job_is_cancelled_by_a_loss_and_runs_again(
+    aclient: AsyncClient, servers: Servers, name: str
+) -> None:
+    @aclient.once_per(name, HOUR, at=NOON)
+    async def job() -> str:
+        return "ran"
+
+    async def main() -> None:
+        with pytest.raises(LockLost):
+            async with aclient.once_per(name, HOUR, at=NOON) as due:
+                servers.break_lock(name, due.token)
+                await asyncio.Event().wait()
+        assert set(await asyncio.gather(job(), job())) == {"ran", None}
+
+    asyncio.run(main())
+
+
+def test_a_misused_job_is_refused() -> None:
+    async def coroutine() -> None:
+        pass
+
+    def generator() -> object:
+        yield
+
+    client = Client()
+    for once, job in [
+        (client.once("a", "b"), coroutine),
+        (client.once("a", "b"), generator),
+        (AsyncClient().once("a", "b"), print),
+    ]:
+        with pytest.raises(TypeError):
+            once(job)
+    for once, error, cause in [
+        (client.once("a", 2031), TypeError, "`key`"),
+        (client.once("a", ""), InvalidArgument, "key"),
+        (client.once_per("a", 0.5), InvalidArgument, "period"),
+    ]:
+        with pytest.raises(error, match=cause), once:
+            pytest.fail("entered")
+        with pytest.raises(RuntimeError, match="anew"), once:
+            pytest.fail("entered")
+
+
+def test_any_takes_one_lock_and_says_which(client: Client, aclient: AsyncClient, name: str) -> None:
+    async def wait() -> str:
+        async with aclient.lock_any(names) as held:
+            return held.name
+
+    names = [f"{name}/0", f"{name}/1"]
+    slots = client.lock_any(names)
+    with ThreadPoolExecutor(1) as pool, slots as first:
+        assert not slots.locked()
+        with slots as second:
+            assert [first.name, second.name] == names and slots.locked()
+            assert not slots.acquire(False) and not slots.acquire(timeout=0.01)
+            waiter = pool.submit(asyncio.run, wait())
+            wait_until(lambda: client.show(names[1]).waiting)
+        assert waiter.result(PATIENCE) == names[1]
+    with pytest.raises(InvalidArgument):
+        client.lock_any([]).acquire()
+    with pytest.raises(TypeError):
+        client.lock_any(name)
+
+
+def test_a_ticket_outlives_its_process(client: Client, name: str, start: Start) -> None:
+    (line,) = start(f"""
+        with lockservice.Client() as client:
+            ticket = client.acquire_ticket(NAME, lease={LONG_LEASE}, value="order")
+        assert ticket.secret not in repr(ticket) + str(ticket)
+        print(ticket.secret, ticket.token)
+    """).finish()
+    secret, token = line.split()
+    assert [it.value for it in client.show(name).holders] == ["order"]
+    for timeout in (0, 0.01):
+        with pytest.raises(LockTimeout):
+            client.acquire_ticket(name, lease=LONG_LEASE, timeout=timeout)
+    assert client.renew_ticket(secret) == int(token)
+    client.release_ticket(secret)
+    with client.lock(name, timeout=0):
+        for operation in (client.renew_ticket, client.release_ticket):
+            with pytest.raises(LockLost):
+                operation(secret)
+    with pytest.raises(InvalidArgument) as raised:
+        client.renew_ticket(secret + "!")
+    assert secret not in str(raised.value)
+
+
+def test_a_resumed_ticket_is_renewed_and_released(client: Client, rival: Client, name: str) -> None:
+    ticket = client.acquire_ticket(name, lease=SHORT_LEASE)
+    with client.resume_ticket(ticket) as held:
+        assert not rival.lock(name).acquire(timeout=1.5 * SHORT_LEASE)
+        assert (held.token, held.lost) == (ticket.token, False) and held.safe_for > 0
+    assert not rival.lock(name).locked()
+
+
+def test_tickets_in_asyncio(aclient: AsyncClient, servers: Servers, name: str) -> None:
+    async def main() -> None:
+        ticket = await aclient.acquire_ticket(name, lease=LONG_LEASE, permits=2)
+        other = await aclient.acquire_ticket(name, lease=LONG_LEASE, permits=2)
+        assert await aclient.renew_ticket(ticket) == ticket.token
+        await aclient.release_ticket(other)
+        with pytest.raises(LockLost):
+            async with aclient.resume_ticket(ticket):
+                servers.break_lock(name, ticket.token)
+                await asyncio.Event().wait()
+        assert not await aclient.lock(name).locked()
+
+    asyncio.run(main())
+
+
+def test_a_ticket_that_is_cancelled_at_its_grant_is_released(
+    aclient: AsyncClient, rival: Client, name: str
+) -> None:
+    async def main() -> None:
+        waiter = asyncio.create_task(aclient.acquire_ticket(name, lease=LONG_LEASE))
+        await asyncio.sleep(0)
+        wait_until(lambda: asyncio.get_running_loop()._selector.select(0))
+        assert rival.show(name).locked
+        waiter.cancel()
+        await asyncio.wait([waiter])
+
+    asyncio.run(main())
+    wait_until(lambda: not rival.show(name).locked)
