@@ -145,29 +145,31 @@ impl Observation {
     }
 }
 
-/// The fields of `Entry` in `_info.py`, as a dictionary.
+/// The fields of `Entry` in `_info.py`.
 #[derive(IntoPyObject)]
-struct Entry {
-    token: Option<u64>,
-    value: Option<String>,
-    session: u64,
-    session_name: Option<String>,
-    address: Option<String>,
-    since: Option<u64>,
-    permits: Option<u32>,
-    weight: u32,
-}
+struct Entry(
+    Option<u64>,
+    Option<String>,
+    u64,
+    Option<String>,
+    Option<String>,
+    Option<u64>,
+    Option<u32>,
+    u32,
+);
 
 fn entries<'a>(all: impl Iterator<Item = &'a QueueEntryInfo>) -> Vec<Entry> {
-    let entry = |it: &QueueEntryInfo| Entry {
-        token: it.token.map(|token| token.0),
-        value: it.value.as_deref().map(str::to_owned),
-        session: it.session.0,
-        session_name: it.name.as_ref().map(|name| name.as_str().to_owned()),
-        address: it.address.as_ref().map(|it| it.as_str().to_owned()),
-        since: it.since.map(|since| since.0),
-        permits: (it.mode != LockMode::Shared).then(|| it.mode.most_holders()),
-        weight: it.weight,
+    let entry = |it: &QueueEntryInfo| {
+        Entry(
+            it.token.map(|token| token.0),
+            it.value.as_deref().map(str::to_owned),
+            it.session.0,
+            it.name.as_ref().map(|name| name.as_str().to_owned()),
+            it.address.as_ref().map(|it| it.as_str().to_owned()),
+            it.since.map(|since| since.0),
+            (it.mode != LockMode::Shared).then(|| it.mode.most_holders()),
+            it.weight,
+        )
     };
     all.map(entry).collect()
 }

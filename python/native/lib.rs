@@ -17,6 +17,8 @@ mod request;
 
 #[pyo3::pymodule]
 mod _native {
+    use pyo3::prelude::*;
+
     #[pymodule_export]
     use crate::call::{Bell, Call};
     #[pymodule_export]
@@ -27,4 +29,10 @@ mod _native {
     use crate::logs::{log_fileno, take_logs};
     #[pymodule_export]
     use crate::process::{Pause, note_exit, pause};
+
+    /// Initializes the statics with which `PyO3` creates and frees objects: see `process.rs`.
+    #[pymodule_init]
+    fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
+        module.py().get_type::<Bell>().call0().map(drop)
+    }
 }

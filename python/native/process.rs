@@ -5,6 +5,10 @@
 //! drops what it inherits ([`Local`]), and starts a runtime of its own. That leaves the statics of
 //! the clerk and its dependencies, which the child does use: for those, a fork [`pause`]s the
 //! runtime between two tasks.
+//!
+//! `PyO3` has statics too, and gives up the GIL while it initializes one. A child that another
+//! thread forks at that moment waits for ever. So values cross as tuples, since named fields would
+//! be interned at their first use, and the import initializes the rest.
 
 use std::future::pending;
 use std::sync::OnceLock;

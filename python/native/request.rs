@@ -61,38 +61,30 @@ impl Wait {
     }
 }
 
-/// `Terms` of `_settings.py`.
+/// The fields of `Terms` in `_settings.py`.
 #[derive(FromPyObject)]
-pub(crate) struct Terms {
-    name: String,
-    value: Option<String>,
-    shared: bool,
-    permits: Option<u32>,
-    weight: u32,
-}
+pub(crate) struct Terms(String, Option<String>, bool, Option<u32>, u32);
 
 impl Terms {
-    fn request(self, clerk: &Clerk, wait: Wait) -> LockRequest {
-        let mut request = clerk.request(self.name).weight(self.weight);
-        if self.shared {
+    fn request(self, clerk: &Clerk, wait: Wait) -> (String, LockRequest) {
+        let Self(name, value, is_shared, permits, weight) = self;
+        let mut request = clerk.request(&name).weight(weight);
+        if is_shared {
             request = request.shared();
         }
-        if let Some(permits) = self.permits {
+        if let Some(permits) = permits {
             request = request.permits(permits);
         }
-        if let Some(value) = self.value {
+        if let Some(value) = value {
             request = request.value(value);
         }
-        wait.limit(request, LockRequest::timeout, LockRequest::queue_timeout)
+        let request = wait.limit(request, LockRequest::timeout, LockRequest::queue_timeout);
+        (name, request)
     }
 }
 
-/// What a job runs once for.
-#[derive(FromPyObject)]
-pub(crate) enum Occasion {
-    Key(String),
-    Period(f64),
-}
+/// What a job runs once for: a key, or else a period in seconds.
+pub(crate) type Occasion = (Option<String>, f64);
 
 fn tried<G>(tried: TryAcquired<G>, name: &str) -> Result<G, Failure> {
     let held = || Failure::new("LockTimeout", "held by others").about(name);
@@ -100,9 +92,8 @@ fn tried<G>(tried: TryAcquired<G>, name: &str) -> Result<G, Failure> {
 }
 
 pub(crate) fn one(clerk: &Clerk, terms: Terms, wait: Wait, campaigns: bool) -> Call {
-    let (owner, name) = (clerk.clone(), terms.name.clone());
+    let (owner, (name, request)) = (clerk.clone(), terms.request(clerk, wait));
     let cleanup = locks_released(clerk.clone(), vec![name.clone()]);
-    let request = terms.request(clerk, wait);
     let acquired = async move {
         let guard = if wait.is_zero() {
             tried(request.try_acquire().await?, &name)?
@@ -139,8 +130,8 @@ pub(crate) fn once(
     wait: Wait,
 ) -> Call {
     let mut request = match occasion {
-        Occasion::Key(key) => clerk.once(&name, key),
-        Occasion::Period(seconds) => clerk.once_per(&name, duration(seconds)),
+        (Some(key), _) => clerk.once(&name, key),
+        (None, seconds) => clerk.once_per(&name, duration(seconds)),
     };
     if let Some(at) = at {
         request = request.at(UNIX_EPOCH + duration(at));
@@ -163,8 +154,7 @@ pub(crate) fn once(
 
 /// The call returns the ticket's text and its token.
 pub(crate) fn ticket(clerk: &Clerk, terms: Terms, wait: Wait, lease: Duration) -> Call {
-    let (clerk, name) = (clerk.clone(), terms.name.clone());
-    let request = terms.request(&clerk, wait);
+    let (clerk, (name, request)) = (clerk.clone(), terms.request(clerk, wait));
     // Unlike a guard, a ticket that Python never takes does not release its lock.
     let issued = Arc::new(OnceLock::new());
     let untaken = issued.clone();

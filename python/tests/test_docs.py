@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import shutil
 import subprocess
@@ -10,7 +11,7 @@ from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from fastapi.testclient import TestClient
+from fastapi import HTTPException
 from support import LOCKD, PATIENCE, ROOT, Servers, free_addresses
 
 from lockservice import Client
@@ -31,10 +32,10 @@ def test_the_first_example(servers: Servers, page: str, capsys: pytest.CaptureFi
 
 def test_the_handler(rival: Client) -> None:
     book = AsyncMock()
-    web = TestClient(run_example("FastAPI", book=book)["app"])
-    with rival.lock("account/7"):
-        assert web.post("/accounts/7/settle").status_code == 409
-    assert web.post("/accounts/7/settle").status_code == 200
+    settle = run_example("FastAPI", book=book)["settle"]
+    with rival.lock("account/7"), pytest.raises(HTTPException, match="409"):
+        asyncio.run(settle(7))
+    asyncio.run(settle(7))
     book.assert_awaited_once()
 
 

@@ -9,6 +9,9 @@ from support import LONG_LEASE, PATIENCE, SHORT_LEASE, Servers, Start, wait_unti
 
 from lockservice import Client
 
+# For long tests of the process itself, to which the servers make no difference.
+one_engine = pytest.mark.parametrize("shared_servers", ["pair"], indirect=True)
+
 WAITERS = {
     "ticket": f"lockservice.Client().acquire_ticket(NAME, lease={LONG_LEASE})",
     "any": f"lockservice.Client(lease={LONG_LEASE}).lock_any([NAME]).acquire()",
@@ -120,6 +123,7 @@ def test_a_forked_child_logs(servers: Servers, name: str, start: Start) -> None:
     wait_until(lambda: "the lock is lost" in program.stderr())
 
 
+@one_engine
 def test_a_fork_during_the_first_call_of_another_thread_is_safe(
     servers: Servers, start: Start
 ) -> None:
@@ -174,7 +178,7 @@ def test_greenlets_take_turns(servers: Servers, start: Start) -> None:
     assert program.finish() == ["True", "True", "0"]
 
 
-@pytest.mark.parametrize("shared_servers", ["pair"], indirect=True)
+@one_engine
 def test_120_short_asyncio_programs_exit_cleanly(servers: Servers, start: Start) -> None:
     """Each ends while a call is in flight. They are forked before the import, to start sooner."""
     source = """

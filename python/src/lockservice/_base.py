@@ -206,7 +206,7 @@ class BaseOnce:
         self,
         connection: Connection,
         name: str,
-        occasion: Callable[[], str | float],
+        occasion: Callable[[], tuple[str | None, float]],
         at: datetime | None,
         timeout: Duration | None,
     ) -> None:
@@ -240,13 +240,13 @@ class BaseObserver:
         self._connection, self._name = connection, name
         self._rest: _native.Observation | None = None
 
-    def _next(self) -> _native.Call[tuple[list[dict[str, Any]], _native.Observation]]:
+    def _next(self) -> _native.Call[tuple[list[tuple[Any, ...]], _native.Observation]]:
         call = self._rest.next() if self._rest else None
         call = call or self._connection.clerk().observe(self._name).next()
         assert call is not None
         return call
 
-    def _received(self, holders: list[dict[str, Any]], rest: _native.Observation) -> list[Entry]:
+    def _received(self, holders: list[tuple[Any, ...]], rest: _native.Observation) -> list[Entry]:
         self._rest = rest
         return entries(holders)
 
@@ -313,7 +313,7 @@ class BaseClient(Generic[L, R, J]):
         holder, any number if it is `shared`, or as many as `permits`, of which this one takes
         `weight`. Others see `value` in `show` and `observe`.
         """
-        terms = Terms(name, value, shared, permits, weight)
+        terms = Terms(name, value, shared, permits, weight).checked()
         return self._lock_type(self, [name], _ask(terms), timeout)
 
     def rlock(self, name: str, *, timeout: Duration | None = None, value: str | None = None) -> R:
@@ -344,11 +344,11 @@ class BaseClient(Generic[L, R, J]):
         If `key` is a function, it is called for each run. Use that with a decorator.
         """
 
-        def occasion() -> str:
+        def occasion() -> tuple[str, float]:
             text = key() if callable(key) else key
-            if not isinstance(text, str):  # a number would be taken for a period
+            if not isinstance(text, str):
                 raise TypeError(f"`key` must be a string, not {text!r}")
-            return text
+            return text, 0
 
         return self._once_type(self._connection, name, occasion, None, timeout)
 
@@ -365,13 +365,13 @@ class BaseClient(Generic[L, R, J]):
         Periods count from the Unix epoch. They are whole seconds, and at most a day.
         """
         length = seconds("period", period)
-        return self._once_type(self._connection, name, lambda: length, at, timeout)
+        return self._once_type(self._connection, name, lambda: (None, length), at, timeout)
 
     def _ticket(
         self, terms: Terms, lease: Duration, timeout: Duration | None
     ) -> _native.Call[tuple[str, int]]:
         clerk = self._connection.clerk()
-        return clerk.acquire_ticket(terms, wait_limit(timeout), seconds("lease", lease))
+        return clerk.acquire_ticket(terms.checked(), wait_limit(timeout), seconds("lease", lease))
 
 
 def _ask(terms: Terms, campaigns: bool = False) -> Ask:

@@ -53,11 +53,18 @@ def utc(unix_time: int | None) -> datetime | None:
     return None if unix_time is None else datetime.fromtimestamp(unix_time, timezone.utc)
 
 
-def entries(native: list[dict[str, Any]]) -> list[Entry]:
-    return [Entry(**{**fields, "since": utc(fields["since"])}) for fields in native]
+def entries(native: list[tuple[Any, ...]]) -> list[Entry]:
+    return [
+        Entry(token, value, session, name, address, utc(since), permits, weight)
+        for token, value, session, name, address, since, permits, weight in native
+    ]
 
 
 def lock_info(
-    name: str, unowned: bool, holders: list[dict[str, Any]], queue: list[dict[str, Any]], count: int
+    name: str,
+    unowned: bool,
+    holders: list[tuple[Any, ...]],
+    queue: list[tuple[Any, ...]],
+    count: int,
 ) -> LockInfo:
     return LockInfo(name, unowned, entries(holders), entries(queue), count)

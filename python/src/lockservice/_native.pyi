@@ -4,7 +4,7 @@ from typing import Any, Generic, TypeVar
 from ._settings import Terms
 
 _T = TypeVar("_T", covariant=True)
-_Entries = list[dict[str, Any]]
+_Entries = list[tuple[Any, ...]]
 
 class Bell:
     def fileno(self) -> int: ...
@@ -22,7 +22,7 @@ class Clerk:
     def acquire(self, terms: Terms, wait: float | None, campaigns: bool) -> Call[Guard]: ...
     def acquire_any(self, names: list[str], wait: float | None) -> Call[Guard]: ...
     def once(
-        self, name: str, occasion: str | float, at: float | None, wait: float | None
+        self, name: str, occasion: tuple[str | None, float], at: float | None, wait: float | None
     ) -> Call[Guard | None]: ...
     def acquire_ticket(
         self, terms: Terms, wait: float | None, lease: float

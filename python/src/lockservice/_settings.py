@@ -6,9 +6,8 @@ import os
 import re
 import threading
 from collections.abc import Mapping
-from dataclasses import dataclass
 from datetime import timedelta
-from typing import Union
+from typing import NamedTuple, Union
 
 from . import _native, _process
 from ._errors import ClientClosed, InvalidArgument
@@ -48,9 +47,8 @@ def wait_limit(timeout: Duration | None) -> float | None:
     return None if timeout is None or timeout == -1 else seconds("timeout", timeout)
 
 
-@dataclass
-class Terms:
-    """How to hold a lock. The clerk checks what is not checked here."""
+class Terms(NamedTuple):
+    """How to hold a lock."""
 
     name: str
     value: str | None = None
@@ -58,12 +56,14 @@ class Terms:
     permits: int | None = None
     weight: int = 1
 
-    def __post_init__(self) -> None:
+    def checked(self) -> Terms:
+        """Refuses what the clerk cannot be told. It checks the rest itself."""
         if self.shared and self.permits is not None:
             raise InvalidArgument("`permits` conflicts with `shared`")
         for argument, count in ("permits", self.permits), ("weight", self.weight):
             if count is not None and not 1 <= count <= _MOST_PERMITS:
                 raise InvalidArgument(f"`{argument}` must be 1 to {_MOST_PERMITS}, not {count}")
+        return self
 
 
 class Connection:
