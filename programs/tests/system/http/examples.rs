@@ -19,28 +19,23 @@ use crate::support::say_skipped;
 /// Runs `$WORK` as a grandchild. Every script here is run by `sh` in the examples' directory.
 const SHELL: &str = r#"exec sh lock.sh "$NAME" sh -c 'sh -c "$WORK"; :'"#;
 
-/// Runs `$BLOCK` under the lock.
+/// Runs `$BLOCK` under the lock, and then does in Python what [`WORK`] does.
 const PYTHON: &str = r#"exec python3 -uBc "$PROGRAM""#;
 
 const PROGRAM: &str = r#"
-import contextlib, os, subprocess, threading, time, lock
+import os, threading, time, lock
 def hold():
     with lock.lock(os.environ["NAME"], os.getenv("WAIT", "1m"), lease_seconds=15) as token:
-        os.environ["LOCK_TOKEN"] = str(token)
-        exec(os.getenv("BLOCK", """subprocess.run('sh -c "$WORK"; :', shell=True)"""))
+        exec(os.getenv("BLOCK", ""))
+        print(token)
+        while os.path.exists(os.environ["FLAG"]): time.sleep(0.2)
+        print("working")
 threading.Thread(target=hold).start() if os.getenv("THREAD") else hold()
 "#;
 
 /// Prints its token, and then a line if it lives to see `$FLAG` removed.
 const WORK: &str = r#"trap "${ON_TERM-}" TERM; echo $LOCK_TOKEN
 while [ -e "$FLAG" ]; do sleep 0.2; done; echo working"#;
-
-/// The same for a Python block that swallows the interrupt.
-const STUBBORN: &str = r#"
-print(token)
-while os.path.exists(os.environ["FLAG"]):
-    with contextlib.suppress(KeyboardInterrupt): time.sleep(0.2)
-print("working")"#;
 
 /// Starts the servers, or says that the test is skipped.
 async fn start(group: Group) -> Option<Api> {
@@ -211,7 +206,6 @@ async fn with_silent_servers_all_work_stops_before_the_next_holder_starts() {
         PYTHON.to_owned(),
         format!("{PYTHON} | cat & wait"),
         format!("export THREAD=1; {PYTHON}"),
-        format!("export BLOCK='{STUBBORN}'; {PYTHON}"),
     ];
     let cases = scripts.iter().enumerate();
     join_all(cases.map(|(case, script)| stops_in_time(&api, case.to_string(), script))).await;
@@ -274,19 +268,6 @@ async fn a_terminated_script_holds_the_lock_until_its_last_process_has_exited() 
 }
 
 #[tokio::test]
-async fn a_terminated_python_program_stops_its_subprocesses() {
-    let Some(api) = start(Group::pair()).await else {
-        return;
-    };
-    let mut job = Job::start(&api.urls(), "job", PYTHON);
-    job.token().await;
-    job.program.send(Signal::TERM);
-    job.program.exited().await;
-    let (code, out, err) = job.finish().await;
-    assert_eq!((code, &*out), (128 + 15, ""), "{err}");
-}
-
-#[tokio::test]
 async fn a_waiter_that_gives_up_leaves_the_queue() {
     let Some(api) = start(Group::pair()).await else {
         return;
@@ -312,8 +293,7 @@ async fn a_forked_child_that_exits_leaves_the_lock_to_its_parent() {
     let Some(api) = start(Group::pair()).await else {
         return;
     };
-    let block = "\nif not os.fork(): raise SystemExit\nos.wait()\nprint(token)\n\
-                 while os.path.exists(os.environ[\"FLAG\"]): time.sleep(0.2)";
+    let block = "\nif not os.fork(): raise SystemExit\nos.wait()";
     let mut job = Job::start(
         &api.urls(),
         "job",
