@@ -90,13 +90,15 @@ def test_shared_locks_permits_and_weights(client: Client, name: str) -> None:
     assert not pool.locked() and pool.held is None
 
 
-def test_a_lost_holder_does_not_release_the_next_one_of_its_object(
+def test_a_lost_holder_and_the_next_one_of_its_object_release_their_own(
     client: Client, servers: Servers, name: str
 ) -> None:
     lock = client.lock(name)
     with ThreadPoolExecutor(1) as pool:
         first = pool.submit(lock.__enter__).result()
         servers.break_lock(name, first.token)
+        with lock:
+            pass
         with lock as second:
             with pytest.raises(LockLost):
                 pool.submit(lock.__exit__, None, None, None).result()

@@ -111,6 +111,27 @@ def test_an_inherited_guard_is_lost_and_the_parent_keeps_its_lock(
     assert not rival.show(name).locked
 
 
+def test_a_child_that_drops_what_it_inherited_uses_no_descriptor(
+    servers: Servers, start: Start
+) -> None:
+    """A daemon closes all descriptors after its fork, and gives their numbers to its own files."""
+    program = start("""
+        import gc, tempfile
+        lock = lockservice.Client().lock(NAME)
+        lock.__enter__()
+        if os.fork() == 0:
+            with tempfile.TemporaryFile() as file:
+                for number in range(3, 64):
+                    os.dup2(file.fileno(), number)
+                del lock
+                gc.collect()
+                print({os.fstat(number).st_size for number in range(3, 64)})
+            os._exit(0)
+        os.wait()
+    """)
+    assert program.finish() == ["{0}"]
+
+
 def test_a_forked_child_logs(servers: Servers, name: str, start: Start) -> None:
     program = start("""
         client = lockservice.Client()
@@ -151,6 +172,26 @@ def test_a_fork_during_the_first_call_of_another_thread_is_safe(
         print({{os.waitpid(fork(trial), 0)[1] for _ in range(15)}})
     """)
     assert program.finish() == ["{0}"]
+
+
+@one_engine
+def test_a_fork_pauses_the_runtime_but_not_for_ever(servers: Servers, start: Start) -> None:
+    """A hook that is older than the import runs after that of the package."""
+    source = """
+        def during_the_fork():
+            call = threading.Thread(target=client.show, args=[NAME])
+            call.start()
+            call.join(0.2)
+            print(call.is_alive())
+            call.join()
+
+        client = lockservice.Client()
+        client.show(NAME)
+        if os.fork() == 0:
+            os._exit(0)
+    """
+    hook = "import os; os.register_at_fork(before=lambda: during_the_fork())"
+    assert start(source, before=hook).finish() == ["True"]
 
 
 def test_greenlets_take_turns(servers: Servers, start: Start) -> None:
