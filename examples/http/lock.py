@@ -29,6 +29,10 @@ from typing import Any
 _failed_at: dict[str, float] = {}
 
 
+def _urls() -> list[str]:
+    return os.environ["LOCK_URLS"].replace(",", " ").split()
+
+
 @functools.cache
 def _tls() -> ssl.SSLContext:
     ca, cert, key = (os.getenv(f"LOCK_TLS_{name}") or None for name in ("CA", "CERT", "KEY"))
@@ -45,7 +49,7 @@ def ask(
     method: str, path: str, session: str = "", timeout: float = 40, tries: int = 0, **form: Any
 ) -> Any:
     """Tries one server after the other, by default three times each. A refusal raises HTTPError."""
-    urls, causes = os.environ["LOCK_URLS"].replace(",", " ").split(), {}
+    urls, causes = _urls(), {}
     body, headers = urllib.parse.urlencode(form).encode(), {"Lock-Session": session}
     for attempt in range(1, (tries or 3 * len(urls)) + 1):
         url = min(urls, key=lambda url: _failed_at.get(url, 0))
@@ -65,9 +69,10 @@ def ask(
 
 def _renew(session: str, token: int, lease: int, renewed: float, done: threading.Event) -> None:
     """Returns when the block is done, the lock is broken, or a third of the lease is left."""
+    timeout = lease / 3 / len(_urls())  # so that silent servers leave time to reach the last one
     while not done.is_set() and (sent := time.monotonic()) < renewed + lease * 2 / 3:
         with contextlib.suppress(TimeoutError):
-            if token not in ask("POST", "/v1/sessions/renew", session, lease / 15, 1)["tokens"]:
+            if token not in ask("POST", "/v1/sessions/renew", session, timeout, 1)["tokens"]:
                 return
             renewed = sent  # the lease runs from the request, however late the reply is
             done.wait(lease / 6)

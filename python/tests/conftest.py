@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import contextlib
 import faulthandler
+import logging
 import os
 import signal
 import uuid
@@ -13,6 +14,9 @@ from support import LONG_LEASE, PATIENCE, Program, Servers, Start, running
 import lockservice
 
 ENGINES = ["pair", "cluster"]
+
+# Locks that a test leaves held are lost with their servers, perhaps after the last test.
+logging.getLogger("lockservice").addHandler(logging.NullHandler())
 
 
 @pytest.fixture(autouse=True)
