@@ -82,7 +82,7 @@ impl From<Failure> for PyErr {
             let class = py.import("lockservice._errors")?.getattr(failure.class)?;
             let exception = class.call1((failure.message,))?;
             exception.setattr("may_have_happened", failure.may_have_happened)?;
-            // Unlike `from_value`, this gives it the exception that is being handled as its context.
+            // Unlike `from_value`, this sets its `__context__`.
             Ok(Self::from_type(class.cast_into()?, exception.unbind()))
         };
         Python::attach(exception).unwrap_or_else(|error: Self| error)
