@@ -268,7 +268,8 @@ impl<'a> Attempts<'a> {
         let pause = jittered(self.policy.retry_pause);
         let grace = self.policy.dial_grace(self.servers.given.len());
         let grace = grace * u32::from(!self.running.is_empty());
-        let retry = Retry::after(&error, now, server.retry_at(now), pause, grace);
+        let backoff = server.retry_at(now);
+        let retry = Retry::after(&self.policy, &error, now, backoff, pause, grace);
         self.paused_until = retry.any_server.unwrap_or(self.paused_until);
         if policy::asks_for_members(&error, report.attempts) {
             self.servers.learn_from(server);

@@ -300,6 +300,7 @@ impl Retry {
     /// share; `pause` is the policy's retry pause with jitter. `grace` is the dial grace while
     /// another attempt runs, and zero otherwise.
     pub(super) fn after(
+        policy: &RetryPolicy,
         error: &AttemptError,
         now: Instant,
         backoff: Instant,
@@ -309,6 +310,10 @@ impl Retry {
         let (same_server, any_server) = match error {
             // The dial goes on, and the next attempt waits for it.
             AttemptError::NoConnection => (now, None),
+            // The server lives, and may have room at any moment.
+            _ if error.is_connection_limit() => {
+                (policy.defer(backoff + pause, backoff + grace), None)
+            }
             // It has cost the other servers nothing.
             AttemptError::Dial(_) => (backoff + grace.max(RETRY_PAUSES_PER_DIAL * pause), None),
             // All servers relay to the same leader.

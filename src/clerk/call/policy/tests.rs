@@ -4,6 +4,7 @@ use std::sync::Arc;
 use super::*;
 use crate::clerk::DialError;
 use crate::config::{HEDGE_DELAY, LEASE};
+use crate::rpc::Rejection;
 use crate::service::Resource;
 
 const fn ms(millis: u64) -> Duration {
@@ -129,7 +130,7 @@ fn the_least_tried_server_comes_first_then_a_connected_one_then_the_preferred_on
 fn a_failure_pauses_the_other_servers_only_if_it_has_cost_them_work() {
     let now = Instant::now();
     let after = |error: AttemptError| {
-        let retry = Retry::after(&error, now, now + ms(5), ms(100), ms(0));
+        let retry = Retry::after(&call(now), &error, now, now + ms(5), ms(100), ms(0));
         (retry.same_server - now, retry.any_server.map(|it| it - now))
     };
     let refused = DialError::Refused(io::ErrorKind::ConnectionRefused.into());
@@ -139,6 +140,8 @@ fn a_failure_pauses_the_other_servers_only_if_it_has_cost_them_work() {
         after(AttemptError::Dial(Arc::new(refused))),
         (ms(605), None)
     );
+    let full = AttemptError::Dial(Arc::new(DialError::Rejected(Rejection::Busy)));
+    assert_eq!(after(full), (ms(105), None));
     assert_eq!(after(Refusal::NotReady.into()), (ms(5), Some(ms(100))));
     assert_eq!(after(overloaded.into()), (ms(5), Some(ms(105))));
 }
@@ -151,7 +154,7 @@ fn a_holder_with_several_addresses_dials_no_dead_server_while_it_awaits_another(
     assert_eq!(call(now).dial_grace(2), ms(0));
     let refused = DialError::Refused(io::ErrorKind::ConnectionRefused.into());
     let error = AttemptError::Dial(Arc::new(refused));
-    let retry = Retry::after(&error, now, now, ms(100), policy.dial_grace(2));
+    let retry = Retry::after(&policy, &error, now, now, ms(100), policy.dial_grace(2));
     assert_eq!(retry.same_server - now, ms(2_500));
 }
 
