@@ -47,7 +47,8 @@ fn overflow(client: ClientId) -> [Result<Answer, Refusal>; 2] {
 #[test]
 fn the_leader_makes_room_for_a_break_only_in_the_session_of_a_stateless_client() {
     let retried = [Err(Refusal::NotReady), Ok(Answer::Call(true))];
-    assert_eq!(overflow(ClientId::stateless()), retried);
+    let stateless = ClientId::stateless(Lease::new(LEASE).expect("a lease"));
+    assert_eq!(overflow(stateless), retried);
     let full = || Err(Refusal::Overloaded(Resource::Broken));
     assert_eq!(overflow(client()), [full(), full()]);
 }
