@@ -16,6 +16,9 @@ pub(super) enum StopSignal {
     Terminate,
     Interrupt,
     HangUp,
+    Quit,
+    User1,
+    User2,
 }
 
 impl StopSignal {
@@ -24,6 +27,9 @@ impl StopSignal {
             Self::Terminate => SignalKind::terminate(),
             Self::Interrupt => SignalKind::interrupt(),
             Self::HangUp => SignalKind::hangup(),
+            Self::Quit => SignalKind::quit(),
+            Self::User1 => SignalKind::user_defined1(),
+            Self::User2 => SignalKind::user_defined2(),
         }
     }
 
@@ -40,6 +46,9 @@ impl fmt::Display for StopSignal {
             Self::Terminate => "SIGTERM",
             Self::Interrupt => "SIGINT",
             Self::HangUp => "SIGHUP",
+            Self::Quit => "SIGQUIT",
+            Self::User1 => "SIGUSR1",
+            Self::User2 => "SIGUSR2",
         })
     }
 }
@@ -62,6 +71,14 @@ impl StopSignals {
         ];
         let caught = if ignores_hang_ups() { &all[..2] } else { &all };
         Self::catch_each(caught)
+    }
+
+    /// Catches the other signals that people send as well, for a program that must clean up.
+    pub(super) fn catch_all() -> io::Result<Self> {
+        let mut all = Self::catch_with_hang_up()?;
+        let others = [StopSignal::Quit, StopSignal::User1, StopSignal::User2];
+        all.0.extend(Self::catch_each(&others)?.0);
+        Ok(all)
     }
 
     fn catch_each(signals: &[StopSignal]) -> io::Result<Self> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use std::{env, io, slice};
 
 use clap::Args;
+use rustix::fs::{fstat, stat};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -76,6 +77,8 @@ enum NotAcquired {
     Signals(#[from] io::Error),
     #[error("not acquired: cannot write the ticket: {0}")]
     Unwritten(#[from] Unwritten),
+    #[error("not acquired: cannot write the ticket: stdout is closed, or is /dev/null")]
+    Discarded,
 }
 
 /// Acquires a lock, and prints its ticket. Unless it exits with 0, it leaves nothing held.
@@ -87,7 +90,7 @@ pub(super) async fn acquire(client: &LazyClient, options: &AcquireOptions) -> Ex
             match error {
                 NotAcquired::Request(error) => error.exit(),
                 NotAcquired::Signals(_) => Exit::Internal,
-                NotAcquired::Unwritten(_) => Exit::Unwritten,
+                NotAcquired::Unwritten(_) | NotAcquired::Discarded => Exit::Unwritten,
             }
         })
 }
@@ -96,7 +99,10 @@ async fn connect_and_acquire(
     client: &LazyClient,
     options: &AcquireOptions,
 ) -> Result<Exit, NotAcquired> {
-    let mut signals = StopSignals::catch_with_hang_up()?;
+    if discards_output() {
+        return Err(NotAcquired::Discarded);
+    }
+    let mut signals = StopSignals::catch_all()?;
     let clerk = client.builder("lockc acquire").connect_lazily();
     let clerk = clerk.map_err(|error| RequestError::Failed(error.into()))?;
     let mut untold = None;
@@ -121,6 +127,12 @@ async fn connect_and_acquire(
         _ = signals.next() => {}
     }
     exit
+}
+
+/// Whether the ticket would be lost. Rust reopens a closed stdout as `/dev/null`.
+fn discards_output() -> bool {
+    let files = (fstat(io::stdout()), stat("/dev/null"));
+    matches!(files, (Ok(out), Ok(null)) if (out.st_dev, out.st_ino) == (null.st_dev, null.st_ino))
 }
 
 /// `untold` has the ticket from its grant until it is written.

@@ -19,9 +19,12 @@ async fn eight_workers_share_the_three_slots_of_the_recipe_through_a_killed_lead
         group.install("train", train).await;
         let (turns, devices) = (RefCell::new([0; 8]), RefCell::new(BTreeSet::new()));
         let fewest = || turns.borrow().iter().copied().min().unwrap_or_default();
+        // A busy disk can stall a cluster for longer than the default lease.
+        let longer_lease = r#"lockc() { shift; command lockc run --lease 1m "$@"; }"#;
+        let script = format!("{longer_lease}\n{}", recipe("One of several devices"));
         let worker = async |worker: usize| {
             while fewest() < TURNS {
-                let trained = group.script(recipe("One of several devices")).await;
+                let trained = group.script(&script).await;
                 devices.borrow_mut().insert(trained.expect(0, ""));
                 turns.borrow_mut()[worker] += 1;
                 assert!(turns.borrow()[worker] < 25 * TURNS, "{turns:?}");

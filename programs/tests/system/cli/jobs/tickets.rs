@@ -49,7 +49,16 @@ async fn an_acquire_that_is_refused_interrupted_or_unheard_leaves_nothing() {
             let unheard = group.script("lockc acquire job > /dev/full").await;
             unheard.expect(74, "cannot write the ticket");
         }
+        let closed = group.script("lockc acquire job >&-").await;
+        closed.expect(74, "cannot write the ticket");
         let ticket = group.script("lockc acquire -n job").await.expect(0, "");
+        for signal in [Signal::QUIT, Signal::USR1, Signal::USR2] {
+            let waiter = group.start_script("exec lockc acquire job --lease 1h");
+            group.has_waiters("job", 1).await;
+            waiter.send(signal);
+            Ended::of(waiter).await.expect(128 + signal.as_raw(), "");
+            group.has_waiters("job", 0).await;
+        }
         for wait in ["-n", "-w 0.1"] {
             let refused = group.script(&format!("lockc acquire {wait} job")).await;
             assert_eq!(refused.expect(1, "not acquired: job "), "");
