@@ -11,14 +11,15 @@ use futures::future::join_all;
 use lockservice::clerk::{ServerReport, status_at};
 use lockservice::transport::Network;
 
-/// Asks the servers that have replied again, unless they are a majority.
+/// Asks the servers that have replied again, unless they are all, or a majority with its leader.
 pub(crate) async fn recheck(
     network: &Arc<dyn Network>,
     reports: &mut [ServerReport],
     timeout: Duration,
 ) {
     let replied = reports.iter().filter(|it| it.status.is_ok()).count();
-    if 2 * replied > reports.len() {
+    let leads = |report: &ServerReport| report.status.as_ref().is_ok_and(|it| it.role.leads());
+    if replied == reports.len() || (2 * replied > reports.len() && reports.iter().any(leads)) {
         return;
     }
     let ask = async |report: &mut ServerReport| {

@@ -195,8 +195,9 @@ impl Shared {
             (Some(_), Outage::Removed) => self.report_removal(),
             (Some(age), Outage::NoLeader(unreachable)) if !unreachable.is_empty() => {
                 tracing::warn!(
-                    "member {me} has not served for {age}: {outage}; start them, or if they have \
-                     moved, run `lockc members init` with their new addresses"
+                    "member {me} has not served for {age}: {outage}; start them, or see their \
+                     logs; only if they have moved, run `lockc members init` with their new \
+                     addresses"
                 );
             }
             (Some(age), _) => tracing::warn!("member {me} has not served for {age}: {outage}"),

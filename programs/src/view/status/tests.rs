@@ -319,6 +319,21 @@ fn a_wiped_server_is_no_reason_to_initialize_while_others_are_down() {
 }
 
 #[test]
+fn a_cluster_whose_majority_is_wiped_does_not_claim_to_have_its_locks() {
+    let mut reports = half();
+    let mut wiped = ServerStatus::starting(ServerId::B);
+    wiped.member = Some(member(2, 2));
+    reports[1].status = Ok(wiped);
+    reports[0].status.as_mut().expect("a reply").role = RoleName::Starting;
+    let said = ClusterStatus::new(&reports).sentences().join("\n");
+    assert!(said.contains("Permanent loss of a majority"), "{said}");
+    assert!(
+        !said.contains("on disk") && !said.contains("members add"),
+        "{said}"
+    );
+}
+
+#[test]
 fn a_cluster_serves_although_its_leader_is_not_listed() {
     let led_by = |leader| {
         let reports = pair(|one, other| {

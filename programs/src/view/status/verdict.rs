@@ -107,8 +107,6 @@ impl ClusterStatus {
             "The state of the servers is unknown: TLS failed with every server."
         } else if !self.is_nobody_there() {
             "The state of the servers is unknown: they are down, or unreachable from here."
-        } else if self.servers.len() > 2 {
-            "The cluster does NOT serve: no member is running. The locks are on disk."
         } else {
             "No server is running at these addresses. A cluster keeps its locks on disk; a pair \
              that has lost both servers holds none."
@@ -136,6 +134,10 @@ impl ClusterStatus {
             true => {
                 "The cluster is NOT whole. It serves: a majority answers, and the locks are on \
                  disk. `lockc members list` shows every member."
+            }
+            false if self.has_begun() && self.states().any(|it| it.cluster.is_none()) => {
+                "The cluster does NOT serve: there is no leader, and some servers have no data. If \
+                 a majority has lost its data, see \"Permanent loss of a majority\" in the manual."
             }
             false if self.has_begun() => {
                 "The cluster does NOT serve: there is no leader. The locks are on disk."
@@ -212,7 +214,8 @@ impl ClusterStatus {
         };
         if state.cluster.is_none() {
             let address = &of.address;
-            return self.has_begun().then(|| {
+            // Adding takes a leader.
+            return self.serves.then(|| {
                 format!("{server} belongs to no cluster yet: `lockc members add {address}` adds it")
             });
         }

@@ -7,7 +7,7 @@ use openraft::{Config, SnapshotPolicy};
 use super::Stopped;
 use crate::engine::quorum::core::Timeouts;
 
-/// After a snapshot, `kept_entries` stay in the log.
+/// A member that lacks more than `kept_entries` counts as lagging.
 pub(super) fn config(timeouts: Timeouts, kept_entries: u64) -> Result<Arc<Config>, Stopped> {
     let election = u64::try_from(timeouts.election.as_millis()).expect("at most a minute");
     let config = Config {

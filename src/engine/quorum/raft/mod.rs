@@ -105,7 +105,7 @@ pub(super) enum ChangeError {
 
 impl Consensus {
     /// Begins to take part, with the state that was on disk. Committed entries go to `driver`,
-    /// which must be running. After a snapshot, `kept_entries` stay in the log.
+    /// which must be running. A member that lacks more than `kept_entries` counts as lagging.
     pub(super) async fn join(
         dialler: Dialler,
         (log, disk): (Recovered, Arc<dyn LogWriter>),

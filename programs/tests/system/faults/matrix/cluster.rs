@@ -83,7 +83,7 @@ const ONLY_LEADER: Told = Told {
 };
 
 const ALL_DOWN: Told = Told {
-    verdict: "no member is running. The locks are on disk.",
+    verdict: "No server is running at these addresses. A cluster keeps its locks on disk",
     details: &[],
     alerts: &[
         "LockdDown {L}",
