@@ -324,7 +324,9 @@ fn a_cluster_whose_majority_is_wiped_does_not_claim_to_have_its_locks() {
     let mut wiped = ServerStatus::starting(ServerId::B);
     wiped.member = Some(member(2, 2));
     reports[1].status = Ok(wiped);
-    reports[0].status.as_mut().expect("a reply").role = RoleName::Starting;
+    let mut survivor = status(ServerId::A, RoleName::Starting);
+    survivor.member = Some(member(1, 1));
+    reports[0].status = Ok(survivor);
     let said = ClusterStatus::new(&reports).sentences().join("\n");
     assert!(said.contains("Permanent loss of a majority"), "{said}");
     assert!(
