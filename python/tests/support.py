@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 import queue
+import signal
 import socket
 import subprocess
 import sys
@@ -26,6 +27,9 @@ SHORT_LEASE = 2
 # Longer than `PATIENCE`, so that a test fails if only the end of the lease frees a lock.
 LONG_LEASE = 600
 
+# How long an interrupted call waits for its cleanup: `CLEANUP_TIMEOUT` of the native half.
+CLEANUP_SECONDS = 1
+
 ROOT = Path(__file__).resolve().parents[2]
 LOCKD = Path(os.environ.get("LOCKD", ROOT / "target/debug/lockd")).resolve()
 
@@ -35,6 +39,11 @@ def wait_until(condition: Callable[[], object]) -> None:
     while not condition():
         assert time.monotonic() < deadline, "the condition is still false"
         time.sleep(0.01)
+
+
+def wait_stopped(pid: int) -> None:
+    """Waits until SIGSTOP has reached all threads of a child."""
+    assert os.WIFSTOPPED(os.waitpid(pid, os.WUNTRACED)[1])
 
 
 def free_addresses(count: int) -> list[str]:
@@ -94,9 +103,11 @@ class Servers:
         leader.kill()
         leader.wait()
 
-    def send(self, signal: int) -> None:
+    def send(self, number: int) -> None:
         for process in self.processes:
-            process.send_signal(signal)
+            process.send_signal(number)
+            if number == signal.SIGSTOP:
+                wait_stopped(process.pid)
 
     def break_lock(self, name: str, token: int) -> None:
         self.lockc("break", name, f"--token={token}", "--reason=test")
@@ -152,9 +163,14 @@ class Program:
         assert self.process.stdin
         print(file=self.process.stdin, flush=True)
 
-    def finish(self) -> list[str]:
-        """Expects a silent success, and returns the rest of the output."""
-        assert (self.process.wait(PATIENCE), self.stderr()) == (0, "")
+    def finish(self, *, may_be_at_risk: bool = False) -> list[str]:
+        """Expects a silent success, and returns the rest of the output.
+
+        On a busy machine, a lock with a short lease `may_be_at_risk`, which is a warning.
+        """
+        status, lines = self.process.wait(PATIENCE), self.stderr().splitlines()
+        errors = [it for it in lines if not (may_be_at_risk and "the lock is at risk" in it)]
+        assert (status, errors) == (0, [])
         return list(iter(lambda: self._lines.get(timeout=PATIENCE), None))
 
 

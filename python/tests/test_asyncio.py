@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
 import os
 import sys
 
 import pytest
-from support import Servers, wait_until
+from support import PATIENCE, Servers, wait_until
 
 import lockservice
 from lockservice import LockLost, LockTimeout, NotHeld
+from lockservice._wait import Dispatcher
 from lockservice.asyncio import Client
 
 
@@ -68,12 +70,50 @@ def test_the_interface_of_a_lock(aclient: Client, name: str) -> None:
     asyncio.run(main())
 
 
+def test_an_rlock_belongs_to_the_task_that_calls_acquire(aclient: Client, name: str) -> None:
+    async def main() -> None:
+        lock = aclient.rlock(name)
+        assert await asyncio.wait_for(lock.acquire(), PATIENCE)
+        assert await asyncio.create_task(lock.acquire(False))
+        await lock.release()
+        await asyncio.wait_for(lock.release(), PATIENCE)
+        assert not await lock.locked()
+
+    asyncio.run(main())
+
+
+def test_an_inner_block_does_not_swallow_the_loss_of_an_outer_one(
+    aclient: Client, servers: Servers, name: str
+) -> None:
+    async def main() -> None:
+        dispatcher, keys = Dispatcher.of(asyncio.get_running_loop()), []
+        with pytest.raises(LockLost):
+            async with aclient.lock(name) as outer:
+                with contextlib.suppress(LockLost):
+                    async with aclient.lock(f"{name}/inner") as inner:
+                        for held in outer, inner:
+                            servers.break_lock(held.name, held.token)
+                        # Both cancellations come before the task runs again.
+                        wait_until(lambda: keys.extend(dispatcher._bell.take()) or len(keys) == 2)
+                        for key in keys:
+                            asyncio.get_running_loop().call_soon(dispatcher._callbacks.pop(key))
+                        await for_ever()
+                await aclient.show(name)
+                pytest.fail("the outer block runs on")
+        assert not await aclient.lock(name).locked()
+
+    asyncio.run(main())
+
+
 def test_an_rlock_is_reentrant_for_its_task(aclient: Client, name: str) -> None:
+    async def other() -> bool:
+        return await aclient.rlock(name).acquire(False)
+
     async def main() -> None:
         async with aclient.rlock(name) as outer:
             async with aclient.rlock(name) as inner:
                 assert inner is outer
-            assert not await asyncio.create_task(aclient.rlock(name).acquire(False))
+            assert not await asyncio.create_task(other())
         assert not await aclient.lock(name).locked()
 
     asyncio.run(main())

@@ -8,11 +8,11 @@ import pickle
 import time
 import weakref
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta, timezone
+from datetime import date, datetime, timedelta, timezone
 from typing import Any
 
 import pytest
-from support import PATIENCE, SHORT_LEASE, Servers, wait_until
+from support import CLEANUP_SECONDS, PATIENCE, SHORT_LEASE, Servers, wait_until
 
 import lockservice
 from lockservice import Client, InvalidArgument, LockLost, LockTimeout, NotHeld
@@ -48,6 +48,7 @@ def test_threads_exclude_each_other(client: Client, name: str, shares_the_object
 
 def test_a_timeout_has_left_the_queue(client: Client, rival: Client, name: str) -> None:
     with rival.lock(name):
+        begun = time.monotonic()
         assert not client.lock(name).acquire(timeout=timedelta(milliseconds=20))
         assert not client.lock(name, timeout=0.02).acquire()
         for timeout in (0, 0.02):
@@ -55,7 +56,9 @@ def test_a_timeout_has_left_the_queue(client: Client, rival: Client, name: str) 
                 with client.lock(name, timeout=timeout):
                     pytest.fail("entered")
             assert isinstance(raised.value, TimeoutError) and not raised.value.may_have_happened
-            assert rival.show(name).waiting == 0
+            has_given_up = time.monotonic() - begun >= CLEANUP_SECONDS
+            assert has_given_up or rival.show(name).waiting == 0
+            wait_until(lambda: rival.show(name).waiting == 0)
 
 
 def test_the_shortest_timeout_gets_a_free_lock(client: Client, name: str) -> None:
@@ -97,6 +100,7 @@ def test_a_lost_holder_and_the_next_one_of_its_object_release_their_own(
     with ThreadPoolExecutor(1) as pool:
         first = pool.submit(lock.__enter__).result()
         servers.break_lock(name, first.token)
+        assert first.wait_lost(PATIENCE)
         with lock:
             pass
         with lock as second:
@@ -235,6 +239,29 @@ def test_an_argument_overrides_its_variable(monkeypatch: pytest.MonkeyPatch) -> 
 def test_an_invalid_request_is_named(arguments: dict[str, Any], cause: str) -> None:
     with pytest.raises(InvalidArgument, match=cause):
         Client().lock(**{"name": "a", **arguments}).acquire()
+
+
+@pytest.mark.parametrize(
+    ("call", "argument"),
+    [
+        (lambda: Client(name=5), "name"),
+        (lambda: Client([7000]), "servers"),
+        (lambda: Client(7000), "servers"),
+        (lambda: Client(tls_ca=5), "tls_ca"),
+        (lambda: Client().lock(123), "name"),
+        (lambda: Client().rlock(123), "name"),
+        (lambda: Client().campaign("a", value=5), "value"),
+        (lambda: Client().lock_any([1]), "names"),
+        (lambda: Client().lock("a", permits=2.5), "permits"),
+        (lambda: Client().lock("a", weight=None), "weight"),
+        (lambda: Client().lock("a", shared="yes"), "shared"),
+        (lambda: Client().once(123, "a"), "name"),
+        (lambda: Client().once_per("a", 1, at=date.today()), "at"),
+    ],
+)
+def test_an_argument_of_the_wrong_type_is_named(call: Any, argument: str) -> None:
+    with pytest.raises(TypeError, match=f"`{argument}` must be"):
+        call()
 
 
 def test_a_short_wait_for_absent_servers_is_an_error_before_the_timeout_of_the_client() -> None:

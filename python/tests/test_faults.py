@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import signal
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -87,8 +88,14 @@ def test_an_unconfirmed_release_is_an_error_of_release_but_not_of_a_block(
 
 def test_a_success_without_a_record_is_an_error(own_servers: Servers, name: str) -> None:
     client = Client(lease=LONG_LEASE, timeout=1)
-    client.campaign(f"{name}/connects").acquire()
-    with pytest.raises(lockservice.NotRecorded) as raised, client.once(name, "a"):
+
+    def enter() -> object:
+        with contextlib.suppress(Unavailable):  # a busy machine can take longer than the timeout
+            return stack.enter_context(client.once(name, "a"))
+        return None
+
+    with pytest.raises(lockservice.NotRecorded) as raised, contextlib.ExitStack() as stack:
+        wait_until(enter)
         own_servers.send(signal.SIGSTOP)
     assert raised.value.may_have_happened
 

@@ -11,9 +11,13 @@ from support import LONG_LEASE, running
 
 from lockservice import Client
 
-lock_tests = pytest.importorskip(
-    "test.lock_tests", reason="this Python lacks its tests (Debian: libpython3-testsuite)"
-)
+try:
+    from test import lock_tests
+except ImportError as error:
+    raise ImportError(
+        "these tests need `test.lock_tests`: install the test suite of this Python "
+        "(Debian: libpython3-testsuite, Fedora: python3-test)"
+    ) from error
 
 
 def needs(method: str) -> object:

@@ -76,6 +76,39 @@ def test_an_asyncio_job_is_cancelled_by_a_loss_and_runs_again(
     asyncio.run(main())
 
 
+def test_a_job_that_returns_its_work_undone_is_not_recorded(
+    client: Client, aclient: AsyncClient, name: str
+) -> None:
+    async def stream() -> object:
+        yield
+
+    async def wrapper() -> object:
+        return asyncio.sleep(0)
+
+    for job in (lambda: asyncio.sleep(0), lambda: (it for it in "a"), lambda: stream()):
+        with pytest.raises(TypeError, match="finish its work"):
+            client.once(name, "a")(job)()
+    with pytest.raises(TypeError, match="finish its work"):
+        asyncio.run(aclient.once(name, "a")(wrapper)())
+    with client.once(name, "a") as due:
+        assert due
+
+
+def test_a_cancellation_after_a_success_keeps_the_record(
+    aclient: AsyncClient, client: Client, name: str
+) -> None:
+    async def job(key: str) -> None:
+        async with aclient.once(name, key):
+            asyncio.current_task().cancel()
+
+    # The record can outrun one cancellation.
+    for key in "abcdefghij":
+        with pytest.raises(asyncio.CancelledError):
+            asyncio.run(job(key))
+        with client.once(name, key) as due:
+            assert due is None
+
+
 def test_a_misused_job_is_refused() -> None:
     async def coroutine() -> None:
         pass

@@ -3,9 +3,19 @@
 from __future__ import annotations
 
 import signal
+import time
 
 import pytest
-from support import LONG_LEASE, PATIENCE, SHORT_LEASE, Servers, Start, wait_until
+from support import (
+    CLEANUP_SECONDS,
+    LONG_LEASE,
+    PATIENCE,
+    SHORT_LEASE,
+    Servers,
+    Start,
+    wait_stopped,
+    wait_until,
+)
 
 from lockservice import Client
 
@@ -31,13 +41,20 @@ def test_ctrl_c_interrupts_a_wait_and_leaves_the_queue(
             try:
                 {WAITERS[form]}
             except KeyboardInterrupt:
+                os.kill(os.getpid(), signal.SIGSTOP)
                 print("interrupted")
-                os._exit(0)
+                input()
         """)
         wait_until(lambda: rival.show(name).waiting == 1)
+        begun = time.monotonic()
         program.process.send_signal(signal.SIGINT)
+        wait_stopped(program.process.pid)
+        has_given_up = time.monotonic() - begun >= CLEANUP_SECONDS
+        assert has_given_up or rival.show(name).waiting == 0
+        program.process.send_signal(signal.SIGCONT)
+        wait_until(lambda: rival.show(name).waiting == 0)
+        program.proceed()
         assert program.finish() == ["interrupted"]
-        assert rival.show(name).waiting == 0
 
 
 def test_no_thread_of_the_package_takes_a_signal(servers: Servers, start: Start) -> None:
@@ -60,7 +77,7 @@ def test_a_call_that_keeps_the_gil_keeps_the_lock(rival: Client, name: str, star
     assert program.line() == "held"
     assert not rival.lock(name).acquire(timeout=1.5 * SHORT_LEASE)
     program.proceed()
-    assert program.finish() == []
+    assert program.finish(may_be_at_risk=True) == []
 
 
 def test_an_inherited_client_works_as_a_new_one(servers: Servers, start: Start) -> None:
@@ -281,8 +298,47 @@ def test_the_exit_keeps_the_lock_while_a_daemon_thread_can_work(
     assert program.line() == "finalizing"
     assert not rival.lock(name).acquire(timeout=0.5)
     program.proceed()
-    assert program.finish() == []
+    assert program.finish(may_be_at_risk=True) == []
     assert rival.lock(name).acquire(timeout=PATIENCE)
+
+
+def test_sigterm_leaves_the_lock_to_its_lease(rival: Client, name: str, start: Start) -> None:
+    program = start(f"""
+        with lockservice.Client(lease={LONG_LEASE}).lock(NAME):
+            print("held")
+            input()
+    """)
+    assert program.line() == "held"
+    program.process.terminate()
+    assert program.process.wait(PATIENCE) == -signal.SIGTERM
+    assert rival.show(name).locked
+
+
+def test_the_exit_does_not_close_an_asyncio_client(servers: Servers, start: Start) -> None:
+    program = start("""
+        import types
+
+        @types.coroutine
+        def pause():
+            yield
+
+        async def work():
+            async with client:
+                await pause()
+
+        class Last:
+            def __del__(self, write=os.write):
+                self.work.close()
+                write(1, b"closed" if self.connection._is_closed else b"open")
+
+        client, last = lockservice.asyncio.Client(), Last()
+        last.work, last.connection = work(), client._connection
+        last.work.send(None)
+        sys.modules["last"] = types.ModuleType("last")
+        sys.modules["last"].last = last
+        del last
+    """)
+    assert program.finish() == ["open"]
 
 
 def test_the_exit_does_not_wait_for_daemon_threads(rival: Client, name: str, start: Start) -> None:

@@ -12,10 +12,11 @@ from datetime import datetime
 from typing import Any, ClassVar, Generic, Optional, TypeVar
 
 from . import _native
-from ._errors import InvalidArgument, LockLost, NotHeld, Unavailable
+from ._errors import InvalidArgument, LockError, LockLost, NotHeld, Unavailable
 from ._info import Entry, entries, utc
 from ._process import logger
-from ._settings import Connection, Duration, File, Terms, seconds, wait_limit
+from ._settings import Connection, Duration, File, Terms, expect, path, seconds, wait_limit
+from ._site import Site
 
 Ask = Callable[[_native.Clerk, Optional[float]], "_native.Call[_native.Guard]"]
 """Returns the call that acquires a lock within a time limit."""
@@ -72,7 +73,15 @@ class BaseHeld:
             self._was_lost = True
             raise
 
+    def _release_in_background(self) -> None:
+        """Does nothing if the release has begun."""
+        if self._was_lost is None:
+            self._was_lost = self.lost
+        with contextlib.suppress(LockError):
+            self._guard.release(False)  # a call that is dropped still releases
 
+
+T = TypeVar("T")
 H = TypeVar("H", bound=BaseHeld)
 L = TypeVar("L", bound="BaseLock[Any]")
 R = TypeVar("R", bound="BaseLock[Any]")
@@ -86,6 +95,7 @@ class Hold(Generic[H]):
     name: str
     owner: object
     held: H
+    entry: Site | None  # None after `acquire`
     unwatch: Unwatch | None
 
 
@@ -97,7 +107,7 @@ _pinned: set[Hold[Any]] = set()
 class BaseLock(Generic[H]):
     """Keeps track of who has acquired through a lock object. The servers do all the excluding.
 
-    It changes its list only by single operations, which need no mutex that a fork or a signal
+    It changes its lists only by single operations, which need no mutex that a fork or a signal
     handler could find locked.
     """
 
@@ -113,6 +123,8 @@ class BaseLock(Generic[H]):
         self._connection, self._ask, self._timeout = client._connection, ask, wait_limit(timeout)
         self._names, self._name = names, ", ".join(names)
         self._holds: list[Hold[H]] = client._reentrant_holds if self._is_reentrant else []
+        # An item for each block that has ended while its hold is unknown, by process id.
+        self._unmatched: dict[int, list[object]] = {}
 
     def _owner(self) -> object:
         raise NotImplementedError
@@ -120,7 +132,7 @@ class BaseLock(Generic[H]):
     @property
     def held(self) -> H | None:
         """The grant that `release` would release, if there is one."""
-        hold = self._find()
+        hold = self._find(self._owner())
         return hold.held if hold else None
 
     def __repr__(self) -> str:
@@ -128,9 +140,15 @@ class BaseLock(Generic[H]):
         kind = f"{type(self).__module__}.{type(self).__name__}"
         return f"<{state} {kind} object {self._name!r} at {id(self):#x}>"
 
-    def _find(self) -> Hold[H] | None:
-        """The caller's latest hold. Anybody may release a plain lock, so otherwise the oldest."""
-        owner, holds = self._owner(), [it for it in self._holds[:] if it.name == self._name]
+    def _all(self) -> list[Hold[H]]:
+        return [it for it in self._holds[:] if it.name == self._name]
+
+    def _of_this_process(self) -> list[Hold[H]]:
+        return [it for it in self._all() if not it.held._guard.is_inherited]
+
+    def _find(self, owner: object) -> Hold[H] | None:
+        """The owner's latest hold. Anybody may release a plain lock, so otherwise the oldest."""
+        holds = self._all()
         for hold in reversed(holds):
             if hold.owner == owner:
                 return hold
@@ -146,9 +164,9 @@ class BaseLock(Generic[H]):
             raise InvalidArgument("`timeout` conflicts with `blocking=False`")
         return 0
 
-    def _reenter(self) -> H | None:
+    def _reenter(self, owner: object) -> H | None:
         """Returns the grant that the caller has, if it may use that again."""
-        hold = self._find() if self._is_reentrant else None
+        hold = self._find(owner) if self._is_reentrant else None
         if hold is None or hold.held._guard.is_inherited:
             return None
         hold.held.check()
@@ -157,27 +175,86 @@ class BaseLock(Generic[H]):
     def _request(self, limit: float | None) -> _native.Call[_native.Guard]:
         return self._ask(self._connection.clerk(), limit)
 
-    def _add(self, held: H, *, pin: bool, unwatch: Unwatch | None = None) -> H:
-        hold = Hold(self._name, self._owner(), held, unwatch)
-        if pin:
+    def _add(
+        self, held: H, owner: object, entry: Site | None = None, unwatch: Unwatch | None = None
+    ) -> H:
+        hold = Hold(self._name, owner, held, entry, unwatch)
+        if entry is None:
             _pinned.add(hold)
         self._holds.append(hold)
         return held
 
-    def _remove(self) -> H | None:
-        """Ends a hold. Returns its grant, unless an outer hold still needs that."""
-        while hold := self._find():
-            try:
-                self._holds.remove(hold)
-            except ValueError:
-                continue  # another thread has released it
-            _pinned.discard(hold)
-            if any(it.held is hold.held for it in self._holds[:]):
-                hold.held.check()
-                return None
-            return hold.held
+    def _require(self, owner: object) -> Hold[H]:
+        if hold := self._find(owner):
+            return hold
         by = " by this thread or task" if self._is_reentrant else ""
         raise NotHeld(f"cannot release {self._name!r}: it was not acquired{by}")
+
+    def _of_block(self, end: Site) -> Hold[H] | None:
+        """The hold of the block that ends at `end`, or None if it may be any of several."""
+        for hold in reversed(self._all()):
+            if hold.entry and hold.entry.is_ended_by(end):
+                return hold
+        hold = self._require(self._owner())
+        # These two guesses cannot free the grant of another block.
+        if self._is_reentrant or hold.held._guard.is_inherited:
+            return hold
+        return hold if self._of_this_process() == [hold] else None
+
+    def _discard(self, hold: Hold[H]) -> bool:
+        """Returns False if the hold has ended before."""
+        _pinned.discard(hold)
+        try:
+            self._holds.remove(hold)
+        except ValueError:
+            return False
+        return True
+
+    def _is_needed(self, held: H) -> bool:
+        return any(it.held is held for it in self._holds[:])
+
+    def _take(self, owner: object) -> Hold[H]:
+        """Ends the hold that `release` releases."""
+        while not self._discard(hold := self._require(owner)):
+            pass  # another thread has released it
+        return hold
+
+    def _to_release(self, hold: Hold[H]) -> H | None:
+        """Ends a hold. Returns its grant, unless an outer hold still needs that."""
+        self._discard(hold)
+        self._release_unmatched()
+        if self._is_needed(hold.held):
+            hold.held.check()
+            return None
+        return hold.held
+
+    def _abandon(self, hold: Hold[H]) -> None:
+        """Ends a hold without waiting, or completes an end that was interrupted."""
+        self._discard(hold)
+        if not self._is_needed(hold.held):
+            hold.held._release_in_background()
+
+    def _end_unmatched(self) -> None:
+        """Ends a block whose hold is unknown. A loss of any hold may be its own."""
+        try:
+            for hold in self._of_this_process():
+                with contextlib.suppress(NotHeld):
+                    hold.held.check()
+        finally:
+            self._unmatched.setdefault(os.getpid(), []).append(object())
+            self._release_unmatched()
+
+    def _release_unmatched(self) -> None:
+        """Releases all holds once as many blocks have ended, so that none can be in use."""
+        unmatched = self._unmatched.get(os.getpid(), [])
+        while (ends := unmatched[:]) and len(ends) >= len(holds := self._of_this_process()):
+            try:
+                for end in ends:
+                    unmatched.remove(end)
+            except ValueError:
+                continue  # another thread releases them
+            for hold in holds:
+                self._abandon(hold)
 
 
 @contextlib.contextmanager
@@ -210,6 +287,8 @@ class BaseOnce:
         at: datetime | None,
         timeout: Duration | None,
     ) -> None:
+        expect("name", name, str, "a string")
+        expect("at", at, (datetime, type(None)), "a datetime")
         self._connection, self._name, self._occasion = connection, name, occasion
         self._at = None if at is None else seconds("at", at.timestamp())
         self._timeout = wait_limit(timeout)
@@ -231,6 +310,14 @@ class BaseOnce:
         if inspect.iscoroutinefunction(job) != is_async:
             needed = "lockservice.Client" if is_async else "lockservice.asyncio.Client"
             raise TypeError(f"{job!r} must be decorated by a `{needed}`")
+
+    def _check_result(self, result: T) -> T:
+        """The same for a wrapper of such a function, which shows only in its result."""
+        if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+            if inspect.iscoroutine(result):
+                result.close()
+            raise TypeError(f"a job must finish its work before it returns, but gave {result!r}")
+        return result
 
 
 class BaseObserver:
@@ -277,6 +364,9 @@ class BaseClient(Generic[L, R, J]):
         when the servers hear nothing of this process, and `timeout` how long a call waits for the
         servers. Others see `name` in `show`.
         """
+        expect("name", name, (str, type(None)), "a string")
+        if servers is not None and not isinstance(servers, str):
+            servers = ",".join(_strings("servers", servers))
         files = {
             "tls_cert": tls_cert,
             "tls_key": tls_key,
@@ -284,11 +374,11 @@ class BaseClient(Generic[L, R, J]):
             "access_token_file": access_token_file,
         }
         arguments = {
-            "servers": servers if isinstance(servers, (str, type(None))) else ",".join(servers),
+            "servers": servers,
             "timeout": None if timeout is None else f"{seconds('timeout', timeout):f}",
             "name": name,
             "discovery": None if discovery is None else str(not discovery),
-            **{key: None if file is None else os.fspath(file) for key, file in files.items()},
+            **{key: None if file is None else path(key, file) for key, file in files.items()},
         }
         self._connection = Connection(arguments, seconds("lease", lease))
         self._reentrant_holds: list[Hold[Any]] = []
@@ -321,19 +411,20 @@ class BaseClient(Generic[L, R, J]):
 
         All reentrant locks of this client with that name count as one.
         """
-        return self._rlock_type(self, [name], _ask(Terms(name, value)), timeout)
+        return self._rlock_type(self, [name], _ask(Terms(name, value).checked()), timeout)
 
     def campaign(
         self, name: str, *, timeout: Duration | None = None, value: str | None = None
     ) -> L:
         """Returns a lock whose holder is the leader. It waits through outages of any length."""
-        return self._lock_type(self, [name], _ask(Terms(name, value), campaigns=True), timeout)
+        terms = Terms(name, value).checked()
+        return self._lock_type(self, [name], _ask(terms, campaigns=True), timeout)
 
     def lock_any(self, names: Iterable[str], *, timeout: Duration | None = None) -> L:
         """Returns a lock that acquires exactly one of `names`. `Held.name` says which."""
         if isinstance(names, str):
             raise TypeError("`names` must be several names, not a string")
-        each = list(names)
+        each = _strings("names", names)
         return self._lock_type(self, each, lambda it, wait: it.acquire_any(each, wait), timeout)
 
     def once(
@@ -372,6 +463,14 @@ class BaseClient(Generic[L, R, J]):
     ) -> _native.Call[tuple[str, int]]:
         clerk = self._connection.clerk()
         return clerk.acquire_ticket(terms.checked(), wait_limit(timeout), seconds("lease", lease))
+
+
+def _strings(argument: str, items: Iterable[str]) -> list[str]:
+    expect(argument, items, Iterable, "several strings")
+    each = list(items)
+    for item in each:
+        expect(argument, item, str, "strings")
+    return each
 
 
 def _ask(terms: Terms, campaigns: bool = False) -> Ask:

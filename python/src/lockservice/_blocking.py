@@ -21,6 +21,7 @@ from ._base import (
 from ._errors import LockLost, LockTimeout, NotHeld
 from ._info import Entry, LockInfo, Ticket, lock_info, secret_of
 from ._settings import Duration, Terms, wait_limit
+from ._site import calling_site
 from ._wait import block
 
 if TYPE_CHECKING:
@@ -46,7 +47,12 @@ class Held(BaseHeld):
 
     def _release(self, has_succeeded: bool = False) -> None:
         with self._releasing() as guard:
-            block(guard.release(has_succeeded))
+            call = guard.release(has_succeeded)
+            try:
+                block(call)
+            except BaseException:
+                call.cancel()  # if it never started, a traceback would keep it, and so the lock
+                raise
 
 
 class Lock(BaseLock[Held]):
@@ -56,19 +62,19 @@ class Lock(BaseLock[Held]):
         return threading.get_ident()
 
     def _acquire(self, limit: float | None) -> Held:
-        return self._reenter() or Held(block(self._request(limit)))
+        return self._reenter(self._owner()) or Held(block(self._request(limit)))
 
     def acquire(self, blocking: bool = True, timeout: Duration | None = -1) -> bool:
         """Waits for the lock, in order of arrival. Returns False if others still hold it."""
         try:
-            self._add(self._acquire(self._limit(blocking, timeout)), pin=True)
+            self._add(self._acquire(self._limit(blocking, timeout)), self._owner())
         except LockTimeout:
             return False
         return True
 
     def release(self) -> None:
         """Releases the lock. Raises `LockLost` if it was not held until now."""
-        if held := self._remove():
+        if held := self._to_release(self._take(self._owner())):
             held._release()
 
     def locked(self) -> bool:
@@ -77,12 +83,27 @@ class Lock(BaseLock[Held]):
         return all(lock_info(name, *block(clerk.show(name))).locked for name in self._names)
 
     def __enter__(self) -> Held:
-        return self._add(self._acquire(self._timeout), pin=False)
+        return self._add(self._acquire(self._timeout), self._owner(), calling_site())
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        if not is_collected_at_exit(error):
+        hold, is_searched = None, False
+        try:
+            if is_collected_at_exit(error):
+                return
+            hold, is_searched = self._of_block(calling_site()), True
             with leaving_block(error):
-                self.release()
+                if not hold:
+                    self._end_unmatched()
+                elif held := self._to_release(hold):
+                    held._release()
+        except BaseException:
+            # A signal handler can raise anywhere above, and nobody would release the hold later.
+            if not is_searched and not is_collected_at_exit(error):
+                with contextlib.suppress(NotHeld):
+                    hold = self._of_block(calling_site())
+            if hold:
+                self._abandon(hold)
+            raise
 
 
 class RLock(Lock):
@@ -124,7 +145,7 @@ class Once(BaseOnce):
         @functools.wraps(job)
         def run(*args: P.args, **kwargs: P.kwargs) -> T | None:
             with self._run() as due:
-                return job(*args, **kwargs) if due else None
+                return self._check_result(job(*args, **kwargs)) if due else None
 
         return run
 

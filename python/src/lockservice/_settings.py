@@ -7,6 +7,7 @@ import re
 import threading
 from collections.abc import Mapping
 from datetime import timedelta
+from numbers import Integral
 from typing import NamedTuple, Union
 
 from . import _native, _process
@@ -28,6 +29,16 @@ _ARGUMENTS = {
 }
 
 _MOST_PERMITS = 2**32 - 1
+
+
+def expect(argument: str, value: object, kind: type | tuple[type, ...], expected: str) -> None:
+    if not isinstance(value, kind):
+        raise TypeError(f"`{argument}` must be {expected}, not {value!r}")
+
+
+def path(argument: str, file: File) -> str:
+    expect(argument, file, (str, os.PathLike), "a path")
+    return os.fspath(file)
 
 
 def seconds(argument: str, duration: Duration) -> float:
@@ -58,6 +69,11 @@ class Terms(NamedTuple):
 
     def checked(self) -> Terms:
         """Refuses what the clerk cannot be told. It checks the rest itself."""
+        expect("name", self.name, str, "a string")
+        expect("value", self.value, (str, type(None)), "a string")
+        expect("shared", self.shared, bool, "True or False")
+        expect("permits", self.permits, (type(None), Integral), "an integer")
+        expect("weight", self.weight, (int, Integral), "an integer")
         if self.shared and self.permits is not None:
             raise InvalidArgument("`permits` conflicts with `shared`")
         for argument, count in ("permits", self.permits), ("weight", self.weight):

@@ -7,12 +7,14 @@ the background. Both ways wait briefly for that before they raise, as the proces
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 import select
 from collections.abc import Callable
 from typing import TypeVar
 
 from . import _native, _process
+from ._errors import LockError
 
 T = TypeVar("T")
 
@@ -78,10 +80,11 @@ class Dispatcher:
                 callback()
 
 
-async def complete(call: _native.Call[T]) -> T:
+async def complete(call: _native.Call[T], *, shielded: bool = False) -> T:
     """Runs `call`, and suspends the task until it ends.
 
     The result stays in the call until the task runs, so a cancellation cannot lose a grant.
+    If the call is `shielded`, a cancellation is raised only after its end.
     """
     loop, key = asyncio.get_running_loop(), -1
     dispatcher, done = Dispatcher.of(loop), loop.create_future()
@@ -92,7 +95,7 @@ async def complete(call: _native.Call[T]) -> T:
 
     try:
         key = dispatcher.start(call, wake)
-        await done
+        await (_outlast_cancellation(call, done) if shielded else done)
         return call.result()
     except BaseException as error:
         dispatcher.forget(key)
@@ -100,4 +103,19 @@ async def complete(call: _native.Call[T]) -> T:
         # A coroutine that is being closed must not suspend.
         if cleanup and not isinstance(error, GeneratorExit):
             await complete(cleanup)
+        raise
+
+
+async def _outlast_cancellation(call: _native.Call[object], done: asyncio.Future[None]) -> None:
+    """Waits in the caller's task, because the end of `asyncio.run` would cancel another one too."""
+    try:
+        await asyncio.shield(done)
+    except asyncio.CancelledError:
+        while not done.done():
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.shield(done)
+        try:
+            call.result()
+        except LockError as failure:
+            _process.logger.warning("a call of a cancelled task has failed: %s", failure)
         raise

@@ -12,6 +12,7 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
+from weakref import WeakKeyDictionary
 
 from . import _native
 from ._base import (
@@ -20,12 +21,14 @@ from ._base import (
     BaseLock,
     BaseObserver,
     BaseOnce,
+    Hold,
     is_collected_at_exit,
     leaving_block,
 )
 from ._errors import LockLost, LockTimeout, NotHeld
 from ._info import Entry, LockInfo, Ticket, lock_info, secret_of
 from ._settings import Duration, Terms, wait_limit
+from ._site import calling_site
 from ._wait import Dispatcher, complete
 
 __all__ = ["Client", "Held", "Lock", "Observer", "Once", "RLock"]
@@ -53,7 +56,18 @@ class Held(BaseHeld):
 
     async def _release(self, has_succeeded: bool = False) -> None:
         with self._releasing() as guard:
-            await complete(guard.release(has_succeeded))
+            await complete(guard.release(has_succeeded), shielded=has_succeeded)
+
+
+# Before Python 3.11, tasks do not count their cancellations, and several merge into one. This
+# counts those for lost locks, so that an inner block passes on the cancellation of an outer one.
+_cancels: WeakKeyDictionary[asyncio.Task[Any], int] = WeakKeyDictionary()
+
+
+def _cancelling(task: asyncio.Task[Any]) -> int:
+    if sys.version_info >= (3, 11):
+        return task.cancelling()
+    return _cancels.get(task, 0)
 
 
 class _CancelOnLoss:
@@ -64,7 +78,7 @@ class _CancelOnLoss:
         if task is None:
             raise RuntimeError("`async with` on a lock must run in a task")
         self._task, self._has_cancelled = task, False
-        self._earlier_cancels = task.cancelling() if sys.version_info >= (3, 11) else 0
+        self._earlier_cancels = _cancelling(task)
         self._dispatcher, self._watch = Dispatcher.of(task.get_loop()), guard.watch(None)
         self._key = self._dispatcher.start(self._watch, self._on_end)
 
@@ -74,6 +88,8 @@ class _CancelOnLoss:
                 self._watch.result()
         except LockLost:
             self._has_cancelled = self._task.cancel()
+            if sys.version_info < (3, 11) and self._has_cancelled:
+                _cancels[self._task] = _cancelling(self._task) + 1
 
     def stop(self, error: BaseException | None) -> BaseException | None:
         """Returns the error that ends the block; none if it is only this one's cancellation."""
@@ -81,7 +97,11 @@ class _CancelOnLoss:
         self._watch.cancel()
         if not self._has_cancelled:
             return error
-        if sys.version_info >= (3, 11) and self._task.uncancel() > self._earlier_cancels:
+        if sys.version_info >= (3, 11):
+            self._task.uncancel()
+        else:
+            _cancels[self._task] -= 1
+        if _cancelling(self._task) > self._earlier_cancels:
             return error
         return None if isinstance(error, asyncio.CancelledError) else error
 
@@ -98,21 +118,32 @@ class Lock(BaseLock[Held]):
             return asyncio.current_task()
         return None
 
-    async def _acquire(self, limit: float | None) -> Held:
-        return self._reenter() or Held(await complete(self._request(limit)))
+    async def _grant(self, limit: float | None, owner: object) -> Held:
+        return self._reenter(owner) or Held(await complete(self._request(limit)))
 
-    async def acquire(self, blocking: bool = True, timeout: Duration | None = -1) -> bool:
+    # `acquire` and `release` note their caller at once, as `wait_for` may run them in another task.
+    def acquire(
+        self, blocking: bool = True, timeout: Duration | None = -1
+    ) -> Coroutine[Any, Any, bool]:
         """Waits for the lock, in order of arrival. Returns False if others still hold it."""
+        return self._acquire(blocking, timeout, self._owner())
+
+    async def _acquire(self, blocking: bool, timeout: Duration | None, caller: object) -> bool:
+        owner = caller or self._owner()
         try:
-            self._add(await self._acquire(self._limit(blocking, timeout)), pin=True)
+            self._add(await self._grant(self._limit(blocking, timeout), owner), owner)
         except LockTimeout:
             return False
         return True
 
-    async def release(self) -> None:
+    def release(self) -> Coroutine[Any, Any, None]:
         """Releases the lock. Raises `LockLost` if it was not held until now."""
-        self._unwatch(None)
-        if held := self._remove():
+        return self._release(self._owner())
+
+    async def _release(self, caller: object) -> None:
+        hold = self._take(caller or self._owner())
+        _unwatch(hold, None)
+        if held := self._to_release(hold):
             await held._release()
 
     async def locked(self) -> bool:
@@ -121,20 +152,31 @@ class Lock(BaseLock[Held]):
         return all([lock_info(it, *await complete(clerk.show(it))).locked for it in self._names])
 
     async def __aenter__(self) -> Held:
-        held = await self._acquire(self._timeout)
-        return self._add(held, pin=False, unwatch=_CancelOnLoss(held._guard).stop)
+        entry, owner = calling_site(), self._owner()
+        held = await self._grant(self._timeout, owner)
+        return self._add(held, owner, entry, _CancelOnLoss(held._guard).stop)
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        if not is_collected_at_exit(error):
-            with leaving_block(self._unwatch(error)):
-                await self.release()
+        if is_collected_at_exit(error):
+            return
+        hold = self._of_block(calling_site())
+        with leaving_block(_unwatch(hold or self._last_watched(), error)):
+            if not hold:
+                self._end_unmatched()
+            elif held := self._to_release(hold):
+                await held._release()
 
-    def _unwatch(self, error: BaseException | None) -> BaseException | None:
-        hold = self._find()
-        if hold is None or hold.unwatch is None:
-            return error
-        unwatch, hold.unwatch = hold.unwatch, None
-        return unwatch(error)
+    def _last_watched(self) -> Hold[Held] | None:
+        """A hold that is kept after its block must not cancel the task that has left it."""
+        owner = self._owner()
+        return next((it for it in self._all()[::-1] if it.unwatch and it.owner is owner), None)
+
+
+def _unwatch(hold: Hold[Held] | None, error: BaseException | None) -> BaseException | None:
+    if hold is None or hold.unwatch is None:
+        return error
+    unwatch, hold.unwatch = hold.unwatch, None
+    return unwatch(error)
 
 
 class RLock(Lock):
@@ -178,7 +220,7 @@ class Once(BaseOnce):
         @functools.wraps(job)
         async def run(*args: P.args, **kwargs: P.kwargs) -> T | None:
             async with self._run() as due:
-                return await job(*args, **kwargs) if due else None
+                return self._check_result(await job(*args, **kwargs)) if due else None
 
         return run
 
@@ -258,4 +300,5 @@ class Client(BaseClient[Lock, RLock, Once]):
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        await self.close()
+        if not is_collected_at_exit(error):
+            await self.close()
