@@ -17,7 +17,7 @@ use libtest_mimic::{Arguments, Completion, Trial};
 /// The name of a test, and its function.
 type Scenario = (&'static str, fn());
 
-const SCENARIOS: [Scenario; 15] = [
+const SCENARIOS: [Scenario; 16] = [
     (
         "a_server_that_is_the_first_process_of_a_container_exits_on_sigterm",
         containers::first_process,

@@ -7,7 +7,7 @@
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use tokio::sync::{SetOnce, mpsc, oneshot, watch};
 use tokio::task::yield_now;
@@ -24,6 +24,7 @@ use crate::engine::report::report_leader;
 use crate::engine::requests::{FromClient, ReplyTo};
 use crate::engine::{EngineStatus, LoadCounter, Now};
 use crate::metrics::Metrics;
+use crate::service::Refusal;
 use crate::types::Term;
 
 /// The most input to process before the next proposal: some 100 us of work, so that the first of
@@ -33,6 +34,10 @@ const ROUND: usize = 256;
 /// How often other tasks may run before a lease counts as over: a renewal that has arrived needs a
 /// few steps from the socket to this task.
 const HOPS: usize = 8;
+
+/// How long a new member may take to be seen, before it counts as outdated. 4 s: two dials, and
+/// well below the timeout of a call.
+const FIRST_CONTACT: Duration = Duration::from_secs(4);
 
 /// The inputs of the driver.
 pub(super) struct Sources {
@@ -63,6 +68,8 @@ pub(super) struct Driver {
     handing_over: Option<(Instant, oneshot::Sender<()>)>,
     /// Notified when the core's checkpoint is complete.
     checkpointed: Vec<oneshot::Sender<()>>,
+    /// How many members were never seen, and until when the newest of them has time for that.
+    unseen: (usize, Instant),
 }
 
 /// Why a driver ended.
@@ -94,6 +101,7 @@ impl Driver {
             metrics,
             handing_over: None,
             checkpointed: Vec::new(),
+            unseen: (0, Instant::now()),
         }
     }
 
@@ -191,8 +199,12 @@ impl Driver {
 
     fn take_versions(&mut self) {
         let membership = &self.sources.raft_state.borrow().membership;
-        let oldest = self.sources.versions.borrow().oldest(membership);
-        self.core.set_oldest(oldest);
+        let versions = self.sources.versions.borrow();
+        self.core.set_oldest(versions.oldest(membership));
+        let (count, until) = &mut self.unseen;
+        if std::mem::replace(count, versions.unseen(membership)) < *count {
+            *until = Instant::now() + FIRST_CONTACT;
+        }
     }
 
     fn take_raft_state(&mut self) -> Result<(), DriverError> {
@@ -271,6 +283,11 @@ impl Driver {
         let mut effects = std::mem::take(&mut self.effects);
         for effect in effects.drain(..) {
             match effect {
+                // A majority elects a new cluster's leader before it has seen the others' versions.
+                Effect::Reply(Reply {
+                    to,
+                    result: Err(Refusal::Outdated(_)),
+                }) if Instant::now() < self.unseen.1 => to.send(Err(Refusal::NotReady)),
                 Effect::Reply(Reply { to, result }) => to.send(result),
                 Effect::Propose { term, round, entry } => {
                     let tell = self.tell.clone();

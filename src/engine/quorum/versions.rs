@@ -41,6 +41,12 @@ impl KnownVersions {
         members.min_by_key(|it| it.version)
     }
 
+    /// How many members were never seen.
+    pub(super) fn unseen(&self, membership: &Membership) -> usize {
+        let members = membership.members.keys();
+        members.filter(|it| !self.seen.contains_key(it)).count()
+    }
+
     /// Whether a member was last seen with a release that cannot read this one's data.
     fn excludes(&self, member: MemberId) -> bool {
         let seen = self.seen.get(&member);
