@@ -281,6 +281,12 @@ fn no_seed_breaks_a_promise_of_a_cluster() {
     simulate(seeds(CLUSTER_SEEDS), cluster);
 }
 
+/// In this seed, an owner sets a value before the first leader has seen all five members.
+#[test]
+fn a_new_cluster_calls_no_member_outdated() {
+    simulate(40..41, cluster);
+}
+
 #[test]
 fn http_clients_of_a_pair_keep_their_grants() {
     simulate(seeds(0..4), |seed| with_http(real(seed), seed));

@@ -1,5 +1,7 @@
 //! Servers that are reached under another name than their own, as in containers.
 
+use lockservice::testkit::Reserved;
+
 use super::certificates::{Identity, san};
 use super::pair::{HOSTS, Pair};
 
@@ -37,6 +39,7 @@ async fn the_health_check_needs_no_resolver_and_falls_back_to_the_advertised_add
     pair.addresses[0] = at("localhost");
     pair.start(0, &own, &["--listen", &listen]).await;
     let (client, elsewhere) = (pair.ca.client("probe"), pair.addresses[1].clone());
+    let other_port = Reserved::tcp().expect("a free port");
     for (identity, listen, advertise, code) in [
         (&own, at("0.0.0.0"), at(name), 1),
         (&own, at("[::]"), at(name), 1),
@@ -44,7 +47,7 @@ async fn the_health_check_needs_no_resolver_and_falls_back_to_the_advertised_add
         (&own, elsewhere.clone(), at("localhost"), 1),
         (&client, at("0.0.0.0"), at("localhost"), 1),
         // The server that listens there is not the advertised one, which is down.
-        (&own, at("0.0.0.0"), elsewhere.clone(), 69),
+        (&own, at("0.0.0.0"), other_port.addr().to_string(), 69),
         (&own, elsewhere.clone(), elsewhere, 69),
     ] {
         let mut lockc = pair.lockc(&["health"]);

@@ -139,7 +139,9 @@ async fn more_observers_than_a_connection_has_requests_leave_room_for_calls() {
         for _ in 0..1_100 {
             let mut observation = clerk.observe("db");
             holders(&mut observation).await;
-            waiting.push(tokio::spawn(async move { leader(&mut observation).await }));
+            // Without a time limit: on a busy machine, the first waits long for the last.
+            let mut states = observation.filter_map(|item| std::future::ready(item.ok()));
+            waiting.push(tokio::spawn(async move { states.next().await }));
         }
         let guard = clerk
             .request("db")
@@ -147,8 +149,12 @@ async fn more_observers_than_a_connection_has_requests_leave_room_for_calls() {
             .acquire()
             .await
             .expect("it is free");
-        let seen = try_join_all(waiting).await.expect("no panic");
-        assert!(seen.iter().all(|(token, _)| *token == guard.token()));
+        let seen = timeout(LONG, try_join_all(waiting)).await.expect("in time");
+        for holders in seen.expect("no panic") {
+            let holders = holders.expect("it goes on");
+            let told = holders.iter().map(|it| (it.token, it.value.as_deref()));
+            assert!(told.eq([(Some(guard.token()), Some("one"))]), "{holders:?}");
+        }
     }
 }
 
