@@ -14,6 +14,8 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
+      # The Python package runs the interpreter's own tests of locks.
+      - run: sudo apt-get update && sudo apt-get install -y libpython3-testsuite
       # The toolchain is the one in rust-toolchain.toml.
       - run: .ci/run
 

@@ -358,7 +358,9 @@ impl Server {
         tracing::info!("stopping: handing over, and answering what is in flight");
         let stop = async {
             handing_over.send_replace(true);
-            acceptor.accept_until(handing_over.closed()).await;
+            // Without a leader no session can be closed, and the rest needs its time too.
+            let closed = timeout(stop_timeout / 2, handing_over.closed());
+            acceptor.accept_until(async { _ = closed.await }).await;
             acceptor.accept_until(engine.hand_over()).await;
             stopping.cancel();
             acceptor.drain().await;
