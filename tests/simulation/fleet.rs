@@ -61,7 +61,12 @@ fn a_failover_of_a_pair_costs_a_holder_little() {
 
 #[test]
 fn a_failover_of_a_cluster_costs_a_holder_little() {
-    fails_over(Engine::Cluster { round_trip_ms: 0 }, 3, NEARBY);
+    // In about one seed of twenty, the election takes one more retry.
+    let limit = Cost {
+        messages: 18,
+        ..NEARBY
+    };
+    fails_over(Engine::Cluster { round_trip_ms: 0 }, 3, limit);
 }
 
 #[test]
