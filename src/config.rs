@@ -8,7 +8,7 @@ use std::time::Duration;
 #[cfg(feature = "server")]
 pub(crate) use self::server::FEW_REQUESTS;
 #[cfg(feature = "server")]
-pub use self::server::{BUSY_POLL, Limits, MAX_VISIBLE_BYTES, MIN_MEMORY, Quotas, Timing};
+pub use self::server::{Limits, MAX_VISIBLE_BYTES, MIN_MEMORY, Quotas, Timing};
 
 /// The maximum number of servers in a list. 10: twice a large cluster of five, so that a cluster
 /// can move to other machines. If no server answers, a clerk asks the last of ten after nine times

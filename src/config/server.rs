@@ -60,14 +60,11 @@ pub struct Timing {
     /// How long a graceful stop waits for outstanding answers. Default 5 s: they take milliseconds,
     /// or a `peer_timeout` or two if the peer hangs.
     pub stop_timeout: Duration,
-    /// How long the thread polls for the next message, at most, before it parks. The server
-    /// measures whether polling pays, and adapts to the gaps between messages up to this limit.
-    /// Zero disables it.
+    /// How long the thread polls for the next message before it parks. Default zero: not at all.
     ///
-    /// Polling makes calls several times faster for clients that make few at a time, but keeps a
-    /// core busy. Too low: the thread parks just before the next message arrives. Too high: a core
-    /// is busy for little gain. Meant for a runtime with one thread. Default zero; `lockd`, which
-    /// has a thread of its own, sets 500 us.
+    /// Polling saves a wake-up for each message, but keeps a core busy, so it pays only if the
+    /// server has a core to itself. Too low: the thread parks just before the next message arrives.
+    /// Meant for a runtime with one thread.
     pub busy_poll: Duration,
     /// From how long on a request is logged as slow; `None` to log none. Waiting for a lock does
     /// not count. Default `None`.
@@ -213,11 +210,6 @@ impl Default for Limits {
         }
     }
 }
-
-/// How long `lockd` polls, at most, before its thread parks. 500 us: an exchange with the other
-/// server, or with a client that calls again at once, takes 20 to 40 us without a wake-up, and
-/// several hundred where wake-ups are slow.
-pub const BUSY_POLL: Duration = Duration::from_micros(500);
 
 /// How many unanswered requests a connection may always have. Four: a poll, a keepalive, and calls.
 pub(crate) const FEW_REQUESTS: usize = 4;

@@ -6,10 +6,10 @@
 
 mod admission;
 mod budget;
+mod busy_poll;
 mod dialer;
 mod episode;
 pub mod leader;
-mod load_counter;
 mod now;
 pub mod pair;
 #[cfg(feature = "quorum")]
@@ -32,7 +32,6 @@ pub(crate) use self::admission::{Batch, Priority};
 pub(crate) use self::budget::{Budget, Permit};
 pub(crate) use self::dialer::{Dialer, Hosts};
 pub use self::leader::{QuotaTable, Usage};
-pub(crate) use self::load_counter::LoadCounter;
 pub use self::now::Now;
 use self::pair::PairHandle;
 #[cfg(all(feature = "quorum", feature = "testkit"))]
@@ -198,15 +197,6 @@ impl Engine {
             Self::Pair(pair) => pair.requests().status().await,
             #[cfg(feature = "quorum")]
             Self::Quorum(quorum) => quorum.status().boxed().await,
-        }
-    }
-
-    /// The engine's load.
-    pub(crate) fn load(&self) -> &Arc<LoadCounter> {
-        match self {
-            Self::Pair(pair) => pair.load(),
-            #[cfg(feature = "quorum")]
-            Self::Quorum(quorum) => quorum.load(),
         }
     }
 

@@ -7,7 +7,6 @@ mod accept;
 mod access;
 mod audit;
 mod builder;
-mod busy_poll;
 mod connection;
 #[cfg(feature = "tls")]
 mod gateway;
@@ -49,7 +48,6 @@ use self::accept::Acceptor;
 pub use self::access::{Access, IdentityUsage};
 #[doc(hidden)]
 pub use self::audit::{AUDIT, AUDITED};
-use self::busy_poll::{Window, busy_poll};
 #[cfg(feature = "tls")]
 #[doc(hidden)]
 pub use self::gateway::{
@@ -314,9 +312,6 @@ impl Server {
     pub async fn run(self, stop: impl Future<Output = ()>) -> Result<(), ServeError> {
         let stop_timeout = self.timing.stop_timeout;
         let (engine, mut tasks) = Engine::start(self.engine);
-        let window = Window::default();
-        let polling = busy_poll(engine.load().clone(), self.timing.busy_poll, window.clone());
-        tasks.spawn(async { match polling.await {} });
         if let Some(access) = &self.trust.access {
             let quotas = access.clone().keep_quotas(engine.clone());
             tasks.spawn(async { match quotas.await {} });
@@ -330,7 +325,6 @@ impl Server {
             admission: AdmissionControl::new(self.limits.calls),
             scheduler: Scheduler::new(),
             limits: self.limits,
-            busy_poll: window,
             warnings: self.warnings,
             trust: self.trust,
             #[cfg(feature = "tls")]
@@ -391,7 +385,6 @@ struct Shared {
     limits: Limits,
     admission: AdmissionControl,
     scheduler: Scheduler,
-    busy_poll: Window,
     warnings: Arc<Warnings>,
     trust: Trust,
     /// Set when the server is asked to stop. The engine takes requests until every receiver is

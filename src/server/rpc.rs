@@ -199,7 +199,7 @@ impl Shared {
             uptime,
             process: ProcessId::of_this_process(),
             cpu_time: cpu_time(),
-            busy_poll: self.busy_poll.current(),
+            busy_poll: self.timing.busy_poll,
             version,
             #[cfg(feature = "tls")]
             certificate: self.trust.valid_for(),

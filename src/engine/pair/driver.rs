@@ -11,7 +11,6 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::{mpsc, oneshot, watch};
@@ -31,7 +30,7 @@ use super::relay::RelayQueue;
 use super::report::Reporter;
 use crate::engine::pair::protocol::{Frame, FrameAnswer, Introduction};
 use crate::engine::requests::{FromClient, ReplyTo};
-use crate::engine::{LoadCounter, Now};
+use crate::engine::{Now, busy_poll::busy_poll};
 use crate::rpc::unhurried;
 use crate::service::Request;
 use crate::types::{ClusterId, View};
@@ -53,7 +52,6 @@ pub(super) struct Driver {
     arrived: Option<FromClient>,
     peers: mpsc::Receiver<FromPeer>,
     inbox: PeerInbox,
-    load: Arc<LoadCounter>,
     /// Announces this server's cluster to its connections.
     cluster: watch::Sender<Option<ClusterId>>,
     peer: Peer,
@@ -77,7 +75,6 @@ impl Driver {
         clients: mpsc::Receiver<FromClient>,
         peers: mpsc::Receiver<FromPeer>,
         inbox: PeerInbox,
-        load: Arc<LoadCounter>,
         cluster: watch::Sender<Option<ClusterId>>,
     ) -> Self {
         let relay_capacity = settings.limits.relays();
@@ -89,7 +86,6 @@ impl Driver {
             arrived: None,
             peers,
             inbox,
-            load,
             cluster,
             reporter: Reporter::new(peer.metrics.clone()),
             peer,
@@ -108,7 +104,7 @@ impl Driver {
     }
 
     /// Runs until the server drops it.
-    pub(super) async fn run(mut self) -> Infallible {
+    pub(super) async fn run(mut self, poll_window: Duration) -> Infallible {
         let mut timer = pin!(sleep_until(self.wake_at()));
         let slack = self.core.peer_timeout() / 64;
         loop {
@@ -117,6 +113,7 @@ impl Driver {
                 Some(message) = self.peers.recv() => self.take_from_peer(message),
                 Some(message) = self.clients.recv() => self.arrived = Some(message),
                 () = &mut timer => {}
+                never = busy_poll(poll_window) => match never {},
             }
             self.clock.notice_suspension();
             self.core.tell_time(SystemTime::now().into());
@@ -171,7 +168,6 @@ impl Driver {
             taken += message.weight();
             self.take_from_client(message);
         }
-        self.load.add(taken);
     }
 
     fn take_from_client(&mut self, message: FromClient) {
@@ -249,9 +245,6 @@ impl Driver {
     }
 
     fn answer_frame(&mut self, stream: InStream, frame: Frame, to: oneshot::Sender<FrameAnswer>) {
-        if let Frame::Forward { commands, .. } = &frame {
-            self.load.add(commands.len());
-        }
         let mut to = Some(to);
         self.step_and(Input::Frame { stream, frame }, |effect| match effect {
             Effect::FrameAnswer(answer) => {

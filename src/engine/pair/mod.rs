@@ -47,7 +47,7 @@ use self::inbox::PeerInbox;
 use self::peer::Peer;
 use self::versions::PairVersions;
 use super::requests::{INBOX, Requests};
-use super::{ConnectionNumber, LoadCounter, PairConfig};
+use super::{ConnectionNumber, PairConfig};
 use crate::rpc::{Purpose, Rejection, RunId};
 use crate::transport::{Addr, Fingerprint, Servers, Stream};
 use crate::types::{ClusterId, ServerId};
@@ -57,7 +57,6 @@ use crate::types::{ClusterId, ServerId};
 pub(crate) struct PairHandle {
     requests: Requests,
     peers: PeerInbox,
-    load: Arc<LoadCounter>,
     cluster: watch::Receiver<Option<ClusterId>>,
     own: Own,
     versions: Arc<PairVersions>,
@@ -86,7 +85,6 @@ impl PairHandle {
         let (requests, from_clients) = Requests::new(&settings.limits);
         let (peers, from_peers) = mpsc::channel(INBOX);
         let peers = PeerInbox(peers);
-        let load = Arc::<LoadCounter>::default();
         let (announce, cluster) = watch::channel(None);
         let driver = Driver::new(
             settings,
@@ -94,13 +92,11 @@ impl PairHandle {
             from_clients,
             from_peers,
             peers.clone(),
-            load.clone(),
             announce,
         );
         let pair = Self {
             requests,
             peers,
-            load,
             cluster,
             own: Own {
                 me: config.me,
@@ -110,7 +106,8 @@ impl PairHandle {
             versions: peer.versions.clone(),
             servers: config.servers.clone(),
         };
-        (pair, driver.run(), peer.keep_located())
+        let running = driver.run(config.timing.busy_poll);
+        (pair, running, peer.keep_located())
     }
 
     /// Why a connection is refused, if it is. Notes the `version` of one from the peer.
@@ -149,11 +146,6 @@ impl PairHandle {
     /// Submits requests to the driver.
     pub(crate) const fn requests(&self) -> &Requests {
         &self.requests
-    }
-
-    /// The load on the engine.
-    pub(crate) const fn load(&self) -> &Arc<LoadCounter> {
-        &self.load
     }
 
     /// The cluster of this server, as it changes.

@@ -22,7 +22,7 @@ use super::versions::KnownVersions;
 use crate::engine::leader::limit_usage;
 use crate::engine::report::report_leader;
 use crate::engine::requests::{FromClient, ReplyTo};
-use crate::engine::{EngineStatus, LoadCounter, Now};
+use crate::engine::{EngineStatus, Now, busy_poll::busy_poll};
 use crate::metrics::Metrics;
 use crate::service::Refusal;
 use crate::types::Term;
@@ -62,7 +62,7 @@ pub(super) struct Driver {
     tell: mpsc::Sender<Input<ReplyTo>>,
     /// A message that has been received, and is about to be processed.
     arrived: Option<FromClient>,
-    load: Arc<LoadCounter>,
+    poll_window: Duration,
     metrics: Arc<Metrics>,
     /// Notified when another member leads.
     handing_over: Option<(Instant, oneshot::Sender<()>)>,
@@ -85,7 +85,7 @@ impl Driver {
     pub(super) fn new(
         settings: Settings,
         sources: Sources,
-        load: Arc<LoadCounter>,
+        poll_window: Duration,
         metrics: Arc<Metrics>,
     ) -> Self {
         let (tell, told) = mpsc::channel(ROUND);
@@ -97,7 +97,7 @@ impl Driver {
             told,
             tell,
             arrived: None,
-            load,
+            poll_window,
             metrics,
             handing_over: None,
             checkpointed: Vec::new(),
@@ -130,6 +130,7 @@ impl Driver {
             Some(done) = self.sources.checkpoints.recv() => self.checkpoint(done)?,
             Some(message) = self.sources.requests.recv() => self.arrived = Some(message),
             () = timer, if wake_at.is_some() => {}
+            never = busy_poll(self.poll_window) => match never {},
         }
         self.core.tell_time(SystemTime::now().into());
         self.take_what_is_ready()?;
@@ -180,7 +181,6 @@ impl Driver {
             taken += message.weight();
             self.take_from_client(message)?;
         }
-        self.load.add(taken);
         Ok(())
     }
 

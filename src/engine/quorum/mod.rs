@@ -67,7 +67,7 @@ use self::raft_state::RaftState;
 use self::storage::Compaction;
 pub(crate) use self::storage::Storage;
 use super::requests::Requests;
-use super::{Dialer, EngineFailure, LoadCounter, QuotaTable};
+use super::{Dialer, EngineFailure, QuotaTable};
 use crate::config::{Limits, Timing};
 use crate::metrics::Metrics;
 use crate::rpc::{Purpose, Rejection};
@@ -107,7 +107,6 @@ struct Shared {
     checkpoints: mpsc::Sender<oneshot::Sender<()>>,
     metrics: Arc<Metrics>,
     timeouts: Timeouts,
-    load: Arc<LoadCounter>,
     storage: storage::MemberDir,
     warnings: Warnings,
     belonging: watch::Sender<Option<Belonging>>,
@@ -170,7 +169,6 @@ impl QuorumHandle {
         let (tell_cluster, cluster) = watch::channel(cluster);
         let (belonging, belongs) = watch::channel(belonging);
         let consensus = Arc::<SetOnce<Consensus>>::default();
-        let load = Arc::<LoadCounter>::default();
         let sources = Sources {
             requests: from_clients,
             log: from_log,
@@ -189,7 +187,6 @@ impl QuorumHandle {
             checkpoints,
             metrics: config.metrics.clone(),
             timeouts: Timeouts::new(&config.timing),
-            load: load.clone(),
             storage: dir,
             warnings: Warnings::default(),
             belonging,
@@ -206,7 +203,7 @@ impl QuorumHandle {
             changing: Semaphore::new(1),
         }));
         let mut tasks = JoinSet::new();
-        let running = Driver::new(settings, sources, load, config.metrics).run();
+        let running = Driver::new(settings, sources, config.timing.busy_poll, config.metrics).run();
         tasks.spawn(async { EngineFailure(running.await.to_string()) });
         handle.spawn_upkeep(config.bootstrap.then_some(config.servers), &mut tasks);
         let (shared, network) = (handle.0.clone(), config.network);
@@ -272,10 +269,6 @@ impl QuorumHandle {
 
     pub(crate) fn requests(&self) -> &Requests {
         &self.0.requests
-    }
-
-    pub(crate) fn load(&self) -> &Arc<LoadCounter> {
-        &self.0.load
     }
 
     /// The cluster that this server is a member of, once it is one.

@@ -28,7 +28,6 @@ use crate::engine::pair::PairHandle;
 use crate::engine::{Budget, Engine, EngineConfig, RequestTrace};
 use crate::rpc::serve::AdmissionControl;
 use crate::server::accept::Acceptor;
-use crate::server::busy_poll::Window;
 use crate::server::{Server, ServerConfig, Shared};
 use crate::service::{Answer, CallId, Refusal, Request, RoleName, Verb};
 use crate::testkit::{Recorder, linearizability};
@@ -136,7 +135,6 @@ impl Node {
             limits: server.limits,
             scheduler: crate::server::Scheduler::new(),
             admission: AdmissionControl::new(server.limits.calls),
-            busy_poll: Window::default(),
             warnings: server.warnings,
             trust: server.trust,
             #[cfg(feature = "tls")]

@@ -59,8 +59,6 @@ enum Opponent {
     Tls,
     /// The pair with `--busy-poll 500us`
     Polling,
-    /// The pair with `--busy-poll 0`
-    Parking,
 }
 
 enum System {
@@ -163,14 +161,9 @@ async fn start(engine: Engine, options: &Options) -> Vec<(String, System)> {
             (Opponent::Redis, Engine::Pair) => Rival::redis(0).await.map(System::Rival),
             (Opponent::RedisWait, Engine::Pair) => Rival::redis(1).await.map(System::Rival),
             (Opponent::Postgres, Engine::Pair) => Rival::postgres().await.map(System::Rival),
-            (Opponent::Polling | Opponent::Parking, Engine::Pair) => {
-                let window = if matches!(opponent, Opponent::Polling) {
-                    "500us"
-                } else {
-                    "0"
-                };
+            (Opponent::Polling, Engine::Pair) => {
                 let mut plan = Plan::new(engine);
-                plan.options.push(format!("--busy-poll={window}"));
+                plan.options.push("--busy-poll=500us".to_owned());
                 Ok(System::ours(plan).await)
             }
             (Opponent::Etcd, Engine::Cluster) => Rival::etcd().await.map(System::Rival),

@@ -4,7 +4,6 @@ use clap::CommandFactory as _;
 
 use super::*;
 use crate::lockd::logs::LogFormat;
-use lockservice::config::BUSY_POLL;
 
 fn parse(line: &str) -> Result<Cli, clap::Error> {
     options::tests::parse(line)
@@ -51,9 +50,7 @@ fn the_defaults_are_those_of_the_library() {
     let server = only("lockd primary");
     let default = ServerConfig::new(server.servers.clone(), ServerId::A);
     assert_eq!(server.servers, Servers::default());
-    let mut timing = default.timing;
-    timing.busy_poll = BUSY_POLL; // `lockd` has its thread for itself
-    assert_eq!((server.timing, server.limits), (timing, default.limits));
+    assert_eq!((server.timing, server.limits), (default.timing, default.limits));
     assert_eq!(
         (server.listen, server.peer_addr, server.alone),
         (None, None, false)

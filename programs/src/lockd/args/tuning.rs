@@ -28,16 +28,15 @@ pub(super) struct TuningOptions {
         allow_hyphen_values = true
     )]
     peer_timeout: Duration,
-    /// The longest time to poll for the next message before the thread parks; 0 for never
+    /// How long to poll for the next message before the thread parks, such as 500us; 0 for never
     ///
-    /// The server polls only while its own trials show that it answers more calls that way. Polling
-    /// makes calls faster if few are in flight, and keeps a core busy meanwhile. `lockc status
-    /// --json` shows how long the server polls now.
+    /// Polling saves a wake-up for each message, but keeps a core busy. It can pay if the server has
+    /// a core to itself, and few calls are in flight.
     #[arg(
         long,
         value_name = "DURATION",
         env = "LOCK_BUSY_POLL",
-        default_value = "500us",
+        default_value = "0",
         value_parser = busy_poll,
         allow_hyphen_values = true
     )]
