@@ -344,7 +344,7 @@ impl Live {
     }
 
     async fn status(self: Arc<Self>) -> Result<ServerStatus, AttemptError> {
-        let client = LockServiceClient::from(self.batcher.stub());
+        let client = LockServiceClient::from(self.batcher.clone());
         match client.status(until(Instant::now() + LONGEST_WAIT)).await {
             Ok(Extensible(status)) => Ok(*status),
             Err(error) => Err(self.judge(error.into())),

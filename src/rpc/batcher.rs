@@ -8,46 +8,39 @@
 //! A caller that gives up affects no other. Its request is left out if it is still queued, and a
 //! batch is cancelled when its last caller has gone.
 
+mod connection;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
-use std::future::poll_fn;
 use std::io;
-use std::pin::{Pin, pin};
-use std::task::{self, Poll};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{self, Poll, ready};
+use std::time::{Instant, SystemTime};
 
-use futures::stream::FuturesUnordered;
-use futures::{FutureExt as _, StreamExt as _};
-use postcard::experimental::serialized_size;
+use futures::FutureExt as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tarpc::client::stub::Stub as _;
+use tarpc::client::RpcError;
+use tarpc::client::stub::Stub;
 use tarpc::context::Context;
-use tarpc::{ChannelError, trace};
+use tarpc::{RequestName, trace};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
-use tracing::Span;
+use tokio::time::timeout;
+use tracing::{Span, field};
 
-use super::{Checked, Failure, unhurried};
-use crate::config::MAX_REQUEST_BYTES;
-use crate::service::{
-    Answer, Answers, BATCHES_SINCE, Class, Envelope, Fits, MAX_BATCH_REQUESTS, Refusal, Request,
-    sole_answer,
-};
+use self::connection::{Abandoned, Queued};
+use super::Failure;
+use crate::service::{Answer, BATCHES_SINCE, Class, Envelope, Fits, Refusal, Request, sole_answer};
 use crate::transport::Stream;
-
-/// The maximum size of the requests of a batch, in bytes. The rest of the frame is for tarpc.
-const MAX_BATCH_BYTES: usize = MAX_REQUEST_BYTES - 128;
 
 /// What the server replied, or why there is no reply.
 pub(crate) type Reply = Result<Result<Answer, Refusal>, Failure>;
 
-type Queued = (Request, oneshot::Sender<Reply>);
-
 /// The reply to a queued request. Dropping it gives the request up.
 #[derive(Debug)]
-pub(crate) struct PendingReply(oneshot::Receiver<Reply>);
+pub(crate) struct PendingReply(Receiver<Reply>);
 
 impl Future for PendingReply {
     type Output = Reply;
@@ -58,11 +51,41 @@ impl Future for PendingReply {
     }
 }
 
+/// Receives from the connection's task, and tells that task if it is dropped too early.
+#[derive(Debug)]
+struct Receiver<T> {
+    from: oneshot::Receiver<T>,
+    abandoned: Option<Arc<Abandoned>>,
+}
+
+impl<T> Future for Receiver<T> {
+    /// None if the connection has ended.
+    type Output = Option<T>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Option<T>> {
+        let received = ready!(self.from.poll_unpin(cx));
+        self.abandoned = None;
+        Poll::Ready(received.ok())
+    }
+}
+
+impl<T> Drop for Receiver<T> {
+    fn drop(&mut self) {
+        if let Some(abandoned) = &self.abandoned {
+            // First, because the task looks for closed channels.
+            self.from.close();
+            abandoned.notify();
+        }
+    }
+}
+
 /// The client of a connection that carries clients' requests. Cheap to clone.
+///
+/// It is also the [`Stub`] for the other methods of the service.
 #[derive(Debug)]
 pub struct Batcher<E: Envelope> {
-    stub: Checked<E, E::Response>,
-    queue: mpsc::Sender<Queued>,
+    queue: mpsc::Sender<Queued<E>>,
+    abandoned: Arc<Abandoned>,
     version: u16,
 }
 
@@ -75,41 +98,20 @@ impl<E: Envelope> Batcher<E> {
         stream: Stream,
         version: u16,
         max_in_flight: usize,
-    ) -> (
-        Self,
-        impl Future<Output = Result<(), ChannelError<io::Error>>> + Send,
-    )
+    ) -> (Self, impl Future<Output = io::Result<()>> + Send)
     where
         E: Serialize,
         E::Response: DeserializeOwned,
     {
-        let (stub, dispatch) = Checked::over(stream, max_in_flight);
         let (queue, queued) = mpsc::channel(max_in_flight);
-        let mut sending = send_batches(stub.clone(), queued).boxed().fuse();
-        let mut dispatch = dispatch.boxed();
-        let running = poll_fn(move |cx| {
-            let _ = sending.poll_unpin(cx);
-            let ended = dispatch.poll_unpin(cx);
-            if ended.is_ready() {
-                // A server that stops sends its last answers together with the end of the stream.
-                let _ = pin!(tokio::task::unconstrained(&mut sending)).poll(cx);
-            }
-            ended
-        });
-        (
-            Self {
-                stub,
-                queue,
-                version,
-            },
-            running,
-        )
-    }
-
-    /// The stub for the other methods of the service.
-    #[must_use]
-    pub fn stub(&self) -> Checked<E, E::Response> {
-        self.stub.clone()
+        let abandoned = Arc::<Abandoned>::default();
+        let running = connection::run(stream, queued, abandoned.clone(), max_in_flight);
+        let batcher = Self {
+            queue,
+            abandoned,
+            version,
+        };
+        (batcher, running)
     }
 
     /// Whether the future that transfers the bytes is gone, with the connection or its runtime.
@@ -137,23 +139,36 @@ impl<E: Envelope> Batcher<E> {
         if !self.may_batch(&request) {
             return self.ask_alone(request, context()).boxed().await;
         }
-        let (to, reply) = oneshot::channel();
-        // Boxed, so that the future of every call stays small.
-        let late = match self.queue.try_send((request, to)) {
-            Err(TrySendError::Full(queued)) => Some(self.queue.send(queued).map(drop).boxed()),
-            Ok(()) | Err(TrySendError::Closed(_)) => None,
-        };
-        if let Some(late) = late {
-            late.await;
-        }
+        let (to, reply) = self.channel();
+        self.push(Queued::Small(request, to)).await;
         PendingReply(reply).await
     }
 
     /// Queues a request for the next batch; none if it travels alone, or the queue is full.
     pub(crate) fn enqueue(&self, request: &Request) -> Option<PendingReply> {
-        let (to, reply) = self.may_batch(request).then(oneshot::channel)?;
-        self.queue.try_send((request.clone(), to)).ok()?;
+        let room = self.may_batch(request).then(|| self.queue.try_reserve())?;
+        let (room, (to, reply)) = (room.ok()?, self.channel());
+        room.send(Queued::Small(request.clone(), to));
         Some(PendingReply(reply))
+    }
+
+    fn channel<T>(&self) -> (oneshot::Sender<T>, Receiver<T>) {
+        let ((to, from), abandoned) = (oneshot::channel(), Some(self.abandoned.clone()));
+        (to, Receiver { from, abandoned })
+    }
+
+    /// Queues at once if there is room, whatever Tokio's budget says, so calls keep their order.
+    fn push(&self, queued: Queued<E>) -> impl Future<Output = ()> {
+        // Boxed, so that the future of every call stays small.
+        let late = match self.queue.try_send(queued) {
+            Err(TrySendError::Full(queued)) => Some(self.queue.send(queued).map(drop).boxed()),
+            Ok(()) | Err(TrySendError::Closed(_)) => None,
+        };
+        async {
+            if let Some(late) = late {
+                late.await;
+            }
+        }
     }
 
     fn may_batch(&self, request: &Request) -> bool {
@@ -185,19 +200,55 @@ impl<E: Envelope> Batcher<E> {
             }),
             request => E::single(request),
         };
-        let response = self.stub.call(context, message).await?;
+        let response = self.call(context, message).await?;
         checked(fits, sole_answer(E::answers(response)))
+    }
+}
+
+impl<E: Envelope> Stub for Batcher<E> {
+    type Req = E;
+    type Resp = E::Response;
+
+    async fn call(&self, mut context: Context, message: E) -> Result<E::Response, RpcError> {
+        let _span = client_span(&mut context, &message);
+        let limit = context.deadline.saturating_duration_since(Instant::now());
+        let (to, response) = self.channel();
+        let queued = self.push(Queued::Alone(Box::new((context, message)), to));
+        match timeout(limit, queued.then(|()| response)).await {
+            Ok(response) => response.ok_or(RpcError::Shutdown)?,
+            Err(_) => Err(RpcError::DeadlineExceeded),
+        }
     }
 }
 
 impl<E: Envelope> Clone for Batcher<E> {
     fn clone(&self) -> Self {
         Self {
-            stub: self.stub(),
             queue: self.queue.clone(),
+            abandoned: self.abandoned.clone(),
             version: self.version,
         }
     }
+}
+
+/// Makes the span of a message, with the names that users of tarpc filter by, and makes it the
+/// parent of the server's span.
+fn client_span(context: &mut Context, message: &impl RequestName) -> Span {
+    let deadline = context.deadline;
+    let span = tracing::info_span!(
+        target: "tarpc::client",
+        "RPC",
+        otel.kind = "client",
+        otel.name = message.name(),
+        rpc.trace_id = field::Empty,
+        rpc.deadline = %humantime::format_rfc3339(SystemTime::now() + (deadline - Instant::now())),
+    );
+    if !span.is_disabled() {
+        // This fails unless traces are recorded.
+        context.trace_context = trace::Context::try_from(&span).unwrap_or(context.trace_context);
+        span.record("rpc.trace_id", field::display(context.trace_id()));
+    }
+    span
 }
 
 fn is_traced() -> bool {
@@ -209,106 +260,5 @@ fn checked(fits: Fits, answer: Result<Answer, Refusal>) -> Reply {
     match answer {
         Ok(answer) if !fits(&answer) => Err(Failure::Disconnected),
         answer => Ok(answer),
-    }
-}
-
-/// Sends what is queued, until the last client is gone.
-async fn send_batches<E: Envelope>(
-    stub: Checked<E, E::Response>,
-    mut queue: mpsc::Receiver<Queued>,
-) {
-    let (mut ready, mut in_flight) = (Vec::new(), FuturesUnordered::new());
-    let (mut answered, mut has_yielded) = (VecDeque::new(), false);
-    poll_fn(|cx| {
-        while let Poll::Ready(count) = queue.poll_recv_many(cx, &mut ready, usize::MAX) {
-            if count == 0 {
-                return Poll::Ready(());
-            }
-        }
-        if has_yielded {
-            ready.retain(|(_, to)| !to.is_closed());
-            let mut rest = ready.drain(..);
-            while rest.len() > 0 {
-                let length = batch_length(rest.as_slice());
-                let batch = rest.by_ref().take(length).map(|(request, to)| {
-                    let fits = request.fits();
-                    (request, (fits, to))
-                });
-                let (requests, callers) = batch.unzip();
-                in_flight.push(send(&stub, requests, callers).boxed());
-            }
-        }
-        while let Poll::Ready(Some(replies)) = in_flight.poll_next_unpin(cx) {
-            answered.push_back(replies);
-        }
-        // Only some, so that their callers' next requests leave before the other callers run.
-        // Otherwise all calls move as one, and each side waits while the other one works.
-        answered.drain(..answered.len().div_ceil(4));
-        // Tokio may run this task right after the first caller, before others that are ready.
-        has_yielded = !ready.is_empty() || !answered.is_empty();
-        if has_yielded {
-            cx.waker().wake_by_ref();
-        }
-        Poll::Pending
-    })
-    .await;
-}
-
-/// How many of these requests fit into the next batch.
-fn batch_length(ready: &[Queued]) -> usize {
-    if ready.len() == 1 {
-        return 1;
-    }
-    let mut bytes = 0;
-    let fitting = ready
-        .iter()
-        .take(MAX_BATCH_REQUESTS)
-        .take_while(|(request, _)| {
-            bytes += serialized_size(request).unwrap_or(MAX_BATCH_BYTES);
-            bytes <= MAX_BATCH_BYTES
-        });
-    fitting.count().max(1)
-}
-
-async fn send<E: Envelope>(
-    stub: &Checked<E, E::Response>,
-    requests: Vec<Request>,
-    mut callers: Vec<(Fits, oneshot::Sender<Reply>)>,
-) -> Option<Replies> {
-    let abandoned = async {
-        for (_, to) in &mut callers {
-            to.closed().await;
-        }
-    };
-    let message = <[_; 1]>::try_from(requests).map_or_else(E::batch, |[lone]| E::single(lone));
-    let response = tokio::select! {
-        biased;
-        response = stub.call(unhurried(), message) => response,
-        () = abandoned => return None,
-    };
-    let answers = match response.map(E::answers) {
-        Ok(answers) if answers.len() != callers.len() => Err(Failure::Disconnected),
-        answers => answers.map_err(Failure::from),
-    };
-    Some(Replies { callers, answers })
-}
-
-/// What came of a batch. Its callers get it when this is dropped, so also if the connection ends.
-struct Replies {
-    callers: Vec<(Fits, oneshot::Sender<Reply>)>,
-    answers: Result<Answers, Failure>,
-}
-
-impl Drop for Replies {
-    fn drop(&mut self) {
-        let callers = self.callers.drain(..);
-        match &mut self.answers {
-            Ok(answers) => {
-                for ((fits, to), answer) in callers.zip(answers.drain(..)) {
-                    let _ = to.send(checked(fits, answer));
-                }
-            }
-            Err(failure) => callers.for_each(|(_, to)| drop(to.send(Err(failure.clone())))),
-        }
     }
 }

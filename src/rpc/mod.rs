@@ -6,6 +6,7 @@
 mod batcher;
 mod codec;
 pub mod framing;
+mod pipeline;
 pub mod preface;
 #[cfg(feature = "server")]
 pub(crate) mod serve;
@@ -16,6 +17,8 @@ pub(crate) use batcher::{PendingReply, Reply};
 pub use framing::{
     ClientTransport, ServerTransport, Transport, client_transport, server_transport,
 };
+#[cfg(feature = "server")]
+pub(crate) use pipeline::Pipeline;
 pub use preface::{
     DialError, GreetError, Purpose, Rejection, RunId, accept, dial, dial_as_client, dial_for_relay,
     greet, reject, welcome,

@@ -62,18 +62,18 @@ impl<Req: RequestName + Kind, Resp: Kind> Stub for Checked<Req, Resp> {
 
     async fn call(&self, context: Context, request: Req) -> Result<Resp, RpcError> {
         let kind = request.kind();
-        let answer = self.0.call(context, request).await?;
-        if answer.kind() == kind {
-            Ok(answer)
-        } else {
-            Err(RpcError::Channel(ChannelError::Read(Arc::new(
-                io::Error::new(
-                    io::ErrorKind::InvalidData,
-                    format!("{kind} was answered with {}", answer.kind()),
-                ),
-            ))))
-        }
+        check_kind(kind, self.0.call(context, request).await?)
     }
+}
+
+/// Returns `response` if it belongs to the method `kind`.
+pub(super) fn check_kind<Resp: Kind>(kind: &str, response: Resp) -> Result<Resp, RpcError> {
+    if response.kind() == kind {
+        return Ok(response);
+    }
+    let text = format!("{kind} was answered with {}", response.kind());
+    let error = io::Error::new(io::ErrorKind::InvalidData, text);
+    Err(RpcError::Channel(ChannelError::Read(Arc::new(error))))
 }
 
 /// tarpc's text for a request above the limit of its connection.

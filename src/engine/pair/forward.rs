@@ -2,17 +2,19 @@
 //!
 //! It sends the core's frames in order and returns the answers. All decisions are the core's.
 
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
+use std::future::poll_fn;
+use std::io;
+use std::task::Poll;
+
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::core::{FrameNumber, OutStream};
 use super::inbox::{FromPeer, PeerInbox};
-use super::peer::{Connection, Peer};
-use crate::engine::pair::protocol::Frame;
-use crate::rpc::unhurried;
+use super::peer::Peer;
+use crate::engine::pair::protocol::{Frame, ReplicationRequest, ReplicationResponse};
+use crate::rpc::{Pipeline, unhurried};
 
 /// At most one frame with a payload and one heartbeat are in flight, so there is always room.
 const FRAMES_IN_FLIGHT: usize = 4;
@@ -21,27 +23,23 @@ const FRAMES_IN_FLIGHT: usize = 4;
 #[derive(Debug)]
 pub(super) struct Forwarder {
     frames: mpsc::Sender<(FrameNumber, Frame)>,
-    _hang_up: DropGuard,
+    _task: AbortOnDropHandle<()>,
 }
 
 impl Forwarder {
     /// Dials the peer. Frames sent meanwhile are queued.
     pub(super) fn spawn(peer: Peer, stream: OutStream, inbox: PeerInbox) -> Self {
         let (frames, queue) = mpsc::channel(FRAMES_IN_FLIGHT);
-        let hang_up = CancellationToken::new();
-        let end = hang_up.clone();
-        tokio::spawn(async move {
-            tokio::select! {
-                biased;
-                () = end.cancelled() => {}
-                () = run(&peer, stream, queue, &inbox) => {
-                    inbox.send(FromPeer::OutStreamClosed { stream }).await;
-                }
+        let task = tokio::spawn(async move {
+            if let Ok((connection, _)) = peer.dial().await {
+                let ended = run(&peer, stream, Pipeline::new(connection), queue, &inbox).await;
+                peer.warn_of_end("replication", ended);
             }
+            inbox.send(FromPeer::OutStreamClosed { stream }).await;
         });
         Self {
             frames,
-            _hang_up: hang_up.drop_guard(),
+            _task: AbortOnDropHandle::new(task),
         }
     }
 
@@ -51,38 +49,34 @@ impl Forwarder {
     }
 }
 
-/// Runs until the connection ends.
+/// Calls `Replication::append` at the peer for each frame, until the connection ends.
 async fn run(
     peer: &Peer,
     stream: OutStream,
+    mut pipeline: Pipeline<ReplicationRequest, ReplicationResponse, (FrameNumber, Instant)>,
     mut queue: mpsc::Receiver<(FrameNumber, Frame)>,
     inbox: &PeerInbox,
-) {
-    let Ok(Connection {
-        client,
-        mut running,
-    }) = peer.connect("replication", FRAMES_IN_FLIGHT).await
-    else {
-        return;
-    };
-    let mut answers = FuturesUnordered::new();
+) -> io::Result<()> {
     loop {
-        tokio::select! {
-            biased;
-            Some((frame, answer)) = answers.next() => {
-                let Ok(answer) = answer else { return };
-                inbox.send(FromPeer::FrameAnswered { stream, frame, answer }).await;
+        let response = poll_fn(|cx| {
+            // The core limits the frames in flight, and so the size of the write buffer.
+            while let Poll::Ready(Some((number, frame))) = queue.poll_recv(cx) {
+                let append = ReplicationRequest::Append { frame };
+                let sent = pipeline.send(unhurried(), append, (number, Instant::now()));
+                sent.map_err(|(_, error)| io::Error::other(error))?;
             }
-            () = &mut running => return,
-            Some((number, frame)) = queue.recv() => {
-                let client = client.clone();
-                answers.push(async move {
-                    let sent = Instant::now();
-                    let answer = client.append(unhurried(), frame).await;
-                    peer.metrics.acknowledgements.record(sent.elapsed());
-                    (number, answer)
-                });
-            }
-        }
+            let _ = pipeline.poll_flush(cx)?;
+            pipeline.poll_response(cx)
+        });
+        let Some(((frame, sent), Ok(ReplicationResponse::Append(answer)))) = response.await? else {
+            return Ok(());
+        };
+        peer.metrics.acknowledgements.record(sent.elapsed());
+        let answered = FromPeer::FrameAnswered {
+            stream,
+            frame,
+            answer,
+        };
+        inbox.send(answered).await;
     }
 }

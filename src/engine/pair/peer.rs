@@ -113,7 +113,8 @@ impl Peer {
         Ok(Connection { client, running })
     }
 
-    async fn dial(&self) -> Result<(Stream, u16), DialError> {
+    /// Dials the peer, and returns the stream and the version of the protocol on it.
+    pub(super) async fn dial(&self) -> Result<(Stream, u16), DialError> {
         let purpose = Purpose::Peer {
             from: self.me,
             servers: self.servers,
@@ -140,7 +141,7 @@ impl Peer {
     }
 
     /// Logs why a connection ended. tarpc's own message does not name the connection.
-    fn warn_of_end<E: fmt::Display>(&self, what: &'static str, ended: Result<(), E>) {
+    pub(super) fn warn_of_end<E: fmt::Display>(&self, what: &'static str, ended: Result<(), E>) {
         let Err(error) = ended else { return };
         let address = &self.address;
         let message =

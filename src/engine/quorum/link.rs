@@ -15,10 +15,10 @@ use tokio::time::{Instant, sleep, timeout};
 use super::addresses::Addresses;
 use super::core::Timeouts;
 use super::latency::Latency;
-use super::protocol::{Candidacy, ConsensusClient, ConsensusRequest, ConsensusResponse};
+use super::protocol::{Candidacy, ConsensusClient, ConsensusRequest};
 use super::versions::{TooOld, VersionStore};
 use crate::config::RETRY_DELAY_MIN;
-use crate::rpc::{Batcher, Checked, DialError, Purpose, dial_for_relay, unhurried};
+use crate::rpc::{Batcher, DialError, Purpose, dial_for_relay, unhurried};
 use crate::transport::{Addr, Network, Stream};
 use crate::types::{ClusterId, MemberId};
 
@@ -26,7 +26,7 @@ use crate::types::{ClusterId, MemberId};
 /// none.
 const CONSENSUS_REQUESTS: usize = 256;
 
-pub(super) type Client = ConsensusClient<Checked<ConsensusRequest, ConsensusResponse>>;
+pub(super) type Client = ConsensusClient<Batcher<ConsensusRequest>>;
 
 /// The member that dials, and where it finds the others.
 #[derive(Debug, Clone)]
@@ -141,7 +141,7 @@ pub(super) struct Disconnected;
 impl Link {
     /// Returns the connection's client. Waits for a dial that is under way.
     pub(super) async fn client(&self) -> Result<Client, Disconnected> {
-        Ok(self.batcher().await?.stub().into())
+        Ok(self.batcher().await?.into())
     }
 
     /// The same for relayed requests.
@@ -276,7 +276,7 @@ impl Peer {
     async fn run(&self, stream: Stream, version: u16) {
         let capacity = self.dialler.relays.max(CONSENSUS_REQUESTS);
         let (batcher, dispatch) = Batcher::over(stream, version, capacity);
-        let client = Client::from(batcher.stub());
+        let client = Client::from(batcher.clone());
         self.health(|health| health.connected_at = Some(Instant::now()));
         self.state.send_replace(State::Connected(batcher));
         tokio::select! {

@@ -1,13 +1,14 @@
-use futures::SinkExt as _;
 use futures::future::join_all;
+use futures::{SinkExt as _, StreamExt as _};
 use tarpc::{ClientMessage, Response};
 use tokio::io::duplex;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::*;
-use crate::config::MAX_FRAME_BYTES;
-use crate::rpc::{ServerTransport, server_transport};
+use crate::config::{MAX_FRAME_BYTES, MAX_REQUEST_BYTES};
+use crate::rpc::{ServerTransport, server_transport, unhurried};
+use crate::service::{Answers, MAX_BATCH_REQUESTS};
 use crate::service::{Detailed, Kind as _, LockServiceRequest, LockServiceResponse, exchanges};
 use crate::types::LockName;
 

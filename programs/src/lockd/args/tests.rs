@@ -50,7 +50,10 @@ fn the_defaults_are_those_of_the_library() {
     let server = only("lockd primary");
     let default = ServerConfig::new(server.servers.clone(), ServerId::A);
     assert_eq!(server.servers, Servers::default());
-    assert_eq!((server.timing, server.limits), (default.timing, default.limits));
+    assert_eq!(
+        (server.timing, server.limits),
+        (default.timing, default.limits)
+    );
     assert_eq!(
         (server.listen, server.peer_addr, server.alone),
         (None, None, false)
