@@ -184,9 +184,9 @@ pub const REDIAL_DELAY_MIN: Duration = Duration::from_millis(100);
 /// within a call's timeout.
 pub const REDIAL_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// How long a clerk awaits a dial that may be queued behind a crowd, and remembers that a server
-/// is full. 8 s: as long as possible while a call has the time for another dial.
-pub const CROWDED_REDIAL_DELAY: Duration = Duration::from_secs(8);
+/// How long a clerk awaits a dial that may be queued behind many others, and remembers that a
+/// server is full. 8 s: as long as possible while a call has the time for another dial.
+pub const OVERLOAD_REDIAL_DELAY: Duration = Duration::from_secs(8);
 
 /// The longest pause before a holder repeats a failed renewal; at most a 20th of its lease.
 ///

@@ -13,12 +13,13 @@
 //!
 //! [`policy`] decides when to ask which server, and [`attempts`] does the I/O.
 
-mod attempts;
 mod error;
-mod numbered;
-mod policy;
+mod failover;
+mod fast_path;
+mod in_flight;
+mod retry_policy;
+mod sequence;
 mod time_limit;
-mod turns;
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -28,13 +29,14 @@ use std::time::Duration;
 use futures::future::{FutureExt, ready};
 use tokio::time::{Instant, timeout_at};
 
-pub(super) use self::attempts::Attempts;
-use self::attempts::Reply;
 pub(super) use self::error::{AskError, FailedAttempts, Overload};
-pub(super) use self::numbered::Call;
-pub(super) use self::policy::{LeaseState, RetryPolicy};
+pub(super) use self::failover::Failover;
+use self::failover::Reply;
+pub(super) use self::fast_path::Call;
+pub(super) use self::in_flight::CallPermit;
+pub(super) use self::retry_policy::{RenewalState, RetryPolicy};
+pub(super) use self::sequence::{NumberedCall, OpenSession};
 pub(super) use self::time_limit::{TimeLimit, clamp};
-pub(super) use self::turns::Turn;
 use super::driven::Driven;
 pub(super) use super::driven::expect_runtime;
 use super::server_list::{Route, ServerList};
@@ -55,7 +57,7 @@ impl ServerList {
         let (servers, request) = (self.clone(), request.clone());
         let mut limit = TimeLimit::between(now, deadline);
         Driven::call(async move {
-            let _turn = servers.turn(&mut limit).await?;
+            let _permit = servers.acquire_permit(&mut limit).await?;
             servers.send(&request, &limit).await
         })
         .await
@@ -72,10 +74,10 @@ impl ServerList {
         loop {
             let limit = TimeLimit::between(Instant::now(), deadline);
             let policy = RetryPolicy::call(self.hedge_delay, deadline).held_for(hold);
-            let attempts = Attempts::new(self, request, policy, limit);
+            let failover = Failover::new(self, request, policy, limit);
             tokio::select! {
                 biased;
-                result = attempts.run() => return result,
+                result = failover.run() => return result,
                 () = self.moved.notified() => {}
             }
         }
@@ -88,7 +90,8 @@ impl ServerList {
         limit: &TimeLimit,
     ) -> Result<Answer, AskError> {
         let first = self.first_attempt(request, limit);
-        let Ok(result) = (self.complete(request, limit, first, pending::<Infallible>)).await;
+        let Ok(result) =
+            (self.await_or_fail_over(request, limit, first, pending::<Infallible>)).await;
         result
     }
 
@@ -105,7 +108,7 @@ impl ServerList {
 
     /// Waits for the `first` attempt, and fails over if that fails or is late. From then on, it
     /// also errors when `event` happens.
-    async fn complete<'a, F: Future + Send>(
+    async fn await_or_fail_over<'a, F: Future + Send>(
         self: &'a Arc<Self>,
         request: &'a Request,
         limit: &TimeLimit,
@@ -124,14 +127,14 @@ impl ServerList {
                 Err(_) => {}
             }
         }
-        let mut attempts = Attempts::new(self, request, policy, *limit);
+        let mut failover = Failover::new(self, request, policy, *limit);
         if let Some((route, reply)) = first {
-            attempts.take_over(&route, reply);
+            failover.adopt_first_attempt(&route, reply);
         }
         tokio::select! {
             biased;
             event = event() => Err(event),
-            result = Box::pin(attempts.run()) => Ok(result.inspect(|_| self.note_answer())),
+            result = Box::pin(failover.run()) => Ok(result.inspect(|_| self.note_answer())),
         }
     }
 }

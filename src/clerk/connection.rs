@@ -24,8 +24,8 @@ use super::error::AttemptError;
 use super::orphans::open_session;
 use super::single_flight::{SingleFlight, locked};
 use crate::config::{
-    ATTEMPT_TIMEOUT, CALLS_PER_CONNECTION, CROWDED_REDIAL_DELAY, DEADLINE_SLACK, DIAL_TIMEOUT,
-    LONGEST_WAIT, REDIAL_DELAY_MAX, REDIAL_DELAY_MIN, RETRY_DELAY_MAX, RETRY_DELAY_MIN,
+    ATTEMPT_TIMEOUT, CALLS_PER_CONNECTION, DEADLINE_SLACK, DIAL_TIMEOUT, LONGEST_WAIT,
+    OVERLOAD_REDIAL_DELAY, REDIAL_DELAY_MAX, REDIAL_DELAY_MIN, RETRY_DELAY_MAX, RETRY_DELAY_MIN,
     TCP_USER_TIMEOUT,
 };
 use crate::rpc::{self, Batcher, Failure, PendingReply, Reply};
@@ -44,7 +44,7 @@ pub(super) struct Connection {
     /// None if the user gave it.
     pub(super) advertised_by: Option<ClusterId>,
     /// Whether a slow dial is awaited for long until the first one succeeds.
-    is_patient: bool,
+    expects_slow_dial: bool,
     /// The cluster that the server named last, for [`clusters`](super::clusters).
     pub(super) named: Mutex<Option<ClusterId>>,
     state: Mutex<State>,
@@ -85,13 +85,13 @@ impl Connection {
         network: Arc<dyn Network>,
         addr: Addr,
         advertised_by: Option<ClusterId>,
-        is_patient: bool,
+        expects_slow_dial: bool,
     ) -> Arc<Self> {
         Arc::new(Self {
             network,
             addr,
             advertised_by,
-            is_patient,
+            expects_slow_dial,
             named: Mutex::default(),
             state: Mutex::default(),
             dial_ended: Notify::new(),
@@ -124,7 +124,7 @@ impl Connection {
     /// Whether the server has lately refused a connection for lack of room.
     pub(super) fn is_full(&self, now: Instant) -> bool {
         matches!(&locked(&self.state).dial, Some((until, Some(error)))
-            if error.is_connection_limit() && now < *until + CROWDED_REDIAL_DELAY)
+            if error.is_connection_limit() && now < *until + OVERLOAD_REDIAL_DELAY)
     }
 
     /// Returns the connection if it needs no dial.
@@ -144,7 +144,7 @@ impl Connection {
     }
 
     /// How long a late reply took recently; zero if there was none.
-    pub(super) fn slowness(&self, now: Instant) -> Duration {
+    pub(super) fn recent_latency(&self, now: Instant) -> Duration {
         let slow = locked(&self.state).slow;
         let recent = slow.filter(|(at, _)| now < *at + ATTEMPT_TIMEOUT);
         recent.map_or(Duration::ZERO, |(_, took)| took)
@@ -231,13 +231,14 @@ impl Connection {
         });
         // A crowd that arrives, or that moves to an advertised address, queues for handshakes.
         let is_first = state.live.is_none();
-        let is_patient = self.advertised_by.is_some() || (is_first && self.is_patient);
-        let patience = if is_patient {
-            CROWDED_REDIAL_DELAY
+        let expects_slow_dial =
+            self.advertised_by.is_some() || (is_first && self.expects_slow_dial);
+        let redial_delay = if expects_slow_dial {
+            OVERLOAD_REDIAL_DELAY
         } else {
             DIAL_TIMEOUT
         };
-        let overdue = now + patience;
+        let overdue = now + redial_delay;
         state.dial = Some((overdue, None));
         overdue
     }
@@ -248,7 +249,7 @@ impl Connection {
             _ if state.live.as_ref().is_some_and(|it| it.is_open()) => state.dial = None,
             Ok(live) => {
                 // Or a late reply would revive it, and the clerk would keep both.
-                state.live.as_ref().inspect(|old| old.break_off());
+                state.live.as_ref().inspect(|old| old.mark_broken());
                 // A dial takes at least two round trips.
                 state.slow = Some((now, live.dial_time / 2));
                 (state.live, state.dial, state.dials) = (Some(live), None, JoinSet::new());
@@ -300,7 +301,7 @@ impl Live {
         self.is_suspect.store(is_suspect, Ordering::Relaxed);
     }
 
-    fn break_off(&self) {
+    fn mark_broken(&self) {
         self.is_broken.store(true, Ordering::Relaxed);
     }
 
@@ -338,7 +339,7 @@ impl Live {
 
     /// Notes what a reply, or its lack, says about the connection.
     pub(super) fn received(&self, reply: Reply) -> Result<Answer, AttemptError> {
-        let reply = reply.map_err(|failure| self.judge(failure))?;
+        let reply = reply.map_err(|failure| self.classify(failure))?;
         self.set_suspect(false);
         Ok(reply?)
     }
@@ -347,7 +348,7 @@ impl Live {
         let client = LockServiceClient::from(self.batcher.stub());
         match client.status(until(Instant::now() + LONGEST_WAIT)).await {
             Ok(Extensible(status)) => Ok(*status),
-            Err(error) => Err(self.judge(error.into())),
+            Err(error) => Err(self.classify(error.into())),
         }
     }
 
@@ -366,14 +367,14 @@ impl Live {
 
     /// Converts a failure to what it says about the attempt, and notes what it says about the
     /// connection.
-    fn judge(&self, failure: Failure) -> AttemptError {
+    fn classify(&self, failure: Failure) -> AttemptError {
         match failure {
             Failure::Late => AttemptError::NoAnswer,
             Failure::NotSent(error) => AttemptError::NotSent(error),
             Failure::Throttled => AttemptError::Busy,
             Failure::Panicked => AttemptError::Refused(Refusal::Internal),
             Failure::Disconnected => {
-                self.break_off();
+                self.mark_broken();
                 AttemptError::ConnectionLost
             }
         }

@@ -27,6 +27,8 @@ mod any;
 
 mod with_lock;
 
+mod unowned;
+
 mod once;
 mod ticket;
 
@@ -44,7 +46,6 @@ mod driven;
 mod error;
 mod exit;
 mod guard;
-mod open_session;
 mod orphans;
 mod own;
 mod server_list;
@@ -93,14 +94,12 @@ pub use crate::service::{
     Versions,
 };
 
-use self::driven::{Driven, expect_runtime};
 #[cfg(feature = "blocking")]
 pub(crate) use self::exit::PendingReleases;
 use self::session::CurrentSession;
 use self::session::ticket::TicketTasks;
 use self::shared::Shared;
 use crate::config::CLOSE_SESSION_TIMEOUT;
-use crate::service::Verb;
 use crate::types::{ClientPrefix, LockName, NameError};
 
 /// A client of the lock servers. Clones are the same client.
@@ -126,70 +125,6 @@ pub struct Clerk {
 }
 
 impl Clerk {
-    /// Locks `name` if it is free. Returns a `bool`, not a guard: `false` if it is held already.
-    ///
-    /// So `let _guard = clerk.lock(name).await?` compiles, but excludes nobody.
-    ///
-    /// Does not wait. The lock then belongs to nobody: it stays held when its locker ends, until
-    /// somebody [`unlock`](Self::unlock)s it. Use [`acquire`](Self::acquire) to wait for a lock and
-    /// to have it released with its holder.
-    ///
-    /// # Errors
-    ///
-    /// [`CallError`], which says whether the operation may have happened.
-    ///
-    /// # Panics
-    ///
-    /// Outside a Tokio runtime.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe: the operation happens entirely or not at all, perhaps a little later; the clerk stays
-    /// usable.
-    pub async fn lock(
-        &self,
-        name: impl TryInto<LockName, Error: Into<NameError>>,
-    ) -> Result<bool, CallError> {
-        self.call(Verb::Lock, checked(name)?).await
-    }
-
-    /// Unlocks `name` if it is held, and returns whether it did.
-    ///
-    /// Any clerk can unlock it, so check the answer: `false` says that another one already has.
-    ///
-    /// # Errors
-    ///
-    /// [`CallError`], which says whether the operation may have happened.
-    ///
-    /// # Panics
-    ///
-    /// Outside a Tokio runtime.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe: the operation happens entirely or not at all, perhaps a little later; the clerk stays
-    /// usable.
-    pub async fn unlock(
-        &self,
-        name: impl TryInto<LockName, Error: Into<NameError>>,
-    ) -> Result<bool, CallError> {
-        self.call(Verb::Unlock, checked(name)?).await
-    }
-
-    async fn call(&self, verb: Verb, name: LockName) -> Result<bool, CallError> {
-        expect_runtime();
-        if !self.sessions.has_dropped(&name) {
-            return self.shared.call(verb, name).await;
-        }
-        let (shared, sessions) = (self.shared.clone(), self.sessions.clone());
-        Driven::call(async move {
-            let released = sessions.released(&name).await;
-            released.map_err(|error| shared.failed(error))?;
-            shared.call(verb, name).await
-        })
-        .await
-    }
-
     /// Waits until the dropped guards and requests of the lock `name` are released, for at most the
     /// clerk's timeout.
     #[cfg(feature = "internals")]

@@ -82,7 +82,7 @@ impl Stream for Observation {
                 Ok((Received::Pushed(Progress::Followed(steps)), _))
                     if steps.is_empty() && this.reported.is_some() => {}
                 // After an error, the next item must not be from before it.
-                Ok(_) if subscription.is_hurrying() => {}
+                Ok(_) if subscription.is_catching_up() => {}
                 Ok(_) => {
                     let version = subscription.mirror.version();
                     if this.reported.replace(version) != Some(version) {

@@ -36,7 +36,7 @@ pub(super) struct ServerList {
     pub(super) given: Vec<Arc<Connection>>,
     pub(super) hedge_delay: Duration,
     /// A permit for each call in flight.
-    pub(super) turns: Semaphore,
+    pub(super) permits: Semaphore,
     /// When a call was last answered while others may have waited.
     pub(super) progress: Mutex<Option<Instant>>,
     /// Notified when requests go to another connection, so that held ones follow.
@@ -77,14 +77,14 @@ impl ServerList {
         discovers: bool,
     ) -> Arc<Self> {
         // A sole address may be a load balancer, where another dial reaches another server.
-        let is_patient = servers.addresses().len() > 1;
+        let expects_slow_dial = servers.addresses().len() > 1;
         let connect =
-            |addr: &Addr| Connection::new(network.clone(), addr.clone(), None, is_patient);
+            |addr: &Addr| Connection::new(network.clone(), addr.clone(), None, expects_slow_dial);
         Arc::new(Self {
             given: servers.addresses().iter().map(connect).collect(),
             network,
             hedge_delay,
-            turns: Semaphore::new(CALLS_IN_FLIGHT),
+            permits: Semaphore::new(CALLS_IN_FLIGHT),
             progress: Mutex::default(),
             moved: Notify::new(),
             discovers,
@@ -100,7 +100,7 @@ impl ServerList {
         Arc::new(Self {
             network: self.network.clone(),
             given: all.iter().map(Connection::reconnected).collect(),
-            turns: Semaphore::new(CALLS_IN_FLIGHT),
+            permits: Semaphore::new(CALLS_IN_FLIGHT),
             progress: Mutex::default(),
             moved: Notify::new(),
             state: Mutex::default(),

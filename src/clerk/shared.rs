@@ -10,7 +10,6 @@
 //! have been executed fails, or it could be executed twice.
 
 use std::convert::Infallible;
-use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -23,11 +22,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument as _;
 
-use super::call::{AskError, Call, TimeLimit};
-use super::driven::{Driven, expect_runtime};
-use super::error::{CallError, Unavailable};
+use super::call::{AskError, OpenSession, TimeLimit};
+use super::error::Unavailable;
 use super::exit::Exit;
-use super::open_session::OpenSession;
 use super::orphans::on_cancel;
 use super::own::OwnLocks;
 use super::server_list::ServerList;
@@ -35,8 +32,8 @@ use super::single_flight::{SingleFlight, Work};
 use crate::config::{
     CALLS_IN_FLIGHT, CALLS_PER_CONNECTION, CLOSE_SESSION_TIMEOUT, MIN_RENEWAL_PAUSE,
 };
-use crate::service::{Answer, CallId, Opened, Refusal, Request, SessionTerms, Verb};
-use crate::types::{ClientId, LockName, SessionId, Token};
+use crate::service::{Answer, Opened, Refusal, Request, SessionTerms};
+use crate::types::{ClientId, SessionId};
 
 #[derive(Debug)]
 pub(super) struct Shared {
@@ -52,11 +49,12 @@ pub(super) struct Shared {
     pub(super) runtime: Handle,
     /// Limits the held requests of watches and observers, so that renewals have room.
     pub(super) watches: Semaphore,
-    session: SingleFlight<OpenSession, AskError>,
+    /// The session without a lease.
+    pub(super) session: SingleFlight<OpenSession, AskError>,
     /// Notified when that session is opened, or the clerk is closed.
     changed: Notify,
     /// Whether a call has needed that session.
-    has_called: AtomicBool,
+    pub(super) has_called: AtomicBool,
     /// Whether any session was opened, and the list of servers checked.
     is_connected: AtomicBool,
     is_closed: AtomicBool,
@@ -119,7 +117,7 @@ impl Shared {
     }
 
     /// Returns the session without a lease, which it opens if needed. None if the clerk is closed.
-    async fn unleased(
+    pub(super) async fn unleased(
         self: &Arc<Self>,
         limit: &mut TimeLimit,
     ) -> Result<Option<Arc<OpenSession>>, AskError> {
@@ -266,118 +264,6 @@ impl Shared {
         }
     }
 
-    /// Locks or unlocks.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe: the call counts as given up.
-    pub(super) async fn call(
-        self: &Arc<Self>,
-        verb: Verb,
-        name: LockName,
-    ) -> Result<bool, CallError> {
-        let called = name.clone();
-        let request = move |id| Request::Call {
-            id,
-            verb,
-            name: called,
-        };
-        let done = self.execute(request).await?;
-        match verb {
-            Verb::Lock if done => self.own.locked(&name),
-            Verb::Lock => {}
-            Verb::Unlock => self.own.unlocked(&name),
-        }
-        Ok(done)
-    }
-
-    /// Takes a lock from the session that holds it by `token`. Returns whether it was held by it.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe: the call counts as given up.
-    pub(super) async fn break_lock(
-        self: &Arc<Self>,
-        name: LockName,
-        token: Token,
-        reason: &str,
-    ) -> Result<bool, CallError> {
-        let (broken, reason) = (name.clone(), reason.to_owned());
-        let request = move |id| Request::Break {
-            id,
-            name: broken,
-            token,
-            reason,
-            address: None,
-        };
-        let was_held = self.execute(request).await?;
-        self.own.unlocked(&name);
-        Ok(was_held)
-    }
-
-    /// Executes one operation, in a new session if the current one was lost before.
-    async fn execute(
-        self: &Arc<Self>,
-        request: impl FnOnce(CallId) -> Request + Clone + Send + 'static,
-    ) -> Result<bool, CallError> {
-        expect_runtime();
-        if !self.has_called.load(SeqCst) {
-            self.has_called.store(true, SeqCst);
-        }
-        let mut limit = TimeLimit::new(self.timeout);
-        let is_ready = |it: Arc<OpenSession>| !it.is_lost.load(SeqCst) && it.has_number();
-        if self.servers.has_turn()
-            && self.session.peek().is_some_and(is_ready)
-            && let Some(done) = self.execute_once(request.clone(), &mut limit).await?
-        {
-            return Ok(done);
-        }
-        // It has to wait, and would be handed a turn while nobody polls it.
-        let shared = self.clone();
-        Driven::call(async move {
-            loop {
-                if let Some(done) = shared.execute_once(request.clone(), &mut limit).await? {
-                    return Ok(done);
-                }
-            }
-        })
-        .await
-    }
-
-    /// Returns none if the servers have lost the session, and certainly not executed the operation.
-    async fn execute_once(
-        self: &Arc<Self>,
-        request: impl FnOnce(CallId) -> Request,
-        limit: &mut TimeLimit,
-    ) -> Result<Option<bool>, CallError> {
-        let failed = |error| self.failed(error);
-        let turn = self.servers.turn(limit).await.map_err(failed)?;
-        let session = self.unleased(limit).await.map_err(failed)?;
-        let session = session.ok_or(CallError::Closed)?;
-        let number = session.number_by(limit).await.map_err(failed)?;
-        let call = Call {
-            request: request(number.id(self.client)),
-            turn,
-            number,
-            limit: *limit,
-            unless: pending::<Infallible>,
-        };
-        let Ok(answer) = call.send().await;
-        match answer {
-            Ok(Answer::Call(done)) => Ok(Some(done)),
-            Ok(answer) => unreachable!("a call was answered with {answer:?}"),
-            Err(AskError::Refused(Refusal::UnknownSession, attempts)) => {
-                session.is_lost.store(true, SeqCst);
-                if attempts.may_have_happened {
-                    return Err(CallError::SessionLost);
-                }
-                limit.resume(None);
-                Ok(None)
-            }
-            Err(error) => Err(failed(error)),
-        }
-    }
-
     /// Waits until the session needs a keepalive, and sends it.
     async fn keep_alive(self: &Arc<Self>) {
         let opened = self.changed.notified();
@@ -400,22 +286,6 @@ impl Shared {
             session.is_lost.store(true, SeqCst);
             // If this fails, the next call opens one.
             let _ = self.unleased(&mut limit).await;
-        }
-    }
-
-    pub(super) fn failed(&self, error: AskError) -> CallError {
-        match error {
-            AskError::Refused(Refusal::InvalidName(error), _) => CallError::InvalidName(error),
-            AskError::Refused(Refusal::Owned, attempts) => CallError::Owned {
-                may_have_happened: attempts.may_have_happened,
-            },
-            // A server that has forgotten the result had it once.
-            AskError::Refused(..) => CallError::SessionLost,
-            error if self.is_closed() && !error.may_have_happened() => CallError::Closed,
-            error => CallError::Unavailable {
-                may_have_happened: error.may_have_happened(),
-                reason: error.unavailable(self.timeout),
-            },
         }
     }
 }

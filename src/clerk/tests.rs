@@ -1,7 +1,6 @@
 //! The clerk against fake servers, with a clock that moves only when all tasks wait.
 
 mod acquire;
-mod crowd;
 mod discovery;
 mod failover;
 mod fake;
@@ -18,6 +17,7 @@ mod reconcile;
 mod session;
 mod slow;
 mod standby;
+mod thundering_herd;
 mod unavailable;
 mod unpolled;
 mod values;

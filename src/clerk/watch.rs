@@ -177,8 +177,8 @@ impl Watch {
     ///
     /// Safe: the next call returns what this one would have.
     pub async fn changes_now(&mut self) -> Result<Vec<LockChange>, InspectError> {
-        self.subscription.hurry();
-        while self.subscription.is_hurrying() {
+        self.subscription.catch_up();
+        while self.subscription.is_catching_up() {
             poll_fn(|cx| self.poll_receive(cx)).await?;
         }
         Ok(self.take_changes())

@@ -133,7 +133,7 @@ fn the_pure_parts_know_no_clock() {
 #[test]
 fn the_retry_policy_of_the_clerk_is_pure() {
     forbid(
-        &["src/clerk/call/policy"],
+        &["src/clerk/call/retry_policy"],
         &[
             "Instant::now",
             "elapsed",

@@ -10,11 +10,10 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::acquisitions::Acquisitions;
-use super::life::{Life, Sent};
+use super::lease::{LeaseState, Sent};
 use super::{LeasedSession, standby};
-use crate::clerk::call::{AskError, Call, TimeLimit, expect_runtime};
+use crate::clerk::call::{AskError, Call, OpenSession, TimeLimit, expect_runtime};
 use crate::clerk::error::{AcquireError, LossReason};
-use crate::clerk::open_session::OpenSession;
 use crate::clerk::shared::Shared;
 use crate::clerk::single_flight::SingleFlight;
 use crate::config::CLOSE_SESSION_TIMEOUT;
@@ -95,7 +94,7 @@ impl CurrentSession {
     pub(in crate::clerk) fn close(&self) -> impl Future<Output = ()> + use<> {
         let handle = self.current.peek().filter(|it| it.is_kept());
         let closed = handle.map(|handle| {
-            handle.session.life.end(LossReason::Closed);
+            handle.session.lease.end(LossReason::Closed);
             handle.session.closed.clone()
         });
         async {
@@ -127,7 +126,7 @@ impl SessionHandle {
             runtime: route.map_or_else(Handle::current, |it| it.live.runtime.clone()),
             standby: standby::runtime_for(&*shared.servers.network),
             opened: Arc::new(OpenSession::new(&opened)),
-            life: Life::new(lease, begun),
+            lease: LeaseState::new(lease, begun),
             acquisitions: Acquisitions::new(opened.view, shared.exit.releases.clone()),
             inside: opened.inside,
             task_ended: CancellationToken::new(),
@@ -148,7 +147,7 @@ impl SessionHandle {
     ) -> Result<Option<bool>, AcquireError> {
         let (session, after) = (self.session.clone(), limit.after);
         let begun = session.begin_call(&session.shared.servers, limit).await;
-        let (number, turn) = begun.map_err(|error| error.unavailable(after))?;
+        let (number, permit) = begun.map_err(|error| error.unavailable(after))?;
         let request = Request::Call {
             id: number.id(session.shared.client),
             verb: Verb::Unlock,
@@ -156,17 +155,17 @@ impl SessionHandle {
         };
         let call = Call {
             request,
-            turn,
+            permit,
             number,
             limit: *limit,
-            unless: || async move { session.life.lost().await },
+            unless: || async move { session.lease.lost().await },
         };
         match call.send().await {
             Ok(Ok(Answer::Call(_))) => Ok(Some(false)),
             Ok(Ok(answer)) => unreachable!("an unlock was answered with {answer:?}"),
             Ok(Err(AskError::Refused(Refusal::Owned, _))) => Ok(Some(true)),
             Ok(Err(AskError::Refused(..))) | Err(_) => {
-                self.session.life.end(LossReason::SessionLost);
+                self.session.lease.end(LossReason::SessionLost);
                 Ok(None)
             }
             Ok(Err(error)) => Err(error.unavailable(after).into()),
@@ -174,7 +173,7 @@ impl SessionHandle {
     }
 
     fn is_usable(&self, now: Instant) -> bool {
-        self.session.life.loss_at(now).is_none() && self.is_kept()
+        self.session.lease.loss_at(now).is_none() && self.is_kept()
     }
 
     /// Whether somebody still renews the session and releases its locks.
@@ -185,7 +184,7 @@ impl SessionHandle {
 
 impl Drop for SessionHandle {
     fn drop(&mut self) {
-        self.session.life.end(LossReason::Closed);
+        self.session.lease.end(LossReason::Closed);
         self.session.shared.exit.wait_after_shutdown();
     }
 }

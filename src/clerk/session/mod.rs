@@ -7,7 +7,7 @@
 
 mod acquisitions;
 mod current;
-mod life;
+mod lease;
 mod pending_acquisition;
 mod renewal;
 mod standby;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-pub use self::life::GuardState;
+pub use self::lease::GuardState;
 
 pub(super) use self::current::{CurrentSession, SessionHandle};
 pub(super) use self::pending_acquisition::{AcquireAnswer, GuardView, PendingAcquisition};
@@ -27,10 +27,9 @@ pub(super) use self::pending_acquisition::{AcquireAnswer, GuardView, PendingAcqu
 pub(super) use self::standby::runtime_for as standby_runtime;
 
 use self::acquisitions::Acquisitions;
-use self::life::Life;
-use super::call::{AskError, Call, TimeLimit, Turn};
+use self::lease::LeaseState;
+use super::call::{AskError, Call, CallPermit, NumberedCall, OpenSession, TimeLimit};
 use super::error::{LossReason, ReleaseError};
-use super::open_session::{NumberedCall, OpenSession};
 use super::server_list::ServerList;
 use super::shared::Shared;
 use crate::service::{Answer, CallId, Request};
@@ -41,7 +40,7 @@ use crate::types::{LockName, Seq, SessionId};
 struct LeasedSession {
     shared: Arc<Shared>,
     opened: Arc<OpenSession>,
-    life: Life,
+    lease: LeaseState,
     acquisitions: Acquisitions,
     /// The sessions that it runs inside, the nearest first.
     inside: Vec<SessionId>,
@@ -77,10 +76,13 @@ impl LeasedSession {
                 tokio::select! {
                     biased;
                     () = dropped.released() => {}
-                    _ = self.life.lost() => {}
+                    _ = self.lease.lost() => {}
                 }
             };
-            self.shared.servers.behind_calls(released, limit).await?;
+            self.shared
+                .servers
+                .wait_behind_calls(released, limit)
+                .await?;
         }
         Ok(())
     }
@@ -88,7 +90,7 @@ impl LeasedSession {
     /// Whether a call would be sent at once. Others are [driven](super::driven) as a whole, or they
     /// would be handed a turn while nobody polls them.
     fn is_ready(&self) -> bool {
-        self.shared.servers.has_turn() && self.opened.has_number()
+        self.shared.servers.has_permit() && self.opened.has_number()
     }
 
     /// Waits for a call's turn, and numbers it.
@@ -96,9 +98,9 @@ impl LeasedSession {
         &self,
         servers: &Arc<ServerList>,
         limit: &mut TimeLimit,
-    ) -> Result<(NumberedCall, Turn), AskError> {
-        let turn = servers.turn(limit).await?;
-        Ok((self.opened.number_by(limit).await?, turn))
+    ) -> Result<(NumberedCall, CallPermit), AskError> {
+        let permit = servers.acquire_permit(limit).await?;
+        Ok((self.opened.next_number(limit).await?, permit))
     }
 
     /// Changes the state of a lock that may be held. Returns whether it was.
@@ -112,21 +114,21 @@ impl LeasedSession {
             reason: error.unavailable(self.shared.timeout),
         };
         let mut limit = TimeLimit::new(self.shared.timeout);
-        let (number, turn) = self.begin_call(servers, &mut limit).await.map_err(failed)?;
+        let (number, permit) = self.begin_call(servers, &mut limit).await.map_err(failed)?;
         let session = self.clone();
         let call = Call {
             request: request(number.id(self.shared.client)),
-            turn,
+            permit,
             number,
             limit,
-            unless: || async move { session.life.lost().await },
+            unless: || async move { session.lease.lost().await },
         };
         match call.send().await.map_err(ReleaseError::Lost)? {
             Ok(Answer::Call(is_held)) => Ok(is_held),
             Ok(answer) => unreachable!("a session's call was answered with {answer:?}"),
             // The server will refuse all calls of this session: it does not know it.
             Err(AskError::Refused(..)) => {
-                Err(ReleaseError::Lost(self.life.end(LossReason::SessionLost)))
+                Err(ReleaseError::Lost(self.lease.end(LossReason::SessionLost)))
             }
             Err(error) => Err(failed(error)),
         }

@@ -8,10 +8,9 @@ use tokio::time::{Instant, timeout};
 use super::acquisitions::{Acquisition, Known};
 use super::current::SessionHandle;
 use super::{GuardState, LeasedSession};
-use crate::clerk::call::{AskError, Call, TimeLimit};
+use crate::clerk::call::{AskError, Call, NumberedCall, TimeLimit};
 use crate::clerk::driven::{Driven, expect_runtime};
 use crate::clerk::error::{AcquireError, LossReason, ReleaseError};
-use crate::clerk::open_session::NumberedCall;
 use crate::service::{
     AcquireOptions, Acquired, Answer, CallId, Claim, HoldingState, LockMode, Request,
 };
@@ -59,23 +58,23 @@ impl PendingAcquisition {
         let failed = |error: AskError| error.unavailable(after);
         session.released(name, limit).await.map_err(failed)?;
         let servers = &session.shared.servers;
-        let (number, turn) = session.begin_call(servers, limit).await.map_err(failed)?;
+        let (number, permit) = session.begin_call(servers, limit).await.map_err(failed)?;
         let pending = Self::new(handle.clone(), &number, name);
         let (id, view) = (number.id(session.shared.client), pending.view());
         let call = Call {
             request: Request::acquire(id, name.clone(), options, claim.clone()),
-            turn,
+            permit,
             number,
             limit: *limit,
             unless: || async move { granted(&view.session, &view.acquisition).await },
         };
         let asked = call.send().await;
-        if let Some(reason) = session.life.loss() {
-            session.life.end(reason);
+        if let Some(reason) = session.lease.loss() {
+            session.lease.end(reason);
             return Ok(None);
         }
         match asked {
-            Ok(answer) => pending.judge(answer, limit),
+            Ok(answer) => pending.interpret(answer, limit),
             Err(Ok(token)) => Ok(Some(AcquireAnswer::Granted(pending, token))),
             Err(Err(LossReason::Diverged)) => Ok(None),
             Err(Err(reason)) => Err(reason.into()),
@@ -93,7 +92,7 @@ impl PendingAcquisition {
         }
     }
 
-    fn judge(
+    fn interpret(
         mut self,
         answer: Result<Answer, AskError>,
         limit: &TimeLimit,
@@ -111,7 +110,7 @@ impl PendingAcquisition {
             Ok(answer) => unreachable!("an acquire was answered with {answer:?}"),
             // The server will refuse all calls of this session: it does not know it.
             Err(AskError::Refused(..)) => {
-                self.session().life.end(LossReason::SessionLost);
+                self.session().lease.end(LossReason::SessionLost);
                 Ok(None)
             }
             Err(error) => {
@@ -156,21 +155,21 @@ impl PendingAcquisition {
 
     /// Until when the lock is certainly held, unless it is lost.
     pub(in crate::clerk) fn safe_until(&self) -> Instant {
-        self.session().life.safe_until()
+        self.session().lease.safe_until()
     }
 
     pub(in crate::clerk) fn state(&self) -> GuardState {
         if self.acquisition.loss().is_some() {
             return GuardState::Lost;
         }
-        self.session().life.guard_state()
+        self.session().lease.guard_state()
     }
 
     /// Why the lock is lost, if it is.
     pub(in crate::clerk) fn loss(&self) -> Option<LossReason> {
         self.acquisition
             .loss()
-            .or_else(|| self.session().life.loss())
+            .or_else(|| self.session().lease.loss())
     }
 
     /// Waits until the lock is lost.
@@ -182,7 +181,7 @@ impl PendingAcquisition {
         tokio::select! {
             biased;
             reason = self.acquisition.lost() => reason,
-            reason = self.session().life.lost() => reason,
+            reason = self.session().lease.lost() => reason,
         }
     }
 
@@ -234,7 +233,7 @@ impl PendingAcquisition {
 
     /// Notes that the work under the lock is over. Returns why the lock was lost before `now`.
     pub(in crate::clerk) fn end_guard(&mut self, now: Instant) -> Option<LossReason> {
-        let loss = (self.acquisition.loss()).or_else(|| self.session().life.loss_at(now));
+        let loss = (self.acquisition.loss()).or_else(|| self.session().lease.loss_at(now));
         if let Some(weight) = self.held.take() {
             // The holder may learn of an expiry, and act on it, before the session's task does.
             loss.inspect(|reason| self.acquisition.report_loss(*reason));
@@ -251,8 +250,8 @@ impl PendingAcquisition {
         let session = self.session();
         let runtime = session.standby.as_ref().unwrap_or(&session.runtime);
         runtime.spawn(async move {
-            let life = &handle.session.life;
-            let _ = timeout(life.lease, life.ended()).await;
+            let lease = &handle.session.lease;
+            let _ = timeout(lease.duration, lease.ended()).await;
             handle.session.acquisitions.release(acquired);
         });
     }
@@ -327,7 +326,7 @@ impl PendingAcquisition {
 async fn granted(session: &LeasedSession, acquisition: &Acquisition) -> Result<Token, LossReason> {
     tokio::select! {
         biased;
-        reason = session.life.lost() => Err(reason),
+        reason = session.lease.lost() => Err(reason),
         token = acquisition.granted() => token,
     }
 }
@@ -366,7 +365,7 @@ impl GuardView {
         if self.acquisition.loss().is_some() || self.acquisition.is_over() {
             return GuardState::Lost;
         }
-        self.session.life.guard_state()
+        self.session.lease.guard_state()
     }
 
     /// Waits until the guard is lost, released or dropped. Returns why it is lost.
@@ -378,7 +377,7 @@ impl GuardView {
         tokio::select! {
             biased;
             reason = self.acquisition.lost_or_over() => reason,
-            reason = self.session.life.lost() => Some(reason),
+            reason = self.session.lease.lost() => Some(reason),
         }
     }
 }

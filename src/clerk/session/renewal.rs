@@ -21,9 +21,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::LeasedSession;
-use super::life::{RoundTrips, Sent};
+use super::lease::{RoundTrips, Sent};
 use crate::clerk::backoff::jittered;
-use crate::clerk::call::{AskError, Attempts, LeaseState, RetryPolicy, TimeLimit};
+use crate::clerk::call::{AskError, Failover, RenewalState, RetryPolicy, TimeLimit};
 use crate::clerk::connection::Connection;
 use crate::clerk::error::{AttemptError, LossReason};
 use crate::clerk::server_list::{Route, ServerList};
@@ -87,7 +87,7 @@ impl Renewal<'_> {
             since,
             view,
         };
-        let ends = begun + LONG_POLL_HOLD + session.life.lease;
+        let ends = begun + LONG_POLL_HOLD + session.lease.duration;
         let Ok(answer) = timeout_at(ends, route.live.ask(&request, ends)).await else {
             return Ok(());
         };
@@ -146,7 +146,7 @@ impl Renewal<'_> {
 
     /// Waits until the last renewal, by any request and on any thread, is one interval old.
     async fn renewal_due(self) {
-        let due = || self.session.life.renewed_at() + self.interval();
+        let due = || self.session.lease.renewed_at() + self.interval();
         while Instant::now() < due() {
             sleep_until(due()).await;
         }
@@ -166,15 +166,15 @@ impl Renewal<'_> {
         request: &Request,
         failed: Option<&Arc<Connection>>,
     ) -> Result<Answer, LossReason> {
-        let life = &self.session.life;
+        let lease = &self.session.lease;
         loop {
             self.check()?;
             let begun = Sent::now();
-            let limit = TimeLimit::between(begun.at, life.safe_until());
-            let attempts = Attempts::new(self.servers, request, self.policy(), limit);
-            match Box::pin(attempts.avoiding(failed).run()).await {
+            let limit = TimeLimit::between(begun.at, lease.safe_until());
+            let failover = Failover::new(self.servers, request, self.policy(), limit);
+            match Box::pin(failover.avoiding(failed).run()).await {
                 Ok(answer) => {
-                    life.renewed(begun);
+                    lease.renewed(begun);
                     return self.check().map(|()| answer);
                 }
                 Err(AskError::Refused(refusal, _)) => self.lose(refusal),
@@ -187,27 +187,27 @@ impl Renewal<'_> {
     }
 
     fn check(self) -> Result<(), LossReason> {
-        self.session.life.loss().map_or(Ok(()), Err)
+        self.session.lease.loss().map_or(Ok(()), Err)
     }
 
     fn lose(self, refusal: Refusal) {
         tracing::info!(session = %self.session.opened.id, %refusal, "the session is lost");
-        self.session.life.end(LossReason::SessionLost);
+        self.session.lease.end(LossReason::SessionLost);
     }
 
     /// The time between two renewals.
     fn interval(self) -> Duration {
-        self.session.life.lease / RENEWALS_IN_LEASE
+        self.session.lease.duration / RENEWALS_IN_LEASE
     }
 
     fn policy(self) -> RetryPolicy {
-        let life = &self.session.life;
-        let RoundTrips { last, distance } = life.round_trips();
-        let state = LeaseState {
-            lease: life.lease,
-            renewed_at: life.renewed_at(),
+        let lease = &self.session.lease;
+        let RoundTrips { last, min_rtt } = lease.round_trips();
+        let state = RenewalState {
+            lease: lease.duration,
+            renewed_at: lease.renewed_at(),
             last_round_trip: last,
-            distance,
+            min_rtt,
             is_waiting: self.session.acquisitions.is_waiting(),
         };
         RetryPolicy::renewal(self.servers.hedge_delay, state, Instant::now())

@@ -120,13 +120,13 @@ impl Handover {
 
     /// Returns when a renewal is late, and the task sends no heartbeat.
     async fn renewals_stall(&self) {
-        let (life, interval) = (&self.session.life, self.heartbeat_interval());
+        let (lease, interval) = (&self.session.lease, self.heartbeat_interval());
         loop {
             self.renewal_late().await;
-            let renewed = life.renewed_at();
+            let renewed = lease.renewed_at();
             let is_silent = timeout(interval, self.heartbeat.notified()).await.is_err();
             // A renewal just in time leaves the task no reason for a heartbeat.
-            if is_silent && life.renewed_at() == renewed {
+            if is_silent && lease.renewed_at() == renewed {
                 return;
             }
             sleep(interval).await;
@@ -135,15 +135,15 @@ impl Handover {
 
     /// Returns when a release, or the closing of the session, is overdue, and the task is silent.
     async fn releases_stall(&self) {
-        let (life, acquisitions) = (&self.session.life, &self.session.acquisitions);
+        let (lease, acquisitions) = (&self.session.lease, &self.session.acquisitions);
         loop {
             tokio::select! {
                 biased;
                 _ = acquisitions.next_to_release(0) => {}
-                () = life.ended() => {}
+                () = lease.ended() => {}
             }
             sleep(RELEASE_OVERDUE).await;
-            if (acquisitions.has_releases() || life.loss().is_some())
+            if (acquisitions.has_releases() || lease.loss().is_some())
                 && timeout(RELEASE_OVERDUE, self.task_responds())
                     .await
                     .is_err()
@@ -154,9 +154,9 @@ impl Handover {
     }
 
     async fn renewal_late(&self) {
-        let life = &self.session.life;
+        let lease = &self.session.lease;
         loop {
-            let late = life.safe_until() - life.lease / 100 * LEASE_LEFT_TO_CHECK;
+            let late = lease.safe_until() - lease.duration / 100 * LEASE_LEFT_TO_CHECK;
             if Instant::now() >= late {
                 return;
             }
@@ -166,7 +166,7 @@ impl Handover {
 
     /// It is also how late a heartbeat may be.
     fn heartbeat_interval(&self) -> Duration {
-        self.session.life.lease / 100 * (LEASE_LEFT_TO_CHECK - LEASE_LEFT_TO_STANDBY)
+        self.session.lease.duration / 100 * (LEASE_LEFT_TO_CHECK - LEASE_LEFT_TO_STANDBY)
     }
 }
 

@@ -22,11 +22,11 @@ use crate::types::Seq;
 pub(super) async fn renew_and_close(session: &LeasedSession, servers: &Arc<ServerList>) {
     let reason = tokio::select! {
         biased;
-        reason = session.life.lost() => reason,
+        reason = session.lease.lost() => reason,
         Err(reason) = Renewal { session, servers }.run() => reason,
         never = warn_of_risk(session) => match never {},
     };
-    let reason = session.life.end(reason);
+    let reason = session.lease.end(reason);
     session.acquisitions.report_loss(reason);
     // Also if its lease has ended here: the servers release its locks a little sooner.
     if reason != LossReason::SessionLost {
@@ -39,13 +39,13 @@ pub(super) async fn renew_and_close(session: &LeasedSession, servers: &Arc<Serve
 
 /// Logs each time that the lease comes to be at risk while locks are held.
 async fn warn_of_risk(session: &LeasedSession) -> Infallible {
-    let life = &session.life;
+    let lease = &session.lease;
     loop {
-        sleep_until(life.at_risk_from()).await;
-        if life.at_risk_from() <= Instant::now() {
-            session.acquisitions.report_risk(life.safe_until());
+        sleep_until(lease.at_risk_from()).await;
+        if lease.at_risk_from() <= Instant::now() {
+            session.acquisitions.report_risk(lease.safe_until());
             // A renewal by then ends this risk. Without one, the session ends.
-            sleep_until(life.safe_until()).await;
+            sleep_until(lease.safe_until()).await;
         }
     }
 }
@@ -59,7 +59,7 @@ pub(super) async fn release_dropped(session: Arc<LeasedSession>, servers: Arc<Se
     let each = |(place, acquired)| Box::pin(release(&session, &servers, place, acquired));
     tokio::select! {
         biased;
-        _ = session.life.lost() => {}
+        _ = session.lease.lost() => {}
         () = stream::unfold(0, next).for_each_concurrent(RELEASES_IN_FLIGHT, each) => {}
     }
 }
@@ -80,7 +80,7 @@ async fn release(
                 if reason.is_permanent() {
                     // Later calls should report the cause, not a timeout.
                     acquisitions.unblock(place);
-                    sleep(session.life.lease / RENEWALS_IN_LEASE).await;
+                    sleep(session.lease.duration / RENEWALS_IN_LEASE).await;
                 } else if matches!(reason, Unavailable::Overloaded { .. }) {
                     sleep(RETRY_DELAY_MAX).await;
                 }

@@ -22,9 +22,9 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::TaskTracker;
 
-use super::life::{Life, RoundTrips, Sent};
+use super::lease::{LeaseState, RoundTrips, Sent};
 use super::{GuardState, standby};
-use crate::clerk::call::{AskError, Attempts, LeaseState, RetryPolicy, TimeLimit};
+use crate::clerk::call::{AskError, Failover, RenewalState, RetryPolicy, TimeLimit};
 use crate::clerk::error::{LossReason, TicketError};
 use crate::clerk::exit::PendingRelease;
 use crate::clerk::server_list::ServerList;
@@ -81,7 +81,7 @@ enum Ending {
 struct State {
     shared: Arc<Shared>,
     ticket: Ticket,
-    life: Life,
+    lease: LeaseState,
     /// Set once the lock is granted.
     token: OnceLock<Token>,
 }
@@ -128,7 +128,7 @@ impl TicketSession {
         let state = Arc::new(State {
             shared: shared.clone(),
             ticket,
-            life: Life::new(lease, renewed),
+            lease: LeaseState::new(lease, renewed),
             token: OnceLock::new(),
         });
         let network = &*shared.servers.network;
@@ -157,7 +157,7 @@ impl TicketSession {
             let read = state.read(&state.shared.servers, true);
             let holdings = tokio::select! {
                 biased;
-                reason = state.life.lost() => return Err(reason),
+                reason = state.lease.lost() => return Err(reason),
                 holdings = read => holdings?,
             };
             match holdings.answer.holdings.first().map(|it| it.state) {
@@ -173,19 +173,19 @@ impl TicketSession {
     }
 
     pub(in crate::clerk) fn safe_until(&self) -> Instant {
-        self.state.life.safe_until()
+        self.state.lease.safe_until()
     }
 
     pub(in crate::clerk) fn state(&self) -> GuardState {
-        self.state.life.guard_state()
+        self.state.lease.guard_state()
     }
 
     pub(in crate::clerk) fn loss(&self) -> Option<LossReason> {
-        self.state.life.loss()
+        self.state.lease.loss()
     }
 
     pub(in crate::clerk) async fn lost(&self) -> LossReason {
-        self.state.life.lost().await
+        self.state.lease.lost().await
     }
 
     /// Stops the renewals, and leaves the session open. Returns false if it is too late: the clerk
@@ -218,7 +218,7 @@ impl State {
             }
             never = self.renew_until_lost(&servers) => match never {},
         };
-        let is_lost = self.life.end(LossReason::Closed) != LossReason::Closed;
+        let is_lost = self.lease.end(LossReason::Closed) != LossReason::Closed;
         let _pending = match ending {
             // Another bearer of the ticket may have taken over from this one.
             _ if is_lost && self.token.get().is_some() => return,
@@ -236,8 +236,8 @@ impl State {
     async fn renew_until_lost(&self, servers: &Arc<ServerList>) -> Infallible {
         let reason = tokio::select! {
             biased;
-            reason = self.life.lost() => reason,
-            Err(reason) = self.renewals(servers) => self.life.end(reason),
+            reason = self.lease.lost() => reason,
+            Err(reason) = self.renewals(servers) => self.lease.end(reason),
         };
         if let Some(Token(token)) = self.token.get() {
             let session = self.ticket.session;
@@ -247,7 +247,7 @@ impl State {
     }
 
     async fn renewals(&self, servers: &Arc<ServerList>) -> Result<Infallible, LossReason> {
-        let (due, mut view) = (|| self.life.renewed_at() + self.interval(), None);
+        let (due, mut view) = (|| self.lease.renewed_at() + self.interval(), None);
         loop {
             while Instant::now() < due() {
                 sleep_until(due()).await;
@@ -270,26 +270,26 @@ impl State {
         servers: &Arc<ServerList>,
         is_waiting: bool,
     ) -> Result<InView<Holdings>, LossReason> {
-        let (life, request) = (&self.life, holdings(self.ticket));
+        let (lease, request) = (&self.lease, holdings(self.ticket));
         loop {
-            life.loss().map_or(Ok(()), Err)?;
-            let (sent, RoundTrips { last, distance }) = (Sent::now(), life.round_trips());
-            let lease = LeaseState {
-                lease: life.lease,
-                renewed_at: life.renewed_at(),
+            lease.loss().map_or(Ok(()), Err)?;
+            let (sent, RoundTrips { last, min_rtt }) = (Sent::now(), lease.round_trips());
+            let state = RenewalState {
+                lease: lease.duration,
+                renewed_at: lease.renewed_at(),
                 last_round_trip: last,
-                distance,
+                min_rtt,
                 is_waiting,
             };
-            let policy = RetryPolicy::renewal(servers.hedge_delay, lease, sent.at);
-            let limit = TimeLimit::between(sent.at, life.safe_until());
-            match Box::pin(Attempts::new(servers, &request, policy, limit).run()).await {
+            let policy = RetryPolicy::renewal(servers.hedge_delay, state, sent.at);
+            let limit = TimeLimit::between(sent.at, lease.safe_until());
+            match Box::pin(Failover::new(servers, &request, policy, limit).run()).await {
                 Ok(Answer::Holdings(holdings)) => {
-                    life.renewed(sent);
+                    lease.renewed(sent);
                     return Ok(*holdings);
                 }
                 Ok(answer) => unreachable!("holdings was answered with {answer:?}"),
-                Err(AskError::Refused(..)) => return Err(life.end(LossReason::SessionLost)),
+                Err(AskError::Refused(..)) => return Err(lease.end(LossReason::SessionLost)),
                 Err(_) => sleep(self.interval() / 4).await,
             }
         }
@@ -317,7 +317,7 @@ impl State {
 
     /// The time between two renewals.
     fn interval(&self) -> Duration {
-        TICKET_CHECK_INTERVAL.min(self.life.lease / RENEWALS_IN_LEASE)
+        TICKET_CHECK_INTERVAL.min(self.lease.duration / RENEWALS_IN_LEASE)
     }
 }
 

@@ -31,8 +31,11 @@ async fn the_first_calls_connect_once_for_all() {
     assert_eq!(opens(&pair.a.asked()), 1);
     sleep(TIME_TO_LIVE).await;
     let asked = pair.a.asked();
-    let is_sign = |request: &&Request| matches!(request, Request::KeepAlive { .. });
-    assert!(asked.iter().any(|request| is_sign(&request)), "{asked:?}");
+    let is_keepalive = |request: &&Request| matches!(request, Request::KeepAlive { .. });
+    assert!(
+        asked.iter().any(|request| is_keepalive(&request)),
+        "{asked:?}"
+    );
     clerk.close().await;
     let asked = pair.a.asked();
     assert!(

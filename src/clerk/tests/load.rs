@@ -106,7 +106,7 @@ async fn twenty_thousand_tasks_acquire_on_one_clerk() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_that_wait_for_their_turn_fail_in_time_if_no_server_answers() {
+async fn calls_that_wait_for_a_permit_fail_in_time_if_no_server_answers() {
     let pair = Pair::up().await;
     let limit = Duration::from_secs(1);
     let clerk = pair.builder().timeout(limit).connect().await;

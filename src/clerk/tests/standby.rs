@@ -5,7 +5,7 @@ use tokio::runtime::Runtime;
 use super::fake::Kind;
 use super::*;
 use crate::clerk::exit::PendingReleases;
-use crate::config::CROWDED_REDIAL_DELAY;
+use crate::config::OVERLOAD_REDIAL_DELAY;
 use crate::testkit::wait_until;
 
 /// A network that the thread may use.
@@ -52,7 +52,7 @@ fn a_call_goes_on_when_the_runtime_ends_that_began_to_connect() {
     // The first dials hang, and are awaited for longer than the call may take.
     let network = Distant::new(&pair.network, |_, earlier| TIMEOUT * u32::from(earlier < 2));
     let builder = pair.builder().network(network.clone());
-    let builder = builder.timeout(CROWDED_REDIAL_DELAY * 3 / 4);
+    let builder = builder.timeout(OVERLOAD_REDIAL_DELAY * 3 / 4);
     let [first, second] = [(); 2].map(|()| Runtime::new().expect("threads"));
     let clerk = first.block_on(async { builder.connect_lazily() });
     let clerk = clerk.expect("valid options");

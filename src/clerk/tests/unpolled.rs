@@ -9,7 +9,7 @@ use crate::service::Acquired;
 use crate::types::Token;
 
 #[tokio::test(start_paused = true)]
-async fn calls_of_every_kind_fail_over_and_free_their_turns_unpolled() {
+async fn calls_of_every_kind_fail_over_and_free_their_permits_unpolled() {
     let pair = Pair::up().await;
     let clerk = pair.clerk().await;
     let guards = clerk.acquire_all(["a", "b"]).await.expect("granted");
@@ -24,15 +24,15 @@ async fn calls_of_every_kind_fail_over_and_free_their_turns_unpolled() {
         kept.set_value("v").map(|it| it.is_ok()).boxed(),
         released.release().map(|it| it.is_ok()).boxed(),
     ];
-    // The fake has no answer to a break, so it is only checked for its turn.
+    // The fake has no answer to a break, so it is only checked for its permit.
     let mut broken = clerk.break_lock("f", Token(1), "a test").boxed();
     assert!(poll!(&mut broken).is_pending());
     for call in &mut calls {
         assert!(poll!(call).is_pending());
     }
     sleep(2 * TIMEOUT).await;
-    let turns = clerk.shared.servers.turns.available_permits();
-    assert_eq!(turns, CALLS_IN_FLIGHT);
+    let permits = clerk.shared.servers.permits.available_permits();
+    assert_eq!(permits, CALLS_IN_FLIGHT);
     assert_eq!(calls.map(FutureExt::now_or_never), [Some(true); 5]);
 }
 
@@ -63,7 +63,7 @@ async fn a_waiter_leaves_the_queue_at_its_timeout_unpolled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_that_wait_for_a_turn_fail_at_once_when_the_clerk_is_closed() {
+async fn calls_that_wait_for_a_permit_fail_at_once_when_the_clerk_is_closed() {
     let pair = Pair::up().await;
     let clerk = pair.clerk().await;
     pair.a.on_others(Reply::Late(HEDGE_DELAY / 2));

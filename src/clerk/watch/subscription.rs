@@ -32,17 +32,17 @@ pub(in crate::clerk) struct Subscription {
     asking: Option<AbortOnDropHandle<Exchange>>,
     /// When the next request may begin, after one that the servers did not pace by holding it.
     not_before: Option<Instant>,
-    pace: Pace,
+    mode: Mode,
     /// The locks before a change of rights, until it is known which of them are hidden now.
     unchecked: Option<Vec<LockInfo>>,
 }
 
 /// Whether requests wait for changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Pace {
-    Waiting,
+enum Mode {
+    LongPolling,
     /// Not until the mirror has reached the end of the journal, as the first answer names it.
-    Hurrying(Option<Position>),
+    CatchingUp(Option<Position>),
 }
 
 /// A new state of the locks.
@@ -73,19 +73,19 @@ impl Subscription {
             mirror: Mirror::new(scope),
             asking: None,
             not_before: None,
-            pace: Pace::Waiting,
+            mode: Mode::LongPolling,
             unchecked: None,
         }
     }
 
     /// Stops waiting for changes until all that has happened by now is received.
-    pub(super) fn hurry(&mut self) {
+    pub(super) fn catch_up(&mut self) {
         (self.asking, self.not_before) = (None, None);
-        self.pace = Pace::Hurrying(None);
+        self.mode = Mode::CatchingUp(None);
     }
 
-    pub(in crate::clerk) fn is_hurrying(&self) -> bool {
-        self.pace != Pace::Waiting || self.unchecked.is_some()
+    pub(in crate::clerk) fn is_catching_up(&self) -> bool {
+        self.mode != Mode::LongPolling || self.unchecked.is_some()
     }
 
     /// Returns the next state and when it arrived. Without changes, that is the same one `every`
@@ -125,13 +125,13 @@ impl Subscription {
                 }
                 Ok(Reply::Listing(locks)) => {
                     self.not_before = Some(begun + clamp(every));
-                    self.pace = Pace::Waiting;
+                    self.mode = Mode::LongPolling;
                     Some(Received::Listed(locks))
                 }
                 Err(error) => {
                     self.not_before = Some(begun + every.clamp(MIN_RENEWAL_PAUSE, WATCH_EVERY));
                     // The caller should learn at once when the servers are back.
-                    self.pace = Pace::Hurrying(None);
+                    self.mode = Mode::CatchingUp(None);
                     return Poll::Ready(Err(error));
                 }
             };
@@ -142,17 +142,17 @@ impl Subscription {
     }
 
     fn apply(&mut self, updates: Updates) -> Option<Progress> {
-        let is_current = match &mut self.pace {
-            Pace::Hurrying(until) => {
+        let is_current = match &mut self.mode {
+            Mode::CatchingUp(until) => {
                 let until = *until.get_or_insert(updates.end);
                 // Another history may end earlier.
                 updates.cursor.next >= until.min(updates.end)
             }
-            Pace::Waiting => true,
+            Mode::LongPolling => true,
         };
         let progress = self.mirror.apply(updates)?;
         if is_current {
-            self.pace = Pace::Waiting;
+            self.mode = Mode::LongPolling;
         }
         match progress {
             Progress::Scanned {
@@ -167,9 +167,9 @@ impl Subscription {
     }
 
     fn spawn(&self, every: Duration) -> AbortOnDropHandle<Exchange> {
-        let request = self.mirror.request(match self.pace {
-            Pace::Waiting => every.clamp(MIN_RENEWAL_PAUSE, WatchRequest::MAX_HOLD),
-            Pace::Hurrying(_) => Duration::ZERO,
+        let request = self.mirror.request(match self.mode {
+            Mode::LongPolling => every.clamp(MIN_RENEWAL_PAUSE, WatchRequest::MAX_HOLD),
+            Mode::CatchingUp(_) => Duration::ZERO,
         });
         let (clerk, not_before) = (self.clerk.clone(), self.not_before);
         let unchecked = self.unchecked.clone().map(|it| (it, self.mirror.locks()));

@@ -7,7 +7,7 @@ use crate::types::{Seq, ServerId, View};
 /// An entry as release 0.1.0 serializes it.
 const RELEASED_BYTES: [u8; 14] = [7, 8, 1, 1, 9, 1, 10, 1, 1, b'n', 0, 0, 0, 0];
 
-fn plain() -> QueueEntryInfo {
+fn released_entry() -> QueueEntryInfo {
     postcard::from_bytes(&RELEASED_BYTES).expect("it decodes")
 }
 
@@ -15,7 +15,7 @@ fn entry(weight: u32, value: Option<&str>) -> QueueEntryInfo {
     QueueEntryInfo {
         weight,
         value: value.map(|value| value.parse().expect("a value")),
-        ..plain()
+        ..released_entry()
     }
 }
 
@@ -25,10 +25,10 @@ fn carried<T: Serialize + DeserializeOwned>(message: &T) -> T {
 
 #[test]
 fn an_entry_keeps_its_released_bytes() {
-    assert_eq!(plain(), entry(1, None));
+    assert_eq!(released_entry(), entry(1, None));
     let entry = entry(3, Some("db-1:7000"));
     assert_eq!(postcard::to_stdvec(&entry), Ok(RELEASED_BYTES.to_vec()));
-    assert_eq!(carried(&entry), plain());
+    assert_eq!(carried(&entry), released_entry());
 }
 
 #[test]
@@ -40,8 +40,8 @@ fn every_claim_reaches_its_own_entry() {
         waiters: 0,
     };
     let locks = vec![
-        lock(vec![plain(), entry(1, Some(""))]),
-        lock(vec![entry(2, None), plain()]),
+        lock(vec![released_entry(), entry(1, Some(""))]),
+        lock(vec![entry(2, None), released_entry()]),
     ];
     let answer = FoundEntry {
         entry: None,

@@ -25,7 +25,7 @@ use crate::suspension::suspended;
 
 /// The estimate of the distance rises by at most a 32nd of the time that passes, and begins at no
 /// more than a 32nd of the lease. So a crowd that soon passes takes little of a holder's patience.
-const DISTANCE_RISE: u32 = 32;
+const MIN_RTT_RISE: u32 = 32;
 
 /// Whether a guard holds its lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -57,8 +57,8 @@ impl Sent {
 
 /// How long a session lives.
 #[derive(Debug)]
-pub(super) struct Life {
-    pub(super) lease: Duration,
+pub(super) struct LeaseState {
+    pub(super) duration: Duration,
     state: watch::Sender<State>,
 }
 
@@ -79,15 +79,15 @@ pub(super) struct RoundTrips {
     pub(super) last: Duration,
     /// The part that lasts. It falls at once but rises slowly, because a crowd passes, and a longer
     /// route stays.
-    pub(super) distance: Duration,
+    pub(super) min_rtt: Duration,
 }
 
 impl RoundTrips {
     /// The next estimate, after a renewal that `took` so long, and was sent `since` the last one.
-    fn after(distance: Duration, since: Duration, took: Duration) -> Self {
+    fn after(min_rtt: Duration, since: Duration, took: Duration) -> Self {
         Self {
             last: took,
-            distance: took.min(distance + since / DISTANCE_RISE),
+            min_rtt: took.min(min_rtt + since / MIN_RTT_RISE),
         }
     }
 }
@@ -105,7 +105,7 @@ impl State {
     }
 }
 
-impl Life {
+impl LeaseState {
     /// `opened`: when the request that opened the session was first sent.
     pub(super) fn new(lease: Duration, opened: Sent) -> Self {
         let state = State {
@@ -115,7 +115,7 @@ impl Life {
             ended: None,
         };
         Self {
-            lease,
+            duration: lease,
             state: watch::Sender::new(state),
         }
     }
@@ -128,8 +128,8 @@ impl Life {
         self.state.send_if_modified(|state| {
             let now = Instant::now();
             if state.loss(now).is_none() && sent.at > state.renewed.at {
-                let (distance, since) = (state.round_trips.distance, sent.at - state.renewed.at);
-                state.round_trips = RoundTrips::after(distance, since, now - sent.at);
+                let (min_rtt, since) = (state.round_trips.min_rtt, sent.at - state.renewed.at);
+                state.round_trips = RoundTrips::after(min_rtt, since, now - sent.at);
                 state.renewed = sent;
             }
             false
@@ -153,7 +153,7 @@ impl Life {
 
     /// From when on the lease is at risk, unless it is renewed.
     pub(super) fn at_risk_from(&self) -> Instant {
-        self.safe_until() - self.lease / LEASE_AT_RISK
+        self.safe_until() - self.duration / LEASE_AT_RISK
     }
 
     /// When the last confirmed renewal was sent.
@@ -180,7 +180,7 @@ impl Life {
         let now = Instant::now();
         if state.loss(now).is_some() {
             GuardState::Lost
-        } else if state.safe_until() - now < self.lease / LEASE_AT_RISK {
+        } else if state.safe_until() - now < self.duration / LEASE_AT_RISK {
             GuardState::AtRisk
         } else {
             GuardState::Held

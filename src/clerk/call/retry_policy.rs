@@ -79,14 +79,14 @@ enum Urgency {
 
 /// What the policy of a renewal depends on.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::clerk) struct LeaseState {
+pub(in crate::clerk) struct RenewalState {
     pub(in crate::clerk) lease: Duration,
     /// When the last confirmed renewal was sent.
     pub(in crate::clerk) renewed_at: Instant,
     /// How long that one took.
     pub(in crate::clerk) last_round_trip: Duration,
     /// The part of the round trip that is distance, not load.
-    pub(in crate::clerk) distance: Duration,
+    pub(in crate::clerk) min_rtt: Duration,
     /// Whether the session waits for a lock, which the next leader may already have granted.
     pub(in crate::clerk) is_waiting: bool,
 }
@@ -158,7 +158,7 @@ impl RetryPolicy {
     /// The policy of a renewal that begins `now`.
     pub(in crate::clerk) fn renewal(
         hedge_delay: Duration,
-        state: LeaseState,
+        state: RenewalState,
         now: Instant,
     ) -> Self {
         let interval = state.lease / RENEWALS_IN_LEASE;
@@ -283,14 +283,14 @@ impl RetryPolicy {
     }
 }
 
-impl LeaseState {
+impl RenewalState {
     /// The age of the last renewal from which the servers are no longer spared. Distance lowers it,
     /// but not below the time of a slow reply: lasting load looks like distance, and hedges would
     /// add to it.
     fn urgent_age(self) -> Duration {
         let latest = self.lease / 100 * (100 - LEASE_LEFT_TO_HURRY);
         let slow_reply = self.lease / RENEWALS_IN_LEASE + LATENCY_MARGIN * self.last_round_trip;
-        let failover = ROUND_TRIPS_TO_FAIL_OVER * self.distance;
+        let failover = ROUND_TRIPS_TO_FAIL_OVER * self.min_rtt;
         latest.saturating_sub(failover).max(slow_reply.min(latest))
     }
 }

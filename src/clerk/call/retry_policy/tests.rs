@@ -16,12 +16,12 @@ fn call(now: Instant) -> RetryPolicy {
 }
 
 /// A holder with the default lease, whose renewal is due `now`.
-fn holder(now: Instant) -> LeaseState {
-    LeaseState {
+fn holder(now: Instant) -> RenewalState {
+    RenewalState {
         lease: LEASE,
         renewed_at: now - LEASE / RENEWALS_IN_LEASE,
         last_round_trip: Duration::ZERO,
-        distance: Duration::ZERO,
+        min_rtt: Duration::ZERO,
         is_waiting: false,
     }
 }
@@ -51,14 +51,14 @@ fn a_holder_spares_a_slow_server_until_its_lease_runs_short() {
     assert_eq!(hedge(holder(now)), 2_500);
     assert_eq!(hedge(holder(now - ms(3_000))), 800);
     assert_eq!(hedge(holder(now - ms(5_000))), 300);
-    let changed = |change: fn(&mut LeaseState)| {
+    let changed = |change: fn(&mut RenewalState)| {
         let mut state = holder(now);
         change(&mut state);
         hedge(state)
     };
     assert_eq!(changed(|it| it.is_waiting = true), 300);
-    assert_eq!(changed(|it| it.distance = ms(600)), 1_400);
-    let loaded = |it: &mut LeaseState| (it.distance, it.last_round_trip) = (ms(900), ms(900));
+    assert_eq!(changed(|it| it.min_rtt = ms(600)), 1_400);
+    let loaded = |it: &mut RenewalState| (it.min_rtt, it.last_round_trip) = (ms(900), ms(900));
     assert_eq!(changed(loaded), 1_800);
 }
 
@@ -66,7 +66,7 @@ fn a_holder_spares_a_slow_server_until_its_lease_runs_short() {
 fn the_pauses_of_a_renewal_fit_into_its_lease() {
     let now = Instant::now();
     let pauses = |lease, is_waiting| {
-        let state = LeaseState {
+        let state = RenewalState {
             lease,
             is_waiting,
             ..holder(now)

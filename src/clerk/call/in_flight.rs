@@ -13,50 +13,52 @@ use crate::config::{CALLS_IN_FLIGHT, RELEASES_IN_FLIGHT};
 
 /// The right to have one call in flight, until it is dropped.
 #[derive(Debug)]
-pub(in crate::clerk) struct Turn(Arc<ServerList>);
+pub(in crate::clerk) struct CallPermit(Arc<ServerList>);
 
-impl Turn {
+impl CallPermit {
     pub(super) const fn servers(&self) -> &Arc<ServerList> {
         &self.0
     }
 }
 
-impl Drop for Turn {
+impl Drop for CallPermit {
     fn drop(&mut self) {
-        self.0.turns.add_permits(1);
+        self.0.permits.add_permits(1);
     }
 }
 
 impl ServerList {
     /// Whether a call would get its turn at once.
-    pub(in crate::clerk) fn has_turn(&self) -> bool {
-        self.turns.available_permits() > 0
+    pub(in crate::clerk) fn has_permit(&self) -> bool {
+        self.permits.available_permits() > 0
     }
 
     pub(super) fn note_answer(&self) {
-        if self.turns.available_permits() <= CALLS_IN_FLIGHT - RELEASES_IN_FLIGHT {
+        if self.permits.available_permits() <= CALLS_IN_FLIGHT - RELEASES_IN_FLIGHT {
             *locked(&self.progress) = Some(Instant::now());
         }
     }
 
     /// Waits for a call's turn, first come, first served.
-    pub(in crate::clerk) async fn turn(
+    pub(in crate::clerk) async fn acquire_permit(
         self: &Arc<Self>,
         limit: &mut TimeLimit,
-    ) -> Result<Turn, AskError> {
-        let permit = if let Ok(permit) = self.turns.try_acquire() {
+    ) -> Result<CallPermit, AskError> {
+        let permit = if let Ok(permit) = self.permits.try_acquire() {
             permit
         } else {
-            let permit = self.behind_calls(self.turns.acquire(), limit).await?;
+            let permit = self
+                .wait_behind_calls(self.permits.acquire(), limit)
+                .await?;
             permit.expect("the semaphore is never closed")
         };
         permit.forget();
-        Ok(Turn(self.clone()))
+        Ok(CallPermit(self.clone()))
     }
 
     /// Waits for an `event` that follows earlier calls. Each answer to them restarts the `limit`,
     /// so it fails only if the servers do. It is rare, and boxed to keep its callers small.
-    pub(in crate::clerk) fn behind_calls<T>(
+    pub(in crate::clerk) fn wait_behind_calls<T>(
         &self,
         event: impl Future<Output = T>,
         limit: &mut TimeLimit,

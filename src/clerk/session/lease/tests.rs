@@ -6,8 +6,8 @@ use crate::suspension::tests::suspend;
 const LEASE: Duration = Duration::from_secs(64);
 const RELIABLE: Duration = Duration::from_secs(63);
 
-fn life() -> Life {
-    Life::new(LEASE, Sent::now())
+fn lease() -> LeaseState {
+    LeaseState::new(LEASE, Sent::now())
 }
 
 fn sent_after(span: Duration) -> Sent {
@@ -18,116 +18,118 @@ fn sent_after(span: Duration) -> Sent {
 /// Nothing runs here but the clock.
 #[tokio::test(start_paused = true)]
 async fn the_clock_alone_ends_it() {
-    let life = life();
+    let lease = lease();
     let tick = Duration::from_secs(1);
     advance(Duration::from_secs(62)).await;
-    assert_eq!(life.loss(), None);
+    assert_eq!(lease.loss(), None);
     advance(tick).await;
-    assert_eq!(life.loss(), Some(LossReason::Expired));
-    assert_eq!(life.guard_state(), GuardState::Lost);
+    assert_eq!(lease.loss(), Some(LossReason::Expired));
+    assert_eq!(lease.guard_state(), GuardState::Lost);
 }
 
 /// Then an answer to what was sent before renews nothing.
 #[tokio::test(start_paused = true)]
 async fn it_goes_on_while_the_machine_is_suspended() {
-    let life = life();
+    let lease = lease();
     suspend(LEASE / 2);
     assert_eq!(
-        life.safe_until(),
+        lease.safe_until(),
         Instant::now() + RELIABLE.saturating_sub(LEASE / 2)
     );
     advance(LEASE / 4).await;
-    life.renewed(Sent::now());
-    assert_eq!(life.safe_until(), Instant::now() + RELIABLE);
+    lease.renewed(Sent::now());
+    assert_eq!(lease.safe_until(), Instant::now() + RELIABLE);
     advance(LEASE / 4).await;
     let sent = Sent::now();
     suspend(LEASE);
-    life.renewed(sent);
-    assert_eq!(life.loss(), Some(LossReason::Expired));
-    assert_eq!(life.guard_state(), GuardState::Lost);
-    assert_eq!(life.lost().await, LossReason::Expired);
+    lease.renewed(sent);
+    assert_eq!(lease.loss(), Some(LossReason::Expired));
+    assert_eq!(lease.guard_state(), GuardState::Lost);
+    assert_eq!(lease.lost().await, LossReason::Expired);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_renewal_counts_from_when_it_was_sent() {
-    let life = life();
+    let lease = lease();
     let sent = sent_after(LEASE / 4);
     advance(LEASE / 2).await;
-    life.renewed(sent);
-    assert_eq!(life.safe_until(), sent.at + RELIABLE);
+    lease.renewed(sent);
+    assert_eq!(lease.safe_until(), sent.at + RELIABLE);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_renewal_never_shortens_it() {
-    let life = life();
+    let lease = lease();
     let [earlier, later] = [LEASE / 4, LEASE / 2].map(sent_after);
     advance(LEASE / 2).await;
-    life.renewed(later);
-    life.renewed(earlier);
-    assert_eq!(life.safe_until(), later.at + RELIABLE);
+    lease.renewed(later);
+    lease.renewed(earlier);
+    assert_eq!(lease.safe_until(), later.at + RELIABLE);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_session_that_has_ended_stays_so() {
-    let life = life();
+    let lease = lease();
     let sent = sent_after(LEASE / 2);
     advance(RELIABLE).await;
-    life.renewed(sent);
-    assert_eq!(life.loss(), Some(LossReason::Expired));
-    assert_eq!(life.end(LossReason::SessionLost), LossReason::Expired);
-    assert_eq!(life.loss(), Some(LossReason::Expired));
+    lease.renewed(sent);
+    assert_eq!(lease.loss(), Some(LossReason::Expired));
+    assert_eq!(lease.end(LossReason::SessionLost), LossReason::Expired);
+    assert_eq!(lease.loss(), Some(LossReason::Expired));
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_first_reason_counts() {
-    let life = life();
-    assert_eq!(life.end(LossReason::SessionLost), LossReason::SessionLost);
-    life.end(LossReason::Closed);
+    let lease = lease();
+    assert_eq!(lease.end(LossReason::SessionLost), LossReason::SessionLost);
+    lease.end(LossReason::Closed);
     advance(LEASE).await;
-    life.renewed(Sent::now());
-    assert_eq!(life.loss(), Some(LossReason::SessionLost));
+    lease.renewed(Sent::now());
+    assert_eq!(lease.loss(), Some(LossReason::SessionLost));
 }
 
 #[tokio::test(start_paused = true)]
 async fn it_is_at_risk_when_less_than_a_third_of_the_lease_is_left() {
-    let life = life();
+    let lease = lease();
     advance(LEASE / 2).await;
-    assert_eq!(life.guard_state(), GuardState::Held);
+    assert_eq!(lease.guard_state(), GuardState::Held);
     advance(LEASE / 6).await;
-    assert_eq!(life.guard_state(), GuardState::AtRisk);
+    assert_eq!(lease.guard_state(), GuardState::AtRisk);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_waiter_for_the_end_is_woken_by_the_clock_and_the_end_and_by_no_renewal() {
-    let life = life();
-    timeout(LEASE / 2, life.lost()).await.expect_err("it waits");
-    life.renewed(Sent::now());
+    let lease = lease();
+    timeout(LEASE / 2, lease.lost())
+        .await
+        .expect_err("it waits");
+    lease.renewed(Sent::now());
     let start = Instant::now();
-    assert_eq!(life.lost().await, LossReason::Expired);
+    assert_eq!(lease.lost().await, LossReason::Expired);
     assert_eq!(start.elapsed(), RELIABLE);
 
-    let life = self::life();
+    let lease = self::lease();
     let ends = async {
-        life.renewed(Sent::now());
-        life.end(LossReason::Closed);
+        lease.renewed(Sent::now());
+        lease.end(LossReason::Closed);
     };
-    let (reason, ()) = tokio::join!(life.lost(), ends);
+    let (reason, ()) = tokio::join!(lease.lost(), ends);
     assert_eq!(reason, LossReason::Closed);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_distance_rises_slowly_and_falls_at_once() {
+async fn the_minimum_rtt_rises_slowly_and_falls_at_once() {
     let opened = Sent::now();
     advance(LEASE / 4).await;
-    let life = Life::new(LEASE, opened);
-    let mut distances = vec![life.round_trips().distance];
+    let lease = LeaseState::new(LEASE, opened);
+    let mut estimates = vec![lease.round_trips().min_rtt];
     for took in [LEASE / 4, LEASE / 4, LEASE / 64] {
         let sent = Sent::now();
         advance(took).await;
-        life.renewed(sent);
-        assert_eq!(life.round_trips().last, took);
-        distances.push(life.round_trips().distance);
+        lease.renewed(sent);
+        assert_eq!(lease.round_trips().last, took);
+        estimates.push(lease.round_trips().min_rtt);
     }
     let expected = [2_000, 2_500, 3_000, 1_000].map(Duration::from_millis);
-    assert_eq!(distances, expected);
+    assert_eq!(estimates, expected);
 }

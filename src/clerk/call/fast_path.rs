@@ -11,11 +11,9 @@ use std::task::{Context, Poll};
 
 use futures::future::{BoxFuture, FutureExt as _, ready};
 
-use super::attempts::Reply;
-use super::turns::Turn;
-use super::{AskError, RetryPolicy, TimeLimit};
+use super::failover::Reply;
+use super::{AskError, CallPermit, NumberedCall, RetryPolicy, TimeLimit};
 use crate::clerk::driven::Driven;
-use crate::clerk::open_session::NumberedCall;
 use crate::clerk::server_list::Route;
 use crate::config::DRIVE_AFTER;
 use crate::rpc::PendingReply;
@@ -26,7 +24,7 @@ type Outcome<E> = Result<Result<Answer, AskError>, <E as Future>::Output>;
 
 /// A call that is ready to be sent.
 pub(in crate::clerk) struct Call<F> {
-    pub(in crate::clerk) turn: Turn,
+    pub(in crate::clerk) permit: CallPermit,
     pub(in crate::clerk) number: NumberedCall,
     pub(in crate::clerk) request: Request,
     pub(in crate::clerk) limit: TimeLimit,
@@ -57,7 +55,7 @@ where
     ///
     /// Safe; but the request may be executed, or may have been.
     pub(in crate::clerk) fn send(self) -> impl Future<Output = Outcome<E>> {
-        let (servers, TimeLimit { now, deadline, .. }) = (self.turn.servers(), self.limit);
+        let (servers, TimeLimit { now, deadline, .. }) = (self.permit.servers(), self.limit);
         let late = RetryPolicy::call(servers.hedge_delay, deadline).first_attempt_late(now);
         let route = servers
             .route()
@@ -77,9 +75,9 @@ where
     /// Continues with timers and failover, after the `first` attempt if that has been made.
     fn slow(self, first: Option<(Route, Reply<'static>)>) -> Stage<F, E> {
         Stage::Slow(Box::pin(async move {
-            let (servers, _number) = (self.turn.servers(), self.number);
+            let (servers, _number) = (self.permit.servers(), self.number);
             let first = first.or_else(|| servers.first_attempt(&self.request, &self.limit));
-            (servers.complete(&self.request, &self.limit, first, self.unless)).await
+            (servers.await_or_fail_over(&self.request, &self.limit, first, self.unless)).await
         }))
     }
 }
@@ -100,7 +98,7 @@ where
                 was_polled,
             } => match reply.poll_unpin(cx).map(|it| route.live.received(it)) {
                 Poll::Ready(Ok(answer)) => {
-                    call.turn.servers().note_answer();
+                    call.permit.servers().note_answer();
                     return Poll::Ready(Ok(Ok(answer)));
                 }
                 Poll::Ready(Err(error)) => Some(error),

@@ -15,7 +15,7 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep_until};
 
-use super::policy::{self, Attempt, Candidate, Reach, Retry, RetryPolicy};
+use super::retry_policy::{self, Attempt, Candidate, Reach, Retry, RetryPolicy};
 use super::{AskError, FailedAttempts, Overload, TimeLimit};
 use crate::clerk::backoff::jittered;
 use crate::clerk::connection::{Connection, Live};
@@ -27,7 +27,7 @@ use crate::types::ServerId;
 pub(super) type Reply<'a> = BoxFuture<'a, Result<Answer, AttemptError>>;
 
 /// The attempts of one request.
-pub(in crate::clerk) struct Attempts<'a> {
+pub(in crate::clerk) struct Failover<'a> {
     servers: &'a Arc<ServerList>,
     request: &'a Request,
     policy: RetryPolicy,
@@ -55,14 +55,14 @@ enum Event<'a> {
     Overdue(Arc<Live>, Reply<'a>),
 }
 
-impl<'a> Attempts<'a> {
+impl<'a> Failover<'a> {
     pub(in crate::clerk) fn new(
         servers: &'a Arc<ServerList>,
         request: &'a Request,
         policy: RetryPolicy,
         limit: TimeLimit,
     ) -> Self {
-        let mut attempts = Self {
+        let mut failover = Self {
             servers,
             request,
             policy,
@@ -72,12 +72,12 @@ impl<'a> Attempts<'a> {
             paused_until: limit.now,
             may_have_happened: false,
         };
-        attempts.track_all();
-        attempts
+        failover.track_all();
+        failover
     }
 
     /// Continues the first attempt, which the fast path has sent.
-    pub(super) fn take_over(&mut self, route: &Route, reply: Reply<'a>) {
+    pub(super) fn adopt_first_attempt(&mut self, route: &Route, reply: Reply<'a>) {
         let index = self.track(&route.server).expect("more ids than servers");
         self.tracks[index].report.attempts += 1;
         self.await_reply(index, route.live.clone(), reply, self.limit.now);
@@ -109,9 +109,9 @@ impl<'a> Attempts<'a> {
                 return Err(self.failed(now));
             }
             self.track_all();
-            let wake = match self.next(now).filter(|_| !is_futile) {
+            let wake = match self.next_attempt(now).filter(|_| !is_futile) {
                 Some((at, index)) if at <= now => {
-                    self.begin(index, now);
+                    self.start_attempt(index, now);
                     continue;
                 }
                 Some((at, _)) => at.min(deadline),
@@ -156,13 +156,13 @@ impl<'a> Attempts<'a> {
     }
 
     /// Returns when to ask which server; none while attempts run at all of them.
-    fn next(&self, now: Instant) -> Option<(Instant, usize)> {
+    fn next_attempt(&self, now: Instant) -> Option<(Instant, usize)> {
         let preferred = self.position(&self.servers.preferred()).unwrap_or(0);
         let servers: Vec<_> = self.tracks.iter().map(|it| it.candidate(now)).collect();
         (self.policy).next_attempt(&servers, preferred, now.max(self.paused_until))
     }
 
-    fn begin(&mut self, index: usize, now: Instant) {
+    fn start_attempt(&mut self, index: usize, now: Instant) {
         let track = &mut self.tracks[index];
         track.report.attempts += 1;
         track.attempt = self.policy.connecting(now);
@@ -180,7 +180,7 @@ impl<'a> Attempts<'a> {
 
     fn await_reply(&mut self, index: usize, live: Arc<Live>, mut reply: Reply<'a>, sent: Instant) {
         let track = &mut self.tracks[index];
-        let at = (self.policy).reply_deadlines(sent, track.server.slowness(sent));
+        let at = (self.policy).reply_deadlines(sent, track.server.recent_latency(sent));
         track.attempt = Attempt::Sent { hedge: at.hedge };
         let replied = async move {
             let overdue = async {
@@ -213,21 +213,21 @@ impl<'a> Attempts<'a> {
                 self.await_reply(index, live, reply.boxed(), now);
             }
             Event::Replied(live, Ok(answer)) => {
-                self.answered(index, &live, now);
+                self.record_reply(index, &live, now);
                 return Ok(Some(answer));
             }
             Event::Replied(live, Err(AttemptError::Refused(refusal)))
-                if policy::is_final(refusal) =>
+                if retry_policy::is_final(refusal) =>
             {
-                self.answered(index, &live, now);
-                self.end(index, refusal.into(), now);
+                self.record_reply(index, &live, now);
+                self.record_failure(index, refusal.into(), now);
                 return Err(AskError::Refused(refusal, self.report()));
             }
             Event::Connected(Err(error)) | Event::Replied(_, Err(error)) => {
-                self.retry(index, error, now)?;
+                self.schedule_retry(index, error, now)?;
             }
             Event::Overdue(live, reply) => {
-                self.end(index, AttemptError::NoAnswer, now);
+                self.record_failure(index, AttemptError::NoAnswer, now);
                 if !mem::replace(&mut self.tracks[index].was_overdue, true) {
                     let late = reply.then(async move |reply| match reply {
                         Ok(_) => (index, Event::Replied(live, reply)),
@@ -240,7 +240,7 @@ impl<'a> Attempts<'a> {
         Ok(None)
     }
 
-    fn answered(&self, index: usize, live: &Arc<Live>, now: Instant) {
+    fn record_reply(&self, index: usize, live: &Arc<Live>, now: Instant) {
         let Track { server, report, .. } = &self.tracks[index];
         let (first, has_moved) = (self.servers.preferred(), self.servers.prefer(server, live));
         if !Arc::ptr_eq(&first, server) {
@@ -261,7 +261,12 @@ impl<'a> Attempts<'a> {
     }
 
     /// Schedules the retry of a failed attempt. Errors if a retry is no use.
-    fn retry(&mut self, index: usize, error: AttemptError, now: Instant) -> Result<(), AskError> {
+    fn schedule_retry(
+        &mut self,
+        index: usize,
+        error: AttemptError,
+        now: Instant,
+    ) -> Result<(), AskError> {
         let Track { server, report, .. } = &self.tracks[index];
         // Whoever rejects the client at an unproven address may be a stranger.
         let permanent = error.permanent().filter(|_| !server.is_unproven());
@@ -271,11 +276,11 @@ impl<'a> Attempts<'a> {
         let backoff = server.retry_at(now);
         let retry = Retry::after(&self.policy, &error, now, backoff, pause, grace);
         self.paused_until = retry.any_server.unwrap_or(self.paused_until);
-        if policy::asks_for_members(&error, report.attempts) {
+        if retry_policy::asks_for_members(&error, report.attempts) {
             self.servers.learn_from(server);
         }
         let is_old = matches!(error, AttemptError::Outdated(_));
-        self.end(index, error, retry.same_server);
+        self.record_failure(index, error, retry.same_server);
         // An old server speaks only for itself.
         let may_answer = |track: &Track| {
             use AttemptError::{Dial, NoConnection, NotAMember, Outdated};
@@ -289,7 +294,8 @@ impl<'a> Attempts<'a> {
             }
         };
         let permanent = permanent.filter(|_| !is_old || !self.tracks.iter().any(may_answer));
-        let is_new = !self.is_binding() && !self.tracks.iter().any(|it| it.server.was_connected());
+        let is_new =
+            !self.outcome_matters() && !self.tracks.iter().any(|it| it.server.was_connected());
         let report = is_new.then(|| self.report().report);
         let permanent = permanent.or_else(|| report?.final_tls_refusal(now - self.limit.now));
         permanent.map_or(Ok(()), |reason| {
@@ -300,8 +306,8 @@ impl<'a> Attempts<'a> {
         })
     }
 
-    fn end(&mut self, index: usize, error: AttemptError, retry_at: Instant) {
-        self.may_have_happened |= self.is_binding() && error.may_have_executed();
+    fn record_failure(&mut self, index: usize, error: AttemptError, retry_at: Instant) {
+        self.may_have_happened |= self.outcome_matters() && error.may_have_executed();
         let track = &mut self.tracks[index];
         track.attempt = Attempt::Idle(retry_at);
         if matches!(error, AttemptError::Refused(_) | AttemptError::Busy) {
@@ -312,7 +318,7 @@ impl<'a> Attempts<'a> {
 
     /// Whether an attempt may have been executed, or may still be.
     fn is_uncertain(&self) -> bool {
-        self.may_have_happened || (self.is_sent() && self.is_binding())
+        self.may_have_happened || (self.is_sent() && self.outcome_matters())
     }
 
     fn is_sent(&self) -> bool {
@@ -322,7 +328,7 @@ impl<'a> Attempts<'a> {
     }
 
     /// Whether an unanswered attempt matters to the caller. A surplus session does not.
-    const fn is_binding(&self) -> bool {
+    const fn outcome_matters(&self) -> bool {
         !matches!(self.request, Request::OpenSession { .. })
     }
 

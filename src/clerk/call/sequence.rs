@@ -13,25 +13,25 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout_at;
 
-use super::call::{AskError, Overload, TimeLimit};
+use super::{AskError, Overload, TimeLimit};
 use crate::config::CALL_WINDOW;
 use crate::service::{CallId, Opened, Resource};
 use crate::types::{ClientId, Seq, SessionId};
 
 /// A session at the servers, with or without a lease.
 #[derive(Debug)]
-pub(super) struct OpenSession {
-    pub(super) id: SessionId,
-    pub(super) time_to_live: Duration,
+pub(in crate::clerk) struct OpenSession {
+    pub(in crate::clerk) id: SessionId,
+    pub(in crate::clerk) time_to_live: Duration,
     /// Set when a server does not know it, if it has no lease.
-    pub(super) is_lost: AtomicBool,
+    pub(in crate::clerk) is_lost: AtomicBool,
     calls: Mutex<CallNumbers>,
     /// A permit for each number that may be issued before `first_incomplete` must advance.
     window: Semaphore,
 }
 
 impl OpenSession {
-    pub(super) fn new(opened: &Opened) -> Self {
+    pub(in crate::clerk) fn new(opened: &Opened) -> Self {
         let window = usize::try_from(CALL_WINDOW).unwrap_or(Semaphore::MAX_PERMITS);
         Self {
             id: opened.session,
@@ -43,12 +43,12 @@ impl OpenSession {
     }
 
     /// Whether a call would get its number at once.
-    pub(super) fn has_number(&self) -> bool {
+    pub(in crate::clerk) fn has_number(&self) -> bool {
         self.window.available_permits() > 0
     }
 
     /// Numbers a call. Errors if the window has no room in time.
-    pub(super) async fn number_by(
+    pub(in crate::clerk) async fn next_number(
         self: &Arc<Self>,
         limit: &mut TimeLimit,
     ) -> Result<NumberedCall, AskError> {
@@ -98,14 +98,14 @@ impl OpenSession {
 
 /// A call with its number. It is complete when this is dropped.
 #[derive(Debug)]
-pub(super) struct NumberedCall {
-    pub(super) session: Arc<OpenSession>,
-    pub(super) seq: Seq,
-    pub(super) first_incomplete: Seq,
+pub(in crate::clerk) struct NumberedCall {
+    pub(in crate::clerk) session: Arc<OpenSession>,
+    pub(in crate::clerk) seq: Seq,
+    pub(in crate::clerk) first_incomplete: Seq,
 }
 
 impl NumberedCall {
-    pub(super) fn id(&self, client: ClientId) -> CallId {
+    pub(in crate::clerk) fn id(&self, client: ClientId) -> CallId {
         CallId {
             client,
             session: self.session.id,
