@@ -5,8 +5,8 @@
 //! [`rpc::preface`](crate::rpc::preface)).
 
 mod access;
+mod attributes;
 mod batch;
-mod claim;
 mod detailed;
 mod dispatch;
 mod extensible;
@@ -30,12 +30,12 @@ use serde::{Deserialize, Serialize};
 use crate::types::{ClientId, Retention, Seq, SessionId, Token, View};
 
 pub use self::access::{AccessStatus, Denial, Right};
+pub use self::attributes::AcquireAttributes;
 #[cfg(feature = "server")]
 pub(crate) use self::batch::relays;
 pub use self::batch::{Answers, Envelope, MAX_BATCH_REQUESTS};
 pub(crate) use self::batch::{BATCHES_SINCE, Class, Fits, sole_answer};
-pub use self::claim::Claim;
-pub use self::detailed::{Claims, Detailed};
+pub use self::detailed::{Detailed, HasAttributes};
 #[cfg(test)]
 pub(crate) use self::dispatch::tests::exchanges;
 pub use self::dispatch::{Dispatch, RequestHandler};

@@ -16,7 +16,7 @@ use super::driven::Driven;
 use super::error::{AcquireError, LossReason};
 use super::guard::{LockGuard, TryAcquired};
 use super::session::{AcquireAnswer, PendingAcquisition, SessionHandle};
-use crate::service::{AcquireOptions, Claim, LockMode};
+use crate::service::{AcquireAttributes, AcquireOptions, LockMode};
 use crate::types::{LockName, LockValue, Token, ValueError};
 
 type Grant = (PendingAcquisition, Token);
@@ -72,7 +72,7 @@ impl AcquireTerms {
         Ok(TimedRequest {
             clerk,
             mode,
-            claim: Claim {
+            attributes: AcquireAttributes {
                 weight: fitting.ok_or(AcquireError::InvalidWeight { weight, permits })?,
                 value: self.value.transpose()?,
             },
@@ -87,7 +87,7 @@ impl AcquireTerms {
 pub(super) struct TimedRequest {
     pub(super) clerk: Clerk,
     pub(super) mode: LockMode,
-    pub(super) claim: Claim,
+    pub(super) attributes: AcquireAttributes,
     pub(super) limit: Option<TimeLimit>,
     limits_reply: bool,
 }
@@ -124,7 +124,7 @@ impl TimedRequest {
             if let Some(begun) = begun {
                 tracing::record_all!(span, token = token.0, wait = ?begun.elapsed());
             }
-            LockGuard::new(pending, token, self.mode, self.claim.weight.get())
+            LockGuard::new(pending, token, self.mode, self.attributes.weight.get())
         }))
     }
 
@@ -186,9 +186,10 @@ impl TimedRequest {
         caller: Option<task::Id>,
         mut limit: TimeLimit,
     ) -> Result<Round, AcquireError> {
-        let (mode, weight) = (self.mode, self.claim.weight.get());
+        let (mode, weight) = (self.mode, self.attributes.weight.get());
         let options = AcquireOptions { mode, waits };
-        let asked = PendingAcquisition::request(session, name, options, &self.claim, &mut limit);
+        let asked =
+            PendingAcquisition::request(session, name, options, &self.attributes, &mut limit);
         let pending = match asked.await? {
             Some(AcquireAnswer::Granted(pending, token)) => {
                 return Ok(Round::Granted((pending, token)));
@@ -223,7 +224,7 @@ impl TimedRequest {
         AcquireError::TimedOut {
             name: name.clone(),
             after: limit.after,
-            is_own: (self.clerk.shared.own).exclude(name, self.mode, self.claim.weight.get()),
+            is_own: (self.clerk.shared.own).exclude(name, self.mode, self.attributes.weight.get()),
         }
     }
 

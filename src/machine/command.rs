@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::footprint;
 use crate::service::{
-    AcquireOptions, Acquired, CallId, Claim, Refusal, Resource, SessionTerms, Verb,
+    AcquireAttributes, AcquireOptions, Acquired, CallId, Refusal, Resource, SessionTerms, Verb,
 };
 use crate::types::{
     ClientId, LockName, LockValue, OpNumber, Retention, Seq, SessionId, Token, UnixTime,
@@ -104,8 +104,9 @@ pub enum Command {
         name: LockName,
         /// The mode, and whether to wait.
         options: AcquireOptions,
-        /// The weight and the value. The leader has [checked](Claim::check) it.
-        claim: Arc<Claim>,
+        /// The weight and the value. The leader has [checked](AcquireAttributes::check) it.
+        #[serde(rename = "claim")]
+        attributes: Arc<AcquireAttributes>,
     },
     /// Replaces the value of a held lock.
     SetValue {
@@ -145,9 +146,11 @@ impl Command {
             Self::Call { name, .. } | Self::Acquire { name, .. } | Self::Break { name, .. } => {
                 ENTRY + footprint::of_name(name)
             }
-            Self::AcquireWith { name, claim, .. } => {
-                let value = claim.value.as_ref().map_or(0, footprint::of_value);
-                ENTRY + footprint::of_name(name) + 2 * size_of::<Claim>() as u64 + value
+            Self::AcquireWith {
+                name, attributes, ..
+            } => {
+                let value = attributes.value.as_ref().map_or(0, footprint::of_value);
+                ENTRY + footprint::of_name(name) + 2 * size_of::<AcquireAttributes>() as u64 + value
             }
             Self::SetValue { value, .. } => ENTRY + footprint::of_value(value),
             Self::OpenSession { terms, .. } => {
@@ -171,9 +174,9 @@ impl Command {
             Self::Call { name, .. } | Self::Acquire { name, .. } | Self::Break { name, .. } => {
                 NUMBERS + name.as_str().len()
             }
-            Self::AcquireWith { name, claim, .. } => {
-                NUMBERS + name.as_str().len() + claim.max_encoded_bytes()
-            }
+            Self::AcquireWith {
+                name, attributes, ..
+            } => NUMBERS + name.as_str().len() + attributes.max_encoded_bytes(),
             Self::SetValue { value, .. } => NUMBERS + value.len(),
             Self::OpenSession { terms, .. } => {
                 NUMBERS + terms.as_ref().map_or(0, |terms| terms.text_bytes())

@@ -28,7 +28,7 @@ impl Machine {
 
     /// The same without weights and values, so that as many entries fit as in older releases.
     #[must_use]
-    pub fn show_without_claims(&self, name: &LockName) -> LockInfo {
+    pub fn show_without_attributes(&self, name: &LockName) -> LockInfo {
         let mut lock = self.info(name, self.locks.entry(name), MAX_ENTRIES_SHOWN);
         for entry in &mut lock.entries {
             (entry.weight, entry.value) = (1, None);

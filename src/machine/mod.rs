@@ -34,7 +34,7 @@ mod values;
 
 use std::fmt;
 
-use crate::service::{CallId, Claim, Revision, SessionTerms, Verb};
+use crate::service::{AcquireAttributes, CallId, Revision, SessionTerms, Verb};
 use crate::types::{
     ClusterId, Digest, IdentityHash, LockName, OpNumber, Retention, ServerId, SessionId, Token,
     UnixTime,
@@ -189,14 +189,14 @@ impl Machine {
             }
             Command::Call { id, verb, name } => self.call(id, *verb, name, step),
             Command::Acquire { id, name, options } => {
-                self.acquire(id, name, *options, &Claim::default(), step)
+                self.acquire(id, name, *options, &AcquireAttributes::default(), step)
             }
             Command::AcquireWith {
                 id,
                 name,
                 options,
-                claim,
-            } => self.acquire(id, name, *options, claim, step),
+                attributes,
+            } => self.acquire(id, name, *options, attributes, step),
             Command::SetValue {
                 id,
                 acquired,

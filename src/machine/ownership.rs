@@ -10,8 +10,8 @@ use super::session::SessionInfo;
 use super::session_index::EntryRef;
 use super::{DuplicateLookup, Machine, Step};
 use crate::service::{
-    AcquireOptions, Acquired, CallId, Change, Claim, FoundEntry, Holding, HoldingState, Holdings,
-    Notifications, Revision, SessionEntry, Verb,
+    AcquireAttributes, AcquireOptions, Acquired, CallId, Change, FoundEntry, Holding, HoldingState,
+    Holdings, Notifications, Revision, SessionEntry, Verb,
 };
 use crate::types::{
     ClientId, LockName, LockValue, OpNumber, Retention, Seq, ServerId, SessionId, Token,
@@ -23,7 +23,7 @@ impl Machine {
         id: &CallId,
         name: &LockName,
         options: AcquireOptions,
-        claim: &Claim,
+        attributes: &AcquireAttributes,
         step: &mut Step<'_>,
     ) -> Outcome {
         match self.clients.find_duplicate(id) {
@@ -39,7 +39,7 @@ impl Machine {
             seq: id.seq,
             mode: options.mode,
             identity: id.client.identity(),
-            weight: claim.weight,
+            weight: attributes.weight,
         };
         let is_admitted = self.locks.admits(name, &request);
         let comes_in = is_admitted || options.waits;
@@ -51,7 +51,7 @@ impl Machine {
         let ticket = self.op;
         let queue_entry = QueueEntry { request, grant };
         self.locks.insert(name, ticket, queue_entry);
-        self.values.set(&request, claim.value.clone());
+        self.values.set(&request, attributes.value.clone());
         (step.touch)(name, queue_entry.touched(ticket));
         let entry = (name.clone(), ticket);
         self.sessions.insert(id.session, id.seq, entry, grant);
@@ -404,7 +404,9 @@ impl Machine {
                 mode: request.mode,
                 token: grant.map(|grant| grant.token),
             }),
-            claim: entry.map_or_else(Claim::default, |it| self.values.claim(&it.request)),
+            attributes: entry.map_or_else(AcquireAttributes::default, |it| {
+                self.values.attributes(&it.request)
+            }),
             next_call: next_seq,
             through: self.revision,
         })

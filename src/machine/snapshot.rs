@@ -17,7 +17,7 @@ use super::owned::{QueueEntry, RetainedLock, Ticket, Unowned};
 use super::session::Session;
 use super::shards::Walk;
 use super::values::Values;
-use crate::service::{Claim, Revision};
+use crate::service::{AcquireAttributes, Revision};
 use crate::types::{
     ClusterId, Digest, IdentityHash, LockName, OpNumber, SessionId, Token, UnixTime,
 };
@@ -82,7 +82,8 @@ enum ChunkKind {
         is_last: bool,
         required_version: u16,
         /// One for each of the chunk's queue entries.
-        claims: Vec<Claim>,
+        #[serde(rename = "claims")]
+        attributes: Vec<AcquireAttributes>,
     },
 }
 
@@ -148,16 +149,16 @@ impl Snapshot {
             && self.sessions.peek().is_none()
             && self.retained.peek().is_none();
         self.next = (!is_last).then_some(index + 1);
-        let claims = entries
+        let attributes = entries
             .iter()
-            .map(|(.., it)| self.values.claim(&it.request));
+            .map(|(.., it)| self.values.attributes(&it.request));
         let kind = match self.required_version {
             None if is_last => ChunkKind::Last,
             None => ChunkKind::More,
             Some(required_version) => ChunkKind::Extended {
                 is_last,
                 required_version,
-                claims: claims.collect(),
+                attributes: attributes.collect(),
             },
         };
         Some(Chunk {
@@ -192,7 +193,10 @@ impl Snapshot {
             for (ticket, queue_entry) in entry.iter().flat_map(|owned| owned.entries(from)) {
                 let mut bytes = name.as_str().len() + ENTRY_BYTES;
                 if self.required_version.is_some() {
-                    bytes += self.values.claim(&queue_entry.request).max_encoded_bytes();
+                    bytes += self
+                        .values
+                        .attributes(&queue_entry.request)
+                        .max_encoded_bytes();
                 }
                 let Some(rest) = room.checked_sub(bytes) else {
                     return (locks, entries);
@@ -288,13 +292,13 @@ impl SnapshotReceiver {
                 return Err(SnapshotError::Malformed);
             }
         }
-        let claims = match chunk.kind {
+        let attributes = match chunk.kind {
             ChunkKind::More | ChunkKind::Last => Vec::new(),
-            ChunkKind::Extended { claims, .. } => claims,
+            ChunkKind::Extended { attributes, .. } => attributes,
         };
-        let mut claims = claims.into_iter();
+        let mut attributes = attributes.into_iter();
         for (name, ticket, mut entry) in chunk.entries {
-            let Claim { weight, value } = claims.next().unwrap_or_default();
+            let AcquireAttributes { weight, value } = attributes.next().unwrap_or_default();
             entry.request.weight = weight;
             self.machine.values.set(&entry.request, value);
             if !self.machine.locks.insert(&name, ticket, entry) {

@@ -4,7 +4,7 @@ use super::digest::{self, Sum};
 use super::footprint;
 use super::owned::AcquireRequest;
 use super::shards::{Slot, Table};
-use crate::service::Claim;
+use crate::service::AcquireAttributes;
 use crate::types::{LockValue, Seq, SessionId};
 
 /// The same as for the lock table.
@@ -35,8 +35,8 @@ impl Values {
             .get(slot(request), &(request.session, request.seq))
     }
 
-    pub(super) fn claim(&self, request: &AcquireRequest) -> Claim {
-        Claim {
+    pub(super) fn attributes(&self, request: &AcquireRequest) -> AcquireAttributes {
+        AcquireAttributes {
             weight: request.weight,
             value: self.get(request).cloned(),
         }

@@ -1,8 +1,8 @@
-//! How weights and values travel in answers whose formats are older than they are.
+//! An extension trailer, which adds weights and values to answers whose formats are frozen.
 //!
-//! In a binary format, a [`QueueEntryInfo`] has only the fields of protocol version 11. So any
+//! In a binary format, a [`QueueEntryInfo`] has only the fields of protocol version 11, so that any
 //! client or relaying server can read any lock. Newer messages wrap their content in [`Detailed`],
-//! which appends the rest.
+//! which appends the newer fields.
 
 #[cfg(test)]
 mod tests;
@@ -12,105 +12,107 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Answer, Claim, LockInfo, LockMode, QueueEntryInfo};
+use super::{AcquireAttributes, Answer, LockInfo, LockMode, QueueEntryInfo};
 use crate::types::{
     ClientAddress, ClientPrefix, LockValue, SessionId, SessionName, Token, UnixTime,
 };
 
-/// A message, followed on the wire by the claims of its queue entries, each with the position of
-/// its entry. Default claims are omitted.
+/// A message, followed on the wire by a trailer with the weights and values of its queue entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Detailed<T>(pub T);
 
-/// A message with queue entries. Both methods visit them in the same order.
-pub trait Claims {
-    /// Passes the claim of each entry to `visit`.
-    fn visit_claims(&self, visit: &mut dyn FnMut(Claim));
+/// The attributes that differ from the default, each with the position of its queue entry.
+type Trailer = Vec<(u64, AcquireAttributes)>;
 
-    /// Gives each entry the `next` claim.
-    fn restore_claims(&mut self, next: &mut dyn FnMut() -> Claim);
+/// A message with queue entries. Both methods visit them in the same order.
+pub trait HasAttributes {
+    /// Passes the attributes of each entry to `visit`.
+    fn visit_attributes(&self, visit: &mut dyn FnMut(AcquireAttributes));
+
+    /// Gives each entry the `next` attributes.
+    fn restore_attributes(&mut self, next: &mut dyn FnMut() -> AcquireAttributes);
 }
 
-impl<T: Claims + Serialize> Serialize for Detailed<T> {
+impl<T: HasAttributes + Serialize> Serialize for Detailed<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (mut claims, mut position) = (Vec::new(), 0_u64);
-        self.0.visit_claims(&mut |claim| {
-            if !claim.is_default() {
-                claims.push((position, claim));
+        let (mut trailer, mut position) = (Trailer::new(), 0);
+        self.0.visit_attributes(&mut |attributes| {
+            if !attributes.is_default() {
+                trailer.push((position, attributes));
             }
             position += 1;
         });
-        (&self.0, claims).serialize(serializer)
+        (&self.0, trailer).serialize(serializer)
     }
 }
 
-impl<'de, T: Claims + Deserialize<'de>> Deserialize<'de> for Detailed<T> {
+impl<'de, T: HasAttributes + Deserialize<'de>> Deserialize<'de> for Detailed<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let (mut message, claims) = <(T, Vec<(u64, Claim)>)>::deserialize(deserializer)?;
-        let (mut claims, mut position) = (claims.into_iter().peekable(), 0);
-        message.restore_claims(&mut || {
-            let claim = claims.next_if(|(at, _)| *at == position);
+        let (mut message, trailer) = <(T, Trailer)>::deserialize(deserializer)?;
+        let (mut trailer, mut position) = (trailer.into_iter().peekable(), 0);
+        message.restore_attributes(&mut || {
+            let found = trailer.next_if(|(at, _)| *at == position);
             position += 1;
-            claim.map(|(_, claim)| claim).unwrap_or_default()
+            found.map(|(_, attributes)| attributes).unwrap_or_default()
         });
         Ok(Self(message))
     }
 }
 
-impl Claims for QueueEntryInfo {
-    fn visit_claims(&self, visit: &mut dyn FnMut(Claim)) {
-        visit(Claim {
+impl HasAttributes for QueueEntryInfo {
+    fn visit_attributes(&self, visit: &mut dyn FnMut(AcquireAttributes)) {
+        visit(AcquireAttributes {
             weight: NonZeroU32::new(self.weight).unwrap_or(NonZeroU32::MIN),
             value: self.value.clone(),
         });
     }
 
-    fn restore_claims(&mut self, next: &mut dyn FnMut() -> Claim) {
-        let Claim { weight, value } = next();
+    fn restore_attributes(&mut self, next: &mut dyn FnMut() -> AcquireAttributes) {
+        let AcquireAttributes { weight, value } = next();
         (self.weight, self.value) = (weight.get(), value);
     }
 }
 
-impl Claims for LockInfo {
-    fn visit_claims(&self, visit: &mut dyn FnMut(Claim)) {
-        self.entries.visit_claims(visit);
+impl HasAttributes for LockInfo {
+    fn visit_attributes(&self, visit: &mut dyn FnMut(AcquireAttributes)) {
+        self.entries.visit_attributes(visit);
     }
 
-    fn restore_claims(&mut self, next: &mut dyn FnMut() -> Claim) {
-        self.entries.restore_claims(next);
+    fn restore_attributes(&mut self, next: &mut dyn FnMut() -> AcquireAttributes) {
+        self.entries.restore_attributes(next);
     }
 }
 
-impl<E> Claims for Result<Answer, E> {
-    fn visit_claims(&self, visit: &mut dyn FnMut(Claim)) {
+impl<E> HasAttributes for Result<Answer, E> {
+    fn visit_attributes(&self, visit: &mut dyn FnMut(AcquireAttributes)) {
         match self {
-            Ok(Answer::Lock(lock)) => lock.visit_claims(visit),
-            Ok(Answer::Page(page)) => page.locks.visit_claims(visit),
-            Ok(Answer::Entry(found)) => visit(found.answer.claim.clone()),
+            Ok(Answer::Lock(lock)) => lock.visit_attributes(visit),
+            Ok(Answer::Page(page)) => page.locks.visit_attributes(visit),
+            Ok(Answer::Entry(found)) => visit(found.answer.attributes.clone()),
             _ => {}
         }
     }
 
-    fn restore_claims(&mut self, next: &mut dyn FnMut() -> Claim) {
+    fn restore_attributes(&mut self, next: &mut dyn FnMut() -> AcquireAttributes) {
         match self {
-            Ok(Answer::Lock(lock)) => lock.restore_claims(next),
-            Ok(Answer::Page(page)) => page.locks.restore_claims(next),
-            Ok(Answer::Entry(found)) => found.answer.claim = next(),
+            Ok(Answer::Lock(lock)) => lock.restore_attributes(next),
+            Ok(Answer::Page(page)) => page.locks.restore_attributes(next),
+            Ok(Answer::Entry(found)) => found.answer.attributes = next(),
             _ => {}
         }
     }
 }
 
-impl<T: Claims> Claims for Vec<T> {
-    fn visit_claims(&self, visit: &mut dyn FnMut(Claim)) {
+impl<T: HasAttributes> HasAttributes for Vec<T> {
+    fn visit_attributes(&self, visit: &mut dyn FnMut(AcquireAttributes)) {
         for item in self {
-            item.visit_claims(visit);
+            item.visit_attributes(visit);
         }
     }
 
-    fn restore_claims(&mut self, next: &mut dyn FnMut() -> Claim) {
+    fn restore_attributes(&mut self, next: &mut dyn FnMut() -> AcquireAttributes) {
         for item in self {
-            item.restore_claims(next);
+            item.restore_attributes(next);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Claim;
+use super::AcquireAttributes;
 use crate::config::{MAX_ENTRIES_SHOWN, MAX_NESTING, MAX_SHOWN_BYTES};
 use crate::types::{
     ClientAddress, ClientPrefix, LockName, LockValue, Seq, SessionId, SessionName, Token, UnixTime,
@@ -139,7 +139,7 @@ pub struct FoundEntry {
     pub through: Revision,
     /// The weight and the value of the entry. Only [`Detailed`](super::Detailed) carries it.
     #[serde(skip)]
-    pub claim: Claim,
+    pub attributes: AcquireAttributes,
 }
 
 /// A session's queue entry for a lock that is known.
@@ -198,7 +198,7 @@ impl LockInfo {
         let largest = entry_bytes(
             SessionName::MAX_BYTES + ClientAddress::MAX_BYTES,
             MAX_NESTING,
-        ) + CLAIM_BYTES
+        ) + ATTRIBUTES_BYTES
             + LockValue::MAX_BYTES;
         let bytes: usize = self.holders().map(QueueEntryInfo::max_encoded_bytes).sum();
         let is_full = self.entries.len() >= MAX_ENTRIES_SHOWN || bytes + largest > MAX_SHOWN_BYTES;
@@ -245,11 +245,11 @@ impl QueueEntryInfo {
         let name = self.name.as_ref().map_or(0, |name| name.as_str().len());
         let address = self.address.as_ref();
         let address = address.map_or(0, |address| address.as_str().len());
-        let claim = match (&self.value, self.weight) {
+        let attributes = match (&self.value, self.weight) {
             (None, 1) => 0,
-            (value, _) => CLAIM_BYTES + value.as_deref().map_or(0, str::len),
+            (value, _) => ATTRIBUTES_BYTES + value.as_deref().map_or(0, str::len),
         };
-        entry_bytes(name + address, self.inside.len()) + claim
+        entry_bytes(name + address, self.inside.len()) + attributes
     }
 
     /// Whether its session runs inside `other`, at any depth.
@@ -259,8 +259,8 @@ impl QueueEntryInfo {
     }
 }
 
-/// An upper bound of the size on the wire of a claim and its position, without the value, in bytes.
-const CLAIM_BYTES: usize = 12;
+/// An upper bound of an entry's size in the trailer of `Detailed`, without the value, in bytes.
+const ATTRIBUTES_BYTES: usize = 12;
 
 /// An upper bound of the size on the wire of a queue entry with this much text, in bytes.
 const fn entry_bytes(text_bytes: usize, outer_sessions: usize) -> usize {

@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 #[cfg(doc)]
 use super::LockService;
 use super::{
-    AcquireOptions, Acquired, CallId, Claim, Cursor, FoundEntry, Holdings, InView, LockInfo,
-    Notifications, Opened, Page, Revision, SessionTerms, Updates, Verb, Versions, WatchRequest,
+    AcquireAttributes, AcquireOptions, Acquired, CallId, Cursor, FoundEntry, Holdings, InView,
+    LockInfo, Notifications, Opened, Page, Revision, SessionTerms, Updates, Verb, Versions,
+    WatchRequest,
 };
 use crate::types::{
     ClientAddress, ClientId, LockName, LockPatterns, LockValue, Retention, Seq, SessionId, Token,
@@ -138,7 +139,8 @@ pub enum Request {
         /// The mode, and whether to wait.
         options: AcquireOptions,
         /// The weight and the value.
-        claim: Arc<Claim>,
+        #[serde(rename = "claim")]
+        attributes: Arc<AcquireAttributes>,
     },
     /// Replaces the value of a lock that the session holds: true if it does. The token stays.
     SetValue {
@@ -180,17 +182,22 @@ impl Request {
         }
     }
 
-    /// Returns the request that acquires a lock, in the oldest form that can express `claim`.
+    /// Returns the request that acquires a lock, in the oldest form that can express `attributes`.
     #[must_use]
-    pub fn acquire(id: CallId, name: LockName, options: AcquireOptions, claim: Claim) -> Self {
-        if claim.is_default() {
+    pub fn acquire(
+        id: CallId,
+        name: LockName,
+        options: AcquireOptions,
+        attributes: AcquireAttributes,
+    ) -> Self {
+        if attributes.is_default() {
             return Self::Acquire { id, name, options };
         }
         Self::AcquireWith {
             id,
             name,
             options,
-            claim: claim.into(),
+            attributes: attributes.into(),
         }
     }
 

@@ -11,7 +11,7 @@ use futures::future::select_ok;
 use futures::{FutureExt as _, TryFutureExt as _};
 use lockservice::Server;
 use lockservice::server::{Gateway, GatewayClient, GatewayError, GatewaySession, Secret};
-use lockservice::service::{Claim, LockMode, Refusal, SessionTerms};
+use lockservice::service::{AcquireAttributes, LockMode, Refusal, SessionTerms};
 use lockservice::transport::Stream;
 use lockservice::types::{Lease, LockName, ServerId, Token};
 use rustix::process::geteuid;
@@ -166,7 +166,9 @@ impl Client<'_> {
             let name = name.clone();
             let acquire = async move |client| {
                 let session = GatewaySession::new(&client, secret);
-                session.acquire(&name, mode, &Claim::default(), wait).await
+                session
+                    .acquire(&name, mode, &AcquireAttributes::default(), wait)
+                    .await
             };
             self.send(acquire).boxed_local()
         });

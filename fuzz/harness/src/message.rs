@@ -10,8 +10,8 @@ use lockservice::engine::pair::protocol::{
 };
 use lockservice::machine::Command;
 use lockservice::service::{
-    AcquireOptions, CallId, Claim, Cursor, LockMode, LockServiceRequest, Request, Revision,
-    SessionTerms, Verb,
+    AcquireAttributes, AcquireOptions, CallId, Cursor, LockMode, LockServiceRequest, Request,
+    Revision, SessionTerms, Verb,
 };
 use lockservice::types::{
     ClientAddress, ClientId, ClusterId, Digest, Lease, LockName, LockValue, OpNumber, Retention,
@@ -253,7 +253,7 @@ impl Method {
                 call.id(known),
                 name.name(),
                 options.options(),
-                options.claim(),
+                options.attributes(),
             ))),
             Self::Release(call, acquired) => encode(&Client::Release {
                 id: call.id(known),
@@ -510,11 +510,11 @@ impl AnyOptions {
         }
     }
 
-    fn claim(self) -> Claim {
+    fn attributes(self) -> AcquireAttributes {
         let Some(bits) = self.flags.checked_sub(128).map(u32::from) else {
-            return Claim::default();
+            return AcquireAttributes::default();
         };
-        Claim {
+        AcquireAttributes {
             weight: NonZeroU32::new(bits / 2 % 8).unwrap_or(NonZeroU32::MAX),
             value: (bits / 16).checked_sub(1).map(value),
         }
@@ -528,12 +528,12 @@ impl AnyCommand {
                 client: client.id(known),
                 terms: terms.session(),
             },
-            Self::Acquire(call, name, options) if !options.claim().is_default() => {
+            Self::Acquire(call, name, options) if !options.attributes().is_default() => {
                 Command::AcquireWith {
                     id: call.id(known),
                     name: name.name(),
                     options: options.options(),
-                    claim: options.claim().into(),
+                    attributes: options.attributes().into(),
                 }
             }
             Self::Acquire(call, name, options) => Command::Acquire {
@@ -593,12 +593,12 @@ impl AnyCommand {
                 id,
                 name,
                 options,
-                claim,
+                attributes,
             } => Request::AcquireWith {
                 id,
                 name,
                 options,
-                claim,
+                attributes,
             },
             Command::SetValue {
                 id,

@@ -12,7 +12,7 @@ use crate::clerk::call::{AskError, Call, NumberedCall, TimeLimit};
 use crate::clerk::driven::{Driven, expect_runtime};
 use crate::clerk::error::{AcquireError, LossReason, ReleaseError};
 use crate::service::{
-    AcquireOptions, Acquired, Answer, CallId, Claim, HoldingState, LockMode, Request,
+    AcquireAttributes, AcquireOptions, Acquired, Answer, CallId, HoldingState, LockMode, Request,
 };
 use crate::types::{LockName, Seq, SessionId, Token, View};
 
@@ -51,7 +51,7 @@ impl PendingAcquisition {
         handle: Arc<SessionHandle>,
         name: &LockName,
         options: AcquireOptions,
-        claim: &Claim,
+        attributes: &AcquireAttributes,
         limit: &mut TimeLimit,
     ) -> Result<Option<AcquireAnswer>, AcquireError> {
         let (session, after) = (&*handle.session, limit.after);
@@ -62,7 +62,7 @@ impl PendingAcquisition {
         let pending = Self::new(handle.clone(), &number, name);
         let (id, view) = (number.id(session.shared.client), pending.view());
         let call = Call {
-            request: Request::acquire(id, name.clone(), options, claim.clone()),
+            request: Request::acquire(id, name.clone(), options, attributes.clone()),
             permit,
             number,
             limit: *limit,

@@ -130,7 +130,7 @@ fn first_call(request: &TimedRequest, ticket: Ticket, name: &LockName, waits: bo
     };
     let mode = request.mode;
     let options = AcquireOptions { mode, waits };
-    Request::acquire(id, name.clone(), options, request.claim.clone())
+    Request::acquire(id, name.clone(), options, request.attributes.clone())
 }
 
 /// Waits in the queue, within the time limit.

@@ -16,8 +16,8 @@ use super::{Hold, Leader, Now, QuotaTable};
 use crate::config::{Limits, MAX_HOLDINGS};
 use crate::machine::{Command, DuplicateLookup, Machine, footprint};
 use crate::service::{
-    AcquireOptions, Answer, CallId, Claim, InView, Notifications, Outdated, PeerVersion, Refusal,
-    Request, Resource, SessionTerms, Verb,
+    AcquireAttributes, AcquireOptions, Answer, CallId, InView, Notifications, Outdated,
+    PeerVersion, Refusal, Request, Resource, SessionTerms, Verb,
 };
 use crate::types::{ClientId, Lease, LockName, LockValue, Retention, Seq, SessionId, View};
 
@@ -102,8 +102,8 @@ impl<T> Leader<T> {
                 id,
                 name,
                 options,
-                claim,
-            } => self.acquire(basis, *id, name, *options, Some(claim)),
+                attributes,
+            } => self.acquire(basis, *id, name, *options, Some(attributes)),
             Request::SetValue {
                 id,
                 acquired,
@@ -126,7 +126,7 @@ impl<T> Leader<T> {
                 token: *token,
             }),
             Request::Show { name } => self.show(now, machine.show(name)),
-            Request::ShowReleased { name } => self.show(now, machine.show_without_claims(name)),
+            Request::ShowReleased { name } => self.show(now, machine.show_without_attributes(name)),
             Request::List {
                 prefix,
                 from,
@@ -182,22 +182,22 @@ impl<T> Leader<T> {
         id: CallId,
         name: &LockName,
         options: AcquireOptions,
-        claim: Option<&Arc<Claim>>,
+        attributes: Option<&Arc<AcquireAttributes>>,
     ) -> Plan {
         let mut growth = footprint::of_lock(name) + footprint::of_queue_entry(name);
-        if let Some(claim) = claim {
-            if let Err(refusal) = claim.check(options.mode) {
+        if let Some(attributes) = attributes {
+            if let Err(refusal) = attributes.check(options.mode) {
                 return Plan::Read(Err(refusal));
             }
-            growth += claim.value.as_ref().map_or(0, footprint::of_value);
+            growth += attributes.value.as_ref().map_or(0, footprint::of_value);
         }
-        let command = || match (name.clone(), claim.cloned()) {
+        let command = || match (name.clone(), attributes.cloned()) {
             (name, None) => Command::Acquire { id, name, options },
-            (name, Some(claim)) => Command::AcquireWith {
+            (name, Some(attributes)) => Command::AcquireWith {
                 id,
                 name,
                 options,
-                claim,
+                attributes,
             },
         };
         match self.call(basis, &id, growth, command) {

@@ -33,7 +33,7 @@ struct ModelEntry {
     session: SessionId,
     seq: Seq,
     mode: LockMode,
-    claim: Claim,
+    attributes: AcquireAttributes,
     token: Option<u64>,
     since: Option<UnixTime>,
     contended: Option<u64>,
@@ -73,10 +73,13 @@ impl ModelLock {
         !self.unowned && self.entries.is_empty()
     }
 
-    fn admits(&self, mode: LockMode, claim: &Claim) -> bool {
+    fn admits(&self, mode: LockMode, attributes: &AcquireAttributes) -> bool {
         let holders = self.entries.iter().filter(|entry| entry.token.is_some());
-        let claims = holders.clone().map(|holder| &holder.claim).chain([claim]);
-        let weight: u64 = claims.map(|claim| u64::from(claim.weight.get())).sum();
+        let held = holders.clone().map(|holder| &holder.attributes);
+        let weight: u64 = held
+            .chain([attributes])
+            .map(|it| u64::from(it.weight.get()))
+            .sum();
         let modes: Vec<_> = holders.map(|holder| holder.mode).chain([mode]).collect();
         let is_kept = |mode: &LockMode| match mode {
             LockMode::Exclusive => modes.len() == 1,
@@ -89,7 +92,7 @@ impl ModelLock {
     /// Grants the lock to as many waiters as possible, in order.
     fn grant_waiters(&mut self, now: UnixTime, mut next_revision: impl FnMut() -> u64) {
         while let Some(first) = self.entries.iter().position(|entry| entry.token.is_none()) {
-            if !self.admits(self.entries[first].mode, &self.entries[first].claim) {
+            if !self.admits(self.entries[first].mode, &self.entries[first].attributes) {
                 // The newest holder is notified first.
                 let holders = self.entries[..first].iter_mut().rev();
                 for holder in holders.filter(|holder| holder.contended.is_none()) {
@@ -125,15 +128,15 @@ impl Model {
                 Err(refusal) => Outcome::Refused(refusal),
             },
             Command::Acquire { id, name, options } => self
-                .acquire(id, name, *options, &Claim::default())
+                .acquire(id, name, *options, &AcquireAttributes::default())
                 .map_or_else(Outcome::Refused, Outcome::Acquired),
             Command::AcquireWith {
                 id,
                 name,
                 options,
-                claim,
+                attributes,
             } => self
-                .acquire(id, name, *options, claim)
+                .acquire(id, name, *options, attributes)
                 .map_or_else(Outcome::Refused, Outcome::Acquired),
             Command::SetValue {
                 id,
@@ -257,7 +260,7 @@ impl Model {
         id: &CallId,
         name: &LockName,
         options: AcquireOptions,
-        claim: &Claim,
+        attributes: &AcquireAttributes,
     ) -> Result<Acquired, CallRefusal> {
         match self.find_duplicate(id)? {
             Some(false) => return Ok(Acquired::Held),
@@ -269,14 +272,14 @@ impl Model {
         }
         let lock = self.locks.entry(name.clone()).or_default();
         let nobody_waits = lock.entries.iter().all(|entry| entry.token.is_some());
-        let comes_in = options.waits || nobody_waits && lock.admits(options.mode, claim);
+        let comes_in = options.waits || nobody_waits && lock.admits(options.mode, attributes);
         if comes_in {
             lock.entries.push(ModelEntry {
                 client: id.client,
                 session: id.session,
                 seq: id.seq,
                 mode: options.mode,
-                claim: claim.clone(),
+                attributes: attributes.clone(),
                 token: None,
                 since: None,
                 contended: None,
@@ -334,7 +337,7 @@ impl Model {
         let holder = entries.find(|it| it.is_of(id.session, acquired) && it.token.is_some());
         let is_held = holder.is_some();
         if let Some(holder) = holder {
-            holder.claim.value = Some(value.clone());
+            holder.attributes.value = Some(value.clone());
         }
         self.store(id, is_held);
         Ok(is_held)
@@ -523,8 +526,8 @@ impl Model {
             inside: self.around(entry.session, terms.inside),
             retained_for: retention.map(|left| left.duration()),
             is_left: entry.left_by.is_some(),
-            weight: entry.claim.weight.get(),
-            value: entry.claim.value.clone(),
+            weight: entry.attributes.weight.get(),
+            value: entry.attributes.value.clone(),
         }
     }
 
@@ -578,8 +581,8 @@ impl Model {
                 let entries = lock.entries.iter().filter(is_its);
                 let entries = entries.filter(|entry| entry.left_by.is_none());
                 let first = entries.min_by_key(|entry| entry.seq);
-                let claim = first.map(|entry| entry.claim.clone());
-                assert_eq!(found.claim, claim.unwrap_or_default());
+                let attributes = first.map(|entry| entry.attributes.clone());
+                assert_eq!(found.attributes, attributes.unwrap_or_default());
                 let first = first.map(|entry| SessionEntry {
                     acquired: entry.seq,
                     mode: entry.mode,

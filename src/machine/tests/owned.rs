@@ -1,6 +1,6 @@
 //! Tests of owned locks.
 
-mod claims;
+mod attributes;
 mod listing;
 mod notifications;
 

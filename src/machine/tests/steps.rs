@@ -29,7 +29,7 @@ pub(super) fn commands() -> impl Strategy<Value = Vec<Command>> {
 enum Action {
     Unowned(Verb),
     Acquire(AcquireOptions),
-    AcquireWith(AcquireOptions, Claim),
+    AcquireWith(AcquireOptions, AcquireAttributes),
     /// Sets the value of what an earlier call acquired; the number counts back.
     SetValue(u64, LockValue),
     /// Releases what an earlier call acquired; the number counts back.
@@ -131,11 +131,11 @@ impl Step {
                         name: name(&lock),
                         options: how,
                     },
-                    Action::AcquireWith(options, claim) => Command::AcquireWith {
+                    Action::AcquireWith(options, attributes) => Command::AcquireWith {
                         id,
                         name: name(&lock),
                         options,
-                        claim: claim.into(),
+                        attributes: attributes.into(),
                     },
                     Action::SetValue(before, value) => Command::SetValue {
                         id,
@@ -213,14 +213,14 @@ fn action() -> impl Strategy<Value = Action> {
     let how =
         (mode, prop::bool::weighted(0.8)).prop_map(|(mode, waits)| AcquireOptions { mode, waits });
     let weight = prop_oneof![9 => 1..4_u32, 1 => Just(u32::MAX)];
-    let claim =
+    let attributes =
         (how.clone(), weight, prop::option::of(value())).prop_map(|(how, weight, value)| {
             let weight = weight.min(how.mode.most_holders());
             let weight = weight.try_into().expect("not zero");
-            Action::AcquireWith(how, Claim { weight, value })
+            Action::AcquireWith(how, AcquireAttributes { weight, value })
         });
     prop_oneof![
-        3 => claim,
+        3 => attributes,
         2 => (0..4_u64, value()).prop_map(|(before, value)| Action::SetValue(before, value)),
         1 => prop_oneof![Just(Verb::Lock), Just(Verb::Unlock)].prop_map(Action::Unowned),
         2 => how.prop_map(Action::Acquire),

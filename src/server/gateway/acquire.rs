@@ -17,7 +17,7 @@ use super::session::{GatewayError, GatewaySession};
 use crate::engine::Permit;
 use crate::server::policy::Identity;
 use crate::service::{
-    AcquireOptions, Acquired, Answer, CallId, Claim, FoundEntry, LockInfo, LockMode,
+    AcquireAttributes, AcquireOptions, Acquired, Answer, CallId, FoundEntry, LockInfo, LockMode,
     QueueEntryInfo, Refusal, Request, Revision, Right, SessionEntry,
 };
 use crate::types::{ClientId, LockName, Seq, SessionId, Token};
@@ -36,7 +36,7 @@ pub(super) struct Acquisition<'a> {
     client: &'a GatewayClient,
     name: &'a LockName,
     mode: LockMode,
-    claim: &'a Claim,
+    attributes: &'a AcquireAttributes,
     deadline: Instant,
     waiting: Waiting,
 }
@@ -66,10 +66,10 @@ impl GatewaySession<'_> {
         &self,
         name: &LockName,
         mode: LockMode,
-        claim: &Claim,
+        attributes: &AcquireAttributes,
         wait: Duration,
     ) -> Result<Grant, GatewayError> {
-        let acquisition = Acquisition::admit(self.client, name, mode, claim, wait)?;
+        let acquisition = Acquisition::admit(self.client, name, mode, attributes, wait)?;
         acquisition.run(self).await
     }
 }
@@ -79,7 +79,7 @@ impl<'a> Acquisition<'a> {
         client: &'a GatewayClient,
         name: &'a LockName,
         mode: LockMode,
-        claim: &'a Claim,
+        attributes: &'a AcquireAttributes,
         wait: Duration,
     ) -> Result<Self, Refusal> {
         let waiting = match (!wait.is_zero()).then(|| client.permit_to_wait()) {
@@ -91,12 +91,12 @@ impl<'a> Acquisition<'a> {
             client,
             name,
             mode,
-            claim,
+            attributes,
             deadline: Instant::now() + wait,
             waiting,
         };
         client.handler.admit(acquisition.as_a_whole())?;
-        claim.check(mode)?;
+        attributes.check(mode)?;
         Ok(acquisition)
     }
 
@@ -106,7 +106,9 @@ impl<'a> Acquisition<'a> {
         loop {
             let found = session.find(self.name).await?;
             match found.answer.entry {
-                Some(entry) if entry.mode != self.mode || found.answer.claim != *self.claim => {
+                Some(entry)
+                    if entry.mode != self.mode || found.answer.attributes != *self.attributes =>
+                {
                     return Err(GatewayError::OtherMode);
                 }
                 Some(SessionEntry {
@@ -204,7 +206,7 @@ impl<'a> Acquisition<'a> {
     fn request(&self, id: CallId) -> Request {
         let (mode, waits) = (self.mode, self.waits());
         let options = AcquireOptions { mode, waits };
-        Request::acquire(id, self.name.clone(), options, self.claim.clone())
+        Request::acquire(id, self.name.clone(), options, self.attributes.clone())
     }
 
     /// What the access policy and the metrics see. It is never sent, so it needs no session.
@@ -226,6 +228,6 @@ impl<'a> Acquisition<'a> {
         let limits = holders.iter().map(|holder| holder.mode.most_holders());
         let most = limits.fold(self.mode.most_holders(), min);
         let used: u64 = holders.iter().map(|holder| u64::from(holder.weight)).sum();
-        used + u64::from(self.claim.weight.get()) <= u64::from(most)
+        used + u64::from(self.attributes.weight.get()) <= u64::from(most)
     }
 }

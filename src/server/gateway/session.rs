@@ -142,7 +142,7 @@ impl<'a> GatewaySession<'a> {
         while found.entry == Some(held) {
             self.call(request(&found)).await?;
             found = self.find(name).await?.answer;
-            if found.entry == Some(held) && found.claim.value.as_ref() == Some(value) {
+            if found.entry == Some(held) && found.attributes.value.as_ref() == Some(value) {
                 return Ok(());
             }
         }

@@ -15,7 +15,7 @@ use super::session::{GatewayError, GatewaySession, open};
 use super::{GatewayClient, Secret};
 use crate::config::{CALL_TIMEOUT, RETRY_DELAY_MAX};
 use crate::server::rpc::ClientHandler;
-use crate::service::{Claim, LockMode, Refusal, RequestHandler as _, SessionTerms};
+use crate::service::{AcquireAttributes, LockMode, Refusal, RequestHandler as _, SessionTerms};
 use crate::types::{LockName, Token};
 
 /// Sending on it keeps a new session open. Dropping it closes the session.
@@ -36,10 +36,10 @@ impl GatewayClient {
         terms: SessionTerms,
         name: &LockName,
         mode: LockMode,
-        claim: &Claim,
+        attributes: &AcquireAttributes,
         wait: Duration,
     ) -> Result<(Secret, Token), GatewayError> {
-        let acquisition = Acquisition::admit(self, name, mode, claim, wait)?;
+        let acquisition = Acquisition::admit(self, name, mode, attributes, wait)?;
         if let Some(lock) = acquisition.obstacle(false).await? {
             return Err(acquisition.failure(lock));
         }

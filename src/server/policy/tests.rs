@@ -1,7 +1,7 @@
 //! Every request, by clients with each right and without.
 
 use super::*;
-use crate::service::{Claim, Kind as _, LockServiceRequest, exchanges};
+use crate::service::{AcquireAttributes, Kind as _, LockServiceRequest, exchanges};
 
 fn name(text: &str) -> LockName {
     text.parse().expect("a name")
@@ -70,12 +70,12 @@ fn other_forms_of_a_request_need_the_same_right() {
     for (request, _) in exchanges(&name("x")) {
         let other = match request.clone() {
             Request::Acquire { id, name, options } => {
-                let claim = Claim::default().into();
+                let attributes = AcquireAttributes::default().into();
                 Request::AcquireWith {
                     id,
                     name,
                     options,
-                    claim,
+                    attributes,
                 }
             }
             request => request.unbatched(),

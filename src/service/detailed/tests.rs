@@ -32,7 +32,7 @@ fn an_entry_keeps_its_released_bytes() {
 }
 
 #[test]
-fn every_claim_reaches_its_own_entry() {
+fn attributes_reach_their_own_entry() {
     let lock = |entries| LockInfo {
         name: "x".parse().expect("a name"),
         is_unowned: false,
@@ -47,7 +47,7 @@ fn every_claim_reaches_its_own_entry() {
         entry: None,
         next_call: Seq(1),
         through: Revision(2),
-        claim: Claim {
+        attributes: AcquireAttributes {
             weight: NonZeroU32::MAX,
             value: "own".parse().ok(),
         },

@@ -110,7 +110,7 @@ fn found(name: LockName) -> (Request, Answer) {
     let answer = FoundEntry {
         entry: Some(entry),
         next_call: Seq(5),
-        claim: crate::service::Claim::default(),
+        attributes: crate::service::AcquireAttributes::default(),
         through: Revision(9),
     };
     let view = View::first(ServerId::A);

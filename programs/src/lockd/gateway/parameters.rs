@@ -15,7 +15,7 @@ use crate::lockd::http::Body;
 use crate::lockd::http::answer::JSON;
 use crate::options;
 use lockservice::config::LONGEST_WAIT;
-use lockservice::service::{Claim, LockMode};
+use lockservice::service::{AcquireAttributes, LockMode};
 use lockservice::types::{Lease, LockName};
 
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -109,12 +109,12 @@ impl Parameters {
         }
     }
 
-    pub(super) fn claim(&mut self, mode: LockMode) -> Result<Claim, Failure> {
+    pub(super) fn attributes(&mut self, mode: LockMode) -> Result<AcquireAttributes, Failure> {
         let weight = self.take("weight", str::parse::<NonZeroU32>)?;
         if weight.is_some() && !matches!(mode, LockMode::Permits(_)) {
             return Err(invalid("`weight` requires `permits`"));
         }
-        Ok(Claim {
+        Ok(AcquireAttributes {
             weight: weight.unwrap_or(NonZeroU32::MIN),
             value: self.take("value", str::parse)?,
         })

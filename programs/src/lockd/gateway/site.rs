@@ -228,7 +228,7 @@ impl LockRequest {
 
     async fn acquire(&self, mut parameters: Parameters) -> Result<Answer, Failure> {
         let (name, mode) = (parameters.lock()?, parameters.mode()?);
-        let (claim, wait) = (parameters.claim(mode)?, parameters.wait()?);
+        let (attributes, wait) = (parameters.attributes(mode)?, parameters.wait()?);
         let acquired = if let Some(lease) = parameters.lease()? {
             let terms = terms(lease, parameters.take("session_name", str::parse)?);
             parameters.end()?;
@@ -238,7 +238,7 @@ impl LockRequest {
             }
             let (secret, token) = self
                 .client
-                .acquire(terms, &name, mode, &claim, wait)
+                .acquire(terms, &name, mode, &attributes, wait)
                 .await?;
             AcquiredView {
                 token: token.into(),
@@ -247,7 +247,10 @@ impl LockRequest {
             }
         } else {
             parameters.end()?;
-            let grant = self.session()?.acquire(&name, mode, &claim, wait).await?;
+            let grant = self
+                .session()?
+                .acquire(&name, mode, &attributes, wait)
+                .await?;
             AcquiredView {
                 token: grant.token.into(),
                 already_held: grant.is_repeated,

@@ -67,13 +67,13 @@ impl Fixture {
         weight: u32,
         bytes: Option<usize>,
     ) -> Result<(), Refusal> {
-        let claim = Claim {
+        let attributes = AcquireAttributes {
             weight: weight.try_into().expect("not zero"),
             value: bytes.map(value),
         };
         let options = AcquireOptions { mode, waits: true };
         let name = "x".parse().expect("a name");
-        self.run(&Request::acquire(self.id, name, options, claim))
+        self.run(&Request::acquire(self.id, name, options, attributes))
     }
 
     fn set_value(&mut self, acquired: u64, bytes: usize) -> Result<(), Refusal> {

@@ -7,7 +7,7 @@ use crate::config::MAX_PAYLOAD_BYTES;
 use crate::engine::Via;
 use crate::engine::leader::watches::LINGER;
 use crate::inspect::LockChange;
-use crate::service::{Claim, LockInfo, Mirror, Progress, Scope, Updates};
+use crate::service::{AcquireAttributes, LockInfo, Mirror, Progress, Scope, Updates};
 use crate::types::{LockName, LockPatterns, LockValue};
 
 const HOLD: Duration = Duration::from_secs(1);
@@ -60,11 +60,16 @@ impl World {
 
     fn acquire(&mut self, lock: &str, mode: LockMode) -> Seq {
         self.call(|id| {
-            let claim = Claim {
+            let attributes = AcquireAttributes {
                 value: Some(large_value(id.seq.0)),
-                ..Claim::default()
+                ..AcquireAttributes::default()
             };
-            Request::acquire(id, name(lock), AcquireOptions { mode, waits: true }, claim)
+            Request::acquire(
+                id,
+                name(lock),
+                AcquireOptions { mode, waits: true },
+                attributes,
+            )
         })
     }
 

@@ -6,7 +6,7 @@ use super::world::{id, settings};
 use super::*;
 use crate::config::Quotas;
 use crate::engine::quorum::entry::Membership;
-use crate::service::{Claim, Outdated, Quota, Versions};
+use crate::service::{AcquireAttributes, Outdated, Quota, Versions};
 use crate::types::{ClientId, IdentityHash, LockValue, MemberId};
 
 #[test]
@@ -73,11 +73,11 @@ fn the_leader_refuses_by_the_oldest_release_and_by_the_quotas_that_it_is_told() 
     let (server, version) = (Outdated::Member(MemberId(2)), Versions::OURS.oldest);
     let oldest = PeerVersion { server, version };
     world.core(A).set_oldest(Some(oldest));
-    let claim = Claim {
+    let attributes = AcquireAttributes {
         value: LockValue::new("v").ok(),
-        ..Claim::default()
+        ..AcquireAttributes::default()
     };
-    let acquire = Request::acquire(id(session, seq), name("x"), exclusive(), claim);
+    let acquire = Request::acquire(id(session, seq), name("x"), exclusive(), attributes);
     let with_value = world.request(A, acquire);
     world.settle();
     assert_eq!(world.answer(with_value), Some(Err(server.into())));

@@ -3,18 +3,18 @@
 use super::*;
 use crate::config::{MAX_PAGE_BYTES, MAX_SHOWN_BYTES};
 use crate::machine::snapshot::tests::received;
-use crate::service::{Claims, Detailed};
+use crate::service::{Detailed, HasAttributes};
 use crate::types::LockValue;
 
 impl TestSession {
-    fn claim(
+    fn acquire_weighted(
         &mut self,
         machine: &mut Machine,
         lock: &str,
         options: AcquireOptions,
         weight: u32,
     ) -> Seq {
-        let claim = Arc::new(Claim {
+        let attributes = Arc::new(AcquireAttributes {
             weight: weight.try_into().expect("not zero"),
             value: LockValue::new("v".repeat(LockValue::MAX_BYTES)).ok(),
         });
@@ -24,7 +24,7 @@ impl TestSession {
                 id,
                 name,
                 options,
-                claim,
+                attributes,
             },
             ServerId::A,
         );
@@ -32,7 +32,7 @@ impl TestSession {
     }
 }
 
-fn wire_bytes(message: impl Claims + serde::Serialize) -> usize {
+fn wire_bytes(message: impl HasAttributes + serde::Serialize) -> usize {
     postcard::to_stdvec(&Detailed(message))
         .expect("it encodes")
         .len()
@@ -41,7 +41,8 @@ fn wire_bytes(message: impl Claims + serde::Serialize) -> usize {
 #[test]
 fn light_requests_do_not_overtake_a_heavy_one() {
     let (mut machine, mut alice, _) = two();
-    let calls = [3, 3, 8, 1, 1, 1].map(|it| alice.claim(&mut machine, "pool", permits(10), it));
+    let calls =
+        [3, 3, 8, 1, 1, 1].map(|it| alice.acquire_weighted(&mut machine, "pool", permits(10), it));
     for (held, call) in [&[3, 3][..], &[3], &[8, 1, 1], &[1, 1, 1]]
         .into_iter()
         .zip(calls)
@@ -74,13 +75,13 @@ fn answers_and_chunks_fit_with_the_longest_names_and_values() {
     let (mut machine, mut alice, _) = two();
     let locks: Vec<_> = (0..5).map(|lock| format!("{lock:0>1024}")).collect();
     for lock in locks.iter().cycle().take(500) {
-        alice.claim(&mut machine, lock, SHARES, 1_000_000);
+        alice.acquire_weighted(&mut machine, lock, SHARES, 1_000_000);
     }
     assert_eq!(received(machine.snapshot()), machine);
 
     let shown = machine.show(&name(&locks[0]));
     assert!(shown.may_omit_holders());
-    let released = machine.show_without_claims(&name(&locks[0]));
+    let released = machine.show_without_attributes(&name(&locks[0]));
     assert_eq!(released.holders().count(), 100);
     assert!(wire_bytes(shown.entries) <= MAX_SHOWN_BYTES);
 

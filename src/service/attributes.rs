@@ -9,14 +9,15 @@ use crate::types::LockValue;
 
 /// The weight and the value of an acquisition.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Claim {
-    /// How many permits it takes.
+#[serde(rename = "Claim")] // as in the recorded formats of releases
+pub struct AcquireAttributes {
+    /// How many permits the acquisition takes.
     pub weight: NonZeroU32,
-    /// What it publishes to those who inspect the lock.
+    /// The value that clients see when they inspect the lock.
     pub value: Option<LockValue>,
 }
 
-impl Default for Claim {
+impl Default for AcquireAttributes {
     fn default() -> Self {
         Self {
             weight: NonZeroU32::MIN,
@@ -25,18 +26,18 @@ impl Default for Claim {
     }
 }
 
-impl Claim {
-    /// Whether it takes one permit and has no value, which every protocol version can express.
+impl AcquireAttributes {
+    /// Whether the weight is 1 and there is no value, which every protocol version can express.
     #[must_use]
     pub const fn is_default(&self) -> bool {
         self.weight.get() == 1 && self.value.is_none()
     }
 
-    /// Checks that a free lock would grant it. Otherwise it would block the queue forever.
+    /// Checks that the weight fits a free lock. A larger one would block the queue for ever.
     ///
     /// # Errors
     ///
-    /// [`Refusal::Overweight`] if it takes more permits than `mode` has.
+    /// [`Refusal::Overweight`] if the weight exceeds the permits of `mode`.
     pub const fn check(&self, mode: LockMode) -> Result<(), Refusal> {
         let (weight, permits) = (self.weight.get(), mode.most_holders());
         if weight > permits {
@@ -45,7 +46,7 @@ impl Claim {
         Ok(())
     }
 
-    /// An upper bound of its size on the wire, in bytes.
+    /// An upper bound of the size on the wire, in bytes.
     #[must_use]
     pub fn max_encoded_bytes(&self) -> usize {
         8 + self.value.as_deref().map_or(0, str::len)
