@@ -86,6 +86,7 @@
 //! | [`clerk`] | the client, its errors, the status of the servers |
 //! | [`inspect`] | pure functions on listings of locks: the wait-for graph, changes |
 //! | [`fencing`] | gates that refuse a late writer by its fencing token |
+//! | [`protocol`] | tarpc's generated client of [`LockService`], and its messages |
 //! | [`transport`] | addresses and networks: TCP, Unix sockets, in memory |
 //! | [`types`] | identifiers and numbers |
 #![cfg_attr(
@@ -118,6 +119,7 @@ pub mod blocking;
 pub mod clerk;
 pub mod fencing;
 pub mod inspect;
+pub mod protocol;
 #[cfg(feature = "server")]
 pub mod server;
 #[cfg(feature = "testkit")]

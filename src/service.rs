@@ -1,8 +1,7 @@
-//! The tarpc service between clients and servers, and its messages.
+//! The tarpc service between clients and servers, [`LockService`], and its messages.
 //!
-//! [`LockService`] is plain tarpc with postcard as the codec. The service between servers belongs
-//! to their engine. The preface of a connection names its service (see
-//! [`rpc::preface`](crate::rpc::preface)).
+//! The clerk calls the service, and `server/rpc.rs` answers it. [`protocol`](crate::protocol) exports
+//! what other callers need. The services between servers belong to the engines.
 
 mod access;
 mod attributes;
@@ -61,50 +60,57 @@ pub use self::watch::{
 };
 pub(crate) use self::watch::{Mirror, Progress, Transition};
 
-/// The service for clients. Any server answers, because a backup relays to its primary.
+/// The tarpc service that every server offers to clients.
 ///
-/// Every answer except that of `status` is sent only once the backup has everything that led to it,
-/// or if there is no backup.
+/// A [`Clerk`](crate::Clerk) calls it for you. To call it yourself, get tarpc's generated
+/// [`LockServiceClient`] from [`protocol::connect`](crate::protocol::connect). The module
+/// [`protocol`](crate::protocol) explains the handshake, sessions and retries.
 ///
-/// Large answers are boxed, because every request and every connection reserves memory for the
-/// largest answer.
+/// Any server can be called: a backup or follower relays the call to the primary or leader. A
+/// primary replies only after its backup, if it has one, has acknowledged everything that the reply
+/// depends on. A cluster's leader waits for a majority. Only `status` is answered locally.
+///
+/// A method with a [`CallId`] is executed at most once for that id, however often it is sent.
+// Large replies are boxed, because every request and connection reserves room for the largest.
 #[tarpc::service]
 pub trait LockService {
-    /// Opens a session for the calls of `client`: with terms it has a lease and can own locks.
+    /// Opens a session, in which `client` numbers its calls. With terms, the session has a lease
+    /// and can own locks. A retry opens another session; one that stays unused expires.
     async fn open_session(
         client: ClientId,
         session: Option<Arc<SessionTerms>>,
     ) -> Result<Opened, Refusal>;
-    /// Locks `name`: true when it was free and is now held, false when it was held.
+    /// Takes the unowned lock `name`, without waiting. Returns true if the lock was free.
     async fn lock(id: CallId, name: String) -> Result<bool, Refusal>;
-    /// Unlocks `name`: true when it was held and is now free, false when it was free.
+    /// Frees the unowned lock `name`, whoever took it. Returns true if the lock was held.
     async fn unlock(id: CallId, name: String) -> Result<bool, Refusal>;
-    /// Acquires `name` for the session, or queues for it.
+    /// Acquires the owned lock `name` for the session, or queues for it. Returns at once; `poll`
+    /// reports a later grant. Other methods refer to the acquisition by this call's `id.seq`.
     async fn acquire(
         id: CallId,
         name: String,
         options: AcquireOptions,
     ) -> Result<Acquired, Refusal>;
-    /// Releases the lock that the session acquired by the call `acquired`, or leaves its queue:
-    /// true if the lock was held. If that call has not arrived yet, it will never acquire.
+    /// Releases the lock of the call `acquired`, or leaves that lock's queue. Returns true if the
+    /// lock was held. If the call `acquired` has not arrived yet, it will never acquire.
     async fn release(id: CallId, acquired: Seq) -> Result<bool, Refusal>;
-    /// Takes the lock `name` from the session that holds it by `token`, and notifies that session:
-    /// true if it was held by that token. The server logs `reason`.
+    /// Takes the lock `name` from the holder with `token`, and notifies the holder's session.
+    /// Returns true if there was such a holder. The server logs `reason`.
     async fn break_lock(
         id: CallId,
         name: String,
         token: Token,
         reason: String,
     ) -> Result<bool, Refusal>;
-    /// Returns the holders of the lock `name`, and its waiters.
+    /// Returns the holders and the waiters of the lock `name`.
     async fn show(name: String) -> Result<Box<LockInfo>, Refusal>;
     /// Returns a page of the held locks whose names begin with `prefix`, in no useful order. A lock
     /// that is held throughout the listing is on one of its pages; one that is taken or released
     /// meanwhile may be missing.
     async fn list(prefix: String, from: Cursor) -> Result<Box<Page>, Refusal>;
-    /// Renews the lease of a session. Returns when there are notifications for the session later
-    /// than `since`, or after a quarter of its lease; at once, and without notifications, if the
-    /// primary's view is not `view`.
+    /// Renews the lease of a session, and long-polls for its notifications after `since`. Returns
+    /// when there are any, or after a quarter of the lease. If the primary's view is not `view`,
+    /// returns at once and without notifications: read the `holdings` then.
     async fn poll(
         client: ClientId,
         session: SessionId,
@@ -113,34 +119,36 @@ pub trait LockService {
     ) -> Result<Box<InView<Notifications>>, Refusal>;
     /// Renews a session, with or without a lease.
     async fn keep_alive(client: ClientId, session: SessionId) -> Result<(), Refusal>;
-    /// Closes a session.
+    /// Closes a session, which releases its owned locks. Unowned locks stay held.
     async fn close_session(client: ClientId, session: SessionId) -> Result<(), Refusal>;
-    /// Returns how this server sees itself and its peer.
+    /// Returns this server's role, and what it knows of the other servers.
     async fn status() -> Extensible<ServerStatus>;
-    /// Keeps the lock that the session acquired by the call `acquired` held for at least
-    /// `retention` from now on, even if it is released or the session ends: true if it is held.
+    /// Keeps the lock of the call `acquired` held for at least `retention` from now on, even if it
+    /// is released or the session ends. Returns true if the lock is held.
     async fn retain(id: CallId, acquired: Seq, retention: Retention) -> Result<bool, Refusal>;
-    /// Renews the lease of a session, and returns a page of its queue entries, beginning with that
-    /// of the call `from`.
+    /// Renews the lease of a session, and returns a page of the session's queue entries, from that
+    /// of the call `from` on.
     async fn holdings(
         client: ClientId,
         session: SessionId,
         from: Seq,
     ) -> Result<Box<InView<Holdings>>, Refusal>;
-    /// Renews the lease of a session, and returns its queue entry for the lock `name`, with the
-    /// number of its next call.
+    /// Renews the lease of a session, and returns the session's queue entry for the lock `name`
+    /// and its next sequence number. Servers have this method from protocol version 12 on.
     ///
-    /// So a client without any memory can act for the session. If it gives its next call that
-    /// number, also as the first incomplete one, the call is executed only if no other call of the
-    /// session was executed since.
+    /// This lets a stateless client act for the session. A call with that number as both `seq` and
+    /// `first_incomplete` is executed only if the session has executed no other call since.
     async fn find_entry(
         client: ClientId,
         session: SessionId,
         name: String,
     ) -> Result<Box<InView<FoundEntry>>, Refusal>;
-    /// Executes requests in their order, and answers them together. A batch is no transaction: each
-    /// request is authorized, counted and refused by itself. A request that the server may hold, or
-    /// whose answer may be large, must be alone in its batch.
+    /// Executes requests in their order, and answers them together. A batch is not a transaction:
+    /// each request is authorized, counted and refused by itself. A long poll, or a request whose
+    /// answer may be large, must be alone in its batch.
+    ///
+    /// This method is for the clerk. Releases add variants to `Request` and `Answer`, so these
+    /// types are not documented. Weights, values and watches exist only as such requests.
     async fn batch(requests: Vec<Request>) -> Detailed<Answers>;
 }
 
@@ -180,48 +188,52 @@ kinds!(
     KeepAlive, CloseSession, Status, FindEntry, Batch
 );
 
-/// Identifies a call, so that a repeated one is recognised (RIFL, Lee et al. 2015).
+/// Identifies a call, so that the servers recognise a retry (RIFL, Lee et al. 2015).
+///
+/// Every attempt of a call carries the same id, and no two calls of a session share a `seq`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CallId {
     /// The client.
     pub client: ClientId,
     /// The session that the client opened.
     pub session: SessionId,
-    /// The number of the call in that session.
+    /// The sequence number of the call in that session. It must be less than 4,096 ahead of
+    /// `first_incomplete`, or the call gets [`Refusal::WindowFull`].
     pub seq: Seq,
-    /// The lowest call without an answer that the client has not given up.
+    /// The lowest sequence number that the client may still retry: at most `seq`. The servers drop
+    /// the results of earlier calls, and refuse those calls with [`Refusal::GivenUp`].
     pub first_incomplete: Seq,
 }
 
-/// What a call does to its lock.
+/// The operation of a call on an unowned lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Verb {
-    /// Take it if it is free.
+    /// Take the lock if it is free.
     Lock,
-    /// Free it if it is held.
+    /// Free the lock if it is held.
     Unlock,
 }
 
-/// A server's role in the pair.
+/// A server's role in its pair or cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum RoleName {
-    /// It has not met its peer, or is being synced, and answers no client.
+    /// A server that has not met its peer, or is receiving the state, and answers no client.
     #[default]
     Starting,
-    /// It is a primary without a backup.
+    /// A primary without a backup.
     #[serde(rename = "alone")]
     Standalone,
-    /// It is a primary with a backup.
+    /// A primary with a backup.
     Primary,
-    /// It is a backup.
+    /// The backup of a primary.
     Backup,
-    /// It leads a cluster of three or five.
+    /// The leader of a cluster.
     Leader,
-    /// It follows the leader of such a cluster.
+    /// A voting member of a cluster that is not its leader.
     Follower,
-    /// It is a member that has no vote yet.
+    /// A member of a cluster that has no vote yet.
     Learner,
 }
 

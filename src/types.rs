@@ -267,8 +267,7 @@ number! {
     SessionId
 }
 number! {
-    /// The number of a call within its session, from 0.
-    #[doc(hidden)]
+    /// The sequence number of a call within its session, from 0. A retry keeps the number.
     Seq
 }
 

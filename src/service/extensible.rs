@@ -8,11 +8,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// More than any release adds to one type.
 const MOST_NEW_BYTES: usize = 1_024;
 
-/// A value that older and newer releases can read, although its type has got more fields at its
-/// end.
+/// A value that older and newer releases can read, although releases append fields to its type.
 ///
-/// It is sent with its length, so an older release skips what it does not know. A newer one reads
-/// zeros for what is missing, which postcard takes for `None`, `false`, 0 or an empty text.
+/// The value is length-prefixed, so an older release skips unknown fields. A newer release reads
+/// zeros for missing fields, which postcard decodes as `None`, `false`, 0 or an empty string.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Extensible<T>(pub Box<T>);
 

@@ -15,9 +15,9 @@ use crate::types::{
 /// How to acquire an owned lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AcquireOptions {
-    /// How many holders it may have at once.
+    /// How many holders the lock may have at once.
     pub mode: LockMode,
-    /// Whether to queue while it cannot be granted.
+    /// Whether to queue while the lock cannot be granted.
     pub waits: bool,
 }
 
@@ -115,9 +115,9 @@ pub struct Holding {
 /// The state of a queue entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum HoldingState {
-    /// It waits for the lock.
+    /// The call waits for the lock.
     Queued,
-    /// It holds the lock.
+    /// The call holds the lock.
     Held {
         /// The token of the grant.
         token: Token,
@@ -137,15 +137,16 @@ pub struct FoundEntry {
     pub next_call: Seq,
     /// The revision up to which the answer is current; a poll from here reports later changes.
     pub through: Revision,
-    /// The weight and the value of the entry. Only [`Detailed`](super::Detailed) carries it.
+    /// The weight and the value of the entry. Only the trailer of `Detailed` carries them.
+    #[doc(hidden)]
     #[serde(skip)]
     pub attributes: AcquireAttributes,
 }
 
-/// A session's queue entry for a lock that is known.
+/// A session's queue entry for the lock that `find_entry` named.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SessionEntry {
-    /// The call that made it.
+    /// The call that made the entry.
     pub acquired: Seq,
     /// How many holders the lock may have at once.
     pub mode: LockMode,
@@ -267,7 +268,7 @@ const fn entry_bytes(text_bytes: usize, outer_sessions: usize) -> usize {
     72 + text_bytes + 10 * outer_sessions
 }
 
-/// Where a listing continues.
+/// Where a listing continues. The default is its beginning.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Cursor {
     /// The shard of the table.
@@ -288,10 +289,10 @@ pub struct Page {
 /// The current state of a lock that the session acquired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Change {
-    /// The call that acquired it.
+    /// The call that acquired the lock.
     pub acquired: Seq,
     /// The token of the grant.
     pub token: Token,
-    /// Whether another session waits for it.
+    /// Whether another session waits for the lock.
     pub contended: bool,
 }

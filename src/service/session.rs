@@ -1,4 +1,4 @@
-//! How sessions are opened.
+//! The arguments and the answer of `open_session`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use crate::types::{ClientAddress, Lease, SessionId, SessionName, View};
 pub struct Opened {
     /// The session that calls must name.
     pub session: SessionId,
-    /// After this time without a request the session expires. It is the lease, if it has one.
+    /// After this time without a request the session expires. With a lease, this is the lease.
     pub time_to_live: Duration,
-    /// The open sessions that it runs inside, the nearest first.
+    /// The open ancestors of the session, its parent first.
     pub inside: Vec<SessionId>,
-    /// The view in which it was opened.
+    /// The view in which the session was opened.
     pub view: View,
 }
 
@@ -25,9 +25,9 @@ pub struct Opened {
 pub struct SessionTerms {
     /// After this time without a renewal the session expires.
     pub lease: Lease,
-    /// The client's name for it, for people.
+    /// A name for the session, shown to people who inspect its locks.
     pub name: Option<SessionName>,
-    /// The session that it runs inside, which does not end before it.
+    /// The parent session, which keeps its locks until this session has ended.
     pub inside: Option<SessionId>,
     /// The client's address. The server that accepted the connection overwrites it.
     pub address: Option<ClientAddress>,
@@ -35,6 +35,7 @@ pub struct SessionTerms {
 
 impl SessionTerms {
     /// Returns the terms of a session without a name.
+    #[doc(hidden)]
     #[must_use]
     pub fn nameless(lease: Lease) -> Arc<Self> {
         Arc::new(Self {

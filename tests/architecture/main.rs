@@ -201,7 +201,7 @@ fn the_pure_parts_draw_no_random_numbers_and_have_no_order_of_their_own() {
 }
 
 /// The modules that each module of the library may use, and those that the programs may.
-const ARROWS: [(&str, &[&str]); 21] = [
+const ARROWS: [(&str, &[&str]); 22] = [
     ("user_file", &[]),
     ("types", &[]),
     ("config", &[]),
@@ -215,6 +215,7 @@ const ARROWS: [(&str, &[&str]); 21] = [
     ("transport", &["types", "config", "user_file"]),
     ("settings", &["transport"]),
     ("rpc", &["types", "config", "service", "transport"]),
+    ("protocol", &["config", "service", "transport", "rpc"]),
     (
         "administration",
         &["types", "config", "service", "transport", "rpc"],
