@@ -1,7 +1,7 @@
 //! The tarpc service between clients and servers, [`LockService`], and its messages.
 //!
-//! The clerk calls the service, and `server/rpc.rs` answers it. [`protocol`](crate::protocol) exports
-//! what other callers need. The services between servers belong to the engines.
+//! The clerk calls the service, and `server/rpc.rs` answers it. [`protocol`](crate::protocol)
+//! exports what other callers need. The services between servers belong to the engines.
 
 mod access;
 mod attributes;

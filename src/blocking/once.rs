@@ -158,7 +158,7 @@ impl OnceGuard {
         self.guard.session()
     }
 
-    /// The moment until which the lock is certainly held, unless the guard is lost alone before.
+    /// Until when the lock is certainly held, unless it is broken, or lost when a partition heals.
     #[must_use]
     pub fn safe_until(&self) -> Instant {
         self.guard.safe_until()

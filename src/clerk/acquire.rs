@@ -1,4 +1,4 @@
-//! The course of one acquisition: its request, its wait in the queue, and its guard.
+//! The steps of one acquisition: the request, the wait in the lock's queue, and the guard.
 
 use std::num::NonZeroU32;
 use std::pin::pin;
@@ -21,7 +21,7 @@ use crate::types::{LockName, LockValue, Token, ValueError};
 
 type Grant = (PendingAcquisition, Token);
 
-/// What came of one request.
+/// The outcome of one request.
 enum Round {
     Granted(Grant),
     /// Others hold the lock, and the request does not wait.
@@ -37,7 +37,7 @@ enum Round {
 pub(super) struct AcquireTerms {
     pub(super) weight: u32,
     pub(super) value: Option<Result<LockValue, ValueError>>,
-    /// None for no permits.
+    /// None if the caller asked for zero permits, which is an error.
     pub(super) mode: Option<LockMode>,
     /// How long to wait in all; none for no limit.
     pub(super) timeout: Option<Duration>,

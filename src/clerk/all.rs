@@ -1,7 +1,7 @@
-//! Several owned locks at once: all of them, or none.
+//! Acquires several owned locks: all of them, or none.
 //!
-//! They are acquired one after another in the order of their names, which is the same for
-//! everybody. So two requests for some of the same locks never wait for each other.
+//! Every client acquires the locks in the order of their names. This global lock order prevents a
+//! deadlock between two requests with locks in common.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

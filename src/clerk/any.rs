@@ -1,12 +1,12 @@
-//! Any one of several owned locks.
+//! Acquires any one of several owned locks.
 //!
-//! A request first tries the names one after another, so that it takes only one of several free
-//! locks, and tells no holder of a waiter. If all are held, it waits in all of their queues. So it
-//! has its fair place in each, and no lock stays free while it waits.
+//! A request first tries the names one after another. So it takes only one of several free locks,
+//! and no holder is told of a waiter. If all locks are held, the request joins all their queues. So
+//! it has a fair place in each queue, and no lock stays free while it waits.
 //!
-//! The race: several queues may grant before the request has left them. It keeps the first grant,
-//! and releases the others, which passes them on. It is [`Driven`], so that this does not wait for
-//! its caller's poll.
+//! The race: several queues may grant before the request has left them. The request keeps the first
+//! grant, and releases the other locks to their next waiters. The request is [`Driven`], so those
+//! releases do not wait for the caller's poll.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

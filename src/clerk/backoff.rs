@@ -1,7 +1,8 @@
 //! Exponential backoff with jitter, shared by all requests of a clerk. The caller passes the time.
 //!
-//! It is their retry budget: however many fail together, the pause doubles once, and they retry
-//! together. Only time refills the budget, because an overloaded server still answers some.
+//! The backoff acts as a retry budget: however many requests fail together, the pause doubles once,
+//! and they retry together. A success does not reset the pause, because an overloaded server still
+//! answers some requests. Only a time without failures does.
 
 use std::time::Duration;
 

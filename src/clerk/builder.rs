@@ -156,6 +156,7 @@ impl ClerkBuilder {
     /// session of a guard.
     ///
     /// [`LockGuard::session`]: super::LockGuard::session
+    #[doc(alias = "parent_session")]
     pub const fn inside(mut self, outer: SessionId) -> Self {
         self.inside = Some(outer);
         self

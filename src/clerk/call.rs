@@ -1,17 +1,19 @@
-//! One call to the servers, and its failover.
+//! One call to the servers: its first attempt, and its retries at other servers.
 //!
-//! 1. The request goes to the server that answered last. Nearly always the reply comes soon, and
-//!    the call is over. [`ServerList::complete`] waits for that.
-//! 2. If that server fails, or is silent for the hedge delay, [`Attempts::run`] sends the same
-//!    request to the next one. In a pair that is the backup, which relays the request to a live
-//!    primary, or has taken over and executes it. It goes on until a reply or the deadline.
-//! 3. The server that replies gets the next call first.
+//! 1. [`sequence`] gives the call a sequence number. The request is built once, with that number.
+//! 2. [`fast_path`] sends the request to the server that replied last. Nearly always the reply
+//!    comes soon, and the call is over.
+//! 3. If that server fails, or is silent for the hedge delay, [`ServerList::await_or_fail_over`]
+//!    starts the retry loop, [`Failover::run`]. The loop sends the **same request** to the next
+//!    server, until a reply or the deadline. In a pair that server is the backup, which relays the
+//!    request to a live primary, or has taken over and executes it. [`retry_policy`] decides when
+//!    to ask whom.
+//! 4. The server that replied gets the next call first.
 //!
-//! Every attempt carries the same client, session and call number. So a server that has executed
-//! an earlier one returns the recorded result, and the call runs at most once. A client cannot see
-//! whether an unanswered attempt was executed, so an error says whether any of them may have been.
-//!
-//! [`policy`] decides when to ask which server, and [`attempts`] does the I/O.
+//! Every attempt carries the same client, session and sequence number. A server that has executed
+//! an earlier attempt returns the recorded result, so the call runs at most once. A client cannot
+//! see whether an unanswered attempt was executed, so an [`AskError`] says whether any may have
+//! been.
 
 mod error;
 mod failover;
@@ -43,7 +45,8 @@ use super::server_list::{Route, ServerList};
 use crate::service::{Answer, Request};
 
 impl ServerList {
-    /// Asks in its turn until a server answers, or until `deadline`. The request begins at `now`.
+    /// Waits for an in-flight permit, and then retries a request without a sequence number until a
+    /// server replies, or until `deadline`. The time counts from `now`.
     ///
     /// # Cancel safety
     ///
@@ -63,7 +66,8 @@ impl ServerList {
         .await
     }
 
-    /// Asks with a request that a server may `hold`. It follows when the clerk fails over.
+    /// Sends a long poll, which a server may `hold`. When the clerk switches to another server, the
+    /// poll starts over there: a hung server and one that holds the poll are equally silent.
     pub(super) async fn ask_held(
         self: &Arc<Self>,
         request: &Request,
@@ -83,7 +87,7 @@ impl ServerList {
         }
     }
 
-    /// Asks for a caller that has its turn, or needs none.
+    /// Retries `request` until a server replies. The caller has an in-flight permit, or needs none.
     pub(super) async fn send(
         self: &Arc<Self>,
         request: &Request,
@@ -95,7 +99,7 @@ impl ServerList {
         result
     }
 
-    /// Asks the server that answered last, if its connection is open.
+    /// Sends `request` to the server that replied last, if that connection is open.
     fn first_attempt<'a>(
         &self,
         request: &'a Request,
@@ -106,8 +110,8 @@ impl ServerList {
         Some((route, async move { live.ask(request, ends).await }.boxed()))
     }
 
-    /// Waits for the `first` attempt, and fails over if that fails or is late. From then on, it
-    /// also errors when `event` happens.
+    /// Waits for the `first` attempt, and starts the [`Failover`] if that attempt fails or is late.
+    /// During the failover, `event` aborts the call, and its output is the outer error.
     async fn await_or_fail_over<'a, F: Future + Send>(
         self: &'a Arc<Self>,
         request: &'a Request,
@@ -123,7 +127,9 @@ impl ServerList {
                     self.note_answer();
                     return Ok(Ok(answer));
                 }
+                // The failover decides what an error means, so it gets the error as the reply.
                 Ok(Err(error)) => *reply = ready(Err(error)).boxed(),
+                // A late attempt keeps running, and may still be the first to get a reply.
                 Err(_) => {}
             }
         }

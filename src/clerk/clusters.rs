@@ -1,8 +1,8 @@
-//! Checks that the servers of the list are members of one cluster.
+//! Detects a cluster id mismatch: a list of servers that belong to different clusters.
 //!
-//! A server names its cluster when it is dialled. Two servers that named different ones may still
-//! be members of one: an answer may be older than the loss of all servers, after which they formed
-//! a new cluster. So before a call is refused, the servers that differ are asked again.
+//! A server sends its cluster id in the handshake. That id may be stale, as servers that have all
+//! lost their state form a new cluster. So before the clerk fails a call for a mismatch, it asks
+//! the servers that differ for their current ids.
 
 use std::sync::Arc;
 
@@ -63,8 +63,8 @@ impl ServerList {
         mix.map_or(Ok(live), |mix| Err(mix.into()))
     }
 
-    /// Checks the given servers, whose dials have `begun`. It waits longer for them with the
-    /// distance, or a distant client would check nothing.
+    /// Checks the given servers, whose dials have `begun`. The wait grows with the round-trip
+    /// time, or a distant client would check nothing.
     ///
     /// # Cancel safety
     ///

@@ -1,12 +1,12 @@
-//! The one owner of a clerk's connection to a server, of its dials, and of its backoff.
+//! A clerk's connection to one server, with its dials and its backoff.
 //!
-//! A dial runs in a task, so a handshake is not wasted when its caller gives up. After a dial has
-//! failed, callers get its error for a while, and nobody dials.
+//! A dial runs in a task, so a handshake is not wasted when its caller gives up. After a failed
+//! dial, callers get the cached error until the backoff ends.
 //!
-//! A connection to a machine that vanished, or through a router that forgot it, looks like one to a
-//! slow server. So a late reply only prompts a status request, which a server answers by itself.
-//! The connection is replaced if that goes unanswered too, unless it delivers a reply first, or the
-//! server has no room for another.
+//! A half-open connection, to a vanished host or through a NAT that dropped the flow, looks like a
+//! slow server. So a late reply only triggers a probe: a status request, which a server answers
+//! locally. If the probe times out too, the connection is replaced, unless it delivers a reply
+//! first or the server is at its connection limit.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -40,10 +40,10 @@ use crate::types::ClusterId;
 pub(super) struct Connection {
     network: Arc<dyn Network>,
     pub(super) addr: Addr,
-    /// The cluster that advertised the address, which from here may lead elsewhere, or nowhere.
-    /// None if the user gave it.
+    /// The cluster that advertised the address; none if the user gave it. From this host, an
+    /// advertised address may be unroutable, or reach another server.
     pub(super) advertised_by: Option<ClusterId>,
-    /// Whether a slow dial is awaited for long until the first one succeeds.
+    /// Whether redials wait for [`OVERLOAD_REDIAL_DELAY`] until the first dial has succeeded.
     expects_slow_dial: bool,
     /// The cluster that the server named last, for [`clusters`](super::clusters).
     pub(super) named: Mutex<Option<ClusterId>>,
@@ -55,12 +55,12 @@ pub(super) struct Connection {
 struct State {
     /// The last connection, which may be broken.
     live: Option<Arc<Live>>,
-    /// What came of the last dial, and until when no other begins. No error while it runs.
+    /// When the next dial may begin, and the error of the last dial; none while that dial runs.
     dial: Option<(Instant, Option<AttemptError>)>,
     dials: JoinSet<()>,
     redials: Backoff,
     retries: Backoff,
-    /// When a late reply last came before that of any other server, and how long it took.
+    /// When this server was last slow but still the fastest, and the latency of that reply.
     slow: Option<(Instant, Duration)>,
 }
 
@@ -121,7 +121,7 @@ impl Connection {
         locked(&self.state).live.is_some()
     }
 
-    /// Whether the server has lately refused a connection for lack of room.
+    /// Whether the server has recently rejected a dial because of its connection limit.
     pub(super) fn is_full(&self, now: Instant) -> bool {
         matches!(&locked(&self.state).dial, Some((until, Some(error)))
             if error.is_connection_limit() && now < *until + OVERLOAD_REDIAL_DELAY)
@@ -229,7 +229,7 @@ impl Connection {
                 });
             }
         });
-        // A crowd that arrives, or that moves to an advertised address, queues for handshakes.
+        // A thundering herd, at startup or at an advertised address, queues for handshakes.
         let is_first = state.live.is_none();
         let expects_slow_dial =
             self.advertised_by.is_some() || (is_first && self.expects_slow_dial);
@@ -248,7 +248,7 @@ impl Connection {
         match dialled {
             _ if state.live.as_ref().is_some_and(|it| it.is_open()) => state.dial = None,
             Ok(live) => {
-                // Or a late reply would revive it, and the clerk would keep both.
+                // Otherwise a late reply would revive the old connection beside the new one.
                 state.live.as_ref().inspect(|old| old.mark_broken());
                 // A dial takes at least two round trips.
                 state.slow = Some((now, live.dial_time / 2));
@@ -305,7 +305,7 @@ impl Live {
         self.is_broken.store(true, Ordering::Relaxed);
     }
 
-    /// Sends `request` once. The caller limits the time; the server is told when it `ends`.
+    /// Sends `request` once. The caller limits the time; `ends` is the deadline for tarpc.
     ///
     /// # Cancel safety
     ///
@@ -322,8 +322,8 @@ impl Live {
             Request::OpenSession { client, .. } => {
                 Box::pin(open_session(&self.batcher, *client, request, until(ends))).await
             }
-            // In a batch, it would wait for the disks of a cluster. A relay still batches it, as a
-            // whole fleet is relayed after a failover.
+            // In a batch, a keepalive would wait for the other requests' disk writes. A relaying
+            // server still batches keepalives, as it carries a whole fleet after a failover.
             Request::KeepAlive { .. } => {
                 Box::pin(self.batcher.ask_alone(request.clone(), until(ends))).await
             }
@@ -365,8 +365,7 @@ impl Live {
         asked.inspect_err(|_| self.set_suspect(true)).ok()?.ok()
     }
 
-    /// Converts a failure to what it says about the attempt, and notes what it says about the
-    /// connection.
+    /// Converts a failure to the attempt's error, and marks the connection broken if it is.
     fn classify(&self, failure: Failure) -> AttemptError {
         match failure {
             Failure::Late => AttemptError::NoAnswer,

@@ -1,14 +1,15 @@
-//! A future that runs whether or not its owner polls it.
+//! A future that makes progress whether or not its owner polls it.
 //!
-//! A call occupies what all calls of a clerk share: a turn, and a number in the session's window.
-//! Its caller may stop polling it, as `buffer_unordered` does during the body of its loop. If that
-//! body makes a call, it would wait for ever. So a task polls the call as well.
+//! A call holds resources that all calls of a clerk share: an in-flight permit, and a sequence
+//! number in the session's window. The caller may stop polling the call, as `buffer_unordered` does
+//! during the body of its loop. Another call in that body could then deadlock. So a task polls the
+//! call too.
 //!
-//! A plain task is not enough. It is dropped only when its runtime runs again, which for a runtime
-//! that is used through `block_on` may be never. Here the owner's drop ends the work at once.
+//! Spawning the call is not enough. An aborted task is dropped only when its runtime runs again,
+//! which under `block_on` may be never. Dropping a [`Driven`] drops the work at once.
 //!
 //! A task would cost a third as much as the call itself, and nearly every call is over within
-//! [`DRIVE_AFTER`]. So only calls that last longer get one.
+//! [`DRIVE_AFTER`]. So only calls that last longer get a task.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;

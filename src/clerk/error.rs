@@ -1,4 +1,4 @@
-//! What can go wrong, and whether the operation may have happened in spite of it.
+//! The clerk's errors. Each says whether the operation may have happened.
 
 mod attempt;
 mod environment;

@@ -1,7 +1,7 @@
-//! What the end of a runtime does to a clerk's locks.
+//! Releases a clerk's locks when its Tokio runtime shuts down.
 //!
-//! A process usually exits right after its runtime, and the releases of dropped guards may not
-//! have been sent by then. So the end of a runtime waits for them, while the
+//! A process usually exits right after its runtime, and the releases of dropped guards may not have
+//! been sent by then. So the shutdown waits for those releases, while the
 //! [standby thread](super::session) sends them.
 //!
 //! Tokio has no shutdown hook, but its shutdown has an order: it refuses new tasks, drops all

@@ -84,8 +84,8 @@ impl LockGuard {
         self.acquisition.session_id()
     }
 
-    /// The moment until which the lock is certainly held, unless the guard is lost alone before.
-    /// Each renewal moves it on.
+    /// Until when the lock is certainly held, unless it is broken, or lost when a partition heals.
+    /// Each renewal extends this time.
     #[must_use]
     pub fn safe_until(&self) -> Instant {
         self.acquisition.safe_until().into_std()

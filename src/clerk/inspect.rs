@@ -185,6 +185,7 @@ impl Clerk {
     /// # Cancel safety
     ///
     /// Safe.
+    #[doc(alias = "held_by_ancestor")]
     pub async fn held_around(
         &self,
         name: impl TryInto<LockName, Error: Into<NameError>>,

@@ -1,13 +1,14 @@
 //! The client of the lock servers.
 //!
 //! A [`Clerk`] is a handle. Clones share one connection to each server and one session, and any
-//! number of calls may be in flight. A clerk asks the server that leads. If that one fails, it asks
-//! the next one with the same ids, so each operation executes at most once.
+//! number of calls may be in flight. A clerk sends a call to the primary or leader. If that server
+//! fails, the clerk retries at the next server with the same sequence number, so each operation
+//! executes at most once.
 //!
 //! There are two kinds of lock:
 //!
 //! - **Owned**: [`Clerk::acquire`] waits for its turn and returns a [`LockGuard`]. The lock is
-//!   released when the guard is dropped, or when the servers hear nothing of the clerk for a lease.
+//!   released when the guard is dropped, or when the clerk's lease expires.
 //! - **Unowned**: [`Clerk::lock`] does not wait. The lock stays held when its locker ends, and any
 //!   clerk can unlock it.
 //!
@@ -16,6 +17,8 @@
 //! A clerk that is dropped closes its sessions in the background, once its guards are gone as well.
 //! [`Clerk::close`] waits for that.
 
+// The path of a `lock` call: `unowned.rs`, and then `call.rs`, which has the retry.
+//
 // `Clerk` has methods in each of these. Its documentation shows them in this order.
 mod builder;
 mod environment;

@@ -1,7 +1,7 @@
-//! Closes the sessions that were opened for nobody.
+//! Closes orphaned sessions: those whose `open_session` was cancelled, or lost to a hedge.
 //!
-//! Each attempt to open a session opens another one. Slow servers get the most hedges and
-//! cancellations, so these would use up the limit of sessions just when a crowd needs it.
+//! Each attempt to open a session opens another session. Slow servers get the most hedges and
+//! cancellations, so orphans would exhaust the limit of sessions just when the load is highest.
 
 use futures::FutureExt as _;
 use tarpc::context::Context;

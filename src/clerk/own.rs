@@ -1,7 +1,7 @@
-//! The locks that a clerk holds itself, to warn of requests that wait for one of them.
+//! Tracks the locks that a clerk holds, to warn of self-deadlock.
 //!
-//! Such a request may be right, as another task can release or unlock the lock. So it is no error.
-//! But a task that waits for a lock of its own is nearly always a mistake, and waits for ever.
+//! A request that waits for a lock of its own clerk is not an error, as another task can release or
+//! unlock that lock. But nearly always the waiting task is the holder, and waits for ever.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

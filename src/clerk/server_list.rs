@@ -1,12 +1,13 @@
-//! The servers that a clerk knows, and which of them it asks first.
+//! The servers that a clerk knows, and which server it asks first.
 //!
-//! The addresses that the user gave always stay. The clerk must dial each of them to check its
-//! cluster, and keeps these connections: when a leader fails, a fleet needs no handshakes. Beside
-//! them, it learns the advertised addresses, and dials one only to reach the leader or fail over.
+//! The addresses that the user gave always stay. The clerk dials each of them to check its cluster
+//! id, and keeps those connections as spares: when a leader fails, a fleet needs no handshakes. The
+//! clerk also discovers advertised addresses, but dials those only to reach the leader or fail
+//! over.
 //!
-//! Any server relays, so requests go to the one that answered last. Afterwards the clerk reads its
-//! status, which names the leader and the members. It also does so when a poll reports a new view,
-//! as a leader begins one with each change of the members.
+//! Any server relays, so requests go to the server that replied last. After a failover the clerk
+//! reads that server's status, which names the leader and the members. The clerk reads it again
+//! when a poll reports a new view, because every membership change begins a new view.
 
 use std::mem::discriminant;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
@@ -37,9 +38,9 @@ pub(super) struct ServerList {
     pub(super) hedge_delay: Duration,
     /// A permit for each call in flight.
     pub(super) permits: Semaphore,
-    /// When a call was last answered while others may have waited.
+    /// When a call last got a reply while other calls may have been queued.
     pub(super) progress: Mutex<Option<Instant>>,
-    /// Notified when requests go to another connection, so that held ones follow.
+    /// Notified when requests go to another connection, so that long polls move there too.
     pub(super) moved: Notify,
     discovers: bool,
     state: Mutex<State>,
@@ -76,7 +77,7 @@ impl ServerList {
         hedge_delay: Duration,
         discovers: bool,
     ) -> Arc<Self> {
-        // A sole address may be a load balancer, where another dial reaches another server.
+        // A single address may be a load balancer, where another dial reaches another server.
         let expects_slow_dial = servers.addresses().len() > 1;
         let connect =
             |addr: &Addr| Connection::new(network.clone(), addr.clone(), None, expects_slow_dial);
@@ -121,7 +122,7 @@ impl ServerList {
         server.unwrap_or_else(|| &self.given[0]).clone()
     }
 
-    /// The connection to that server, if it is usable.
+    /// The connection to the preferred server, if it is usable.
     pub(super) fn route(&self) -> Option<Route> {
         let state = locked(&self.state);
         let (server, live) = state.route.as_ref().filter(|_| !state.is_mixed)?;
@@ -184,7 +185,7 @@ impl ServerList {
         outdated.inspect(AbortHandle::abort);
     }
 
-    /// The same after a `pause`.
+    /// Calls [`refresh`](Self::refresh) after a `pause`.
     pub(super) fn refresh_after(self: &Arc<Self>, pause: Duration) {
         if pause.is_zero() {
             return self.refresh();

@@ -1,13 +1,8 @@
-//! What the clones of a clerk share: the servers, and the session in which their calls are
-//! numbered.
+//! What the clones of a clerk share: the servers, and the session for unowned locks.
 //!
 //! That session has no lease. `connect` or the first unowned call opens it; a task keeps it alive,
-//! and closes it when the clerk is gone. A clerk that only owns locks trades it for one with a
-//! lease.
-//!
-//! The servers can lose it: it expired while the clerk was cut off, or the pair lost its state. A
-//! call that was certainly not executed in the lost session continues in a new one. A call that may
-//! have been executed fails, or it could be executed twice.
+//! and closes it when the clerk is gone. A clerk that uses only owned locks replaces it by a
+//! session with a lease, so that the clerk counts once against the servers' limit of sessions.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -41,13 +36,13 @@ pub(super) struct Shared {
     pub(super) servers: Arc<ServerList>,
     /// How long a call may take.
     pub(super) timeout: Duration,
-    /// The terms of its sessions with a lease.
+    /// The terms of the clerk's sessions with a lease.
     pub(super) terms: Arc<SessionTerms>,
     pub(super) own: OwnLocks,
     pub(super) exit: Exit,
     /// The runtime that created the clerk.
     pub(super) runtime: Handle,
-    /// Limits the held requests of watches and observers, so that renewals have room.
+    /// Limits the long polls of watches and observers, so that renewals have room.
     pub(super) watches: Semaphore,
     /// The session without a lease.
     pub(super) session: SingleFlight<OpenSession, AskError>,
@@ -116,7 +111,7 @@ impl Shared {
         Ok((!self.is_closed()).then_some(()))
     }
 
-    /// Returns the session without a lease, which it opens if needed. None if the clerk is closed.
+    /// Returns the session without a lease, and opens it if needed. None if the clerk is closed.
     pub(super) async fn unleased(
         self: &Arc<Self>,
         limit: &mut TimeLimit,
@@ -143,7 +138,7 @@ impl Shared {
         Ok(Some(session))
     }
 
-    /// Opens a session once for all calls that need it. Each waits for its own time.
+    /// Opens a session once for all calls that need it. Each call keeps its own deadline.
     ///
     /// # Cancel safety
     ///
@@ -222,7 +217,7 @@ impl Shared {
         Ok(opened)
     }
 
-    /// Opens a session with a lease. It replaces one that only `connect` has needed.
+    /// Opens a session with a lease. Closes the session without a lease if no call has used it.
     pub(super) async fn open_leased(
         self: Arc<Self>,
         mut limit: TimeLimit,

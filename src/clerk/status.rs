@@ -1,4 +1,4 @@
-//! Asks each server how it sees itself.
+//! Reads the status of each server.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -145,6 +145,7 @@ pub async fn status_at(
 
 /// Returns the clusters of the servers if they are members of different ones.
 #[must_use]
+#[doc(alias = "cluster_id_mismatch")]
 pub fn mix(reports: &[ServerReport]) -> Option<MixedClusters> {
     let member = |report: &ServerReport| {
         let cluster = report.status.as_ref().ok()?.cluster?;

@@ -1,7 +1,7 @@
-//! Keeps the free text of a request, a prefix or a reason, within a frame.
+//! Limits the free text of a request, a prefix or a reason, so that the request fits a frame.
 //!
-//! A server closes a connection that sends a longer frame, and all calls of the clerk share that
-//! connection. Names and values have their limits in their types.
+//! A server closes a connection that sends an oversized frame, which would fail all calls of the
+//! clerk. The types of names and values enforce their own limits.
 
 use std::borrow::Cow;
 

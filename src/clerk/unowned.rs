@@ -71,6 +71,8 @@ impl Clerk {
         self.call(Verb::Unlock, checked(name)?).await
     }
 
+    /// Orders the call after the pending releases of `name`, so that it sees a dropped guard's lock
+    /// as free.
     async fn call(&self, verb: Verb, name: LockName) -> Result<bool, CallError> {
         expect_runtime();
         if !self.sessions.has_dropped(&name) {
@@ -87,7 +89,7 @@ impl Clerk {
 }
 
 impl Shared {
-    /// Locks or unlocks.
+    /// Locks or unlocks `name`, and tracks the result for the warning about self-deadlock.
     ///
     /// # Cancel safety
     ///
@@ -112,7 +114,7 @@ impl Shared {
         Ok(done)
     }
 
-    /// Takes a lock from the session that holds it by `token`. Returns whether it was held by it.
+    /// Takes a lock from the holder with `token`. Returns whether there was such a holder.
     ///
     /// # Cancel safety
     ///
@@ -136,7 +138,7 @@ impl Shared {
         Ok(was_held)
     }
 
-    /// Executes one operation, in a new session if the current one was lost before.
+    /// Executes one call, and starts over in a new session if that is safe.
     async fn execute(
         self: &Arc<Self>,
         request: impl FnOnce(CallId) -> Request + Clone + Send + 'static,
@@ -146,6 +148,7 @@ impl Shared {
             self.has_called.store(true, SeqCst);
         }
         let mut limit = TimeLimit::new(self.timeout);
+        // The common case waits for no permit, session or number, and needs no boxed future.
         let is_ready = |it: Arc<OpenSession>| !it.is_lost.load(SeqCst) && it.has_number();
         if self.servers.has_permit()
             && self.session.peek().is_some_and(is_ready)
@@ -153,14 +156,12 @@ impl Shared {
         {
             return Ok(done);
         }
-        // It has to wait, and would be handed a turn while nobody polls it.
+        // Driven, or a queued call could be handed a permit while its caller has stopped polling.
         let shared = self.clone();
         Driven::call(async move {
             loop {
-                if let Some(done) = shared
-                    .execute_in_session(request.clone(), &mut limit)
-                    .await?
-                {
+                let executed = shared.execute_in_session(request.clone(), &mut limit);
+                if let Some(done) = executed.await? {
                     return Ok(done);
                 }
             }
@@ -168,7 +169,8 @@ impl Shared {
         .await
     }
 
-    /// Returns none if the servers have lost the session, and certainly not executed the operation.
+    /// Numbers the call, and retries it until a server replies. Returns none if the servers have
+    /// lost the session, and have certainly not executed the call.
     async fn execute_in_session(
         self: &Arc<Self>,
         request: impl FnOnce(CallId) -> Request,
@@ -208,7 +210,7 @@ impl Shared {
             AskError::Refused(Refusal::Owned, attempts) => CallError::Owned {
                 may_have_happened: attempts.may_have_happened,
             },
-            // A server that has forgotten the result had it once.
+            // The servers no longer have the result, so the outcome is unknown.
             AskError::Refused(..) => CallError::SessionLost,
             error if self.is_closed() && !error.may_have_happened() => CallError::Closed,
             error => CallError::Unavailable {

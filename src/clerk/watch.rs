@@ -1,5 +1,5 @@
-//! Reports changes of locks: as the servers push them, or by comparing listings after a gap and at
-//! servers that cannot push.
+//! Reports changes of locks. The servers push the changes. After a gap, and with servers too old to
+//! push, the clerk compares listings instead.
 
 pub(super) mod subscription;
 
@@ -43,7 +43,7 @@ impl Clerk {
     /// # }
     /// ```
     pub fn watch(&self, prefix: &str) -> Watch {
-        // One that is too long fails each request, which paces a caller that ignores errors.
+        // An oversized prefix fails each request, which throttles a caller that ignores errors.
         let prefix = sent_prefix(prefix).unwrap_or(prefix);
         let (prefix, visible) = (prefix.to_owned(), None);
         Watch {

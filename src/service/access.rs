@@ -1,4 +1,4 @@
-//! What an access policy lets clients do, and denies them.
+//! The rights that an access policy grants, and its denials.
 
 use std::fmt;
 
@@ -14,6 +14,7 @@ pub enum Right {
     /// Lock, unlock, acquire and release it.
     Lock,
     /// See who holds it, and who waits.
+    #[doc(alias = "Read")]
     Look,
     /// Take it from its holder.
     Break,

@@ -1,7 +1,7 @@
 //! Which requests may share a batch.
 //!
-//! A batch is answered as a whole, in one frame. So a request travels alone if the server may hold
-//! it, or if its answer may be large.
+//! A batch is answered as a whole, in one frame. So a long poll travels alone, or it would delay
+//! the other answers. So does a request whose answer may fill the frame.
 
 use super::{Answer, Kind, LockServiceRequest, LockServiceResponse, Refusal, Request};
 

@@ -1,4 +1,4 @@
-//! An answer whose type can get more fields.
+//! A forward-compatible encoding for an answer whose type gains fields.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use serde::de::{DeserializeOwned, Error as _};

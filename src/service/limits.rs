@@ -1,4 +1,4 @@
-//! How large the state of a server may become, and where two servers differ in that.
+//! The limits on a server's state, their usage, and mismatches between two servers.
 
 use std::fmt;
 

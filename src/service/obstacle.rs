@@ -1,4 +1,4 @@
-//! What keeps a server from taking part.
+//! Peer mismatches: why a server cannot form a pair, or take part in its cluster.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use super::Versions;
 /// cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
+#[doc(alias = "PeerMismatch")]
 pub enum Obstacle {
     /// The two servers have different `peer_timeout`s.
     PeerTimeout {

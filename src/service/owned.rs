@@ -229,10 +229,12 @@ pub struct QueueEntryInfo {
     /// The address from which the client opened the session, as its server saw it.
     pub address: Option<ClientAddress>,
     /// The open sessions that this one runs inside, the nearest first. They do not end before it.
+    #[doc(alias("parent_session", "ancestors"))]
     pub inside: Vec<SessionId>,
     /// How much longer the lock is retained, even if the session ends; `None` without a retention.
     pub retained_for: Option<Duration>,
     /// Whether the session has released the lock, which is still retained.
+    #[doc(alias = "released_but_retained")]
     pub is_left: bool,
     /// How many permits it takes; 1 unless the request had a weight.
     pub weight: u32,

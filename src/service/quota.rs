@@ -1,4 +1,4 @@
-//! What an access policy lets all clients of one identity use together.
+//! Quotas: the limits that an access policy sets for all clients of one identity together.
 
 use std::fmt;
 use std::num::NonZeroU32;

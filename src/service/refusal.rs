@@ -59,6 +59,7 @@ pub enum Refusal {
     Outdated(#[from] Outdated),
     /// The request takes more permits than its mode has. Nothing was changed.
     #[error("the weight must not exceed the number of permits, {permits}, but is {weight}")]
+    #[doc(alias = "InvalidWeight")]
     Overweight {
         /// The weight of the request.
         weight: u32,

@@ -1,4 +1,4 @@
-//! Requests and their answers as data.
+//! The calls of `LockService` as one enum, for batching and relaying, and their answers.
 
 use std::sync::Arc;
 
@@ -151,8 +151,8 @@ pub enum Request {
         /// The new value.
         value: LockValue,
     },
-    /// `Show` by a method whose answer has no weights and values. They must not crowd out entries
-    /// then, because the client could not tell that some are missing.
+    /// `Show` by a method whose answer has no weights and values. Those must not count against
+    /// the answer's size, because the client could not tell that entries are missing.
     ShowReleased {
         /// The name of the lock.
         name: LockName,

@@ -1,4 +1,4 @@
-//! A server's view of itself and its peer.
+//! The answer to `status`: a server's role, and what it knows of the other servers.
 
 use std::time::Duration;
 

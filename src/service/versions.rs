@@ -1,10 +1,10 @@
-//! The versions of the protocol, and how a new message comes into use without a stop.
+//! Protocol versions, and the rules that make rolling upgrades safe.
 //!
 //! **A server serves the clients of every earlier release**, so the oldest version of
 //! [`Versions::OURS`] never rises, and no client's request is removed. Only between servers may a
 //! release require more: its engine then rejects the peer after the preface.
 //!
-//! Postcard cannot skip what it does not know, so nobody may write what a reader does not know:
+//! Postcard cannot skip unknown fields or variants, so a sender may use only what the reader knows:
 //!
 //! - **Messages between the two ends of a connection** may use all that the version of the
 //!   connection has, which is the newest that both ends speak.

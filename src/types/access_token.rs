@@ -1,4 +1,4 @@
-//! How servers know an access token.
+//! The hash by which servers recognise an access token.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! The id of a client, with the identity that a server has found for it.
+//! A client's id, which also carries the identity that a server has authenticated.
 
 use std::fmt;
 use std::num::NonZeroU32;

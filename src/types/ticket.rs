@@ -1,4 +1,4 @@
-//! What a process must know to act for a session that another one has opened.
+//! A ticket: the credentials with which a process acts for a session that another has opened.
 
 use std::fmt;
 use std::str::FromStr;

@@ -10,7 +10,7 @@ use crate::types::ServerId;
 /// Why [`ServerList::ask`] has no answer.
 #[derive(Debug, Clone)]
 pub(in crate::clerk) enum AskError {
-    /// To ask again is no use: the list mixes clusters, or access is denied.
+    /// No retry can succeed: the list mixes clusters, or access is denied.
     Permanent {
         reason: Unavailable,
         may_have_happened: bool,
@@ -23,7 +23,7 @@ pub(in crate::clerk) enum AskError {
     Unanswered(FailedAttempts),
 }
 
-/// What the servers have too many of.
+/// The resource that the servers have exhausted.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::clerk) struct Overload {
     pub(in crate::clerk) resource: Resource,
@@ -35,7 +35,7 @@ pub(in crate::clerk) struct Overload {
 #[derive(Debug, Clone)]
 pub(in crate::clerk) struct FailedAttempts {
     pub(in crate::clerk) report: AttemptReport,
-    /// Whether one of them may have been executed.
+    /// Whether any attempt may have been executed.
     pub(in crate::clerk) may_have_happened: bool,
 }
 
@@ -65,7 +65,7 @@ impl AskError {
         }
     }
 
-    /// The error of a call that needed the answer before it could be sent itself.
+    /// Converts the error of a prerequisite, such as opening the session: the call was never sent.
     pub(in crate::clerk) fn before_the_call(self) -> Self {
         let may_have_happened = false;
         match self {

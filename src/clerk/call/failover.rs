@@ -1,10 +1,12 @@
-//! The failover of a request: runs the attempts that the [policy](super::policy) schedules.
+//! The retry loop: sends one request to server after server, as the
+//! [retry policy](super::retry_policy) schedules it, until the first reply or the deadline.
 //!
-//! A silent server is not given up. Its attempt is repeated when it is overdue, but the first such
-//! attempt at each server is still awaited, and the first reply of any server ends the request.
+//! Attempts are hedged, so several may be in flight. An overdue attempt is repeated, but the first
+//! overdue attempt at each server is still awaited: that server may only be slow.
 //!
-//! A server at a limit refuses. Most limits do not pass by waiting, so that refusal is final once
-//! no other attempt can still be executed. The limit of calls in flight does pass, and is retried.
+//! An overloaded server refuses the request. Waiting does not help with most limits, so that
+//! refusal is final once no other attempt can still be executed. The limits on calls in flight and
+//! calls per second do clear, and those refusals are retried.
 
 use std::future::pending;
 use std::mem;
@@ -26,14 +28,15 @@ use crate::types::ServerId;
 
 pub(super) type Reply<'a> = BoxFuture<'a, Result<Answer, AttemptError>>;
 
-/// The attempts of one request.
+/// The attempts of one request at all servers.
 pub(in crate::clerk) struct Failover<'a> {
     servers: &'a Arc<ServerList>,
+    /// Never changes, so every attempt has the same sequence number.
     request: &'a Request,
     policy: RetryPolicy,
     limit: TimeLimit,
     tracks: Vec<Track>,
-    /// Each with the index of its track.
+    /// The dials and attempts in flight, each with the index of its track.
     running: FuturesUnordered<BoxFuture<'a, (usize, Event<'a>)>>,
     /// No attempt begins earlier, at any server.
     paused_until: Instant,
@@ -83,7 +86,7 @@ impl<'a> Failover<'a> {
         self.await_reply(index, route.live.clone(), reply, self.limit.now);
     }
 
-    /// Begins with the others, if a server has just `failed` another request.
+    /// Tries the other servers first, if one server has just `failed` another request.
     pub(in crate::clerk) fn avoiding(mut self, failed: Option<&Arc<Connection>>) -> Self {
         if let Some(index) = failed.and_then(|server| self.position(server)) {
             self.tracks[index].attempt = Attempt::Idle(self.limit.now + self.policy.retry_pause);
@@ -91,7 +94,7 @@ impl<'a> Failover<'a> {
         self
     }
 
-    /// Asks one server after the other, until one answers or the time is over.
+    /// The retry loop: starts each attempt when it is due, until a reply or the deadline.
     ///
     /// # Cancel safety
     ///
@@ -105,6 +108,7 @@ impl<'a> Failover<'a> {
             let is_refused = self.overload().is_some_and(is_final);
             let is_closed = !self.policy.is_renewal() && self.servers.is_disconnected();
             let is_futile = is_refused || is_closed;
+            // A futile request still awaits its sent attempts, or its outcome would be unknown.
             if now >= deadline || (is_futile && !self.is_sent()) {
                 return Err(self.failed(now));
             }
@@ -141,7 +145,7 @@ impl<'a> Failover<'a> {
         self.tracks.iter().position(is_it)
     }
 
-    /// Returns the index of a server's track, which it adds if needed. None if no id is left.
+    /// Returns the index of a server's track, and adds the track if needed. None if no id is left.
     fn track(&mut self, server: &Arc<Connection>) -> Option<usize> {
         self.position(server).or_else(|| {
             let id = ServerId::at(self.tracks.len()).ok()?;
@@ -162,6 +166,7 @@ impl<'a> Failover<'a> {
         (self.policy).next_attempt(&servers, preferred, now.max(self.paused_until))
     }
 
+    /// Connects to a server. [`handle`](Self::handle) sends the request once that has succeeded.
     fn start_attempt(&mut self, index: usize, now: Instant) {
         let track = &mut self.tracks[index];
         track.report.attempts += 1;
@@ -178,6 +183,7 @@ impl<'a> Failover<'a> {
         self.running.push(connected.boxed());
     }
 
+    /// Waits for the reply to a sent attempt, and probes the connection if the reply is late.
     fn await_reply(&mut self, index: usize, live: Arc<Live>, mut reply: Reply<'a>, sent: Instant) {
         let track = &mut self.tracks[index];
         let at = (self.policy).reply_deadlines(sent, track.server.recent_latency(sent));
@@ -201,7 +207,7 @@ impl<'a> Failover<'a> {
     fn handle(&mut self, index: usize, event: Event<'a>) -> Result<Option<Answer>, AskError> {
         let now = Instant::now();
         match event {
-            // Another server was dialled sooner, and its reply is not late yet.
+            // Another dial has won the race, and that attempt is not late yet: no hedge is due.
             Event::Connected(Ok(_)) if self.tracks.iter().any(|it| it.is_awaited(now)) => {
                 let track = &mut self.tracks[index];
                 track.attempt = Attempt::Idle(now);
@@ -228,6 +234,7 @@ impl<'a> Failover<'a> {
             }
             Event::Overdue(live, reply) => {
                 self.record_failure(index, AttemptError::NoAnswer, now);
+                // One late reply per server is awaited, which bounds the attempts in flight.
                 if !mem::replace(&mut self.tracks[index].was_overdue, true) {
                     let late = reply.then(async move |reply| match reply {
                         Ok(_) => (index, Event::Replied(live, reply)),
@@ -240,6 +247,7 @@ impl<'a> Failover<'a> {
         Ok(None)
     }
 
+    /// Makes the server that has replied the first choice for later calls.
     fn record_reply(&self, index: usize, live: &Arc<Live>, now: Instant) {
         let Track { server, report, .. } = &self.tracks[index];
         let (first, has_moved) = (self.servers.preferred(), self.servers.prefer(server, live));
@@ -260,7 +268,7 @@ impl<'a> Failover<'a> {
         }
     }
 
-    /// Schedules the retry of a failed attempt. Errors if a retry is no use.
+    /// Schedules the retry of a failed attempt. Errors if no retry can succeed.
     fn schedule_retry(
         &mut self,
         index: usize,
@@ -268,7 +276,7 @@ impl<'a> Failover<'a> {
         now: Instant,
     ) -> Result<(), AskError> {
         let Track { server, report, .. } = &self.tracks[index];
-        // Whoever rejects the client at an unproven address may be a stranger.
+        // An advertised address may lead to an unrelated server, whose rejection is not final.
         let permanent = error.permanent().filter(|_| !server.is_unproven());
         let pause = jittered(self.policy.retry_pause);
         let grace = self.policy.dial_grace(self.servers.given.len());
@@ -281,12 +289,12 @@ impl<'a> Failover<'a> {
         }
         let is_old = matches!(error, AttemptError::Outdated(_));
         self.record_failure(index, error, retry.same_server);
-        // An old server speaks only for itself.
+        // An outdated server fails the request for good only if no other server may support it.
         let may_answer = |track: &Track| {
             use AttemptError::{Dial, NoConnection, NotAMember, Outdated};
             match track.report.last {
                 Some(Outdated(_) | NotAMember) => false,
-                // A watch of a prefix can make do with the old one.
+                // A watch of a prefix can fall back to listings at the outdated server.
                 Some(Dial(_) | NoConnection) => {
                     !matches!(self.request, Request::Watch(it) if it.scope.has_waiters())
                 }
@@ -294,6 +302,7 @@ impl<'a> Failover<'a> {
             }
         };
         let permanent = permanent.filter(|_| !is_old || !self.tracks.iter().any(may_answer));
+        // TLS errors before any successful connection mean a misconfiguration: fail early.
         let is_new =
             !self.outcome_matters() && !self.tracks.iter().any(|it| it.server.was_connected());
         let report = is_new.then(|| self.report().report);
@@ -327,12 +336,12 @@ impl<'a> Failover<'a> {
             .any(|it| matches!(it.attempt, Attempt::Sent { .. }))
     }
 
-    /// Whether an unanswered attempt matters to the caller. A surplus session does not.
+    /// Whether the caller must learn of an unknown outcome. An extra session just expires.
     const fn outcome_matters(&self) -> bool {
         !matches!(self.request, Request::OpenSession { .. })
     }
 
-    /// What the servers have too many of, if that is why the request was not executed.
+    /// The exhausted resource, if overload is why the request was not executed.
     fn overload(&self) -> Option<Resource> {
         let last = || self.tracks.iter().map(|it| it.report.last.as_ref());
         // Each server has its own limit of connections. A renewal waits for one to become free.
@@ -388,7 +397,7 @@ impl Track {
         let last = self.report.last.clone();
         match self.attempt {
             Attempt::Idle(_) => last,
-            // The attempt before says more.
+            // The previous attempt's error says more than "still connecting".
             Attempt::Connecting { .. } => last.or(Some(AttemptError::NoConnection)),
             Attempt::Sent { .. } => Some(AttemptError::NoAnswer),
         }

@@ -1,9 +1,11 @@
-//! The fast path of a numbered call, such as `lock`.
+//! The first attempt of a call with a sequence number, such as `lock`.
 //!
-//! Such a call occupies a turn and a number, and its reply must free both whether or not its caller
-//! polls. So it is [`Driven`]. Nearly every call is answered before that needs a task, and until
-//! then it is only a queued request and a channel for the reply: it has no timer and no boxed
-//! future, which would cost a third more.
+//! Nearly every call gets its reply within [`DRIVE_AFTER`]. Until then the call is only a queued
+//! request and a channel for the reply: a timer and a boxed future would cost a third more. After
+//! an error or that time, the call moves to the slow path, which has the timers and the failover.
+//!
+//! A call holds an in-flight permit and a sequence number. The reply must free both even if the
+//! caller has stopped polling, so the call is [`Driven`].
 
 use std::mem;
 use std::pin::Pin;
@@ -19,16 +21,16 @@ use crate::config::DRIVE_AFTER;
 use crate::rpc::PendingReply;
 use crate::service::{Answer, Request};
 
-/// The answer, or the output of the event that made waiting for it pointless.
+/// The answer, or the output of the event that aborted the call.
 type Outcome<E> = Result<Result<Answer, AskError>, <E as Future>::Output>;
 
-/// A call that is ready to be sent.
+/// A call that is ready to be sent. All its attempts send the same `request`.
 pub(in crate::clerk) struct Call<F> {
     pub(in crate::clerk) permit: CallPermit,
     pub(in crate::clerk) number: NumberedCall,
     pub(in crate::clerk) request: Request,
     pub(in crate::clerk) limit: TimeLimit,
-    /// Returns an event that ends the call, and is watched only once the answer is late.
+    /// Returns an event that aborts the call, such as a lost lease. Only the slow path watches it.
     pub(in crate::clerk) unless: F,
 }
 
@@ -49,7 +51,7 @@ where
     F: FnOnce() -> E + Send + Unpin + 'static,
     E: Future<Output: Send> + Send + 'static,
 {
-    /// Asks until a server answers.
+    /// Sends the request, and retries it until a server replies or the time limit ends.
     ///
     /// # Cancel safety
     ///
@@ -57,6 +59,7 @@ where
     pub(in crate::clerk) fn send(self) -> impl Future<Output = Outcome<E>> {
         let (servers, TimeLimit { now, deadline, .. }) = (self.permit.servers(), self.limit);
         let late = RetryPolicy::call(servers.hedge_delay, deadline).first_attempt_late(now);
+        // The fast path has no timer, so nothing may be due before `Driven` polls again.
         let route = servers
             .route()
             .filter(|_| late.min(deadline) > now + DRIVE_AFTER);
@@ -72,9 +75,10 @@ where
         })
     }
 
-    /// Continues with timers and failover, after the `first` attempt if that has been made.
+    /// Moves the call to the slow path, with the `first` attempt if the fast path has sent one.
     fn slow(self, first: Option<(Route, Reply<'static>)>) -> Stage<F, E> {
         Stage::Slow(Box::pin(async move {
+            // The number stays incomplete until the last attempt, so the servers keep the result.
             let (servers, _number) = (self.permit.servers(), self.number);
             let first = first.or_else(|| servers.first_attempt(&self.request, &self.limit));
             (servers.await_or_fail_over(&self.request, &self.limit, first, self.unless)).await
@@ -102,7 +106,7 @@ where
                     return Poll::Ready(Ok(Ok(answer)));
                 }
                 Poll::Ready(Err(error)) => Some(error),
-                // The task's first poll comes before the reply can be late, and starts the timers.
+                // A second poll without a reply starts the timers. `Driven` makes one in time.
                 Poll::Pending if mem::replace(was_polled, true) => None,
                 Poll::Pending => return Poll::Pending,
             },

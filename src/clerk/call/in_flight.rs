@@ -1,5 +1,5 @@
-//! Limits the calls that a clerk has in flight, so that a burst of them neither times out at the
-//! servers nor delays a renewal.
+//! Limits the calls that a clerk has in flight, with a semaphore. Otherwise a burst of calls would
+//! time out in the servers' queues, and delay the renewal of the lease.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::clerk::server_list::ServerList;
 use crate::clerk::single_flight::locked;
 use crate::config::{CALLS_IN_FLIGHT, RELEASES_IN_FLIGHT};
 
-/// The right to have one call in flight, until it is dropped.
+/// A permit for one call in flight. Dropping it admits the next call.
 #[derive(Debug)]
 pub(in crate::clerk) struct CallPermit(Arc<ServerList>);
 
@@ -28,18 +28,19 @@ impl Drop for CallPermit {
 }
 
 impl ServerList {
-    /// Whether a call would get its turn at once.
+    /// Whether a call would get a permit at once.
     pub(in crate::clerk) fn has_permit(&self) -> bool {
         self.permits.available_permits() > 0
     }
 
+    /// Records progress for calls that may be queued. Other replies save reading the clock.
     pub(super) fn note_answer(&self) {
         if self.permits.available_permits() <= CALLS_IN_FLIGHT - RELEASES_IN_FLIGHT {
             *locked(&self.progress) = Some(Instant::now());
         }
     }
 
-    /// Waits for a call's turn, first come, first served.
+    /// Waits for a permit, first come, first served.
     pub(in crate::clerk) async fn acquire_permit(
         self: &Arc<Self>,
         limit: &mut TimeLimit,
@@ -47,18 +48,16 @@ impl ServerList {
         let permit = if let Ok(permit) = self.permits.try_acquire() {
             permit
         } else {
-            let permit = self
-                .wait_behind_calls(self.permits.acquire(), limit)
-                .await?;
+            let permit = self.wait_queued(self.permits.acquire(), limit).await?;
             permit.expect("the semaphore is never closed")
         };
         permit.forget();
         Ok(CallPermit(self.clone()))
     }
 
-    /// Waits for an `event` that follows earlier calls. Each answer to them restarts the `limit`,
-    /// so it fails only if the servers do. It is rare, and boxed to keep its callers small.
-    pub(in crate::clerk) fn wait_behind_calls<T>(
+    /// Waits for an `event` that depends on earlier calls. Each reply to those restarts the
+    /// `limit`, so a long queue alone causes no timeout. Boxed to keep the callers' futures small.
+    pub(in crate::clerk) fn wait_queued<T>(
         &self,
         event: impl Future<Output = T>,
         limit: &mut TimeLimit,

@@ -1,5 +1,6 @@
-//! When a request is sent to which server: the whole retry policy, without clock, randomness or
-//! I/O. `docs/client-design.md` tabulates it.
+//! The retry policy: when a request is sent to which server, without clock, randomness or I/O.
+//! `docs/client-design.md` tabulates the values. A *hedge* is an attempt at another server while an
+//! earlier attempt is still in flight.
 //!
 //! | deadline | what happens then | why not sooner |
 //! |---|---|---|
@@ -12,7 +13,8 @@
 //! | [`Urgency`] | nothing is deferred any more | slow servers are probably overloaded |
 //!
 //! A caller waits for a call, so a call is retried eagerly. Nobody waits for a renewal, and after a
-//! failover a whole fleet sends one. So a renewal spares the servers while its lease allows.
+//! failover all clients renew at once (a thundering herd). So a renewal backs off for as long as
+//! its lease allows.
 
 #[cfg(test)]
 mod tests;
@@ -31,31 +33,31 @@ use crate::service::Refusal;
 /// A TLS dial and a renewal take four round trips.
 const ROUND_TRIPS_TO_FAIL_OVER: u32 = 4;
 
-/// A reply is not late before it has taken twice as long as the last slow one.
+/// A reply is not late before it has taken twice as long as the last slow reply.
 const LATENCY_MARGIN: u32 = 2;
 
-/// A retry pause is at most a 20th of the lease, which leaves time for several of them.
+/// A retry pause is at most a 20th of the lease, which leaves time for several retries.
 const RETRY_PAUSES_IN_LEASE: u32 = 20;
 
 /// A renewal waits this many retry pauses before it dials a server again, as a dial costs a clerk
 /// as much as several requests. Without the wait, a fleet dials a dead server three times as often.
 const RETRY_PAUSES_PER_DIAL: u32 = 6;
 
-/// After a failover, a session is relayed for up to this many retry pauses before it looks for the
-/// leader. That is 6 s of the default lease, by when the rest of the fleet has renewed.
+/// After a failover, a clerk lets a follower relay its renewals for up to this many retry pauses
+/// before it dials the leader. That is 6 s with the default lease; by then the fleet has renewed.
 const RETRY_PAUSES_RELAYED: u32 = 12;
 
-/// The attempt at which a server that is not ready is asked for the members. The first may have met
-/// a brief election.
+/// The attempt at which a server that is not ready is asked for the list of members. Not the first
+/// attempt, which may only have hit a brief election.
 const FIRST_DISCOVERY: u32 = 2;
 
-/// After how many more attempts that is repeated: every 2 s at the longest backoff.
+/// The attempts between two requests for the members: every 2 s at the longest backoff.
 const ATTEMPTS_PER_DISCOVERY: u32 = 8;
 
 /// The deadlines of one request.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::clerk) struct RetryPolicy {
-    /// How long a server may hold the request. Silence counts from then on.
+    /// How long a server may hold a long poll. The reply is due only after that time.
     hold: Duration,
     /// How long a server may be silent before the next one is asked as well.
     hedge_delay: Duration,
@@ -63,7 +65,7 @@ pub(in crate::clerk) struct RetryPolicy {
     attempt_timeout: Duration,
     /// The longest pause after a failed attempt, on top of the backoff. Zero for a call.
     pub(in crate::clerk) retry_pause: Duration,
-    /// How long a server may be slow, and is still spared hedges and probes.
+    /// How long a reply may take before it causes hedges and probes. Zero for a call.
     grace: Duration,
     urgency: Urgency,
 }
@@ -83,15 +85,15 @@ pub(in crate::clerk) struct RenewalState {
     pub(in crate::clerk) lease: Duration,
     /// When the last confirmed renewal was sent.
     pub(in crate::clerk) renewed_at: Instant,
-    /// How long that one took.
+    /// The round-trip time of that renewal.
     pub(in crate::clerk) last_round_trip: Duration,
-    /// The part of the round trip that is distance, not load.
+    /// The minimum round-trip time: network delay without queueing.
     pub(in crate::clerk) min_rtt: Duration,
     /// Whether the session waits for a lock, which the next leader may already have granted.
     pub(in crate::clerk) is_waiting: bool,
 }
 
-/// What happens while a sent attempt has no reply.
+/// When to hedge, probe and repeat a sent attempt that has no reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ReplyDeadlines {
     pub(super) hedge: Instant,
@@ -109,22 +111,22 @@ pub(super) struct Retry {
 /// The attempt of a request at one server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Attempt {
-    /// None runs, and the next may begin at this instant.
+    /// No attempt is in flight. The next may begin at this instant.
     Idle(Instant),
-    /// It delays the attempts at other servers until this instant.
+    /// The clerk is dialling. Attempts at other servers wait until `hedge`.
     Connecting { hedge: Instant },
-    /// The same.
+    /// The request is sent. Attempts at other servers wait until `hedge`.
     Sent { hedge: Instant },
 }
 
-/// A server, as the choice of the next attempt sees it.
+/// What [`RetryPolicy::next_attempt`] knows of one server.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Candidate {
     pub(super) attempt: Attempt,
-    /// How often the request has tried it.
+    /// The number of attempts at this server so far.
     pub(super) tries: u32,
     pub(super) reach: Reach,
-    /// Whether its address was only advertised, and never reached. It may lead nowhere from here.
+    /// Whether the address was advertised but never reached. It may be unroutable from here.
     pub(super) is_unproven: bool,
 }
 
@@ -133,7 +135,7 @@ pub(super) struct Candidate {
 pub(super) enum Reach {
     Connected,
     NeedsDial,
-    /// It has lately refused a connection for lack of room.
+    /// The server has recently rejected a dial because of its connection limit.
     Full,
 }
 
@@ -150,7 +152,7 @@ impl RetryPolicy {
         }
     }
 
-    /// The same for a request that a server may `hold`.
+    /// Adapts the policy to a long poll, which a server may `hold`.
     pub(super) const fn held_for(self, hold: Duration) -> Self {
         Self { hold, ..self }
     }
@@ -184,18 +186,18 @@ impl RetryPolicy {
         matches!(self.urgency, Urgency::At(_))
     }
 
-    /// Whether the time until a reply says how slow the server is.
+    /// Whether the time until a reply measures the server's latency. That of a long poll does not.
     pub(super) const fn measures_latency(&self) -> bool {
         self.hold.is_zero()
     }
 
-    /// No deadline of an attempt that was `sent` then comes earlier than this.
+    /// The earliest hedge or probe of an attempt that was `sent` then.
     pub(super) fn first_attempt_late(&self, sent: Instant) -> Instant {
         sent + self.hedge_delay.min(self.probe_delay())
     }
 
-    /// From when on a refusal for overload is not retried. The deadline could find a later retry
-    /// unanswered, and a call that no server has executed would end as "may have happened".
+    /// When an overload refusal becomes final. A later retry could still be in flight at the
+    /// deadline, and a call that no server has executed would end as "may have happened".
     pub(super) fn last_retry(&self, deadline: Instant, timeout: Duration) -> Instant {
         deadline - self.hedge_delay.min(timeout / 4)
     }
@@ -206,9 +208,9 @@ impl RetryPolicy {
         Attempt::Connecting { hedge }
     }
 
-    /// How much longer than usual a dial is awaited before any server is dialled again, as a fleet
-    /// queues for TLS handshakes. But a sole address may be a load balancer, where another dial
-    /// reaches another server.
+    /// The extra time for a slow dial before any redial, because a fleet queues for TLS handshakes.
+    /// Zero for a single address: that may be a load balancer, where a redial can reach another
+    /// server.
     pub(super) fn dial_grace(&self, addresses: usize) -> Duration {
         self.grace * u32::from(addresses > 1)
     }
@@ -228,8 +230,8 @@ impl RetryPolicy {
 
     /// Returns when to ask which of the `servers`; none while attempts run at all of them.
     ///
-    /// Of those that are due together, the least tried one comes first. Then one that needs no
-    /// dial, and then the next in the list from the `preferred` one on.
+    /// Ties go to the server with the fewest tries, then to a connected server, and then in list
+    /// order from the `preferred` server on.
     pub(super) fn next_attempt(
         &self,
         servers: &[Candidate],
@@ -248,7 +250,7 @@ impl RetryPolicy {
         ranks.min().map(|(at, .., index)| (at, index))
     }
 
-    /// Until when the attempt at `running` delays one at `next`.
+    /// Until when the attempt at the server `running` delays an attempt at the server `next`.
     fn hedge(&self, running: &Candidate, next: &Candidate) -> Option<Instant> {
         let (Attempt::Connecting { hedge } | Attempt::Sent { hedge }) = running.attempt else {
             return None;
@@ -263,7 +265,7 @@ impl RetryPolicy {
         })
     }
 
-    /// The longest time that a session is relayed after a failover. Zero for a call.
+    /// The longest delay between a failover and the search for the leader. Zero for a call.
     pub(super) fn leader_search_delay(&self) -> Duration {
         RETRY_PAUSES_RELAYED * self.retry_pause
     }
@@ -273,7 +275,7 @@ impl RetryPolicy {
         self.attempt_timeout / 2
     }
 
-    /// Defers what is due `at` to spare the servers `until` then, but not once it is urgent.
+    /// Postpones a deadline from `at` to `until`, but not beyond the policy's [`Urgency`].
     fn defer(&self, at: Instant, until: Instant) -> Instant {
         let urgent = match self.urgency {
             Urgency::HalfwayTo(deadline) => at + (deadline - at) / 2,
@@ -284,9 +286,9 @@ impl RetryPolicy {
 }
 
 impl RenewalState {
-    /// The age of the last renewal from which the servers are no longer spared. Distance lowers it,
-    /// but not below the time of a slow reply: lasting load looks like distance, and hedges would
-    /// add to it.
+    /// The age of the last renewal at which the clerk stops backing off. A high minimum RTT lowers
+    /// that age, to leave time for a failover. The floor is the time of a slow reply: sustained
+    /// load raises the minimum RTT too, and early hedges would add to the load.
     fn urgent_age(self) -> Duration {
         let latest = self.lease / 100 * (100 - LEASE_LEFT_TO_HURRY);
         let slow_reply = self.lease / RENEWALS_IN_LEASE + LATENCY_MARGIN * self.last_round_trip;
@@ -296,9 +298,9 @@ impl RenewalState {
 }
 
 impl Retry {
-    /// After an attempt has failed `now`. The server's `backoff` ends then, which all requests
-    /// share; `pause` is the policy's retry pause with jitter. `grace` is the dial grace while
-    /// another attempt runs, and zero otherwise.
+    /// Schedules the retries after an attempt has failed `now`. `backoff` is the end of that
+    /// server's backoff, which all requests share. `pause` is the policy's retry pause with jitter.
+    /// `grace` is the dial grace while another attempt is in flight, and zero otherwise.
     pub(super) fn after(
         policy: &RetryPolicy,
         error: &AttemptError,
@@ -310,13 +312,13 @@ impl Retry {
         let (same_server, any_server) = match error {
             // The dial goes on, and the next attempt waits for it.
             AttemptError::NoConnection => (now, None),
-            // The server lives, and may have room at any moment.
+            // The server is up, and a connection slot may become free at any moment.
             _ if error.is_connection_limit() => {
                 (policy.defer(backoff + pause, backoff + grace), None)
             }
-            // It has cost the other servers nothing.
+            // A failed dial has put no load on the other servers, so they need no pause.
             AttemptError::Dial(_) => (backoff + grace.max(RETRY_PAUSES_PER_DIAL * pause), None),
-            // All servers relay to the same leader.
+            // All servers relay to the same overloaded leader, so all of them get the backoff.
             _ if error.overload().is_some() => (backoff, Some(backoff + pause)),
             _ => (backoff, Some(now + pause)),
         };
@@ -327,13 +329,13 @@ impl Retry {
     }
 }
 
-/// Whether to ask a server for the members after this many `tries`. One that stays not ready may
-/// have been removed from its cluster.
+/// Whether to ask a server for the members after this many `tries`. A server that stays not ready
+/// may have been removed from its cluster.
 pub(super) fn asks_for_members(error: &AttemptError, tries: u32) -> bool {
     *error == Refusal::NotReady.into() && tries % ATTEMPTS_PER_DISCOVERY == FIRST_DISCOVERY
 }
 
-/// Whether no server would answer otherwise.
+/// Whether every server would give the same refusal, so that a retry is pointless.
 pub(super) const fn is_final(refusal: Refusal) -> bool {
     use Refusal::{GivenUp, InvalidName, NoLease, Owned, UnknownSession};
     matches!(

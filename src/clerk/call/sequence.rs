@@ -1,9 +1,12 @@
-//! Numbers the calls of an open session.
+//! Sequence numbers, by which the servers recognise a retry (RIFL, Lee et al. 2015).
 //!
-//! The servers remember the result of each call from the first incomplete one on, so that a retry
-//! gets the result of the first attempt. Each call tells them which call that is: the oldest one
-//! without an answer. A call that failed, or whose future was dropped, is complete: it will not be
-//! retried. The window limits how far calls may run ahead, and so what the servers remember.
+//! A call keeps one [`NumberedCall`] through all its attempts. The servers record the result under
+//! that number, and answer a retry from the record.
+//!
+//! Each call also carries `first_incomplete`, the oldest number that the clerk may still retry, so
+//! the servers can drop older results. A call that has failed or was cancelled is complete too. A
+//! sliding window of [`CALL_WINDOW`] numbers bounds the results that the servers keep for a
+//! session.
 
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
@@ -18,12 +21,12 @@ use crate::config::CALL_WINDOW;
 use crate::service::{CallId, Opened, Resource};
 use crate::types::{ClientId, Seq, SessionId};
 
-/// A session at the servers, with or without a lease.
+/// A session at the servers, with or without a lease, and its sequence numbers.
 #[derive(Debug)]
 pub(in crate::clerk) struct OpenSession {
     pub(in crate::clerk) id: SessionId,
     pub(in crate::clerk) time_to_live: Duration,
-    /// Set when a server does not know it, if it has no lease.
+    /// Set when a server reports the session as unknown. Only for a session without a lease.
     pub(in crate::clerk) is_lost: AtomicBool,
     calls: Mutex<CallNumbers>,
     /// A permit for each number that may be issued before `first_incomplete` must advance.
@@ -47,7 +50,7 @@ impl OpenSession {
         self.window.available_permits() > 0
     }
 
-    /// Numbers a call. Errors if the window has no room in time.
+    /// Issues the next sequence number. Errors if the window stays full until the `limit`.
     pub(in crate::clerk) async fn next_number(
         self: &Arc<Self>,
         limit: &mut TimeLimit,
@@ -96,7 +99,7 @@ impl OpenSession {
     }
 }
 
-/// A call with its number. It is complete when this is dropped.
+/// The sequence number of a call. Dropping it completes the call, which is then never retried.
 #[derive(Debug)]
 pub(in crate::clerk) struct NumberedCall {
     pub(in crate::clerk) session: Arc<OpenSession>,
@@ -125,12 +128,12 @@ impl Drop for NumberedCall {
 #[derive(Debug, Default)]
 struct CallNumbers {
     first_incomplete: Seq,
-    /// Whether each issued number from `first_incomplete` on is complete. The first one is not.
+    /// Whether each issued number from `first_incomplete` on is complete. The front is false.
     is_complete: VecDeque<bool>,
 }
 
 impl CallNumbers {
-    /// Issues a number. Returns it and the first incomplete one.
+    /// Returns a new number, and `first_incomplete`.
     fn issue(&mut self) -> (Seq, Seq) {
         let seq = Seq(self.first_incomplete.0 + self.is_complete.len() as u64);
         self.is_complete.push_back(false);

@@ -9,14 +9,14 @@ use tokio::time::Instant;
 pub(in crate::clerk) struct TimeLimit {
     pub(in crate::clerk) after: Duration,
     pub(in crate::clerk) deadline: Instant,
-    /// When it began, or resumed after a wait. It saves reading the clock.
+    /// When the operation began, or resumed after a wait. Cached to save reading the clock.
     pub(in crate::clerk) now: Instant,
-    /// The caller's own deadline, which no wait for a turn extends.
+    /// The caller's own deadline, which no wait for a permit extends.
     latest: Option<Instant>,
 }
 
 impl TimeLimit {
-    /// Begins now.
+    /// Starts the time limit now.
     pub(in crate::clerk) fn new(after: Duration) -> Self {
         let now = Instant::now();
         Self {
@@ -36,7 +36,7 @@ impl TimeLimit {
         }
     }
 
-    /// Ends with `outer` at the latest.
+    /// Caps the deadline at that of `outer`.
     pub(in crate::clerk) fn within(mut self, outer: Self) -> Self {
         self.latest = Some(outer.deadline);
         if outer.deadline <= self.deadline {
@@ -45,7 +45,7 @@ impl TimeLimit {
         self
     }
 
-    /// Continues after a wait. The time counts anew from the last `progress` during it.
+    /// Continues after a wait. The timeout restarts from the last `progress` of earlier calls.
     pub(in crate::clerk) fn resume(&mut self, progress: Option<Instant>) {
         self.now = Instant::now();
         if let Some(progress) = progress {

@@ -1,4 +1,4 @@
-//! An environment variable that cannot be used.
+//! The error for an invalid environment variable.
 
 use std::fmt::Display;
 

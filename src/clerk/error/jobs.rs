@@ -1,4 +1,4 @@
-//! What can go wrong with a job that runs once, and with a ticket.
+//! The errors of run-once jobs and of tickets.
 
 use std::time::Duration;
 

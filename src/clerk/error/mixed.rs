@@ -1,4 +1,4 @@
-//! A list of servers that mixes clusters.
+//! The error for a cluster id mismatch in the list of servers.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! What can go wrong with owned locks.
+//! The errors of owned locks.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A text that no request can carry.
+//! The error for a prefix or a reason that exceeds the size limit of a request.
 
 /// The reason of a [break](crate::Clerk::break_lock), or the prefix of a
 /// [listing](crate::Clerk::list) or a [watch](crate::Clerk::watch), is too long. Nothing was sent.

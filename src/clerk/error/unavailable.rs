@@ -1,4 +1,4 @@
-//! Why the servers did not answer a request, or could not take it.
+//! Why the servers did not answer a request, or refused it.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;

@@ -1,9 +1,9 @@
-//! The locks that a session waits for or holds, each by the call that asked for it, and those to
-//! release.
+//! The locks that a session holds, waits for or has yet to release, by the sequence number of the
+//! `acquire` call.
 //!
-//! An acquisition is added before its call is sent, because a notification of the grant can
-//! overtake the call's answer. A notification for an acquisition that is no longer here has no
-//! effect: its release is on the way.
+//! An acquisition is added before its call is sent, because the notification of the grant can
+//! overtake the call's reply. A notification for a removed acquisition is ignored: its release is
+//! on the way.
 
 mod reconciliation;
 mod releases;

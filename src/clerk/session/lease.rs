@@ -1,14 +1,12 @@
-//! How long a session is certainly alive, by this process' own clock.
+//! The clerk's view of a lease: how long the session is certainly alive, by the local clock.
 //!
-//! The servers count the lease from when they receive a renewal. The clerk counts it from when it
-//! sent the renewal, which is earlier, and leaves out the last part, because clocks differ in
-//! speed. So a holder stops before the servers grant its lock to another, whatever was lost or
-//! late.
+//! The servers count the lease from when they receive a renewal. The clerk counts from when it sent
+//! the renewal, which is earlier, and subtracts a margin for clock drift. So a holder stops before
+//! the servers grant its lock to another session, whichever messages are lost or delayed.
 //!
-//! The clock decides, not the task that renews: after the end of the lease a guard is lost, even if
-//! that task could not run, or the machine was suspended. And a session that has ended never lives
-//! again, or two checks of one guard could disagree: an answer to a renewal that comes after the
-//! end has no effect.
+//! The clock decides, not the renewal task: after the lease has expired a guard is lost, even if
+//! that task could not run or the machine was suspended. Expiry is final, or two checks of one
+//! guard could disagree. So a reply to a renewal that arrives after the expiry is ignored.
 
 #[cfg(test)]
 mod tests;
@@ -23,8 +21,8 @@ use crate::clerk::error::LossReason;
 use crate::config::{LEASE_AT_RISK, LEASE_MARGIN};
 use crate::suspension::suspended;
 
-/// The estimate of the distance rises by at most a 32nd of the time that passes, and begins at no
-/// more than a 32nd of the lease. So a crowd that soon passes takes little of a holder's patience.
+/// The minimum RTT rises by at most a 32nd of the elapsed time, and begins at no more than a 32nd
+/// of the lease. So a brief load spike hardly shortens the time for which a holder backs off.
 const MIN_RTT_RISE: u32 = 32;
 
 /// Whether a guard holds its lock.
@@ -55,7 +53,7 @@ impl Sent {
     }
 }
 
-/// How long a session lives.
+/// The lease of a session: when it expires, or why it has ended.
 #[derive(Debug)]
 pub(super) struct LeaseState {
     pub(super) duration: Duration,
@@ -64,21 +62,21 @@ pub(super) struct LeaseState {
 
 #[derive(Debug, Clone, Copy)]
 struct State {
-    /// When the request was sent whose answer gave the lease.
+    /// When the last confirmed renewal was sent.
     renewed: Sent,
-    /// How long from then on the lease can be relied on.
+    /// The lease's duration without the margin for clock drift.
     reliable: Duration,
     round_trips: RoundTrips,
     ended: Option<LossReason>,
 }
 
-/// How long renewals take.
+/// The round-trip times (RTT) of renewals.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RoundTrips {
-    /// That of the last one.
+    /// The RTT of the last renewal.
     pub(super) last: Duration,
-    /// The part that lasts. It falls at once but rises slowly, because a crowd passes, and a longer
-    /// route stays.
+    /// The network delay without queueing. The estimate falls at once but rises slowly, because a
+    /// load spike passes, while a longer route stays.
     pub(super) min_rtt: Duration,
 }
 
@@ -93,7 +91,7 @@ impl RoundTrips {
 }
 
 impl State {
-    /// By Tokio's clock, so it comes nearer while the machine is suspended.
+    /// Subtracts the time for which the machine was suspended, which Tokio's clock does not count.
     fn safe_until(self) -> Instant {
         let slept = suspended().saturating_sub(self.renewed.suspended);
         self.renewed.at + self.reliable.saturating_sub(slept)
@@ -170,7 +168,7 @@ impl LeaseState {
         self.loss_at(Instant::now())
     }
 
-    /// The same for a caller that has just read the clock.
+    /// Like [`loss`](Self::loss), for a caller that has just read the clock.
     pub(super) fn loss_at(&self, now: Instant) -> Option<LossReason> {
         self.state.borrow().loss(now)
     }

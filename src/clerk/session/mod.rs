@@ -79,21 +79,18 @@ impl LeasedSession {
                     _ = self.lease.lost() => {}
                 }
             };
-            self.shared
-                .servers
-                .wait_behind_calls(released, limit)
-                .await?;
+            self.shared.servers.wait_queued(released, limit).await?;
         }
         Ok(())
     }
 
-    /// Whether a call would be sent at once. Others are [driven](super::driven) as a whole, or they
-    /// would be handed a turn while nobody polls them.
+    /// Whether a call would be sent at once. Any other call is [driven](super::driven) as a whole,
+    /// or it could be handed a permit while nobody polls it.
     fn is_ready(&self) -> bool {
         self.shared.servers.has_permit() && self.opened.has_number()
     }
 
-    /// Waits for a call's turn, and numbers it.
+    /// Waits for an in-flight permit and a sequence number.
     async fn begin_call(
         &self,
         servers: &Arc<ServerList>,
@@ -126,7 +123,7 @@ impl LeasedSession {
         match call.send().await.map_err(ReleaseError::Lost)? {
             Ok(Answer::Call(is_held)) => Ok(is_held),
             Ok(answer) => unreachable!("a session's call was answered with {answer:?}"),
-            // The server will refuse all calls of this session: it does not know it.
+            // The servers do not know the session, and will refuse all its calls.
             Err(AskError::Refused(..)) => {
                 Err(ReleaseError::Lost(self.lease.end(LossReason::SessionLost)))
             }

@@ -1,4 +1,4 @@
-//! A queue entry at the servers, as a waiter or holder, that is released when it is dropped.
+//! A session's entry in a lock's queue, as a waiter or holder. Dropping it releases the entry.
 
 use std::sync::Arc;
 
@@ -21,11 +21,11 @@ use crate::types::{LockName, Seq, SessionId, Token, View};
 pub(in crate::clerk) struct PendingAcquisition {
     handle: Arc<SessionHandle>,
     acquisition: Arc<Acquisition>,
-    /// Set once a server has answered that nothing is left of it: the view in which it was asked.
+    /// Set once a server has confirmed that the entry is gone: the view of that request.
     released_in: Option<View>,
-    /// Its weight, while a guard has it.
+    /// The entry's weight, while a guard owns the entry.
     held: Option<u32>,
-    /// The blocking task that has acquired it, if one has. No shutdown drops such a task.
+    /// The blocking task that has acquired the lock, if any. No shutdown drops such a task.
     pub(in crate::clerk) blocking_task: Option<task::Id>,
 }
 
@@ -108,7 +108,7 @@ impl PendingAcquisition {
             }
             Ok(Answer::Acquired(Acquired::Ended)) => Err(AcquireError::Ended),
             Ok(answer) => unreachable!("an acquire was answered with {answer:?}"),
-            // The server will refuse all calls of this session: it does not know it.
+            // The servers do not know the session, and will refuse all its calls.
             Err(AskError::Refused(..)) => {
                 self.session().lease.end(LossReason::SessionLost);
                 Ok(None)
@@ -306,7 +306,7 @@ impl PendingAcquisition {
         }
     }
 
-    /// Notes that a guard has it.
+    /// Notes that a guard now owns the entry.
     pub(in crate::clerk) fn attach_guard(&mut self, token: Token, mode: LockMode, weight: u32) {
         self.acquisition.begin(token);
         self.held = Some(weight);

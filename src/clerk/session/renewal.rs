@@ -1,15 +1,16 @@
-//! Renews a session's lease by keepalives, and learns what happens to its locks by polls.
+//! Renews a session's lease by keepalives, and receives its notifications by long polls.
 //!
-//! A renewal counts from when it was sent, so one that a server holds would waste the lease. A
-//! keepalive is not held, and also does the failover. A session sends one
+//! A renewal counts from when it was sent, so renewing by a long poll would waste the lease. A
+//! server answers a keepalive at once, so keepalives also drive the failover. A session sends a
+//! keepalive
 //!
 //! - [`RENEWALS_IN_LEASE`] times in a lease;
 //! - when a poll has failed, before anything else;
-//! - every [`WAITER_PROBE_INTERVAL`] while it waits for a lock: a held poll does not show that its
+//! - every [`WAITER_PROBE_INTERVAL`] while it waits for a lock: a long poll does not show that its
 //!   server hangs or is cut off, and the next leader may grant the lock.
 //!
-//! A session that waits for no lock hedges a keepalive only when it is one interval late, or the
-//! lease runs short. So a slow server gets no more requests from holders than a fast one.
+//! A session that waits for no lock hedges a keepalive only when the reply is one interval late, or
+//! the lease runs short. So holders send a slow server no more requests than a fast server.
 //!
 //! If the servers' view has changed, the session reconciles before it polls again: see
 //! [`acquisitions`](super::acquisitions).
@@ -47,7 +48,7 @@ impl Renewal<'_> {
                 ended = self.keepalives() => return ended,
             };
             if failed.is_some() {
-                // A whole fleet learns of it at once, and the servers have an election to hold.
+                // Jitter against a thundering herd: all polls fail at once, before an election.
                 let most = self.policy().retry_pause;
                 sleep(jittered(2 * most).saturating_sub(most)).await;
             }

@@ -4,8 +4,8 @@
 //! have ended. Then the lease would end although its holder works, and a dropped guard would keep
 //! its lock. So a thread of this library, one for all clerks of the process, watches each session.
 //!
-//! When a renewal or a release is overdue, the thread expects a sign of life from the task. If one
-//! comes, the servers are the cause, and more connections would not help. Otherwise the thread does
+//! When a renewal or a release is overdue, the thread checks whether the task responds. If it
+//! does, the servers are the cause, and more connections would not help. Otherwise the thread does
 //! [all of the task's work](super::task) over its own connections, until the task responds.
 
 use std::convert::Infallible;

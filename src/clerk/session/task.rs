@@ -1,9 +1,8 @@
-//! The work that keeps a session: it renews the lease, releases what was dropped, and closes the
-//! session when that ends.
+//! The background work of a session: renewing the lease, releasing dropped guards, and closing.
 //!
 //! A task does this work, on the runtime of the clerk's connection. While that runtime does not
-//! run, or after it has ended, the [standby thread](super::standby) does all of it. Every step may
-//! be repeated, so neither needs to know how far the other one came.
+//! run, or after it has ended, the [standby thread](super::standby) takes over. Every step is
+//! idempotent, so neither needs to know how far the other has come.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,13 +1,14 @@
 //! The session of a ticket, while this process keeps it alive.
 //!
 //! Any number of processes and HTTP clients may act for such a session at once. So it is not a
-//! [`LeasedSession`](super::LeasedSession), whose calls are numbered by one process: two processes
-//! would take each other's answers. Only the acquire has a number, and nobody else knows the ticket
-//! then. After that, reading the holdings renews the lease, and closing the session releases the
-//! lock. Both can be repeated, and neither can reach another session's lock.
+//! [`LeasedSession`](super::LeasedSession), whose sequence numbers one process issues: two
+//! processes would reuse a number, and get each other's results. Only the `acquire` has a sequence
+//! number, and nobody else knows the ticket then. After that, reading the holdings renews the
+//! lease, and closing the session releases the lock. Both are idempotent, and cannot affect another
+//! session's lock.
 //!
-//! A session has one poll at a time, so only the acquire polls. A holder learns of a break, or of
-//! another process's release, by its next renewal.
+//! A session has one long poll at a time, so only the `acquire` polls. A holder learns of a break,
+//! or of another process's release, by its next renewal.
 //!
 //! The renewals and the closing run on the [standby thread](super::standby), so they do not depend
 //! on the caller's runtime.

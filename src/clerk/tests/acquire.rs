@@ -1,4 +1,4 @@
-//! How owned locks are acquired, and that nothing stays behind when they are not.
+//! Acquiring owned locks. A failed or cancelled request leaves no queue entry behind.
 
 use std::sync::atomic::AtomicUsize;
 

@@ -1,4 +1,4 @@
-//! The holder of a lock: how long it is sure to be one, and how it ends.
+//! A guard: how long it is certain to hold its lock, and how it is lost or released.
 
 use super::fake::Kind;
 use super::*;

@@ -1,4 +1,4 @@
-//! What is looked up, and that an error does not speak of it as of a command.
+//! Inspecting locks. The error of a read must not say that it "may have happened".
 
 use super::*;
 use crate::inspect::samples::{free, lock, shared};

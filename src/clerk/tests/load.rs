@@ -1,4 +1,4 @@
-//! Trouble lowers the load that a clerk puts on its servers.
+//! A clerk backs off from servers that fail or are overloaded.
 
 use super::fake::Kind;
 use super::*;

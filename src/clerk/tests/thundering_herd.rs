@@ -1,4 +1,4 @@
-//! A clerk at servers that a crowd has made slow or full.
+//! A clerk at servers that a thundering herd has made slow or full.
 
 use super::fake::Kind;
 use super::*;

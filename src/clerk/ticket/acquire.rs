@@ -1,7 +1,7 @@
-//! Acquires a lock in a session of its own, and hands that session over.
+//! Acquires a lock in a dedicated session, and returns that session as a ticket.
 //!
-//! Nobody else knows the session until the request returns. So it is closed in every other case,
-//! also when the request is dropped: otherwise the lock would be granted to nobody for a lease.
+//! Nobody else knows the session until the request returns. So a request that fails or is cancelled
+//! closes the session. Otherwise the lock could stay granted to nobody until the lease expires.
 
 use std::time::Duration;
 

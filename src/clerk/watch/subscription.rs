@@ -1,11 +1,11 @@
-//! Keeps a mirror up to date, one request at a time.
+//! Keeps a [`Mirror`], the clerk's copy of the watched locks, up to date by long polls.
 //!
-//! Each request runs in a task, so a caller that stops polling holds up nothing that the clerk's
-//! other calls share. The next one begins only when the caller asks for more, so a slow caller
-//! buffers one answer.
+//! Each request runs in a task, so a caller that stops polling blocks none of the clerk's other
+//! calls. The next request begins only when the caller asks for more. This backpressure limits a
+//! slow caller's buffer to one answer.
 //!
-//! A scan omits the locks that the client may not see. If its rights have changed, a lock that is
-//! missing may therefore still be held, and only a request for that lock tells.
+//! A scan omits the locks that the client may not see. After a change of the client's rights, a
+//! missing lock may be hidden instead of released. Only a request for that lock tells which.
 
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub(in crate::clerk) struct Subscription {
     clerk: Clerk,
     pub(in crate::clerk) mirror: Mirror,
     asking: Option<AbortOnDropHandle<Exchange>>,
-    /// When the next request may begin, after one that the servers did not pace by holding it.
+    /// When the next request may begin, after an error or a listing, which return at once.
     not_before: Option<Instant>,
     mode: Mode,
     /// The locks before a change of rights, until it is known which of them are hidden now.
@@ -41,7 +41,7 @@ pub(in crate::clerk) struct Subscription {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
     LongPolling,
-    /// Not until the mirror has reached the end of the journal, as the first answer names it.
+    /// Requests return at once until the mirror reaches the journal's end as of the first answer.
     CatchingUp(Option<Position>),
 }
 

@@ -1,13 +1,13 @@
-//! Compares what a session believes to hold with what the servers have.
+//! Reconciles the locks that a session believes it holds with the servers' state.
 //!
-//! Two servers that were partitioned have two histories, and one is kept. So the session reconciles
-//! whenever the servers' view changes: it asks for its holdings, page by page. A lock that it held
-//! when it asked, and that the servers do not have, is lost. A lock that the servers have, and no
-//! acquisition expects, is released.
+//! After a split brain, the servers of a pair keep one of their two histories. So whenever the view
+//! changes, the clerk reads the session's holdings, page by page. A lock that the clerk held when
+//! it asked, and that the servers do not list, is lost. A listed lock that no acquisition expects
+//! is released.
 //!
-//! An answer to a request made before the session knew the current view may come from the history
-//! that was not kept, however late it arrives. Such an answer to an acquisition makes the session
-//! reconcile again; such a release is repeated.
+//! A request that was sent before the clerk knew the current view may have been answered from the
+//! discarded history, however late the reply arrives. After such an `acquire` the session
+//! reconciles again; such a `release` is repeated.
 
 use std::collections::BTreeMap;
 
