@@ -1,5 +1,18 @@
 //! A replicated lock service with an async client.
 //!
+//! ```no_run
+//! use lockservice::{Clerk, Servers};
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let clerk = Clerk::connect(Servers::new("10.0.0.1:5100", "10.0.0.2:5100")?).await?;
+//! let guard = clerk.acquire("jobs/nightly").await?; // waits until the lock is granted
+//! println!("ours, with fencing token {}", guard.token());
+//! guard.release().await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! Two servers, a *pair*, keep one table of named locks in memory. Or three or five, a *cluster*,
 //! keep it on disk. If a server is lost, clients continue with the others. A [`Clerk`] is the
 //! client. There are two kinds of lock:
@@ -45,10 +58,10 @@
 //! - Without certificates there is no authentication and no encryption, as in a cluster: anyone who
 //!   reaches the port can lock and unlock. The feature `tls` is for certificates.
 //!
-//! # Example
+//! # Servers in the same process
 //!
-//! A pair and a client in one process. Over TCP only the addresses differ, and `network` is not
-//! set.
+//! A pair (feature `server`) and a client that uses unowned locks. Over TCP only the addresses
+//! differ, and `network` is not set.
 //!
 //! ```
 //! use std::future::pending;
@@ -67,11 +80,7 @@
 //! }
 //!
 //! let clerk = Clerk::builder(servers).network(network).connect().await?;
-//! let guard = clerk.acquire("jobs/nightly").await?; // waits for its turn
-//! println!("ours, with fencing token {}", guard.token());
-//! guard.release().await?;
-//!
-//! assert!(clerk.lock("jobs/backup").await?); // unowned: it was free, and is now held
+//! assert!(clerk.lock("jobs/backup").await?); // it was free, and is now held
 //! assert!(!clerk.lock("jobs/backup").await?); // it is held already; does not wait
 //! assert!(clerk.unlock("jobs/backup").await?); // it was held, and is now free
 //! clerk.close().await;
@@ -109,10 +118,13 @@
 //! - `blocking`: the module `blocking`, a client for threads.
 //! - `server`: the module `server`, to run a server in the caller's process.
 //! - `testkit`: the module `testkit`, and `server`.
-//! - `quorum`: with `testkit`, clusters of three or five servers. Clients of a cluster need no
-//!   feature.
+//! - `quorum`: `Server::member`, to run a member of a cluster, and `server`. With `testkit`, also
+//!   `testkit::Cluster`. Clients of a cluster need no feature.
 //! - `tls`: [`transport::Tls`](transport), encrypted connections with certificates on both sides.
 //! - `internals`: not public API. The programs and tests of this repository use it.
+
+// docs.rs sets `docsrs`, and its nightly rustdoc then shows the features that each item needs.
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(feature = "blocking")]
 pub mod blocking;
