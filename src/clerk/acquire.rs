@@ -1,4 +1,4 @@
-//! The course of one acquisition: its request, its wait in the queue, and its guard.
+//! The steps of one acquisition: the request, the wait in the lock's queue, and the guard.
 
 use std::num::NonZeroU32;
 use std::pin::pin;
@@ -16,12 +16,12 @@ use super::driven::Driven;
 use super::error::{AcquireError, LossReason};
 use super::guard::{LockGuard, TryAcquired};
 use super::session::{AcquireAnswer, PendingAcquisition, SessionHandle};
-use crate::service::{AcquireOptions, Claim, LockMode};
+use crate::service::{AcquireAttributes, AcquireOptions, LockMode};
 use crate::types::{LockName, LockValue, Token, ValueError};
 
 type Grant = (PendingAcquisition, Token);
 
-/// What came of one request.
+/// The outcome of one request.
 enum Round {
     Granted(Grant),
     /// Others hold the lock, and the request does not wait.
@@ -37,7 +37,7 @@ enum Round {
 pub(super) struct AcquireTerms {
     pub(super) weight: u32,
     pub(super) value: Option<Result<LockValue, ValueError>>,
-    /// None for no permits.
+    /// None if the caller asked for zero permits, which is an error.
     pub(super) mode: Option<LockMode>,
     /// How long to wait in all; none for no limit.
     pub(super) timeout: Option<Duration>,
@@ -72,7 +72,7 @@ impl AcquireTerms {
         Ok(TimedRequest {
             clerk,
             mode,
-            claim: Claim {
+            attributes: AcquireAttributes {
                 weight: fitting.ok_or(AcquireError::InvalidWeight { weight, permits })?,
                 value: self.value.transpose()?,
             },
@@ -87,7 +87,7 @@ impl AcquireTerms {
 pub(super) struct TimedRequest {
     pub(super) clerk: Clerk,
     pub(super) mode: LockMode,
-    pub(super) claim: Claim,
+    pub(super) attributes: AcquireAttributes,
     pub(super) limit: Option<TimeLimit>,
     limits_reply: bool,
 }
@@ -124,7 +124,7 @@ impl TimedRequest {
             if let Some(begun) = begun {
                 tracing::record_all!(span, token = token.0, wait = ?begun.elapsed());
             }
-            LockGuard::new(pending, token, self.mode, self.claim.weight.get())
+            LockGuard::new(pending, token, self.mode, self.attributes.weight.get())
         }))
     }
 
@@ -186,9 +186,10 @@ impl TimedRequest {
         caller: Option<task::Id>,
         mut limit: TimeLimit,
     ) -> Result<Round, AcquireError> {
-        let (mode, weight) = (self.mode, self.claim.weight.get());
+        let (mode, weight) = (self.mode, self.attributes.weight.get());
         let options = AcquireOptions { mode, waits };
-        let asked = PendingAcquisition::request(session, name, options, &self.claim, &mut limit);
+        let asked =
+            PendingAcquisition::request(session, name, options, &self.attributes, &mut limit);
         let pending = match asked.await? {
             Some(AcquireAnswer::Granted(pending, token)) => {
                 return Ok(Round::Granted((pending, token)));
@@ -223,7 +224,7 @@ impl TimedRequest {
         AcquireError::TimedOut {
             name: name.clone(),
             after: limit.after,
-            is_own: (self.clerk.shared.own).exclude(name, self.mode, self.claim.weight.get()),
+            is_own: (self.clerk.shared.own).exclude(name, self.mode, self.attributes.weight.get()),
         }
     }
 

@@ -1,12 +1,12 @@
-//! The one owner of a clerk's connection to a server, of its dials, and of its backoff.
+//! A clerk's connection to one server, with its dials and its backoff.
 //!
-//! A dial runs in a task, so a handshake is not wasted when its caller gives up. After a dial has
-//! failed, callers get its error for a while, and nobody dials.
+//! A dial runs in a task, so a handshake is not wasted when its caller gives up. After a failed
+//! dial, callers get the cached error until the backoff ends.
 //!
-//! A connection to a machine that vanished, or through a router that forgot it, looks like one to a
-//! slow server. So a late reply only prompts a status request, which a server answers by itself.
-//! The connection is replaced if that goes unanswered too, unless it delivers a reply first, or the
-//! server has no room for another.
+//! A half-open connection, to a vanished host or through a NAT that dropped the flow, looks like a
+//! slow server. So a late reply only triggers a probe: a status request, which a server answers
+//! locally. If the probe times out too, the connection is replaced, unless it delivers a reply
+//! first or the server is at its connection limit.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -24,8 +24,8 @@ use super::error::AttemptError;
 use super::orphans::open_session;
 use super::single_flight::{SingleFlight, locked};
 use crate::config::{
-    ATTEMPT_TIMEOUT, CALLS_PER_CONNECTION, CROWDED_REDIAL_DELAY, DEADLINE_SLACK, DIAL_TIMEOUT,
-    LONGEST_WAIT, REDIAL_DELAY_MAX, REDIAL_DELAY_MIN, RETRY_DELAY_MAX, RETRY_DELAY_MIN,
+    ATTEMPT_TIMEOUT, CALLS_PER_CONNECTION, DEADLINE_SLACK, DIAL_TIMEOUT, LONGEST_WAIT,
+    OVERLOAD_REDIAL_DELAY, REDIAL_DELAY_MAX, REDIAL_DELAY_MIN, RETRY_DELAY_MAX, RETRY_DELAY_MIN,
     TCP_USER_TIMEOUT,
 };
 use crate::rpc::{self, Batcher, Failure, PendingReply, Reply};
@@ -40,11 +40,11 @@ use crate::types::ClusterId;
 pub(super) struct Connection {
     network: Arc<dyn Network>,
     pub(super) addr: Addr,
-    /// The cluster that advertised the address, which from here may lead elsewhere, or nowhere.
-    /// None if the user gave it.
+    /// The cluster that advertised the address; none if the user gave it. From this host, an
+    /// advertised address may be unroutable, or reach another server.
     pub(super) advertised_by: Option<ClusterId>,
-    /// Whether a slow dial is awaited for long until the first one succeeds.
-    is_patient: bool,
+    /// Whether redials wait for [`OVERLOAD_REDIAL_DELAY`] until the first dial has succeeded.
+    expects_slow_dial: bool,
     /// The cluster that the server named last, for [`clusters`](super::clusters).
     pub(super) named: Mutex<Option<ClusterId>>,
     state: Mutex<State>,
@@ -55,12 +55,12 @@ pub(super) struct Connection {
 struct State {
     /// The last connection, which may be broken.
     live: Option<Arc<Live>>,
-    /// What came of the last dial, and until when no other begins. No error while it runs.
+    /// When the next dial may begin, and the error of the last dial; none while that dial runs.
     dial: Option<(Instant, Option<AttemptError>)>,
     dials: JoinSet<()>,
     redials: Backoff,
     retries: Backoff,
-    /// When a late reply last came before that of any other server, and how long it took.
+    /// When this server was last slow but still the fastest, and the latency of that reply.
     slow: Option<(Instant, Duration)>,
 }
 
@@ -85,13 +85,13 @@ impl Connection {
         network: Arc<dyn Network>,
         addr: Addr,
         advertised_by: Option<ClusterId>,
-        is_patient: bool,
+        expects_slow_dial: bool,
     ) -> Arc<Self> {
         Arc::new(Self {
             network,
             addr,
             advertised_by,
-            is_patient,
+            expects_slow_dial,
             named: Mutex::default(),
             state: Mutex::default(),
             dial_ended: Notify::new(),
@@ -121,10 +121,10 @@ impl Connection {
         locked(&self.state).live.is_some()
     }
 
-    /// Whether the server has lately refused a connection for lack of room.
+    /// Whether the server has recently rejected a dial because of its connection limit.
     pub(super) fn is_full(&self, now: Instant) -> bool {
         matches!(&locked(&self.state).dial, Some((until, Some(error)))
-            if error.is_connection_limit() && now < *until + CROWDED_REDIAL_DELAY)
+            if error.is_connection_limit() && now < *until + OVERLOAD_REDIAL_DELAY)
     }
 
     /// Returns the connection if it needs no dial.
@@ -144,7 +144,7 @@ impl Connection {
     }
 
     /// How long a late reply took recently; zero if there was none.
-    pub(super) fn slowness(&self, now: Instant) -> Duration {
+    pub(super) fn recent_latency(&self, now: Instant) -> Duration {
         let slow = locked(&self.state).slow;
         let recent = slow.filter(|(at, _)| now < *at + ATTEMPT_TIMEOUT);
         recent.map_or(Duration::ZERO, |(_, took)| took)
@@ -229,15 +229,16 @@ impl Connection {
                 });
             }
         });
-        // A crowd that arrives, or that moves to an advertised address, queues for handshakes.
+        // A thundering herd, at startup or at an advertised address, queues for handshakes.
         let is_first = state.live.is_none();
-        let is_patient = self.advertised_by.is_some() || (is_first && self.is_patient);
-        let patience = if is_patient {
-            CROWDED_REDIAL_DELAY
+        let expects_slow_dial =
+            self.advertised_by.is_some() || (is_first && self.expects_slow_dial);
+        let redial_delay = if expects_slow_dial {
+            OVERLOAD_REDIAL_DELAY
         } else {
             DIAL_TIMEOUT
         };
-        let overdue = now + patience;
+        let overdue = now + redial_delay;
         state.dial = Some((overdue, None));
         overdue
     }
@@ -247,8 +248,8 @@ impl Connection {
         match dialled {
             _ if state.live.as_ref().is_some_and(|it| it.is_open()) => state.dial = None,
             Ok(live) => {
-                // Or a late reply would revive it, and the clerk would keep both.
-                state.live.as_ref().inspect(|old| old.break_off());
+                // Otherwise a late reply would revive the old connection beside the new one.
+                state.live.as_ref().inspect(|old| old.mark_broken());
                 // A dial takes at least two round trips.
                 state.slow = Some((now, live.dial_time / 2));
                 (state.live, state.dial, state.dials) = (Some(live), None, JoinSet::new());
@@ -300,11 +301,11 @@ impl Live {
         self.is_suspect.store(is_suspect, Ordering::Relaxed);
     }
 
-    fn break_off(&self) {
+    fn mark_broken(&self) {
         self.is_broken.store(true, Ordering::Relaxed);
     }
 
-    /// Sends `request` once. The caller limits the time; the server is told when it `ends`.
+    /// Sends `request` once. The caller limits the time; `ends` is the deadline for tarpc.
     ///
     /// # Cancel safety
     ///
@@ -321,8 +322,8 @@ impl Live {
             Request::OpenSession { client, .. } => {
                 Box::pin(open_session(&self.batcher, *client, request, until(ends))).await
             }
-            // In a batch, it would wait for the disks of a cluster. A relay still batches it, as a
-            // whole fleet is relayed after a failover.
+            // In a batch, a keepalive would wait for the other requests' disk writes. A relaying
+            // server still batches keepalives, as it carries a whole fleet after a failover.
             Request::KeepAlive { .. } => {
                 Box::pin(self.batcher.ask_alone(request.clone(), until(ends))).await
             }
@@ -338,7 +339,7 @@ impl Live {
 
     /// Notes what a reply, or its lack, says about the connection.
     pub(super) fn received(&self, reply: Reply) -> Result<Answer, AttemptError> {
-        let reply = reply.map_err(|failure| self.judge(failure))?;
+        let reply = reply.map_err(|failure| self.classify(failure))?;
         self.set_suspect(false);
         Ok(reply?)
     }
@@ -347,7 +348,7 @@ impl Live {
         let client = LockServiceClient::from(self.batcher.clone());
         match client.status(until(Instant::now() + LONGEST_WAIT)).await {
             Ok(Extensible(status)) => Ok(*status),
-            Err(error) => Err(self.judge(error.into())),
+            Err(error) => Err(self.classify(error.into())),
         }
     }
 
@@ -364,16 +365,15 @@ impl Live {
         asked.inspect_err(|_| self.set_suspect(true)).ok()?.ok()
     }
 
-    /// Converts a failure to what it says about the attempt, and notes what it says about the
-    /// connection.
-    fn judge(&self, failure: Failure) -> AttemptError {
+    /// Converts a failure to the attempt's error, and marks the connection broken if it is.
+    fn classify(&self, failure: Failure) -> AttemptError {
         match failure {
             Failure::Late => AttemptError::NoAnswer,
             Failure::NotSent(error) => AttemptError::NotSent(error),
             Failure::Throttled => AttemptError::Busy,
             Failure::Panicked => AttemptError::Refused(Refusal::Internal),
             Failure::Disconnected => {
-                self.break_off();
+                self.mark_broken();
                 AttemptError::ConnectionLost
             }
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Claim;
+use super::AcquireAttributes;
 use crate::config::{MAX_ENTRIES_SHOWN, MAX_NESTING, MAX_SHOWN_BYTES};
 use crate::types::{
     ClientAddress, ClientPrefix, LockName, LockValue, Seq, SessionId, SessionName, Token, UnixTime,
@@ -15,9 +15,9 @@ use crate::types::{
 /// How to acquire an owned lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AcquireOptions {
-    /// How many holders it may have at once.
+    /// How many holders the lock may have at once.
     pub mode: LockMode,
-    /// Whether to queue while it cannot be granted.
+    /// Whether to queue while the lock cannot be granted.
     pub waits: bool,
 }
 
@@ -115,9 +115,9 @@ pub struct Holding {
 /// The state of a queue entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum HoldingState {
-    /// It waits for the lock.
+    /// The call waits for the lock.
     Queued,
-    /// It holds the lock.
+    /// The call holds the lock.
     Held {
         /// The token of the grant.
         token: Token,
@@ -137,15 +137,16 @@ pub struct FoundEntry {
     pub next_call: Seq,
     /// The revision up to which the answer is current; a poll from here reports later changes.
     pub through: Revision,
-    /// The weight and the value of the entry. Only [`Detailed`](super::Detailed) carries it.
+    /// The weight and the value of the entry. Only the trailer of `Detailed` carries them.
+    #[doc(hidden)]
     #[serde(skip)]
-    pub claim: Claim,
+    pub attributes: AcquireAttributes,
 }
 
-/// A session's queue entry for a lock that is known.
+/// A session's queue entry for the lock that `find_entry` named.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SessionEntry {
-    /// The call that made it.
+    /// The call that made the entry.
     pub acquired: Seq,
     /// How many holders the lock may have at once.
     pub mode: LockMode,
@@ -198,7 +199,7 @@ impl LockInfo {
         let largest = entry_bytes(
             SessionName::MAX_BYTES + ClientAddress::MAX_BYTES,
             MAX_NESTING,
-        ) + CLAIM_BYTES
+        ) + ATTRIBUTES_BYTES
             + LockValue::MAX_BYTES;
         let bytes: usize = self.holders().map(QueueEntryInfo::max_encoded_bytes).sum();
         let is_full = self.entries.len() >= MAX_ENTRIES_SHOWN || bytes + largest > MAX_SHOWN_BYTES;
@@ -228,10 +229,12 @@ pub struct QueueEntryInfo {
     /// The address from which the client opened the session, as its server saw it.
     pub address: Option<ClientAddress>,
     /// The open sessions that this one runs inside, the nearest first. They do not end before it.
+    #[doc(alias("parent_session", "ancestors"))]
     pub inside: Vec<SessionId>,
     /// How much longer the lock is retained, even if the session ends; `None` without a retention.
     pub retained_for: Option<Duration>,
     /// Whether the session has released the lock, which is still retained.
+    #[doc(alias = "released_but_retained")]
     pub is_left: bool,
     /// How many permits it takes; 1 unless the request had a weight.
     pub weight: u32,
@@ -245,11 +248,11 @@ impl QueueEntryInfo {
         let name = self.name.as_ref().map_or(0, |name| name.as_str().len());
         let address = self.address.as_ref();
         let address = address.map_or(0, |address| address.as_str().len());
-        let claim = match (&self.value, self.weight) {
+        let attributes = match (&self.value, self.weight) {
             (None, 1) => 0,
-            (value, _) => CLAIM_BYTES + value.as_deref().map_or(0, str::len),
+            (value, _) => ATTRIBUTES_BYTES + value.as_deref().map_or(0, str::len),
         };
-        entry_bytes(name + address, self.inside.len()) + claim
+        entry_bytes(name + address, self.inside.len()) + attributes
     }
 
     /// Whether its session runs inside `other`, at any depth.
@@ -259,15 +262,15 @@ impl QueueEntryInfo {
     }
 }
 
-/// An upper bound of the size on the wire of a claim and its position, without the value, in bytes.
-const CLAIM_BYTES: usize = 12;
+/// An upper bound of an entry's size in the trailer of `Detailed`, without the value, in bytes.
+const ATTRIBUTES_BYTES: usize = 12;
 
 /// An upper bound of the size on the wire of a queue entry with this much text, in bytes.
 const fn entry_bytes(text_bytes: usize, outer_sessions: usize) -> usize {
     72 + text_bytes + 10 * outer_sessions
 }
 
-/// Where a listing continues.
+/// Where a listing continues. The default is its beginning.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Cursor {
     /// The shard of the table.
@@ -288,10 +291,10 @@ pub struct Page {
 /// The current state of a lock that the session acquired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Change {
-    /// The call that acquired it.
+    /// The call that acquired the lock.
     pub acquired: Seq,
     /// The token of the grant.
     pub token: Token,
-    /// Whether another session waits for it.
+    /// Whether another session waits for the lock.
     pub contended: bool,
 }

@@ -1,10 +1,12 @@
-//! The failover of a request: runs the attempts that the [policy](super::policy) schedules.
+//! The retry loop: sends one request to server after server, as the
+//! [retry policy](super::retry_policy) schedules it, until the first reply or the deadline.
 //!
-//! A silent server is not given up. Its attempt is repeated when it is overdue, but the first such
-//! attempt at each server is still awaited, and the first reply of any server ends the request.
+//! Attempts are hedged, so several may be in flight. An overdue attempt is repeated, but the first
+//! overdue attempt at each server is still awaited: that server may only be slow.
 //!
-//! A server at a limit refuses. Most limits do not pass by waiting, so that refusal is final once
-//! no other attempt can still be executed. The limit of calls in flight does pass, and is retried.
+//! An overloaded server refuses the request. Waiting does not help with most limits, so that
+//! refusal is final once no other attempt can still be executed. The limits on calls in flight and
+//! calls per second do clear, and those refusals are retried.
 
 use std::future::pending;
 use std::mem;
@@ -15,7 +17,7 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep_until};
 
-use super::policy::{self, Attempt, Candidate, Reach, Retry, RetryPolicy};
+use super::retry_policy::{self, Attempt, Candidate, Reach, Retry, RetryPolicy};
 use super::{AskError, FailedAttempts, Overload, TimeLimit};
 use crate::clerk::backoff::jittered;
 use crate::clerk::connection::{Connection, Live};
@@ -26,14 +28,15 @@ use crate::types::ServerId;
 
 pub(super) type Reply<'a> = BoxFuture<'a, Result<Answer, AttemptError>>;
 
-/// The attempts of one request.
-pub(in crate::clerk) struct Attempts<'a> {
+/// The attempts of one request at all servers.
+pub(in crate::clerk) struct Failover<'a> {
     servers: &'a Arc<ServerList>,
+    /// Never changes, so every attempt has the same sequence number.
     request: &'a Request,
     policy: RetryPolicy,
     limit: TimeLimit,
     tracks: Vec<Track>,
-    /// Each with the index of its track.
+    /// The dials and attempts in flight, each with the index of its track.
     running: FuturesUnordered<BoxFuture<'a, (usize, Event<'a>)>>,
     /// No attempt begins earlier, at any server.
     paused_until: Instant,
@@ -55,14 +58,14 @@ enum Event<'a> {
     Overdue(Arc<Live>, Reply<'a>),
 }
 
-impl<'a> Attempts<'a> {
+impl<'a> Failover<'a> {
     pub(in crate::clerk) fn new(
         servers: &'a Arc<ServerList>,
         request: &'a Request,
         policy: RetryPolicy,
         limit: TimeLimit,
     ) -> Self {
-        let mut attempts = Self {
+        let mut failover = Self {
             servers,
             request,
             policy,
@@ -72,18 +75,18 @@ impl<'a> Attempts<'a> {
             paused_until: limit.now,
             may_have_happened: false,
         };
-        attempts.track_all();
-        attempts
+        failover.track_all();
+        failover
     }
 
     /// Continues the first attempt, which the fast path has sent.
-    pub(super) fn take_over(&mut self, route: &Route, reply: Reply<'a>) {
+    pub(super) fn adopt_first_attempt(&mut self, route: &Route, reply: Reply<'a>) {
         let index = self.track(&route.server).expect("more ids than servers");
         self.tracks[index].report.attempts += 1;
         self.await_reply(index, route.live.clone(), reply, self.limit.now);
     }
 
-    /// Begins with the others, if a server has just `failed` another request.
+    /// Tries the other servers first, if one server has just `failed` another request.
     pub(in crate::clerk) fn avoiding(mut self, failed: Option<&Arc<Connection>>) -> Self {
         if let Some(index) = failed.and_then(|server| self.position(server)) {
             self.tracks[index].attempt = Attempt::Idle(self.limit.now + self.policy.retry_pause);
@@ -91,7 +94,7 @@ impl<'a> Attempts<'a> {
         self
     }
 
-    /// Asks one server after the other, until one answers or the time is over.
+    /// The retry loop: starts each attempt when it is due, until a reply or the deadline.
     ///
     /// # Cancel safety
     ///
@@ -105,13 +108,14 @@ impl<'a> Attempts<'a> {
             let is_refused = self.overload().is_some_and(is_final);
             let is_closed = !self.policy.is_renewal() && self.servers.is_disconnected();
             let is_futile = is_refused || is_closed;
+            // A futile request still awaits its sent attempts, or its outcome would be unknown.
             if now >= deadline || (is_futile && !self.is_sent()) {
                 return Err(self.failed(now));
             }
             self.track_all();
-            let wake = match self.next(now).filter(|_| !is_futile) {
+            let wake = match self.next_attempt(now).filter(|_| !is_futile) {
                 Some((at, index)) if at <= now => {
-                    self.begin(index, now);
+                    self.start_attempt(index, now);
                     continue;
                 }
                 Some((at, _)) => at.min(deadline),
@@ -141,7 +145,7 @@ impl<'a> Attempts<'a> {
         self.tracks.iter().position(is_it)
     }
 
-    /// Returns the index of a server's track, which it adds if needed. None if no id is left.
+    /// Returns the index of a server's track, and adds the track if needed. None if no id is left.
     fn track(&mut self, server: &Arc<Connection>) -> Option<usize> {
         self.position(server).or_else(|| {
             let id = ServerId::at(self.tracks.len()).ok()?;
@@ -156,13 +160,14 @@ impl<'a> Attempts<'a> {
     }
 
     /// Returns when to ask which server; none while attempts run at all of them.
-    fn next(&self, now: Instant) -> Option<(Instant, usize)> {
+    fn next_attempt(&self, now: Instant) -> Option<(Instant, usize)> {
         let preferred = self.position(&self.servers.preferred()).unwrap_or(0);
         let servers: Vec<_> = self.tracks.iter().map(|it| it.candidate(now)).collect();
         (self.policy).next_attempt(&servers, preferred, now.max(self.paused_until))
     }
 
-    fn begin(&mut self, index: usize, now: Instant) {
+    /// Connects to a server. [`handle`](Self::handle) sends the request once that has succeeded.
+    fn start_attempt(&mut self, index: usize, now: Instant) {
         let track = &mut self.tracks[index];
         track.report.attempts += 1;
         track.attempt = self.policy.connecting(now);
@@ -178,9 +183,10 @@ impl<'a> Attempts<'a> {
         self.running.push(connected.boxed());
     }
 
+    /// Waits for the reply to a sent attempt, and probes the connection if the reply is late.
     fn await_reply(&mut self, index: usize, live: Arc<Live>, mut reply: Reply<'a>, sent: Instant) {
         let track = &mut self.tracks[index];
-        let at = (self.policy).reply_deadlines(sent, track.server.slowness(sent));
+        let at = (self.policy).reply_deadlines(sent, track.server.recent_latency(sent));
         track.attempt = Attempt::Sent { hedge: at.hedge };
         let replied = async move {
             let overdue = async {
@@ -201,7 +207,7 @@ impl<'a> Attempts<'a> {
     fn handle(&mut self, index: usize, event: Event<'a>) -> Result<Option<Answer>, AskError> {
         let now = Instant::now();
         match event {
-            // Another server was dialled sooner, and its reply is not late yet.
+            // Another dial has won the race, and that attempt is not late yet: no hedge is due.
             Event::Connected(Ok(_)) if self.tracks.iter().any(|it| it.is_awaited(now)) => {
                 let track = &mut self.tracks[index];
                 track.attempt = Attempt::Idle(now);
@@ -213,21 +219,22 @@ impl<'a> Attempts<'a> {
                 self.await_reply(index, live, reply.boxed(), now);
             }
             Event::Replied(live, Ok(answer)) => {
-                self.answered(index, &live, now);
+                self.record_reply(index, &live, now);
                 return Ok(Some(answer));
             }
             Event::Replied(live, Err(AttemptError::Refused(refusal)))
-                if policy::is_final(refusal) =>
+                if retry_policy::is_final(refusal) =>
             {
-                self.answered(index, &live, now);
-                self.end(index, refusal.into(), now);
+                self.record_reply(index, &live, now);
+                self.record_failure(index, refusal.into(), now);
                 return Err(AskError::Refused(refusal, self.report()));
             }
             Event::Connected(Err(error)) | Event::Replied(_, Err(error)) => {
-                self.retry(index, error, now)?;
+                self.schedule_retry(index, error, now)?;
             }
             Event::Overdue(live, reply) => {
-                self.end(index, AttemptError::NoAnswer, now);
+                self.record_failure(index, AttemptError::NoAnswer, now);
+                // One late reply per server is awaited, which bounds the attempts in flight.
                 if !mem::replace(&mut self.tracks[index].was_overdue, true) {
                     let late = reply.then(async move |reply| match reply {
                         Ok(_) => (index, Event::Replied(live, reply)),
@@ -240,7 +247,8 @@ impl<'a> Attempts<'a> {
         Ok(None)
     }
 
-    fn answered(&self, index: usize, live: &Arc<Live>, now: Instant) {
+    /// Makes the server that has replied the first choice for later calls.
+    fn record_reply(&self, index: usize, live: &Arc<Live>, now: Instant) {
         let Track { server, report, .. } = &self.tracks[index];
         let (first, has_moved) = (self.servers.preferred(), self.servers.prefer(server, live));
         if !Arc::ptr_eq(&first, server) {
@@ -260,10 +268,15 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// Schedules the retry of a failed attempt. Errors if a retry is no use.
-    fn retry(&mut self, index: usize, error: AttemptError, now: Instant) -> Result<(), AskError> {
+    /// Schedules the retry of a failed attempt. Errors if no retry can succeed.
+    fn schedule_retry(
+        &mut self,
+        index: usize,
+        error: AttemptError,
+        now: Instant,
+    ) -> Result<(), AskError> {
         let Track { server, report, .. } = &self.tracks[index];
-        // Whoever rejects the client at an unproven address may be a stranger.
+        // An advertised address may lead to an unrelated server, whose rejection is not final.
         let permanent = error.permanent().filter(|_| !server.is_unproven());
         let pause = jittered(self.policy.retry_pause);
         let grace = self.policy.dial_grace(self.servers.given.len());
@@ -271,17 +284,17 @@ impl<'a> Attempts<'a> {
         let backoff = server.retry_at(now);
         let retry = Retry::after(&self.policy, &error, now, backoff, pause, grace);
         self.paused_until = retry.any_server.unwrap_or(self.paused_until);
-        if policy::asks_for_members(&error, report.attempts) {
+        if retry_policy::asks_for_members(&error, report.attempts) {
             self.servers.learn_from(server);
         }
         let is_old = matches!(error, AttemptError::Outdated(_));
-        self.end(index, error, retry.same_server);
-        // An old server speaks only for itself.
+        self.record_failure(index, error, retry.same_server);
+        // An outdated server fails the request for good only if no other server may support it.
         let may_answer = |track: &Track| {
             use AttemptError::{Dial, NoConnection, NotAMember, Outdated};
             match track.report.last {
                 Some(Outdated(_) | NotAMember) => false,
-                // A watch of a prefix can make do with the old one.
+                // A watch of a prefix can fall back to listings at the outdated server.
                 Some(Dial(_) | NoConnection) => {
                     !matches!(self.request, Request::Watch(it) if it.scope.has_waiters())
                 }
@@ -289,7 +302,9 @@ impl<'a> Attempts<'a> {
             }
         };
         let permanent = permanent.filter(|_| !is_old || !self.tracks.iter().any(may_answer));
-        let is_new = !self.is_binding() && !self.tracks.iter().any(|it| it.server.was_connected());
+        // TLS errors before any successful connection mean a misconfiguration: fail early.
+        let is_new =
+            !self.outcome_matters() && !self.tracks.iter().any(|it| it.server.was_connected());
         let report = is_new.then(|| self.report().report);
         let permanent = permanent.or_else(|| report?.final_tls_refusal(now - self.limit.now));
         permanent.map_or(Ok(()), |reason| {
@@ -300,8 +315,8 @@ impl<'a> Attempts<'a> {
         })
     }
 
-    fn end(&mut self, index: usize, error: AttemptError, retry_at: Instant) {
-        self.may_have_happened |= self.is_binding() && error.may_have_executed();
+    fn record_failure(&mut self, index: usize, error: AttemptError, retry_at: Instant) {
+        self.may_have_happened |= self.outcome_matters() && error.may_have_executed();
         let track = &mut self.tracks[index];
         track.attempt = Attempt::Idle(retry_at);
         if matches!(error, AttemptError::Refused(_) | AttemptError::Busy) {
@@ -312,7 +327,7 @@ impl<'a> Attempts<'a> {
 
     /// Whether an attempt may have been executed, or may still be.
     fn is_uncertain(&self) -> bool {
-        self.may_have_happened || (self.is_sent() && self.is_binding())
+        self.may_have_happened || (self.is_sent() && self.outcome_matters())
     }
 
     fn is_sent(&self) -> bool {
@@ -321,12 +336,12 @@ impl<'a> Attempts<'a> {
             .any(|it| matches!(it.attempt, Attempt::Sent { .. }))
     }
 
-    /// Whether an unanswered attempt matters to the caller. A surplus session does not.
-    const fn is_binding(&self) -> bool {
+    /// Whether the caller must learn of an unknown outcome. An extra session just expires.
+    const fn outcome_matters(&self) -> bool {
         !matches!(self.request, Request::OpenSession { .. })
     }
 
-    /// What the servers have too many of, if that is why the request was not executed.
+    /// The exhausted resource, if overload is why the request was not executed.
     fn overload(&self) -> Option<Resource> {
         let last = || self.tracks.iter().map(|it| it.report.last.as_ref());
         // Each server has its own limit of connections. A renewal waits for one to become free.
@@ -382,7 +397,7 @@ impl Track {
         let last = self.report.last.clone();
         match self.attempt {
             Attempt::Idle(_) => last,
-            // The attempt before says more.
+            // The previous attempt's error says more than "still connecting".
             Attempt::Connecting { .. } => last.or(Some(AttemptError::NoConnection)),
             Attempt::Sent { .. } => Some(AttemptError::NoAnswer),
         }
