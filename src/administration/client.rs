@@ -1,4 +1,4 @@
-//! Connects to one server, and checks which one it is.
+//! Connects to one server as an administrator, and checks its member id and advertised address.
 
 use std::sync::Arc;
 

@@ -104,7 +104,7 @@ impl Command {
     /// [`CommandError`].
     pub async fn add(mut self, address: &Addr) -> Result<MemberId, CommandError> {
         let leader = self.search.leader(self.deadline).await?;
-        self.introduce(&leader, address).await;
+        self.send_members(&leader, address).await;
         let others = leader.members.iter().filter(|it| it.address != *address);
         let others: Vec<_> = others.map(|it| it.member).collect();
         let catches_up = |it: &MemberInfo| it.answers && !it.votes && !others.contains(&it.member);
@@ -145,7 +145,7 @@ impl Command {
 
     /// Tells a new server which members to trust. A failure is left for the leader to report: the
     /// server may know them already, and be reachable only for them.
-    async fn introduce(&self, leader: &Leader, address: &Addr) {
+    async fn send_members(&self, leader: &Leader, address: &Addr) {
         let now = Instant::now();
         let deadline = now + (self.deadline - now) / 3;
         if let Ok((client, it)) = describe(&self.network, address, deadline).await

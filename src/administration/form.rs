@@ -1,9 +1,10 @@
 //! Initializes a cluster.
 //!
-//! Each initial member durably stores the same [`Founding`], and accepts no other afterwards. When
-//! all have it, one of them starts consensus. Every caller stores it in the order of the member
-//! ids, so the member with the lowest id decides between concurrent callers: those that lose there
-//! have stored nothing yet, and continue with the winner's.
+//! Each initial member durably stores the same [`BootstrapConfig`], and accepts no other
+//! afterwards. When all have stored it, one of them starts consensus. Every caller visits the
+//! members in the order of their ids, so the member with the lowest id decides between concurrent
+//! callers: a caller that loses there has stored nothing yet, and continues with the winner's
+//! configuration.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 use super::client::{Client, ReachError, check_advertised, describe};
-use super::{Description, Founding, Refused};
+use super::{BootstrapConfig, Description, Refused};
 use crate::rpc::{DialError, Rejection, unhurried};
 use crate::transport::{Addr, Network};
 use crate::types::{ClusterId, MemberId};
@@ -159,22 +160,22 @@ impl Survey {
     ///
     /// Safe: the next call completes it.
     pub async fn form(mut self) -> Result<ClusterId, FormError> {
-        let founding = match self.found().await {
+        let config = match self.store_config().await {
             Err(FormError::Refused(Refused::BelongsElsewhere { .. })) => {
                 self.refresh().await?;
-                self.found().await?
+                self.store_config().await?
             }
-            founded => founded?,
+            stored => stored?,
         };
         let members = self.servers.iter().filter(|(_, it)| it.cluster.is_some());
         let met =
-            members.map(|(client, it)| self.call(it, client.meet(unhurried(), self.places())));
+            members.map(|(client, it)| self.call(it, client.meet(unhurried(), self.addresses())));
         try_join_all(met.collect::<Vec<_>>()).await?;
-        let is_initial = |it: &Description| founding.members.contains_key(&it.member);
+        let is_initial = |it: &Description| config.members.contains_key(&it.member);
         if let Some((client, it)) = self.servers.iter().find(|(_, it)| is_initial(it)) {
             self.call(it, client.begin(unhurried())).await??;
         }
-        Ok(founding.cluster)
+        Ok(config.cluster)
     }
 
     async fn refresh(&mut self) -> Result<(), FormError> {
@@ -185,9 +186,9 @@ impl Survey {
         Ok(())
     }
 
-    /// Stores the founding at each server that is new.
-    async fn found(&self) -> Result<Founding, FormError> {
-        let founding = self.founding()?;
+    /// Stores the bootstrap configuration at each server that has no cluster.
+    async fn store_config(&self) -> Result<BootstrapConfig, FormError> {
+        let config = self.bootstrap_config()?;
         let mut new: Vec<_> = self
             .servers
             .iter()
@@ -195,40 +196,40 @@ impl Survey {
             .collect();
         new.sort_by_key(|(_, it)| it.member);
         for (client, it) in new {
-            self.call(it, client.found(unhurried(), founding.clone()))
+            self.call(it, client.found(unhurried(), config.clone()))
                 .await??;
         }
-        Ok(founding)
+        Ok(config)
     }
 
-    /// The founding that one of the servers has, or a new one. Membership is permanent, so all
-    /// servers must fit it before any stores it.
-    fn founding(&self) -> Result<Founding, FormError> {
-        let stored = self.descriptions().find_map(|it| it.founding.clone());
+    /// The bootstrap configuration that a server has stored, or else a new configuration. Storing
+    /// it is permanent, so all servers must fit it before any stores it.
+    fn bootstrap_config(&self) -> Result<BootstrapConfig, FormError> {
+        let stored = self.descriptions().find_map(|it| it.bootstrap.clone());
         // The initial members of a cluster can all have been replaced.
         let clusters = self.descriptions().map(|it| it.cluster);
         let common = clusters
             .reduce(|one, other| one.filter(|_| one == other))
             .flatten();
-        let founding = stored.unwrap_or_else(|| Founding {
+        let config = stored.unwrap_or_else(|| BootstrapConfig {
             cluster: common.unwrap_or_else(|| ClusterId(Uuid::new_v4().as_u64_pair().0)),
             base: self
                 .descriptions()
                 .map(|it| it.base)
                 .max()
                 .unwrap_or_default(),
-            members: self.places(),
+            members: self.addresses(),
         });
         let all_fit = self.descriptions().all(|it| match it.cluster {
-            Some(cluster) => cluster == founding.cluster,
-            None => founding.members.contains_key(&it.member),
+            Some(cluster) => cluster == config.cluster,
+            None => config.members.contains_key(&it.member),
         });
         match self
             .descriptions()
             .find_map(|it| Some((it.address.clone(), it.cluster?)))
         {
             Some((address, cluster)) if !all_fit => Err(FormError::Belongs { address, cluster }),
-            _ => Ok(founding),
+            _ => Ok(config),
         }
     }
 
@@ -236,7 +237,7 @@ impl Survey {
         self.servers.iter().map(|(_, it)| it)
     }
 
-    fn places(&self) -> BTreeMap<MemberId, Addr> {
+    fn addresses(&self) -> BTreeMap<MemberId, Addr> {
         self.descriptions()
             .map(|it| (it.member, it.address.clone()))
             .collect()

@@ -1,7 +1,7 @@
 //! The service that initializes a cluster and changes its members, and its clients.
 //!
-//! [`Administration`] is a tarpc service of its own, so that one may be allowed to use locks and
-//! not to change the cluster. A server that does not lead says which one does.
+//! [`Administration`] is a separate tarpc service, so that a client can be authorized to use locks
+//! but not to change the cluster. A follower replies with the address of the leader.
 
 mod client;
 mod command;
@@ -23,15 +23,16 @@ use crate::types::{ClusterId, MemberId, OpNumber, Term};
 /// The service that initializes a cluster and changes its members.
 #[tarpc::service]
 pub trait Administration {
-    /// Returns what this server is.
+    /// Returns the identity of this server.
     async fn describe() -> Description;
-    /// Makes the server a member of a cluster that is about to begin, for good.
-    async fn found(founding: Founding) -> Result<(), Refused>;
-    /// Makes the server a member of a cluster that exists, for good. Its leader calls this.
+    /// Makes the server an initial member of a new cluster, permanently.
+    async fn found(founding: BootstrapConfig) -> Result<(), Refused>;
+    /// Makes the server a member of an existing cluster, permanently. The leader calls this.
     async fn join(cluster: ClusterId) -> Result<(), Refused>;
-    /// Begins the cluster that the server was made a member of. Succeeds if it has begun.
+    /// Starts consensus among the initial members. Succeeds if it has started already.
     async fn begin() -> Result<(), Refused>;
-    /// Says where the members of the server's cluster are now. It trusts them from then on.
+    /// Gives the server the current addresses of the members, which it trusts until it has caught
+    /// up.
     async fn meet(members: BTreeMap<MemberId, Addr>);
     /// Returns the members. Only the leader answers.
     async fn members() -> Result<Vec<MemberInfo>, Refused>;
@@ -39,9 +40,9 @@ pub trait Administration {
     async fn add(address: Addr) -> Result<MemberId, Refused>;
     /// Removes a member.
     async fn remove(member: MemberId) -> Result<(), Refused>;
-    /// Lets another member lead.
+    /// Transfers leadership to a member.
     async fn transfer(member: MemberId) -> Result<(), Refused>;
-    /// Says where a member is now. Members call this when they were not called for a while.
+    /// Updates the address of a member. A member calls this when it hears from no leader.
     async fn locate(member: MemberId, address: Addr) -> Result<(), Refused>;
     /// Returns the members in this server's log, even without a leader. Release 0.1.0 closes the
     /// connection instead, so call it on one of its own.
@@ -64,7 +65,7 @@ pub struct Roster {
     pub members: BTreeMap<MemberId, Addr>,
 }
 
-/// What a server is.
+/// The identity of a server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Description {
     /// Its id, which its data directory keeps.
@@ -75,18 +76,20 @@ pub struct Description {
     pub cluster: Option<ClusterId>,
     /// The op number that a cluster would start from now: the time in microseconds.
     pub base: OpNumber,
-    /// How its cluster begins, if it is one of the first members.
-    pub founding: Option<Founding>,
+    /// The bootstrap configuration, if the server is an initial member.
+    #[serde(rename = "founding")]
+    pub bootstrap: Option<BootstrapConfig>,
 }
 
-/// How a cluster begins.
+/// The initial configuration of a cluster, which all its initial members store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Founding {
-    /// Its id.
+#[serde(rename = "Founding")] // as in tests/formats.txt
+pub struct BootstrapConfig {
+    /// The cluster id.
     pub cluster: ClusterId,
     /// The op number that its state starts from.
     pub base: OpNumber,
-    /// Its first members, and where they are.
+    /// The initial members, and their addresses.
     pub members: BTreeMap<MemberId, Addr>,
 }
 
@@ -99,7 +102,7 @@ pub struct MemberInfo {
     pub address: Addr,
     /// Whether it leads.
     pub leads: bool,
-    /// Whether its agreement counts. A member has a vote once it has caught up.
+    /// Whether it is a voter. A learner becomes a voter once it has caught up.
     pub votes: bool,
     /// How many entries of the log it is behind; none if the leader does not know.
     pub lag: Option<u64>,

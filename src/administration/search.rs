@@ -1,4 +1,4 @@
-//! Finds the leader. All servers are asked at once, so one that hangs delays no other.
+//! Finds the leader. All servers are asked at once, so a hanging server delays no other.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,8 +47,8 @@ pub(super) struct Search {
 struct Candidate {
     address: Addr,
     /// Limits an attempt, because a load balancer may lead to another server next time. It doubles
-    /// when it was too short, so it shuts out no distant server.
-    patience: Duration,
+    /// after each timeout, so that a server with a long round-trip time is still reached.
+    attempt_timeout: Duration,
     /// Why the last attempt found no leader.
     miss: Option<Miss>,
 }
@@ -110,7 +110,7 @@ impl Search {
         after: Duration,
     ) -> impl Future<Output = (usize, Result<Reply, ReachError>)> + use<> {
         let (network, server) = (self.network.clone(), &self.servers[index]);
-        let (address, patience) = (server.address.clone(), server.patience);
+        let (address, limit) = (server.address.clone(), server.attempt_timeout);
         let asked = async move {
             let client = connect(&network, &address).await?;
             let asked = try_join(client.describe(unhurried()), client.members(unhurried()));
@@ -119,7 +119,7 @@ impl Search {
         };
         async move {
             sleep(after).await;
-            let reply = timeout(patience, asked).await;
+            let reply = timeout(limit, asked).await;
             (index, reply.unwrap_or_else(|late| Err(late.into())))
         }
     }
@@ -134,7 +134,7 @@ impl Search {
             Ok(reply) => reply,
             Err(error) => {
                 if matches!(error, ReachError::Timeout(_)) {
-                    self.servers[index].patience *= 2;
+                    self.servers[index].attempt_timeout *= 2;
                 }
                 self.servers[index].miss = Some(error.into());
                 return Ok(None);
@@ -227,7 +227,7 @@ impl Candidate {
     fn new(address: &Addr) -> Self {
         Self {
             address: address.clone(),
-            patience: DIAL_TIMEOUT,
+            attempt_timeout: DIAL_TIMEOUT,
             miss: None,
         }
     }

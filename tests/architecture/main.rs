@@ -547,7 +547,7 @@ fn a_server_reads_the_wall_clock_when_it_starts_and_to_say_what_time_it_is() {
             "src/engine/pair/driver.rs",
             "src/engine/pair/mod.rs",
             "src/engine/quorum/driver.rs",
-            "src/engine/quorum/members.rs",
+            "src/engine/quorum/reconfiguration.rs",
             // Certificates expire by it.
             "src/transport/tls/loaded.rs",
         ],

@@ -1,7 +1,8 @@
-//! Decides when a snapshot replaces the log, and how much of the log stays nevertheless.
+//! Log compaction: decides when to write a snapshot, and how much of the log to keep before it.
 //!
 //! A snapshot writes the whole state. At fixed intervals, a growing state would cost a quadratic
-//! number of bytes. So the log grows to the size of the last snapshot first.
+//! number of bytes. So a snapshot is due only when the log has grown by the size of the last
+//! snapshot.
 
 use std::time::Duration;
 
@@ -60,7 +61,8 @@ pub(super) async fn compact(
     loop {
         checks.tick().await;
         let progress = consensus.progress();
-        if let Some(last) = surplus(&progress, log_bytes).max(excess(&progress, kept_entries))
+        if let Some(last) =
+            purge_by_bytes(&progress, log_bytes).max(purge_by_count(&progress, kept_entries))
             && let Err(stopped) = consensus.purge(last).await
         {
             return stopped;
@@ -90,7 +92,7 @@ fn bytes_after_snapshot(progress: &Progress) -> u64 {
 }
 
 /// Returns the last entry to remove, so that the log before the snapshot has at most `most` bytes.
-fn surplus(progress: &Progress, most: u64) -> Option<u64> {
+fn purge_by_bytes(progress: &Progress, most: u64) -> Option<u64> {
     let before = entries_up_to(progress.snapshot).saturating_sub(entries_up_to(progress.purged));
     let bytes = bytes(progress, before);
     if bytes <= most {
@@ -102,7 +104,7 @@ fn surplus(progress: &Progress, most: u64) -> Option<u64> {
 }
 
 /// Returns the last entry to remove, so that at most `most` entries stay before the snapshot.
-fn excess(progress: &Progress, most: u64) -> Option<u64> {
+fn purge_by_count(progress: &Progress, most: u64) -> Option<u64> {
     let last = progress.snapshot?.checked_sub(most);
     last.filter(|_| last > progress.purged)
 }
@@ -193,12 +195,12 @@ mod tests {
     #[test]
     fn many_entries_before_the_snapshot_are_removed() {
         let mut progress = Progress::default();
-        assert_eq!(excess(&progress, 0), None, "without a snapshot");
+        assert_eq!(purge_by_count(&progress, 0), None, "without a snapshot");
         progress.snapshot = Some(799);
-        assert_eq!(excess(&progress, 800), None);
-        assert_eq!(excess(&progress, 100), Some(699));
+        assert_eq!(purge_by_count(&progress, 800), None);
+        assert_eq!(purge_by_count(&progress, 100), Some(699));
         progress.purged = Some(699);
-        assert_eq!(excess(&progress, 100), None, "after that");
+        assert_eq!(purge_by_count(&progress, 100), None, "after that");
     }
 
     #[test]
@@ -208,12 +210,12 @@ mod tests {
             log_bytes: 8_000,
             ..Progress::default()
         };
-        assert_eq!(surplus(&progress, 1), None, "without a snapshot");
+        assert_eq!(purge_by_bytes(&progress, 1), None, "without a snapshot");
         progress.snapshot = Some(799);
-        assert_eq!(surplus(&progress, 6_400), None);
-        assert_eq!(surplus(&progress, 800), Some(699));
+        assert_eq!(purge_by_bytes(&progress, 6_400), None);
+        assert_eq!(purge_by_bytes(&progress, 800), Some(699));
         progress.purged = Some(699);
         progress.log_bytes = 2_400;
-        assert_eq!(surplus(&progress, 800), None, "after that");
+        assert_eq!(purge_by_bytes(&progress, 800), None, "after that");
     }
 }

@@ -1,50 +1,44 @@
-//! The task that owns a member's state. It receives committed entries, changes of the leader, and
-//! requests. It passes each to the core, and executes the effects.
+//! The task that owns a member's [`Core`]. It passes committed entries, leader changes and requests
+//! to the core, and executes the effects.
 //!
-//! Committed entries are processed first, so that requests see the newest state. All input at hand
-//! is processed before anything is proposed, so the requests of many clients share an entry of the
-//! log, and a write to the disk.
+//! Committed entries are processed first, so that requests see the newest state. All pending input
+//! is processed before anything is proposed, so the requests of many clients share one log entry
+//! and one sync (group commit).
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use tokio::sync::{SetOnce, mpsc, oneshot, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 
-use super::belonging::Belonging;
 use super::core::{Core, Effect, Fault, Input, Reply, Settings};
 use super::entry::Round;
+use super::metadata::{ClusterIdentity, KnownVersions};
 use super::raft::{Consensus, FromLog, Stopped};
 use super::raft_state::{RaftRole, RaftState};
-use super::versions::KnownVersions;
 use crate::engine::leader::limit_usage;
 use crate::engine::report::report_leader;
 use crate::engine::requests::{FromClient, ReplyTo};
 use crate::engine::{EngineStatus, LoadCounter, Now};
 use crate::metrics::Metrics;
-use crate::service::Refusal;
 use crate::types::Term;
 
 /// The most input to process before the next proposal: some 100 us of work, so that the first of
 /// many requests does not wait long for the last.
 const ROUND: usize = 256;
 
-/// How often other tasks may run before a lease counts as over: a renewal that has arrived needs a
-/// few steps from the socket to this task.
+/// How often to yield before a lease counts as expired: a renewal that has arrived passes through a
+/// few tasks on its way from the socket to the driver.
 const HOPS: usize = 8;
-
-/// How long a new member may take to be seen, before it counts as outdated. 4 s: two dials, and
-/// well below the timeout of a call.
-const FIRST_CONTACT: Duration = Duration::from_secs(4);
 
 /// The inputs of the driver.
 pub(super) struct Sources {
     pub(super) requests: mpsc::Receiver<FromClient>,
     pub(super) log: mpsc::Receiver<FromLog>,
     pub(super) raft_state: watch::Receiver<RaftState>,
-    pub(super) belonging: watch::Receiver<Option<Belonging>>,
+    pub(super) identity: watch::Receiver<Option<ClusterIdentity>>,
     pub(super) versions: watch::Receiver<KnownVersions>,
     /// Requests to prepare for a handover, each with whom to notify then.
     pub(super) checkpoints: mpsc::Receiver<oneshot::Sender<()>>,
@@ -68,8 +62,6 @@ pub(super) struct Driver {
     handing_over: Option<(Instant, oneshot::Sender<()>)>,
     /// Notified when the core's checkpoint is complete.
     checkpointed: Vec<oneshot::Sender<()>>,
-    /// How many members were never seen, and until when the newest of them has time for that.
-    unseen: (usize, Instant),
 }
 
 /// Why a driver ended.
@@ -101,7 +93,6 @@ impl Driver {
             metrics,
             handing_over: None,
             checkpointed: Vec::new(),
-            unseen: (0, Instant::now()),
         }
     }
 
@@ -131,7 +122,7 @@ impl Driver {
             Some(message) = self.sources.requests.recv() => self.arrived = Some(message),
             () = timer, if wake_at.is_some() => {}
         }
-        self.core.tell_time(SystemTime::now().into());
+        self.core.set_wall_clock(SystemTime::now().into());
         self.take_what_is_ready()?;
         if self.core.next_wake().is_some_and(|due| due <= self.now()) {
             for _ in 0..HOPS {
@@ -201,10 +192,8 @@ impl Driver {
         let membership = &self.sources.raft_state.borrow().membership;
         let versions = self.sources.versions.borrow();
         self.core.set_oldest(versions.oldest(membership));
-        let (count, until) = &mut self.unseen;
-        if std::mem::replace(count, versions.unseen(membership)) < *count {
-            *until = Instant::now() + FIRST_CONTACT;
-        }
+        let (now, unseen) = (self.now(), versions.unseen(membership));
+        self.core.set_unseen_members(now, unseen);
     }
 
     fn take_raft_state(&mut self) -> Result<(), DriverError> {
@@ -212,9 +201,9 @@ impl Driver {
         self.take_versions();
         let RaftState { term, role, .. } = raft_state;
         if role == RaftRole::Leader {
-            let belonging = self.sources.belonging.borrow().clone();
-            if let Some(genesis) = belonging.and_then(|belonging| belonging.genesis()) {
-                self.core.reserve(genesis);
+            let identity = self.sources.identity.borrow().clone();
+            if let Some(genesis) = identity.and_then(|identity| identity.genesis()) {
+                self.core.set_genesis(genesis);
             }
             return self.step(Input::Elected { term });
         }
@@ -283,11 +272,6 @@ impl Driver {
         let mut effects = std::mem::take(&mut self.effects);
         for effect in effects.drain(..) {
             match effect {
-                // A majority elects a new cluster's leader before it has seen the others' versions.
-                Effect::Reply(Reply {
-                    to,
-                    result: Err(Refusal::Outdated(_)),
-                }) if Instant::now() < self.unseen.1 => to.send(Err(Refusal::NotReady)),
                 Effect::Reply(Reply { to, result }) => to.send(result),
                 Effect::Propose { term, round, entry } => {
                     let tell = self.tell.clone();

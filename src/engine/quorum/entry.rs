@@ -21,8 +21,8 @@ pub(super) enum Entry {
     Blank,
     /// The members from this entry on.
     Membership(Membership),
-    /// Begins the cluster: its id, and the op number of its first state. Only the first such entry
-    /// counts. Each leader proposes one if it finds a state without a cluster.
+    /// Initializes the state: the cluster id, and the first op number. Only the first such entry
+    /// counts. A leader proposes it whenever the state has no cluster id.
     Genesis { cluster: ClusterId, base: OpNumber },
     /// Commands of a leader.
     Batch(Batch),
@@ -31,7 +31,7 @@ pub(super) enum Entry {
 /// Commands that a leader proposed together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Batch {
-    /// The round in which the leader proposed it, by which the leader recognises its own batches.
+    /// The round in which the leader proposed it, by which the leader recognizes its own batches.
     pub(super) round: Round,
     /// The leader's wall clock.
     pub(super) time: UnixTime,
@@ -41,7 +41,7 @@ pub(super) struct Batch {
     pub(super) commands: Vec<Command>,
 }
 
-/// Numbers the confirmations of a leader. Starts from 0 in each term.
+/// Numbers a leader's batches and `ReadIndex` heartbeats, from 0 in each term.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -69,12 +69,12 @@ impl Membership {
         self.voters.iter().any(|voters| voters.contains(&member))
     }
 
-    /// Whether one configuration replaces another.
+    /// Whether this is a joint configuration.
     pub(super) const fn is_changing(&self) -> bool {
         self.voters.len() > 1
     }
 
-    /// Whether the agreement of these members counts.
+    /// Whether `members` are a quorum: a majority of each set of voters.
     pub(super) fn is_majority(&self, members: &BTreeSet<MemberId>) -> bool {
         let agrees = |voters: &BTreeSet<_>| 2 * voters.intersection(members).count() > voters.len();
         self.voters.iter().all(agrees)

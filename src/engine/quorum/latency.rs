@@ -1,4 +1,4 @@
-//! Recent latencies of a connection or a disk.
+//! The median of recent latencies: a link's round-trip time, or a disk's sync time.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,8 +1,9 @@
-//! The connections to the other members.
+//! The links to the other members. A link is an outgoing connection that reconnects by itself.
 //!
-//! A task owns each one. It dials, probes, and dials again when replies stop. So a call that is
-//! cancelled never cancels a dial, an election finds its connections open, and calls need no
-//! timeouts of their own: on a slow network each waits for all those before it.
+//! A task owns each link. The task dials, probes the member, and dials again when replies stop. So
+//! a canceled call never cancels a dial, an election finds its connections open, and calls need no
+//! timeouts of their own, which would misfire on a slow network where each call queues behind
+//! others.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -12,11 +13,11 @@ use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::addresses::Addresses;
 use super::core::Timeouts;
 use super::latency::Latency;
+use super::metadata::{MetadataStore, TooOld};
 use super::protocol::{Candidacy, ConsensusClient, ConsensusRequest, ConsensusResponse};
-use super::versions::{TooOld, VersionStore};
+use super::raft_state::Addresses;
 use crate::config::RETRY_DELAY_MIN;
 use crate::rpc::{Batcher, Checked, DialError, Purpose, dial_for_relay, unhurried};
 use crate::transport::{Addr, Network, Stream};
@@ -28,9 +29,9 @@ const CONSENSUS_REQUESTS: usize = 256;
 
 pub(super) type Client = ConsensusClient<Checked<ConsensusRequest, ConsensusResponse>>;
 
-/// The member that dials, and where it finds the others.
+/// The configuration that all links of a member share.
 #[derive(Debug, Clone)]
-pub(super) struct Dialler {
+pub(super) struct LinkConfig {
     pub(super) network: Arc<dyn Network>,
     pub(super) from: MemberId,
     pub(super) cluster: ClusterId,
@@ -39,21 +40,21 @@ pub(super) struct Dialler {
     pub(super) timeouts: Timeouts,
     /// How many relayed requests may be in flight.
     pub(super) relays: usize,
-    pub(super) versions: Arc<VersionStore>,
+    pub(super) versions: Arc<MetadataStore>,
 }
 
 /// The connections to the other members: one to each, shared by all who use it. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct Links {
-    dialler: Arc<Dialler>,
+    config: Arc<LinkConfig>,
     open: Arc<Mutex<BTreeMap<MemberId, Weak<Handle>>>>,
     refused: Arc<Notify>,
 }
 
 impl Links {
-    pub(super) fn new(dialler: Dialler) -> Self {
+    pub(super) fn new(config: LinkConfig) -> Self {
         Self {
-            dialler: Arc::new(dialler),
+            config: Arc::new(config),
             open: Arc::default(),
             refused: Arc::default(),
         }
@@ -70,13 +71,13 @@ impl Links {
         link
     }
 
-    /// Opens another connection to a member, for what would delay the rest.
+    /// Opens another connection to a member, for a snapshot that would delay the other calls.
     pub(super) fn separate(&self, member: MemberId, address: &Addr) -> Link {
         let peer = Arc::new(Peer {
-            dialler: self.dialler.clone(),
+            config: self.config.clone(),
             id: member,
             address: address.clone(),
-            state: watch::Sender::new(State::Dialling),
+            state: watch::Sender::new(State::Dialing),
             health: Mutex::default(),
             dial_error: watch::Sender::new(None),
         });
@@ -102,7 +103,7 @@ impl Links {
     /// Whether a member has replied lately.
     pub(super) fn reaches(&self, member: MemberId) -> bool {
         self.health(member).is_some_and(|health| {
-            let limit = self.dialler.timeouts.election + health.round_trip.unwrap_or_default();
+            let limit = self.config.timeouts.election + health.round_trip.unwrap_or_default();
             health.replied_at.is_some_and(|at| at.elapsed() < limit)
         })
     }
@@ -113,7 +114,7 @@ impl Links {
     }
 }
 
-/// What a connection has shown of its member.
+/// What a link has observed of its member.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Health {
     /// When the connection was opened; none while it is closed.
@@ -122,10 +123,10 @@ pub(super) struct Health {
     pub(super) replied_at: Option<Instant>,
     /// The last reply that accepted this member as leader.
     pub(super) followed_at: Option<Instant>,
-    /// When the last dial began that its host refused.
+    /// The start of the last dial that was refused.
     pub(super) refused_at: Option<Instant>,
     pub(super) round_trip: Option<Duration>,
-    /// Whether it follows this member, and cannot connect to it.
+    /// Whether the peer follows this member, but cannot connect to it: an asymmetric partition.
     pub(super) is_one_way: bool,
 }
 
@@ -151,7 +152,7 @@ impl Link {
             match &*state.borrow_and_update() {
                 State::Connected(batcher) => return Ok(batcher.clone()),
                 State::Down => return Err(Disconnected),
-                State::Dialling => {}
+                State::Dialing => {}
             }
             state.changed().await.map_err(|_| Disconnected)?;
         }
@@ -187,9 +188,9 @@ impl Drop for Handle {
 /// What a link shares with its task.
 #[derive(Debug)]
 struct Peer {
-    dialler: Arc<Dialler>,
+    config: Arc<LinkConfig>,
     id: MemberId,
-    /// Its address while the membership has none.
+    /// The address to dial while the membership lists none.
     address: Addr,
     state: watch::Sender<State>,
     health: Mutex<Health>,
@@ -199,7 +200,7 @@ struct Peer {
 
 #[derive(Debug)]
 enum State {
-    Dialling,
+    Dialing,
     Connected(Batcher<ConsensusRequest>),
     Down,
 }
@@ -216,18 +217,18 @@ impl Peer {
     async fn maintain(self: Arc<Self>, refused: Arc<Notify>) {
         let (mut pause, mut was_excluded) = (RETRY_DELAY_MIN, false);
         loop {
-            self.state.send_replace(State::Dialling);
+            self.state.send_replace(State::Dialing);
             let begun = Instant::now();
-            let mut longest_pause = self.dialler.timeouts.redial;
-            let dialled = self.dial().await;
-            let error = dialled.as_ref().err().map(ToString::to_string);
+            let mut longest_pause = self.config.timeouts.redial;
+            let dialed = self.dial().await;
+            let error = dialed.as_ref().err().map(ToString::to_string);
             self.dial_error.send_replace(error);
-            match dialled {
+            match dialed {
                 Ok((stream, version)) => {
-                    self.dialler.versions.note(self.id, version);
+                    self.config.versions.note_version(self.id, version);
                     let is_excluded = tokio::select! {
                         biased;
-                        () = self.dialler.versions.excluded(self.id) => true,
+                        () = self.config.versions.excluded(self.id) => true,
                         () = self.run(stream, version) => false,
                     };
                     self.health(|health| health.connected_at = None);
@@ -242,9 +243,9 @@ impl Peer {
                 }
                 Err(error) => {
                     tracing::debug!("cannot connect to member {}: {error}", self.id);
-                    // These last, and each attempt costs both sides a handshake.
+                    // These errors persist, and each attempt costs both sides a handshake.
                     if matches!(error, DialError::Rejected(_) | DialError::Tls(_)) {
-                        longest_pause = self.dialler.timeouts.election;
+                        longest_pause = self.config.timeouts.election;
                     }
                 }
             }
@@ -259,22 +260,22 @@ impl Peer {
     }
 
     async fn dial(&self) -> Result<(Stream, u16), DialError> {
-        let dialler = &self.dialler;
-        let moved = dialler.addresses.of(self.id);
+        let config = &self.config;
+        let moved = config.addresses.of(self.id);
         let address = moved.as_ref().unwrap_or(&self.address);
         let purpose = Purpose::Member {
-            from: dialler.from,
+            from: config.from,
             to: self.id,
-            cluster: dialler.cluster,
+            cluster: config.cluster,
         };
-        let dialling = dial_for_relay(&*dialler.network, address, purpose);
-        let result = timeout(dialler.timeouts.reply, dialling).await;
+        let dialing = dial_for_relay(&*config.network, address, purpose);
+        let result = timeout(config.timeouts.reply, dialing).await;
         result.unwrap_or_else(|late| Err(DialError::Unreachable(late.into())))
     }
 
     /// Runs a connection until it breaks or is silent. Calls in flight fail then.
     async fn run(&self, stream: Stream, version: u16) {
-        let capacity = self.dialler.relays.max(CONSENSUS_REQUESTS);
+        let capacity = self.config.relays.max(CONSENSUS_REQUESTS);
         let (batcher, dispatch) = Batcher::over(stream, version, capacity);
         let client = Client::from(batcher.stub());
         self.health(|health| health.connected_at = Some(Instant::now()));
@@ -288,7 +289,7 @@ impl Peer {
     }
 
     async fn probe(&self, client: &Client) {
-        let Dialler { from, timeouts, .. } = *self.dialler;
+        let LinkConfig { from, timeouts, .. } = *self.config;
         let probe = Candidacy::new(Candidacy::PROBE, from, None);
         let mut round_trips = Latency::default();
         loop {
@@ -305,9 +306,10 @@ impl Peer {
         }
     }
 
-    /// Adds up its sleeps instead of reading the clock, so a paused process blames no connection.
+    /// Returns after `timeouts.reply` without a reply. Sums the sleeps instead of reading the
+    /// clock, so that a pause of this process does not count as silence of the peer.
     async fn until_silent(&self) {
-        let Timeouts { probe, reply, .. } = self.dialler.timeouts;
+        let Timeouts { probe, reply, .. } = self.config.timeouts;
         let mut silence = Duration::ZERO;
         while silence < reply {
             let begun = Instant::now();

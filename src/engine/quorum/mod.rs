@@ -1,48 +1,46 @@
-//! The quorum engine: three or five servers agree on one log, which each of them keeps on disk.
+//! The Raft engine: three or five servers replicate one log, which each of them keeps on disk.
 //!
-//! A minority can be lost, cut off or stopped, and all servers can be killed at once: nothing that
-//! was answered is lost, and a server that cannot reach a majority answers nobody.
+//! A minority can be lost, partitioned or paused, and all servers can be killed at once: no
+//! acknowledged operation is lost, and a server that cannot reach a majority serves no client.
 //!
-//! - [`core`] decides, as a pure function of what happened; the [`driver`] task owns it.
-//! - [`raft`] is consensus, by openraft: the only module that names it.
-//! - [`disk`] keeps the log, snapshots, and who this member is.
-//! - [`protocol`] is what members say to each other, over a [`link`].
-//! - [`members`] begins a cluster and changes its members; [`place`] tells the leader when a member
-//!   has moved, and the member when it was removed.
-//! - [`admission`] decides which servers to trust; [`bootstrap`] initializes a cluster unattended,
-//!   and [`founder`] prevents a second one where a cluster of one began.
-//! - [`diagnosis`] says whether the member serves and who is missing; [`status`] reports that.
-//! - [`compaction`] decides when a snapshot replaces the log.
-//! - [`versions`] knows which releases the members run, and which can read the data.
+//! A request passes through these modules, in this order:
 //!
-//! A member that does not lead relays requests to the one that does: a client needs to reach only
-//! one member.
+//! - [`relay`] forwards it from a follower to the leader, so a client needs to reach only one
+//!   member. Members call each other by the [`protocol`]: [`link`] dials, and [`serve`] replies.
+//! - [`driver`] is the task that owns the [`core`], a pure state machine. The core proposes the
+//!   request as an [`entry`] of the log, or holds a read until a majority confirms the leader.
+//! - [`raft`] replicates the entry with openraft, which no other module names. [`disk`] syncs it.
+//! - The core applies the committed entry, and replies.
+//!
+//! The rest keeps a member running:
+//!
+//! - Data: [`storage`] opens the data directory, [`metadata`] holds the cluster id and the protocol
+//!   versions, and [`compaction`] decides when a snapshot replaces the log.
+//! - Members: [`bootstrap`] initializes a cluster unattended, [`reconfiguration`] adds and removes
+//!   members, [`membership`] verifies that this server still is a member, and [`authorization`]
+//!   decides which servers it trusts. All read the [`raft_state`].
+//! - Monitoring: [`status`] diagnoses this member and its peers, and [`report`] logs the changes.
 
-mod addresses;
-mod admission;
-mod belonging;
+mod authorization;
 mod bootstrap;
-mod catch_up;
 mod compaction;
-mod completion;
 mod core;
-mod diagnosis;
 pub(crate) mod disk;
 mod driver;
 mod entry;
-mod founder;
 mod latency;
 mod link;
-mod members;
-mod place;
+mod membership;
+mod metadata;
 mod protocol;
 mod raft;
 mod raft_state;
+mod reconfiguration;
 mod relay;
+mod report;
 mod serve;
 mod status;
 mod storage;
-mod versions;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -52,18 +50,17 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::addresses::Addresses;
-use self::admission::Admission;
-use self::belonging::Belonging;
+use self::authorization::ProvisionalTrust;
 use self::compaction::compact;
 use self::core::{Settings, Timeouts};
-use self::diagnosis::Replicas;
 #[cfg(feature = "testkit")]
 pub use self::disk::simulated;
 use self::driver::{Driver, Sources};
-use self::link::Dialler;
+use self::link::LinkConfig;
+use self::metadata::ClusterIdentity;
 use self::raft::Consensus;
-use self::raft_state::RaftState;
+use self::raft_state::{Addresses, RaftState};
+use self::status::Replicas;
 use self::storage::Compaction;
 pub(crate) use self::storage::Storage;
 use super::requests::Requests;
@@ -75,15 +72,15 @@ use crate::throttle::Warnings;
 use crate::transport::{Addr, Network, Stream};
 use crate::types::{ClusterId, MemberId};
 
-/// The most messages of consensus that wait for the driver. Each has up to some hundred entries.
+/// The capacity of the channel from Raft to the driver. A message has up to some hundred entries.
 const FROM_LOG: usize = 16;
 
 /// The configuration of a member.
 #[derive(Debug)]
 pub(crate) struct MemberConfig {
-    /// The address at which others reach it.
+    /// The advertised address.
     pub(crate) address: Addr,
-    /// The servers to trust while it has no log.
+    /// The servers to trust while the member has no log.
     pub(crate) servers: Vec<Addr>,
     /// Whether to initialize a cluster of those servers.
     pub(crate) bootstrap: bool,
@@ -98,6 +95,8 @@ pub(crate) struct MemberConfig {
 #[derive(Debug, Clone)]
 pub(crate) struct QuorumHandle(Arc<Shared>);
 
+/// The state that the tasks of a member share. The replicated state is not here: the driver owns
+/// it.
 struct Shared {
     me: MemberId,
     address: Addr,
@@ -110,23 +109,24 @@ struct Shared {
     load: Arc<LoadCounter>,
     storage: storage::MemberDir,
     warnings: Warnings,
-    belonging: watch::Sender<Option<Belonging>>,
+    identity: watch::Sender<Option<ClusterIdentity>>,
     cluster: watch::Receiver<Option<ClusterId>>,
     raft_state: watch::Receiver<RaftState>,
     addresses: Addresses,
-    admission: Admission,
-    /// The cluster of a server that has dialed another member at this address.
+    provisional: ProvisionalTrust,
+    /// The cluster of a server that has dialed another member id at this address. It shows that
+    /// this server was wiped, and must not bootstrap.
     expected_in: SetOnce<ClusterId>,
-    /// Whether it initializes its cluster unattended.
+    /// Whether this member bootstraps its cluster unattended.
     bootstraps: bool,
     /// Set once the member takes part in consensus.
     consensus: Arc<SetOnce<Consensus>>,
-    /// When another member last sent something as leader.
+    /// When a leader last sent this member entries or a heartbeat.
     last_seen: watch::Sender<Option<Instant>>,
-    /// Whether the leader has said that this is no member any more.
+    /// Whether the leader has reported that this member was removed.
     is_removed: AtomicBool,
     replicas: Replicas,
-    /// Held during a change of the members, so that there is one at a time.
+    /// Held during a membership change, so that changes run one at a time. It is never closed.
     changing: Semaphore,
 }
 
@@ -140,12 +140,12 @@ impl std::fmt::Debug for Shared {
 }
 
 impl QuorumHandle {
-    /// Starts a member, and returns its tasks. It stops when they are dropped.
+    /// Starts a member, and returns its tasks. The member stops when they are dropped.
     pub(crate) fn start(config: MemberConfig) -> (Self, JoinSet<EngineFailure>) {
         let Storage {
             dir,
             me,
-            belonging,
+            identity,
             log,
             compaction:
                 Compaction {
@@ -153,7 +153,7 @@ impl QuorumHandle {
                     kept_entries,
                 },
         } = config.storage;
-        let (snapshots, versions) = (dir.snapshots().clone(), dir.versions.clone());
+        let (snapshots, metadata) = (dir.snapshots().clone(), dir.metadata.clone());
         let is_empty = log.0.entries.is_empty() && snapshots.current().is_none();
         let settings = Settings {
             session_time_to_live: config.timing.session_time_to_live,
@@ -166,17 +166,17 @@ impl QuorumHandle {
         let (driver, from_log) = mpsc::channel(FROM_LOG);
         let (checkpoints, asked_checkpoints) = mpsc::channel(1);
         let (tell_raft_state, raft_state) = watch::channel(RaftState::default());
-        let cluster = belonging.as_ref().map(|belonging| belonging.cluster);
+        let cluster = identity.as_ref().map(|identity| identity.cluster);
         let (tell_cluster, cluster) = watch::channel(cluster);
-        let (belonging, belongs) = watch::channel(belonging);
+        let (identity, identities) = watch::channel(identity);
         let consensus = Arc::<SetOnce<Consensus>>::default();
         let load = Arc::<LoadCounter>::default();
         let sources = Sources {
             requests: from_clients,
             log: from_log,
             raft_state: raft_state.clone(),
-            belonging: belongs.clone(),
-            versions: versions.subscribe(),
+            identity: identities.clone(),
+            versions: metadata.subscribe(),
             checkpoints: asked_checkpoints,
             consensus: consensus.clone(),
         };
@@ -192,11 +192,11 @@ impl QuorumHandle {
             load: load.clone(),
             storage: dir,
             warnings: Warnings::default(),
-            belonging,
+            identity,
             cluster,
             raft_state,
             addresses: addresses.clone(),
-            admission: Admission::new(is_empty, &config.servers),
+            provisional: ProvisionalTrust::new(is_empty, &config.servers),
             expected_in: SetOnce::new(),
             bootstraps: config.bootstrap,
             consensus: consensus.clone(),
@@ -211,20 +211,20 @@ impl QuorumHandle {
         handle.spawn_upkeep(config.bootstrap.then_some(config.servers), &mut tasks);
         let (shared, network) = (handle.0.clone(), config.network);
         tasks.spawn(async move {
-            let cluster = cluster_of(belongs).await;
+            let cluster = cluster_of(identities).await;
             tell_cluster.send_replace(Some(cluster));
-            let dialler = Dialler {
+            let link_config = LinkConfig {
                 network,
                 from: me,
                 cluster,
                 addresses,
                 timeouts: Timeouts::new(&config.timing),
                 relays: config.limits.relays(),
-                versions: versions.clone(),
+                versions: metadata.clone(),
             };
             let disk = log.1.clone();
             let snapshots = (snapshots, kept_entries);
-            let joined = Consensus::join(dialler, log, snapshots, driver).await;
+            let joined = Consensus::join(link_config, log, snapshots, driver).await;
             let joined = match joined {
                 Ok(joined) => joined,
                 Err(error) => return EngineFailure(error.to_string()),
@@ -235,7 +235,7 @@ impl QuorumHandle {
             tokio::select! {
                 biased;
                 error = disk.failed() => EngineFailure(error.to_string()),
-                error = versions.keep_stored() => EngineFailure(error.to_string()),
+                error = metadata.keep_stored() => EngineFailure(error.to_string()),
                 stopped = joined.run(&tell_raft_state) => EngineFailure(stopped.to_string()),
                 stopped = compacting => EngineFailure(stopped.to_string()),
             }
@@ -256,7 +256,7 @@ impl QuorumHandle {
         });
         let shared = self.0.clone();
         tasks.spawn(async move {
-            shared.complete_changes().await;
+            reconfiguration::leave_joint_consensus(&shared).await;
             std::future::pending().await
         });
         let shared = self.0.clone();
@@ -267,7 +267,7 @@ impl QuorumHandle {
             }
         });
         let shared = self.0.clone();
-        tasks.spawn(async move { shared.take_place(initial).await });
+        tasks.spawn(async move { shared.maintain_membership(initial).await });
     }
 
     pub(crate) fn requests(&self) -> &Requests {
@@ -283,19 +283,19 @@ impl QuorumHandle {
         self.0.cluster.clone()
     }
 
-    /// Where others reach this member.
+    /// The advertised address of this member.
     pub(crate) fn address(&self) -> &Addr {
         &self.0.address
     }
 
-    /// Where the members are; only this one before it belongs to a cluster.
+    /// The addresses of the members; only that of this server before it belongs to a cluster.
     pub(crate) fn servers(&self) -> Vec<Addr> {
         let members = self.0.raft_state.borrow().membership.members.clone();
         let mut servers: Vec<_> = members
             .keys()
             .filter_map(|member| self.0.addresses.of(*member))
             .collect();
-        // Ids are random.
+        // Member ids are random, so their order would look arbitrary.
         servers.sort_by_cached_key(ToString::to_string);
         if servers.is_empty() {
             vec![self.0.address.clone()]
@@ -307,11 +307,11 @@ impl QuorumHandle {
     /// Returns why a connection is refused; none if it is served.
     pub(super) async fn refuse(&self, purpose: Purpose, dialer: &Dialer) -> Option<Rejection> {
         let shared = &self.0;
-        let own = shared.belonging.borrow().as_ref().map(|it| it.cluster);
+        let own = shared.identity.borrow().as_ref().map(|it| it.cluster);
         shared.membership_loaded().await;
         match purpose {
             Purpose::Member { to, cluster, .. } if to != shared.me => {
-                // The first one is enough.
+                // The first such cluster is enough to prevent a bootstrap.
                 let _ = shared.expected_in.set(cluster);
                 Some(Rejection::OtherMember)
             }
@@ -336,22 +336,22 @@ impl QuorumHandle {
         stopping: &CancellationToken,
     ) {
         let Purpose::Member { from, .. } = purpose else {
-            return members::serve(self, &dialer, stream, stopping).await;
+            return reconfiguration::serve(self, &dialer, stream, stopping).await;
         };
         let dialer = Arc::new(dialer);
         tokio::select! {
             biased;
-            () = self.0.member_dismissed(&dialer, from) => {}
+            () = self.0.trust_revoked(&dialer, from) => {}
             () = serve::serve(self, from, dialer.clone(), stream, stopping) => {}
         }
     }
 }
 
-async fn cluster_of(mut belonging: watch::Receiver<Option<Belonging>>) -> ClusterId {
-    let belongs = belonging.wait_for(Option::is_some).await;
-    let cluster = belongs
+async fn cluster_of(mut identity: watch::Receiver<Option<ClusterIdentity>>) -> ClusterId {
+    let known = identity.wait_for(Option::is_some).await;
+    let cluster = known
         .ok()
-        .and_then(|belonging| Some(belonging.as_ref()?.cluster));
+        .and_then(|identity| Some(identity.as_ref()?.cluster));
     match cluster {
         Some(cluster) => cluster,
         // The server is stopping.

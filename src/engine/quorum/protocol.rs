@@ -174,9 +174,8 @@ mod tests {
     use super::*;
     use crate::administration::{AdministrationRequest, AdministrationResponse};
     use crate::engine::pair::protocol::{ReplicationRequest, ReplicationResponse};
-    use crate::engine::quorum::belonging::Belonging;
     use crate::engine::quorum::entry::Entry;
-    use crate::engine::quorum::versions::KnownVersions;
+    use crate::engine::quorum::metadata::{ClusterIdentity, KnownVersions};
     use crate::machine::Chunk;
     use crate::service::{LockServiceRequest, LockServiceResponse, ServerStatus, formats};
 
@@ -186,7 +185,14 @@ mod tests {
         (ReplicationRequest, ReplicationResponse),
         (AdministrationRequest, AdministrationResponse),
         (ConsensusRequest, ConsensusResponse),
-        (Belonging, KnownVersions, Vote, Entry, SnapshotMeta, Chunk),
+        (
+            ClusterIdentity,
+            KnownVersions,
+            Vote,
+            Entry,
+            SnapshotMeta,
+            Chunk,
+        ),
     );
 
     #[test]

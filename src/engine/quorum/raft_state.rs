@@ -1,7 +1,13 @@
-//! Who leads the cluster, as one member knows it.
+//! What one member knows of its cluster: the term, the leader, the members and their addresses.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::sync::watch;
 
 use super::entry::Membership;
 use super::protocol::Position;
+use crate::transport::Addr;
 use crate::types::{MemberId, Term};
 
 /// The leader and the members, as far as this member knows.
@@ -18,10 +24,57 @@ pub(super) struct RaftState {
 /// A member's role in Raft.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum RaftRole {
-    /// It follows a leader, or waits for one.
+    /// Follows a leader, or waits for one. A candidate counts as a follower.
     #[default]
     Follower,
     Leader,
-    /// It receives every entry, and has no vote.
+    /// Receives every entry, and has no vote.
     Learner,
+}
+
+/// The addresses of the members: those in the membership, unless an operator has named newer ones.
+///
+/// A member that has moved tells the leader, which changes the membership. If so many have moved
+/// that no leader can be elected, an operator must name the new addresses. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(super) struct Addresses {
+    raft_state: watch::Receiver<RaftState>,
+    moves: Arc<Mutex<BTreeMap<MemberId, Move>>>,
+}
+
+/// A member's address in the membership, and where it is instead.
+#[derive(Debug)]
+struct Move {
+    from: Addr,
+    to: Addr,
+}
+
+impl Addresses {
+    pub(super) fn new(raft_state: watch::Receiver<RaftState>) -> Self {
+        Self {
+            raft_state,
+            moves: Arc::default(),
+        }
+    }
+
+    /// The address of a member; `None` if the membership does not list it.
+    pub(super) fn of(&self, member: MemberId) -> Option<Addr> {
+        let raft_state = self.raft_state.borrow();
+        let listed = raft_state.membership.members.get(&member)?;
+        let moves = self.moves.lock().unwrap_or_else(PoisonError::into_inner);
+        // An override ends when the membership changes that member's address.
+        let current = moves.get(&member).filter(|it| it.from == *listed);
+        Some(current.map_or(listed, |it| &it.to).clone())
+    }
+
+    /// Notes where members are now.
+    pub(super) fn note(&self, members: BTreeMap<MemberId, Addr>) {
+        let raft_state = self.raft_state.borrow();
+        let listed = &raft_state.membership.members;
+        let mut moves = self.moves.lock().unwrap_or_else(PoisonError::into_inner);
+        moves.extend(members.into_iter().filter_map(|(member, to)| {
+            let from = listed.get(&member)?.clone();
+            Some((member, Move { from, to }))
+        }));
+    }
 }

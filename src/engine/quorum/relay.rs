@@ -1,11 +1,11 @@
-//! Relays clients' requests to the leader.
+//! Forwards the requests of a follower's clients to the leader.
 
 use futures::future::join_all;
 use tokio::sync::watch;
 
+use super::QuorumHandle;
 use super::link::Link;
 use super::raft_state::RaftState;
-use super::{QuorumHandle, Shared};
 use crate::engine::requests::refuse_all;
 use crate::engine::{Batch, RequestTrace};
 use crate::rpc::Failure;
@@ -18,15 +18,15 @@ impl QuorumHandle {
         self.0.raft_state.borrow().leader == Some(self.0.me)
     }
 
-    /// Sends requests to the leader, and returns its answers. If another member becomes leader
-    /// first, nobody knows whether they were executed.
+    /// Sends requests to the leader, and returns its replies. If another member becomes leader
+    /// first, their outcome is unknown.
     pub(crate) async fn relay(&self, mut batch: Batch, trace: RequestTrace) -> Answers {
         let _permits = self.requests().admission.admit(&mut batch);
-        let Some((leader, link)) = self.0.link_to_leader() else {
-            return refuse_all(&batch, self.0.why_unled());
+        let Some((leader, link)) = self.link_to_leader() else {
+            return refuse_all(&batch, self.leaderless_refusal());
         };
         let mut raft_state = self.0.raft_state.clone();
-        // A leader that hangs accepts a connection, and says nothing on it.
+        // A hanging leader accepts the connection, and never completes the handshake.
         let Some(Ok(batcher)) = until_replaced(&mut raft_state, leader, link.batcher()).await
         else {
             return refuse_all(&batch, Refusal::NotReady);
@@ -46,21 +46,19 @@ impl QuorumHandle {
         let answers = until_replaced(&mut raft_state, leader, relayed).await;
         answers.unwrap_or(interrupted)
     }
-}
 
-impl Shared {
-    fn why_unled(&self) -> Refusal {
-        match *self.cluster.borrow() {
+    fn leaderless_refusal(&self) -> Refusal {
+        match *self.0.cluster.borrow() {
             Some(_) => Refusal::NotReady,
             None => Refusal::NoCluster,
         }
     }
 
     fn link_to_leader(&self) -> Option<(MemberId, Link)> {
-        let leader = self.raft_state.borrow().leader;
-        let leader = leader.filter(|leader| *leader != self.me)?;
-        let address = self.addresses.of(leader)?;
-        Some((leader, self.consensus.get()?.link_to(leader, &address)))
+        let leader = self.0.raft_state.borrow().leader;
+        let leader = leader.filter(|leader| *leader != self.0.me)?;
+        let address = self.0.addresses.of(leader)?;
+        Some((leader, self.0.consensus.get()?.link_to(leader, &address)))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Answers other members.
+//! Serves the calls of other members: replication, votes, snapshots and relayed requests.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -71,7 +71,7 @@ struct MemberRpc {
     dialer: Arc<Dialer>,
     /// The snapshot that arrives on this connection.
     incoming: Arc<Mutex<Option<Incoming>>>,
-    /// Its parts are pipelined, and written one at a time.
+    /// The parts of a snapshot are pipelined, and written one at a time.
     installing: Arc<Semaphore>,
 }
 
@@ -98,7 +98,7 @@ impl MemberRpc {
 
     /// Writes a part of a snapshot. Returns the file after the last part; none if the part does not
     /// follow the previous one.
-    async fn take(&self, part: SnapshotPart) -> io::Result<Option<Taken>> {
+    async fn write_part(&self, part: SnapshotPart) -> io::Result<Option<Written>> {
         let taken = self
             .incoming
             .lock()
@@ -111,8 +111,8 @@ impl MemberRpc {
         }
         let snapshots = self.quorum.0.storage.snapshots().clone();
         if part.number == 0 {
-            let versions = &self.quorum.0.storage.versions;
-            versions.require_for(&part.chunk).await?;
+            let metadata = &self.quorum.0.storage.metadata;
+            metadata.require_for(&part.chunk).await?;
         }
         let is_last = part.is_last;
         let disk = snapshots.disk().clone();
@@ -128,16 +128,16 @@ impl MemberRpc {
             incoming.file.push(&part.chunk)?;
             incoming.next += 1;
             io::Result::Ok(if is_last {
-                Taken::Whole(incoming.file.finish()?)
+                Written::Whole(incoming.file.finish()?)
             } else {
-                Taken::Part(Box::new(incoming))
+                Written::Part(Box::new(incoming))
             })
         });
         writing.await?.map(Some)
     }
 }
 
-enum Taken {
+enum Written {
     Part(Box<Incoming>),
     Whole(SnapshotFile),
 }
@@ -173,14 +173,14 @@ impl super::protocol::Consensus for MemberRpc {
         let consensus = self.consensus(part.leader)?;
         let (leader, meta) = (part.leader, part.snapshot.clone());
         // Unconstrained, so that each part queues when it is first polled: in the order of arrival.
-        let _turn = unconstrained(self.installing.acquire()).await;
-        match self.take(part).await {
-            Ok(Some(Taken::Part(incoming))) => {
+        let _permit = unconstrained(self.installing.acquire()).await;
+        match self.write_part(part).await {
+            Ok(Some(Written::Part(incoming))) => {
                 let mut current = self.incoming.lock().unwrap_or_else(PoisonError::into_inner);
                 *current = Some(*incoming);
                 Ok(Installed::Taken)
             }
-            Ok(Some(Taken::Whole(file))) => consensus.install(leader, meta, file).await,
+            Ok(Some(Written::Whole(file))) => consensus.install(leader, meta, file).await,
             Ok(None) => Ok(Installed::Unexpected),
             Err(error) => {
                 let warning = format!("a snapshot could not be stored: {error}");

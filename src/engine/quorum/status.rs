@@ -1,32 +1,22 @@
-//! A member's status, for its operator and its log.
+//! The status of a member: whether it serves clients, and which peers are unreachable or behind.
+//!
+//! The log, the metrics and all views derive from one [`Diagnosis`], so they agree.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::Instant;
 
-use super::diagnosis::Outage;
 use super::disk::SnapshotFile;
-use super::entry::Membership;
-use super::raft::Consensus;
+use super::raft::{Consensus, Progress};
 use super::raft_state::{RaftRole, RaftState};
 use super::{QuorumHandle, Shared};
 use crate::engine::EngineStatus;
-use crate::engine::episode::Episode;
 use crate::service::{MemberStatus, MemberTiming, Obstacle, PeerStatus, RoleName};
 use crate::transport::Addr;
-use crate::types::MemberId;
-
-/// The longest pause between two diagnoses for the log, however long the election timeout is.
-const CHECK: Duration = Duration::from_millis(500);
-
-/// How often a member logs again that its timeouts are too tight.
-const REMIND: Duration = Duration::from_mins(1);
-
-/// How long a new member waits for a cluster before it logs how to get into one: `lockd dev` begins
-/// one at once.
-const UNUSED: Duration = Duration::from_secs(1);
+use crate::types::{MemberId, Term};
 
 impl QuorumHandle {
     /// The address of the leader that `status` names.
@@ -94,8 +84,48 @@ impl QuorumHandle {
     }
 }
 
+/// A member's view of itself and the others.
+#[derive(Debug)]
+pub(super) struct Diagnosis {
+    /// The role, or why the member serves no client.
+    pub(super) role: Result<RoleName, Outage>,
+    /// Whether the member has applied what is committed. Always true of a leader.
+    pub(super) is_caught_up: bool,
+    pub(super) peers: Vec<PeerStatus>,
+}
+
+/// Why a member serves no client.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Outage {
+    #[error("it belongs to no cluster yet")]
+    NoCluster,
+    #[error("{}", Obstacle::Removed)]
+    Removed,
+    #[error("the disk has stalled")]
+    Stalled,
+    /// Lists the unreachable members.
+    #[error("there is no leader: {}", why_leaderless(.0))]
+    NoLeader(Vec<String>),
+}
+
+fn why_leaderless(unreachable: &[String]) -> String {
+    if unreachable.is_empty() {
+        let why = "an election is under way, or a slow disk or a firewall hinders replication";
+        return why.to_owned();
+    }
+    let unreachable = unreachable.join(", ");
+    format!("an election needs a majority, and this member cannot reach {unreachable}")
+}
+
+/// The progress of this member, and that of its followers.
+#[derive(Debug, Default)]
+pub(super) struct Replicas(Mutex<BTreeMap<MemberId, (Epoch, CatchUp)>>);
+
+/// A term, and when the link was connected. In a new epoch, a replica must catch up again.
+type Epoch = (Term, Option<Instant>);
+
 impl Shared {
-    /// Notes that another member has sent something as leader.
+    /// Notes that a leader has sent entries or a heartbeat.
     pub(super) fn note_leader(&self) {
         self.last_seen.send_replace(Some(Instant::now()));
     }
@@ -106,145 +136,179 @@ impl Shared {
             .is_some_and(|at| at.elapsed() < self.timeouts.contact)
     }
 
-    fn timing(&self) -> Option<MemberTiming> {
+    pub(super) fn timing(&self) -> Option<MemberTiming> {
         let membership = self.raft_state.borrow().membership.clone();
         Some(self.consensus.get()?.timing(&membership))
     }
 
-    /// Logs when the disk stalls and resumes, and while the timeouts are too tight.
-    pub(super) async fn report_timing(&self) {
-        let (mut was_stalled, mut quiet_until) = (false, Instant::now());
-        loop {
-            sleep(self.timeouts.probe).await;
-            let Some(timing) = self.timing() else {
-                continue;
+    pub(super) fn diagnose(&self) -> Diagnosis {
+        let state = self.raft_state.borrow().clone();
+        let Some(consensus) = self.consensus.get() else {
+            let is_loading = self.cluster.borrow().is_some();
+            let outage = is_loading.then_some(Outage::NoLeader(Vec::new()));
+            return Diagnosis {
+                role: Err(outage.unwrap_or(Outage::NoCluster)),
+                is_caught_up: false,
+                peers: Vec::new(),
             };
-            if was_stalled && !timing.disk_stalled {
-                tracing::info!("the disk has resumed");
-            }
-            let is_due = timing.disk_stalled && !was_stalled || Instant::now() >= quiet_until;
-            if let Some(warning) = timing.warning().filter(|_| is_due) {
-                tracing::warn!("{warning}");
-                quiet_until = Instant::now() + REMIND;
-            }
-            was_stalled = timing.disk_stalled;
-        }
-    }
-
-    /// Logs each change of the leader or the members.
-    pub(super) async fn report_raft_state(&self) {
-        let mut belonging = self.belonging.subscribe();
-        let is_unused = timeout(UNUSED, belonging.wait_for(Option::is_some))
-            .await
-            .is_err();
-        // A bootstrap logs what blocks it, which would block `lockc members init` too.
-        if is_unused && !self.bootstraps {
-            tracing::info!(
-                "member {} belongs to no cluster yet: initialize one with `lockc members init`, \
-                 or add it to one with `lockc members add`",
-                self.me
-            );
-        }
-        let mut raft_state = self.raft_state.clone();
-        let mut told = (RaftState::default().term, None);
-        let mut members = Membership::default();
-        loop {
-            let now = raft_state.borrow_and_update().clone();
-            if now.membership != members {
-                members = now.membership.clone();
-                report_members(&members);
-            }
-            if now.leader.is_some() && told != (now.term, now.leader) {
-                told = (now.term, now.leader);
-                self.report_leader(&now);
-            }
-            if raft_state.changed().await.is_err() {
-                return;
-            }
-        }
-    }
-
-    /// Logs while this member has no leader or misses another one, and when that ends.
-    pub(super) async fn report_problems(&self) {
-        let (mut own, mut peers) = (Episode::default(), BTreeMap::new());
-        loop {
-            sleep(self.timeouts.probe.min(CHECK)).await;
-            let diagnosis = self.diagnose();
-            self.report_outage(diagnosis.role.as_ref().err(), &mut own);
-            // A removed member is refused by all others, which is no fault of theirs.
-            if diagnosis.role != Err(Outage::Removed) {
-                report_peers(&diagnosis.peers, &mut peers);
-            }
-        }
-    }
-
-    fn report_outage(&self, outage: Option<&Outage>, episode: &mut Episode) {
-        let (me, now) = (self.me, Instant::now());
-        let Some(outage) = outage else {
-            if let Some(age) = episode.ends(now) {
-                tracing::info!("member {me} serves again after {age}");
-            }
-            return;
         };
-        // These have their own lines.
-        if matches!(outage, Outage::NoCluster | Outage::Stalled) {
-            return;
-        }
-        match (episode.lasts(now), outage) {
-            (None, _) => {}
-            (Some(_), Outage::Removed) => self.report_removal(),
-            (Some(age), Outage::NoLeader(unreachable)) if !unreachable.is_empty() => {
-                tracing::warn!(
-                    "member {me} has not served for {age}: {outage}; start them, or see their \
-                     logs; only if they have moved, run `lockc members init` with their new \
-                     addresses"
-                );
-            }
-            (Some(age), _) => tracing::warn!("member {me} has not served for {age}: {outage}"),
+        let progress = consensus.progress();
+        let role = self.role(consensus, &state, &progress);
+        let leads = role == Some(RoleName::Leader);
+        let mut replicas = self
+            .replicas
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let mut earlier = std::mem::take(&mut *replicas);
+        let mut is_in_sync = |member, connected_at, reached| {
+            let (now, epoch) = (Instant::now(), (state.term, connected_at));
+            let known = earlier.remove(&member).filter(|(of, _)| *of == epoch);
+            let mut replica =
+                known.map_or_else(|| CatchUp::new(now, progress.committed), |it| it.1);
+            let is_in_sync = replica.observe(now, reached, progress.committed, self.timeouts.reply);
+            replicas.insert(member, (epoch, replica));
+            is_in_sync
+        };
+        let is_caught_up = leads || role.is_some() && is_in_sync(self.me, None, progress.applied);
+        let others = state.membership.members.iter();
+        let peers = others
+            .filter(|(id, _)| **id != self.me)
+            .map(|(&member, listed)| {
+                let contact = consensus.contact(member);
+                let problem = match &contact {
+                    Err(why) => Some(format!("is unreachable: {why}")),
+                    Ok(_) if !leads => None,
+                    Ok(it) if !it.follows => {
+                        Some("is not in sync: it accepts no entries".to_owned())
+                    }
+                    Ok(it) if is_in_sync(member, Some(it.connected_at), it.matched) => None,
+                    Ok(_) => Some("is not in sync: it is catching up".to_owned()),
+                };
+                let moved = self.addresses.of(member);
+                PeerStatus {
+                    member,
+                    address: moved.as_ref().unwrap_or(listed).to_string(),
+                    is_reachable: contact.is_ok(),
+                    problem,
+                }
+            });
+        let peers: Vec<_> = peers.collect();
+        Diagnosis {
+            role: role.ok_or_else(|| self.outage(consensus, &peers)),
+            is_caught_up,
+            peers,
         }
     }
 
-    fn report_leader(&self, raft_state: &RaftState) {
-        let RaftState { term, leader, .. } = raft_state;
-        match leader {
-            Some(leader) if *leader == self.me => {
-                self.metrics.role_changes.add("elected");
-                tracing::info!("member {leader} leads in term {term}: a majority has elected it");
-            }
-            Some(leader) => {
-                self.metrics.role_changes.add("follows");
-                let address = self.addresses.of(*leader);
-                let at = address
-                    .map(|address| format!(" at {address}"))
-                    .unwrap_or_default();
-                tracing::info!("member {} follows {leader}{at} in term {term}", self.me);
-            }
-            None => {}
+    /// The role in which this member serves clients.
+    fn role(
+        &self,
+        consensus: &Consensus,
+        state: &RaftState,
+        progress: &Progress,
+    ) -> Option<RoleName> {
+        // A follower serves only while its own link to the leader works, as it relays on that link.
+        let is_cut_off = state.leader.is_some_and(|it| consensus.is_disconnected(it));
+        let is_led = self.hears_leader() && !is_cut_off;
+        let (role, serves) = match state.role {
+            RaftRole::Leader => (
+                RoleName::Leader,
+                progress.is_followed() && consensus.has_connected_majority(),
+            ),
+            RaftRole::Follower => (RoleName::Follower, is_led),
+            RaftRole::Learner => (RoleName::Learner, is_led),
+        };
+        (serves && !consensus.is_stalled()).then_some(role)
+    }
+
+    fn outage(&self, consensus: &Consensus, peers: &[PeerStatus]) -> Outage {
+        if self.is_removed.load(Ordering::Relaxed) {
+            return Outage::Removed;
         }
+        if consensus.is_stalled() {
+            return Outage::Stalled;
+        }
+        let unreachable = peers.iter().filter(|peer| !peer.is_reachable);
+        let named = unreachable.map(|peer| format!("{} at {}", peer.member, peer.address));
+        Outage::NoLeader(named.collect())
     }
 }
 
-fn report_peers(peers: &[PeerStatus], episodes: &mut BTreeMap<MemberId, Episode>) {
-    episodes.retain(|member, _| peers.iter().any(|peer| peer.member == *member));
-    let now = Instant::now();
-    for peer in peers {
-        let (member, address) = (peer.member, &peer.address);
-        let episode = episodes.entry(member).or_default();
-        if let Some(problem) = &peer.problem {
-            if let Some(age) = episode.lasts(now) {
-                tracing::warn!("member {member} at {address} {problem} (for {age})");
-            }
-        } else if let Some(age) = episode.ends(now) {
-            tracing::info!("member {member} at {address} is back after {age}");
+/// Tells a replica that keeps up under load from a replica that has not caught up.
+///
+/// Under load every replica lacks some entries at any moment, so the lag alone cannot tell. A
+/// replica is in sync if it reaches, within a time limit, the commit index of the previous check.
+#[derive(Debug)]
+pub(super) struct CatchUp {
+    /// The commit index at `set_at`.
+    target: Option<u64>,
+    set_at: Instant,
+    is_in_sync: bool,
+}
+
+impl CatchUp {
+    /// Begins to track a replica, which is not in sync before it has reached `committed`.
+    pub(super) const fn new(now: Instant, committed: Option<u64>) -> Self {
+        Self {
+            target: committed,
+            set_at: now,
+            is_in_sync: false,
         }
+    }
+
+    /// Notes the last entry that the replica has `reached`, and returns whether it is in sync.
+    pub(super) fn observe(
+        &mut self,
+        now: Instant,
+        reached: Option<u64>,
+        committed: Option<u64>,
+        limit: Duration,
+    ) -> bool {
+        let is_late = now - self.set_at >= limit;
+        if reached >= self.target {
+            self.is_in_sync = !is_late || reached >= committed;
+            (self.target, self.set_at) = (committed, now);
+        } else if is_late {
+            self.is_in_sync = false;
+        }
+        self.is_in_sync
     }
 }
 
-fn report_members(membership: &Membership) {
-    if membership.is_changing() {
-        return tracing::info!("the members are changing");
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Observes a replica each second, while 100 entries a second are committed after 1,000.
+    fn verdicts<const N: usize>(reached: [u64; N]) -> [bool; N] {
+        let start = Instant::now();
+        let mut replica = CatchUp::new(start, Some(1_000));
+        std::array::from_fn(|index| {
+            let second = index as u64;
+            let (now, committed) = (start + Duration::from_secs(second), 1_000 + 100 * second);
+            let limit = Duration::from_secs(3);
+            replica.observe(now, Some(reached[index]), Some(committed), limit)
+        })
     }
-    let members = membership.members.iter();
-    let members: Vec<_> = members.map(|(id, at)| format!("{id} at {at}")).collect();
-    tracing::info!("the members are {}", members.join(", "));
+
+    #[test]
+    fn a_replica_that_always_lags_a_little_is_in_sync() {
+        let lagging = verdicts([950, 1_050, 1_150, 1_250, 1_350]);
+        assert_eq!(lagging, [false, true, true, true, true]);
+    }
+
+    #[test]
+    fn a_replica_is_not_in_sync_before_it_has_what_was_committed_while_it_caught_up() {
+        let returning = verdicts([0, 400, 800, 1_200, 1_390]);
+        assert_eq!(returning, [false, false, false, false, true]);
+        assert_eq!(verdicts([0, 0, 0, 1_300]), [false, false, false, true]);
+    }
+
+    #[test]
+    fn a_replica_that_stops_is_in_sync_until_the_limit() {
+        let stuck = verdicts([1_000; 6]);
+        assert_eq!(stuck[..3], [true; 3]);
+        assert_eq!(stuck[4..], [false; 2]);
+    }
 }

@@ -4,13 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::belonging::Belonging;
 #[cfg(feature = "testkit")]
 use super::disk::simulated::{SimulatedDisk, SimulatedWriter};
 use super::disk::{
     self, DiskError, Identity, LogThread, LogWriter, Recovered, SEGMENT_BYTES, SnapshotStore, Wal,
 };
-use super::versions::{Stored, VersionStore};
+use super::metadata::{ClusterIdentity, Metadata, MetadataStore};
 use crate::metrics::Metrics;
 use crate::types::MemberId;
 
@@ -22,7 +21,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Storage {
     pub(super) dir: MemberDir,
     pub(super) me: MemberId,
-    pub(super) belonging: Option<Belonging>,
+    pub(super) identity: Option<ClusterIdentity>,
     pub(super) log: (Recovered, Arc<dyn LogWriter>),
     pub(super) compaction: Compaction,
 }
@@ -52,7 +51,7 @@ impl Default for Compaction {
 /// The data directory of a member. No other process uses it while this exists.
 #[derive(Debug)]
 pub(super) struct MemberDir {
-    pub(super) versions: Arc<VersionStore>,
+    pub(super) metadata: Arc<MetadataStore>,
     snapshots: SnapshotStore,
 }
 
@@ -87,7 +86,7 @@ impl Storage {
     /// Checks the data directory `path` and whose it is, without its log, and changes nothing.
     pub(crate) fn check(path: &Path) -> Result<(), OpenError> {
         match disk::DataDir::check(path)? {
-            Some(identity) => stored(path, &identity).map(drop),
+            Some(identity) => decode_metadata(path, &identity).map(drop),
             None => Ok(()),
         }
     }
@@ -114,32 +113,32 @@ impl Storage {
         compaction: Compaction,
         write: impl FnOnce(Wal) -> Result<Arc<dyn LogWriter>, OpenError>,
     ) -> Result<Self, OpenError> {
-        let stored = stored(dir.disk().path(), identity)?;
+        let stored = decode_metadata(dir.disk().path(), identity)?;
         let snapshots = SnapshotStore::open(dir.disk())?;
         let newest = snapshots.current().map(|snapshot| snapshot.at());
         let (wal, recovered) = Wal::open(dir.disk(), identity, newest, segment_bytes)?;
-        let (me, belonging) = (MemberId::from(identity.disk), stored.belonging.clone());
-        let versions = VersionStore::new(me, dir, stored);
+        let (me, identity) = (MemberId::from(identity.disk), stored.identity.clone());
+        let metadata = MetadataStore::new(me, dir, stored);
         Ok(Self {
             me,
             dir: MemberDir {
-                versions,
+                metadata,
                 snapshots,
             },
-            belonging,
+            identity,
             log: (recovered, write(wal)?),
             compaction,
         })
     }
 }
 
-/// Decodes the identity of the data directory `path`.
-fn stored(path: &Path, identity: &Identity) -> Result<Stored, OpenError> {
-    let Some(bytes) = &identity.belonging else {
-        return Ok(Stored::default());
+/// Decodes the metadata in the identity file of the data directory `path`.
+fn decode_metadata(path: &Path, identity: &Identity) -> Result<Metadata, OpenError> {
+    let Some(bytes) = &identity.cluster else {
+        return Ok(Metadata::default());
     };
     let newer = || OpenError::Newer(path.display().to_string());
-    Stored::decode(bytes).ok_or_else(newer)
+    Metadata::decode(bytes).ok_or_else(newer)
 }
 
 impl MemberDir {

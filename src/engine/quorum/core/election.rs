@@ -1,10 +1,10 @@
-//! When a member stands for election, and when it supports another one.
+//! The election timer: decides when a member becomes a candidate, and when it grants a pre-vote.
 //!
-//! This decides only availability: a wrong decision costs an election. A member first asks for
+//! The timer affects only availability: a wrong decision costs an election. A member first asks for
 //! pre-votes (Ongaro 2014, section 9.6), so no term ends while a majority has a leader.
 //!
-//! Raft avoids split votes by random timeouts, whose range must be many round trips. Here the
-//! pre-votes also rank the members by their logs, and a member gives those ahead of it time to win.
+//! Raft avoids split votes by random timeouts, whose range must be many round-trip times. Here the
+//! pre-votes also rank the members by their logs, and a member gives better candidates time to win.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ enum Phase {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::engine::quorum) struct LeaderLink {
     pub replied_at: Now,
-    /// When the last dial began that the leader's host refused.
+    /// The start of the last dial that the leader's host refused.
     pub refused_at: Option<Now>,
 }
 
@@ -73,7 +73,7 @@ impl ElectionTimer {
         self.reset(now);
     }
 
-    /// Notes that some member stands in `term`. Each election in a row gets twice the time.
+    /// Notes an election in `term`. The timeout doubles with each election in a row.
     pub(in crate::engine::quorum) fn note_election(&mut self, now: Now, term: Term) {
         if term <= self.term {
             return;
@@ -97,7 +97,8 @@ impl ElectionTimer {
         now.since(self.reset_at) >= self.timeout() || self.leader_has_exited(link)
     }
 
-    /// Whether to grant a pre-vote. That begins earlier, as no two timers were reset at once.
+    /// Whether to grant a pre-vote. A member grants before its own timeout, because the timers of
+    /// two followers are never reset at the same moment.
     pub(in crate::engine::quorum) fn grants_pre_vote(
         &self,
         now: Now,
@@ -108,8 +109,8 @@ impl ElectionTimer {
             || self.leader_has_exited(link)
     }
 
-    /// Whether to stand, with a majority of pre-votes and `ahead` better candidates. They get one
-    /// timeout each and no more, because they may not reach a majority.
+    /// Whether to become a candidate, with a majority of pre-votes and `ahead` better candidates.
+    /// Each of those gets only one timeout, because it may be unable to reach a majority.
     pub(in crate::engine::quorum) fn stands(&mut self, now: Now, ahead: u32) -> bool {
         let since = *self.supported_since.get_or_insert(now);
         now.since(since) >= self.timeout().max(self.timeouts.election) * ahead
@@ -132,13 +133,15 @@ impl ElectionTimer {
 
     fn timeout(&self) -> Duration {
         match self.phase {
-            // Only for the connections to the others, without which there is no ranking.
+            // Just long enough for the links to connect, without which there is no ranking.
             Phase::Starting => self.timeouts.election / 2,
             Phase::Following { .. } => self.timeouts.election,
             Phase::Electing { backoff } => self.timeouts.election * backoff,
         }
     }
 
+    /// A refused dial shows that the process is gone, unless the leader was heard after the dial
+    /// began.
     fn leader_has_exited(&self, link: Option<LeaderLink>) -> bool {
         link.is_some_and(|link| link.refused_at >= Some(self.reset_at))
     }

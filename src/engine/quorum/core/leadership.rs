@@ -1,10 +1,10 @@
-//! The core of a leading member: plans requests, proposes commands, and answers when they are
-//! applied.
+//! The leader's part of the core: plans requests, proposes commands in batches, and replies when
+//! they are applied.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::rounds::Rounds;
+use super::read_index::ReadIndexQueue;
 use super::{Effect, ISSUER, Reply, Settings, VIEW, set_clock};
 use crate::config::{MAX_BATCH_COMMANDS, MAX_PAYLOAD_BYTES};
 use crate::engine::leader::{
@@ -29,21 +29,21 @@ const PAUSE: Duration = Duration::from_millis(250);
 pub(super) struct Leadership<T> {
     term: Term,
     view: View,
-    leader: Leader<Asker<T>>,
-    /// When it last checked its clock.
-    ran: Now,
-    rounds: Rounds<T>,
+    leader: Leader<Poller<T>>,
+    /// When the leader last checked its clock.
+    checked_at: Now,
+    reads: ReadIndexQueue<T>,
     /// The commands that the next flush proposes.
     planned: Vec<Planned<T>>,
     /// The batches that are not applied yet, the oldest first.
     proposed: VecDeque<Proposed<T>>,
-    /// How many commands must yet be applied or rejected until the last checkpoint is complete.
+    /// How many commands must still be applied or rejected before leadership may be transferred.
     before_handover: usize,
 }
 
 /// Where the answer to a poll goes, and which round covers it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Asker<T> {
+struct Poller<T> {
     to: T,
     covered_by: Round,
 }
@@ -70,7 +70,7 @@ struct Proposed<T> {
     round: Round,
     /// One for each command.
     callers: Vec<Caller<T>>,
-    /// The commands that timers of the leader wait for.
+    /// The commands whose timers must restart if Raft rejects the batch.
     timed: Vec<Command>,
 }
 
@@ -81,8 +81,8 @@ impl<T> Leadership<T> {
             term,
             view: VIEW,
             leader: Leader::new(machine, time_to_live, now),
-            ran: now,
-            rounds: Rounds::new(),
+            checked_at: now,
+            reads: ReadIndexQueue::new(),
             planned: Vec::new(),
             proposed: VecDeque::new(),
             before_handover: 0,
@@ -94,13 +94,13 @@ impl<T> Leadership<T> {
     }
 
     pub(super) fn next_wake(&self) -> Now {
-        self.leader.next_wake().min(self.ran.after(TICK))
+        self.leader.next_wake().min(self.checked_at.after(TICK))
     }
 
     /// Notices a pause. Call this before processing any input.
     pub(super) fn check_clock(&mut self, now: Now) {
-        let since = now.since(self.ran);
-        self.ran = self.ran.max(now);
+        let since = now.since(self.checked_at);
+        self.checked_at = self.checked_at.max(now);
         if since > PAUSE {
             self.leader.discount_pause(since);
         }
@@ -123,7 +123,9 @@ impl<T> Leadership<T> {
             quotas: &settings.quotas,
             oldest: settings.oldest,
         };
-        let covered_by = self.rounds.next();
+        // The round is fixed on arrival, also for a poll that is held: the lease is renewed now, so
+        // a confirmation from now on is enough.
+        let covered_by = self.reads.next();
         match self.leader.plan(basis, request) {
             Plan::Propose(command) => {
                 let caller = Caller {
@@ -132,20 +134,20 @@ impl<T> Leadership<T> {
                 };
                 self.planned.push(Planned { command, caller });
             }
-            // What is applied is committed.
+            // A recorded result is committed, so even a deposed leader may return it.
             Plan::Duplicate(answer) => {
                 let result = Ok(answer);
                 effects.push(Effect::Reply(Reply { to, result }));
             }
             Plan::Read(result) => {
                 if let Err(Refusal::Overloaded(resource)) = result {
-                    self.report_fullness(machine, settings, Some(resource), effects);
+                    self.report_usage(machine, settings, Some(resource), effects);
                 }
-                self.rounds.answer(covered_by, to, result, effects);
+                self.reads.answer(covered_by, to, result, effects);
             }
             Plan::Hold(hold) => {
                 let watch = PendingRequest {
-                    to: Asker { to, covered_by },
+                    to: Poller { to, covered_by },
                     via: Via::Client,
                     request: request.clone(),
                 };
@@ -153,7 +155,7 @@ impl<T> Leadership<T> {
             }
             Plan::Park(request, lease) => {
                 let poll = Poll {
-                    to: Asker { to, covered_by },
+                    to: Poller { to, covered_by },
                     via: Via::Client,
                     request,
                 };
@@ -164,7 +166,7 @@ impl<T> Leadership<T> {
         }
     }
 
-    /// Begins a new view, and ends all polls with it: their clerks then ask for the members.
+    /// Begins a new view, and ends all polls with that view: their clerks then fetch the members.
     pub(super) fn members_changed(&mut self, machine: &Machine, effects: &mut Vec<Effect<T>>) {
         self.view = self.view.next(VIEW.primary);
         for poll in self.leader.take_polls() {
@@ -175,12 +177,12 @@ impl<T> Leadership<T> {
     fn answer_poll(
         &mut self,
         machine: &Machine,
-        poll: Poll<Asker<T>>,
+        poll: Poll<Poller<T>>,
         effects: &mut Vec<Effect<T>>,
     ) {
         let result = poll_answer(machine, self.view, poll.request);
-        let Asker { to, covered_by } = poll.to;
-        self.rounds.answer(covered_by, to, result, effects);
+        let Poller { to, covered_by } = poll.to;
+        self.reads.answer(covered_by, to, result, effects);
     }
 
     fn answer_notified_polls(&mut self, machine: &Machine, effects: &mut Vec<Effect<T>>) {
@@ -188,12 +190,12 @@ impl<T> Leadership<T> {
             self.answer_poll(machine, poll, effects);
         }
         while let Some((watch, answer)) = self.leader.pop_woken_watch(machine) {
-            let Asker { to, covered_by } = watch.to;
-            self.rounds.answer(covered_by, to, Ok(answer), effects);
+            let Poller { to, covered_by } = watch.to;
+            self.reads.answer(covered_by, to, Ok(answer), effects);
         }
     }
 
-    fn report_fullness(
+    fn report_usage(
         &mut self,
         machine: &Machine,
         settings: &Settings,
@@ -216,8 +218,8 @@ impl<T> Leadership<T> {
             self.answer_poll(machine, poll, effects);
         }
         while let Some((watch, answer)) = self.leader.pop_due_watch(now, machine) {
-            let Asker { to, covered_by } = watch.to;
-            self.rounds.answer(covered_by, to, Ok(answer), effects);
+            let Poller { to, covered_by } = watch.to;
+            self.reads.answer(covered_by, to, Ok(answer), effects);
         }
     }
 
@@ -238,7 +240,7 @@ impl<T> Leadership<T> {
         let commands = self.leader.checkpoint(now, machine);
         if !commands.is_empty() {
             self.plan_own(commands);
-            self.before_handover = self.under_way() + self.planned.len();
+            self.before_handover = self.in_flight() + self.planned.len();
         }
     }
 
@@ -246,23 +248,31 @@ impl<T> Leadership<T> {
         self.before_handover > 0
     }
 
+    pub(super) fn check_invariants(&self) {
+        debug_assert!(
+            self.before_handover <= self.in_flight() + self.planned.len(),
+            "a handover waits only for commands that will be applied or rejected"
+        );
+        self.reads.check_invariants();
+    }
+
     /// The number of proposed commands that are not applied yet.
-    fn under_way(&self) -> usize {
+    fn in_flight(&self) -> usize {
         self.proposed.iter().map(|it| it.callers.len()).sum()
     }
 
     /// Proposes the planned commands, in batches that fit into a frame. If an answer waits for a
     /// confirmation and nothing is proposed, asks for the confirmation.
     ///
-    /// Each batch costs all members a write to their disks, so a small one waits for more commands
-    /// while a larger one is in flight.
+    /// Each batch costs every member a sync, so a small batch waits for more commands while more
+    /// are in flight (group commit).
     pub(super) fn flush(
         &mut self,
         time: UnixTime,
         checkpoint: (OpNumber, Digest),
         effects: &mut Vec<Effect<T>>,
     ) {
-        if !self.planned.is_empty() && self.planned.len() < self.under_way() {
+        if !self.planned.is_empty() && self.planned.len() < self.in_flight() {
             return;
         }
         let term = self.term;
@@ -273,7 +283,11 @@ impl<T> Leadership<T> {
             let (commands, callers): (Vec<_>, Vec<Caller<T>>) = commands.unzip();
             let timed = commands.iter().filter(|command| has_timer(command));
             let timed = timed.cloned().collect();
-            let round = self.rounds.begin();
+            let round = self.reads.begin();
+            assert!(
+                self.proposed.back().is_none_or(|last| last.round < round),
+                "batches are in flight in the order of their rounds"
+            );
             let entry = Entry::Batch(Batch {
                 round,
                 time,
@@ -289,7 +303,7 @@ impl<T> Leadership<T> {
             });
             planned = rest;
         }
-        if let Some(round) = self.rounds.ask() {
+        if let Some(round) = self.reads.begin_heartbeat() {
             effects.push(Effect::Confirm { term, round });
         }
     }
@@ -306,6 +320,11 @@ impl<T> Leadership<T> {
         let own = self.proposed.pop_front_if(|own| own.round == batch.round);
         debug_assert!(own.is_some(), "only this member proposes in its term");
         self.before_handover = self.before_handover.saturating_sub(batch.commands.len());
+        debug_assert!(
+            own.iter()
+                .all(|own| own.callers.len() == batch.commands.len()),
+            "each command has one caller"
+        );
         let mut callers = own.into_iter().flat_map(|own| own.callers);
         for command in &batch.commands {
             set_clock(machine, batch.time, command);
@@ -320,14 +339,15 @@ impl<T> Leadership<T> {
             effects.extend(breaks.map(Effect::Report));
             effects.extend(to.map(|to| Effect::Reply(Reply { to, result })));
         }
-        self.rounds.proved(batch.round, effects);
+        // A majority has accepted this batch from this leader, so it serves as a heartbeat.
+        self.reads.release(batch.round, effects);
         self.answer_notified_polls(machine, effects);
-        self.report_fullness(machine, settings, None, effects);
+        self.report_usage(machine, settings, None, effects);
     }
 
-    /// Asks the callers of this round to try again, because its batch will not be in the log. This
-    /// member may still lead: consensus takes nothing from a leader that no majority has answered
-    /// lately. So what has expired gets its time again, and is proposed later.
+    /// Tells the callers of `round` to retry, because its batch will not be in the log. This member
+    /// may still lead: proposals are also rejected while no majority has replied lately. So the
+    /// timers of rejected expiries restart, and the expiries are proposed again later.
     pub(super) fn rejected(
         &mut self,
         now: Now,
@@ -343,7 +363,8 @@ impl<T> Leadership<T> {
                 self.leader.restart(now, machine, command);
             }
         }
-        self.rounds.refuse_all(effects);
+        // Reads may wait for the rejected round, which will never be acknowledged.
+        self.reads.refuse_all(effects);
     }
 
     pub(super) fn confirmed(
@@ -352,11 +373,12 @@ impl<T> Leadership<T> {
         is_leader: bool,
         effects: &mut Vec<Effect<T>>,
     ) {
-        self.rounds.confirmed(round, is_leader, effects);
+        self.reads.confirmed(round, is_leader, effects);
     }
 
-    /// Refuses everything that waits, because another member may lead. Batches in flight may still
-    /// be applied.
+    /// Refuses everything that waits, because another member may lead. The next leader may still
+    /// commit the batches in flight, so their outcome is unknown (`Interrupted`). Nothing else was
+    /// executed (`NotReady`).
     pub(super) fn end(mut self, effects: &mut Vec<Effect<T>>) {
         let proposed = self.proposed.into_iter().flat_map(|it| it.callers);
         refuse(proposed, Refusal::Interrupted, effects);
@@ -367,7 +389,7 @@ impl<T> Leadership<T> {
             breaks: None,
         });
         refuse(polls, Refusal::NotReady, effects);
-        self.rounds.refuse_all(effects);
+        self.reads.refuse_all(effects);
     }
 }
 

@@ -1,21 +1,24 @@
-//! The decisions of a member, as a pure function of its inputs.
+//! The protocol of a member above Raft, as a pure state machine: inputs in, effects out.
 //!
-//! Consensus gives every member the same entries in the same order, and [`Core`] applies them. The
-//! leader also plans requests, proposes commands, and answers when they are applied. An applied
-//! entry is committed, so no failure takes an answer back.
+//! Raft gives every member the same entries in the same order, and [`Core`] applies them. The
+//! leader also plans requests, proposes commands, and replies when they are applied. An applied
+//! entry is committed, so no failure takes a reply back.
 //!
-//! A new leader has the state, but not what its predecessor knew beside it. So:
+//! A new leader has the replicated state, but not its predecessor's timers or pending replies. So:
 //!
-//! - It begins to answer when the first entry of its own term is applied. By then it has applied
-//!   everything that earlier leaders answered.
-//! - An answer without an entry of its own (a read, a refusal, a renewal) waits until a majority
-//!   has confirmed the leader after the request arrived: see `rounds`.
-//! - A new leader renews every lease in full, so no lease ends early because the leader changed.
+//! - The leader serves once the first entry of its own term is applied. By then it has applied
+//!   everything that earlier leaders acknowledged.
+//! - A reply without a log entry (a read, a refusal, a renewal) waits until a majority has
+//!   confirmed the leader after the request arrived: see [`read_index`].
+//! - The leader restarts every lease in full, so no lease ends early because the leader changed.
+//!
+//! Invariants that depend on what Raft or a peer delivers are only debug assertions, so that no
+//! peer can make a release build panic.
 
-mod checkpoints;
+mod digests;
 mod election;
 mod leadership;
-mod rounds;
+mod read_index;
 #[cfg(test)]
 mod tests;
 mod timeouts;
@@ -24,7 +27,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use self::checkpoints::Checkpoints;
+use self::digests::RecentDigests;
 pub(super) use self::election::{ElectionTimer, LeaderLink};
 use self::leadership::Leadership;
 pub(super) use self::timeouts::Timeouts;
@@ -45,7 +48,11 @@ const ISSUER: ServerId = VIEW.primary;
 
 /// How long an elected member waits before it proposes the genesis again: a majority may not have
 /// confirmed it yet. 20 ms: a few round trips.
-const GENESIS_PAUSE: Duration = Duration::from_millis(20);
+const GENESIS_RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// How long a link may take to learn the version of a new member, before clients are told that the
+/// member is outdated. 4 s: two dials, and well below the timeout of a call.
+const FIRST_CONTACT: Duration = Duration::from_secs(4);
 
 /// The settings of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,13 +61,13 @@ pub(super) struct Settings {
     pub(super) limits: Limits,
     /// What each identity may use of the state.
     pub(super) quotas: QuotaTable,
-    /// The cluster that this member may begin, if it becomes its first leader.
+    /// The genesis to propose, if this member becomes the first leader.
     pub(super) genesis: Option<Genesis>,
     /// The member with the oldest release.
     pub(super) oldest: Option<PeerVersion>,
 }
 
-/// How a cluster begins.
+/// The initial state of a cluster: its id, and its first op number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Genesis {
     pub(super) cluster: ClusterId,
@@ -80,7 +87,7 @@ pub(super) enum Input<T> {
     Committed { term: Term, entry: Bytes },
     /// The batch of this round is not in the log, and will not be.
     Rejected { term: Term, round: Round },
-    /// A majority was asked in this round whether this member leads.
+    /// The result of the `ReadIndex` heartbeat of this round.
     Confirmed {
         term: Term,
         round: Round,
@@ -141,16 +148,20 @@ pub(super) struct Core<T> {
     /// The term of the last committed entry.
     last_term: Term,
     clock: UnixTime,
-    checkpoints: Checkpoints,
+    digests: RecentDigests,
     role: Role<T>,
+    /// How many members have an unknown version, because no link has reached them yet.
+    unseen_members: usize,
+    /// When [`FIRST_CONTACT`] ends for the newest of them.
+    first_contact_until: Now,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Role<T> {
     /// Another member leads, or none.
     Following,
-    /// It was elected, and does not answer yet: entries of earlier leaders may be missing, or the
-    /// cluster has not begun.
+    /// Elected, but not serving yet: entries of earlier leaders may not be applied, or the genesis
+    /// is missing.
     Elected {
         term: Term,
         /// When to propose the genesis, unless it is proposed already.
@@ -166,8 +177,10 @@ impl<T> Core<T> {
             machine: Machine::default(),
             last_term: Term(0),
             clock: UnixTime(0),
-            checkpoints: Checkpoints::default(),
+            digests: RecentDigests::default(),
             role: Role::Following,
+            unseen_members: 0,
+            first_contact_until: Now::default(),
         }
     }
 
@@ -180,22 +193,30 @@ impl<T> Core<T> {
     pub(super) fn restore(&mut self, machine: Machine, term: Term) {
         self.machine = machine;
         self.last_term = term;
-        self.checkpoints = Checkpoints::default();
+        self.digests = RecentDigests::default();
     }
 
-    /// Lets the member begin this cluster if it is elected and there is none.
-    pub(super) const fn reserve(&mut self, genesis: Genesis) {
+    /// Sets the genesis that this member proposes if it is elected and the state has no cluster id.
+    pub(super) const fn set_genesis(&mut self, genesis: Genesis) {
         self.settings.genesis = Some(genesis);
     }
 
-    /// Sets the wall clock, which decides nothing: grants have its time, for people.
-    pub(super) const fn tell_time(&mut self, time: UnixTime) {
+    /// Sets the wall clock. It only dates grants for display, and decides nothing.
+    pub(super) const fn set_wall_clock(&mut self, time: UnixTime) {
         self.clock = time;
     }
 
     /// Sets the member with the oldest release.
     pub(super) const fn set_oldest(&mut self, oldest: Option<PeerVersion>) {
         self.settings.oldest = oldest;
+    }
+
+    /// Sets the number of members whose version is unknown.
+    pub(super) const fn set_unseen_members(&mut self, now: Now, count: usize) {
+        if count > self.unseen_members {
+            self.first_contact_until = now.after(FIRST_CONTACT);
+        }
+        self.unseen_members = count;
     }
 
     /// Replaces the quotas of all identities.
@@ -236,6 +257,7 @@ impl<T> Core<T> {
         if let Role::Leading(leadership) = &mut self.role {
             leadership.check_clock(now);
         }
+        let earlier_effects = effects.len();
         match input {
             Input::Request { to, request } => match &mut self.role {
                 Role::Leading(leadership) => {
@@ -249,15 +271,18 @@ impl<T> Core<T> {
             Input::Elected { term } => self.elected(now, term, effects),
             Input::Deposed => self.depose(effects),
             Input::Committed { term, entry } => {
+                debug_assert!(term >= self.last_term, "terms never decrease along the log");
                 self.apply(now, term, Entry::decode(&entry)?, effects)?;
                 self.last_term = term;
                 self.consider_leading(now, effects);
             }
+            // Raft's verdicts can arrive after a new election, and rounds restart at 0 in each
+            // term. So those of another term must be ignored.
             Input::Rejected { term, round } => match &mut self.role {
                 Role::Elected {
                     term: current,
                     genesis_at,
-                } if *current == term => *genesis_at = Some(now.after(GENESIS_PAUSE)),
+                } if *current == term => *genesis_at = Some(now.after(GENESIS_RETRY_DELAY)),
                 Role::Leading(leadership) if leadership.term() == term => {
                     leadership.rejected(now, &self.machine, round, effects);
                 }
@@ -285,7 +310,26 @@ impl<T> Core<T> {
                 Role::Leading(leadership) => leadership.wake(now, &self.machine, effects),
             },
         }
+        if now < self.first_contact_until {
+            make_outdated_retryable(&mut effects[earlier_effects..]);
+        }
+        self.check_invariants();
         Ok(())
+    }
+
+    fn check_invariants(&self) {
+        if let Role::Leading(leadership) = &self.role {
+            debug_assert!(
+                self.last_term >= leadership.term(),
+                "a leader serves only after applying an entry of its term"
+            );
+            debug_assert_ne!(
+                self.machine.cluster(),
+                ClusterId::default(),
+                "a leader serves only after the genesis"
+            );
+            leadership.check_invariants();
+        }
     }
 
     /// Proposes the commands that were planned since the last call, and asks for a confirmation if
@@ -303,6 +347,7 @@ impl<T> Core<T> {
             Role::Elected { term, .. } => Some(*term),
             Role::Leading(leadership) => Some(leadership.term()),
         };
+        debug_assert!(current <= Some(term), "a member's term never decreases");
         if current != Some(term) {
             self.depose(effects);
             let genesis_at = Some(now);
@@ -311,8 +356,8 @@ impl<T> Core<T> {
         }
     }
 
-    /// Begins to lead once an entry of this term is applied: it follows everything that earlier
-    /// leaders answered. If there is no cluster yet, proposes to begin it.
+    /// Starts to serve once an entry of this term is applied, which follows everything that earlier
+    /// leaders acknowledged. If the state has no cluster id yet, proposes the genesis first.
     fn consider_leading(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
         let Role::Elected { term, genesis_at } = &mut self.role else {
             return;
@@ -353,31 +398,47 @@ impl<T> Core<T> {
                     leadership.members_changed(&self.machine, effects);
                 }
             }
+            // Successive leaders may each propose a genesis. Only the first counts.
             Entry::Genesis { cluster, base } => {
                 if self.machine.cluster() == ClusterId::default() {
                     self.machine = Machine::new(base).of_cluster(cluster);
                 }
             }
             Entry::Batch(batch) => {
-                self.checkpoints.compare(batch.checkpoint)?;
+                self.digests.compare(batch.checkpoint)?;
                 let (machine, settings) = (&mut self.machine, &self.settings);
                 match &mut self.role {
                     Role::Leading(leadership) if leadership.term() == term => {
                         leadership.apply(now, machine, settings, &batch, effects);
                     }
+                    // A follower, or a deposed leader that applies its successor's entries: no
+                    // caller waits here.
                     _ => batch.commands.iter().for_each(|command| {
                         set_clock(machine, batch.time, command);
                         machine.apply(command, ISSUER);
                     }),
                 }
-                self.checkpoints.note(&self.machine);
+                self.digests.note(&self.machine);
             }
         }
         Ok(())
     }
 }
 
-/// Sets the time of the machine before a command that may grant a lock, unless it is later.
+/// Turns "outdated" into "not ready", which clients retry. A member of unknown version counts as
+/// old, and a majority elects a new cluster's leader before that leader has reached every member.
+fn make_outdated_retryable<T>(effects: &mut [Effect<T>]) {
+    for effect in effects {
+        if let Effect::Reply(Reply { result, .. }) = effect
+            && matches!(result, Err(Refusal::Outdated(_)))
+        {
+            *result = Err(Refusal::NotReady);
+        }
+    }
+}
+
+/// Advances the clock of the machine before a command that may grant a lock. The time comes from
+/// the entry, so all members agree on it.
 fn set_clock(machine: &mut Machine, time: UnixTime, command: &Command) {
     if time > machine.clock() && machine.may_grant(command) {
         machine.apply(&Command::Clock { time }, ISSUER);

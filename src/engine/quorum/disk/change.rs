@@ -1,4 +1,4 @@
-//! Changes of the log, and their encoding.
+//! The records of the write-ahead log, and their encoding.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 

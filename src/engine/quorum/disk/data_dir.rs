@@ -94,10 +94,10 @@ impl DataDir {
     ///
     /// The log must have been opened before: a disk that belongs to a cluster and has no log is
     /// refused.
-    pub(crate) fn store(&self, format: Format, belonging: &[u8]) -> Result<(), DiskError> {
+    pub(crate) fn store(&self, format: Format, cluster: &[u8]) -> Result<(), DiskError> {
         let identity = Identity {
             disk: self.id,
-            belonging: Some(Bytes::copy_from_slice(belonging)),
+            cluster: Some(Bytes::copy_from_slice(cluster)),
         };
         identity.write_as(format, &*self.disk)
     }

@@ -1,11 +1,11 @@
-//! Frames, which let a reader find where the intact part of a file ends.
+//! Checksummed frames, which let a reader find where the intact part of a file ends.
 //!
-//! A frame is a header and a body. The header has the body's length and checksum, and a checksum
-//! of its own that covers the place too: the frame's offset, and the file by its seed. So no header
-//! is valid where it was not written, whatever the bodies contain.
+//! A frame is a header and a body. The header has the body's length and checksum. Its own checksum
+//! also covers the frame's offset, and is seeded per file. So a header is valid only where it was
+//! written, and no body can imitate one.
 //!
-//! A header without a body is a [`Mark`]. It stands where the next frame goes, and is overwritten
-//! by it.
+//! A header without a body is a [`Mark`]. It is written at the offset of the next frame, which
+//! overwrites it.
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 

@@ -1,4 +1,4 @@
-//! The identity of a server: a small text file, which people can read too.
+//! The `identity` file: the format, the disk id and the metadata of a member, as readable text.
 
 use std::fmt::Write as _;
 use std::str;
@@ -12,9 +12,9 @@ use super::{Disk, DiskError, read_range, replace};
 /// The format of all files in the directory. A release refuses an unknown one before it writes.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
-    /// Every release can read them.
+    /// Every release can read the files.
     Original = 2,
-    /// They require a protocol version, which is stored with the belonging.
+    /// The files require a protocol version, which is stored with the cluster identity.
     Versioned = 3,
 }
 
@@ -26,7 +26,7 @@ const TITLE: &str = "lockservice data, format ";
 pub(super) const IDENTITY: &str = "identity";
 
 /// Identifies a disk. It is random, and chosen when the data directory is created, so a server that
-/// lost its disk is recognised.
+/// lost its disk is recognized.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct DiskId(pub(crate) u64);
 
@@ -35,14 +35,14 @@ pub(crate) struct DiskId(pub(crate) u64);
 pub(crate) struct Identity {
     pub(crate) disk: DiskId,
     /// Opaque: cluster, member and genesis. None for a server that is a member of no cluster yet.
-    pub(crate) belonging: Option<Bytes>,
+    pub(crate) cluster: Option<Bytes>,
 }
 
 impl Identity {
     pub(super) fn draw() -> Self {
         Self {
             disk: DiskId(Uuid::new_v4().as_u64_pair().0),
-            belonging: None,
+            cluster: None,
         }
     }
 
@@ -77,9 +77,9 @@ impl Identity {
 
     fn encode(&self, format: u32) -> String {
         let mut text = format!("{TITLE}{format}\ndisk {:016x}\n", self.disk.0);
-        if let Some(belonging) = &self.belonging {
+        if let Some(cluster) = &self.cluster {
             text.push_str("member ");
-            for byte in belonging {
+            for byte in cluster {
                 write!(text, "{byte:02x}").expect("a string takes it");
             }
             text.push('\n');
@@ -99,7 +99,7 @@ impl Identity {
         };
         let identity = Self {
             disk: DiskId(u64::from_str_radix(value("disk ")?, 16).ok()?),
-            belonging: value("member ").and_then(bytes).map(Bytes::from),
+            cluster: value("member ").and_then(bytes).map(Bytes::from),
         };
         let is_intact = FORMATS.iter().any(|it| identity.encode(*it) == text);
         is_intact.then_some(identity)

@@ -1,7 +1,7 @@
-//! What a server of the quorum engine keeps on disk: its log, its newest snapshot, its identity.
+//! The durable state of a member: its write-ahead log, its newest snapshot and its identity.
 //!
-//! All of it is in one directory, the [`DataDir`], and goes through one seam, [`Disk`], so that
-//! tests can lose, tear and flip what was written. A server starts in this order:
+//! All files are in the [`DataDir`], and all I/O goes through the trait [`Disk`], so that tests can
+//! lose, tear and corrupt writes. A server starts in this order:
 //!
 //! 1. [`DataDir::open`] returns the [`Identity`]: which disk this is, and to which cluster it
 //!    belongs.
@@ -9,7 +9,7 @@
 //! 3. [`Wal::open`] replays the log. It needs the other two to notice what is missing.
 //! 4. [`LogThread::spawn`] starts the thread that writes from then on.
 //!
-//! # What holds
+//! # Guarantees
 //!
 //! - What was reported as durable is there after any crash, or the server refuses to start and says
 //!   which file is damaged, where, and what to do. It never starts with a part of it.

@@ -1,7 +1,7 @@
-//! A file of zeros that is made before it is needed.
+//! Preallocates the next log segment in the background.
 //!
-//! A sync is a third quicker if the file system has no new block and no new length to record. That
-//! takes zeros that are on the disk already, and a thread that writes them while nobody waits.
+//! A sync is a third faster if the file system has no new block and no new length to record. So a
+//! thread fills the next segment with zeros before the log needs it.
 
 use std::fs::{self, File};
 use std::io;

@@ -1,4 +1,4 @@
-//! The real disk.
+//! The [`Disk`] of the operating system.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;

@@ -1,16 +1,17 @@
 //! The write-ahead log.
 //!
-//! The log is a sequence of numbered segments: files of one size, reserved in advance, so that a
-//! sync has no new length to record. Each [`Wal::write`] is one [frame](super::frame) and one sync.
-//! No frame is written before the one before it is durable. So a damaged frame with a valid header
-//! behind it was durable once, and the server refuses to start. A damaged frame without one was
-//! never reported as durable, and is cut off. Behind the last frame [`Wal::tidy`] leaves such a
-//! header, a [`Mark`], which takes no sync.
+//! The log is a sequence of numbered segments: preallocated files of one size, so that a sync has
+//! no new length to record. Each [`Wal::write`] is one [frame](super::frame) and one sync.
+//!
+//! No frame is written before the previous frame is durable, which tells corruption from a torn
+//! write. A damaged frame that a valid header follows was durable once, so the server refuses to
+//! start. Any other damaged frame was never acknowledged, and is truncated. To protect the last
+//! frame too, [`Wal::tidy`] writes a header after it: a [`Mark`], which needs no sync.
 //!
 //! The body of a frame is the number of the oldest segment that is needed, then the changes. A new
 //! segment is renamed into place once its first frame is durable. That frame begins with the length
-//! of the segment and the end of the one before; its changes with the vote and the last purge, so
-//! that older segments can go.
+//! of the segment and the end offset of the previous segment. It repeats the vote and the last
+//! purge, so that older segments can be deleted.
 
 mod recovery;
 
@@ -122,7 +123,7 @@ impl Wal {
         let id = identity.disk;
         let log = match recovery::recover(&*disk, id)? {
             Some(log) => log,
-            None if identity.belonging.is_some() => return Err(disk.missing(&segment_name(1))),
+            None if identity.cluster.is_some() => return Err(disk.missing(&segment_name(1))),
             None => recovery::Log::new(first_segment(&*disk, id, segment_bytes)?),
         };
         if log.recovered.purged > snapshot {

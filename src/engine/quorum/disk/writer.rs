@@ -1,7 +1,7 @@
 //! The thread that writes the log.
 //!
-//! One sync runs at a time, and all changes submitted meanwhile share the next one. So a lone
-//! change is written at once, and under load a sync serves many.
+//! Group commit: one sync runs at a time, and all changes submitted meanwhile share the next sync.
+//! So a lone change is written at once, and under load a sync serves many.
 
 use std::fmt;
 use std::io;

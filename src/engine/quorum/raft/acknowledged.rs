@@ -1,6 +1,6 @@
-//! Notices a member that has lost acknowledged entries, because it was started with older data.
+//! Detects a follower that has lost acknowledged entries, as after the restore of a backup.
 //!
-//! openraft relies on that never happening, and would end the leader.
+//! openraft assumes that a follower's log never reverts, and would stop the leader.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -12,9 +12,10 @@ pub(super) fn config(timeouts: Timeouts, kept_entries: u64) -> Result<Arc<Config
     let election = u64::try_from(timeouts.election.as_millis()).expect("at most a minute");
     let config = Config {
         cluster_name: "lockservice".to_owned(),
-        // openraft gives a heartbeat up after `heartbeat_interval`, and a vote after
-        // `election_timeout_min`: they cannot be both frequent and patient. So `heartbeat` and
-        // `election` trigger them, and these values are only how long a reply may take.
+        // openraft abandons a heartbeat after `heartbeat_interval`, and a vote after
+        // `election_timeout_min`, so a short interval would also be a short deadline. Our modules
+        // `heartbeat` and `election` trigger both, and these values only limit the wait for a
+        // reply.
         enable_heartbeat: false,
         enable_elect: false,
         heartbeat_interval: 8 * election,

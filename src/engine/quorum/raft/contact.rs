@@ -1,4 +1,5 @@
-//! What a member knows of each other one, for its status. Nothing here affects consensus.
+//! The state of the link and of replication to each peer, for the status. Consensus does not use
+//! it.
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use tokio::time::Instant;

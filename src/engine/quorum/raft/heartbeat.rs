@@ -1,10 +1,10 @@
-//! The heartbeats of a leader: periodic ones, and those that confirm it for a read.
+//! The heartbeats of a leader: periodic, and on demand for `ReadIndex`.
 //!
-//! A leader that cannot work sends none, because they keep its followers from electing another.
+//! A leader that cannot commit sends no heartbeats, because they would prevent an election.
 //!
-//! openraft's read index is not used: it takes the answer to one message for the answer to all that
-//! were sent since with the same end of the log, also to those sent after the read came. So a
-//! leader that was paused could confirm itself by an answer from before the pause.
+//! openraft's own `ReadIndex` is not used. It counts the reply to one message as the reply to all
+//! later messages with the same last log id, even those sent after the read arrived. So a paused
+//! leader could confirm itself with a reply from before the pause.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;

@@ -1,5 +1,5 @@
-//! The log, for openraft. Entries that are not purged stay in memory; the thread of the disk makes
-//! them durable.
+//! openraft's log storage. Entries stay in memory until they are purged, and the log's writer
+//! thread makes them durable.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -13,8 +13,8 @@ use tokio::sync::oneshot;
 use super::types::{RaftEntry, RaftLogId, RaftVote, Types, body_of, entry_of};
 use crate::engine::quorum::disk::{Change, DiskError, LogEntry, LogPosition, LogWriter, Recovered};
 use crate::engine::quorum::entry::Entry;
+use crate::engine::quorum::metadata::MetadataStore;
 use crate::engine::quorum::protocol::{Position, Vote};
-use crate::engine::quorum::versions::VersionStore;
 use crate::types::Term;
 
 /// The log of this member. Cheap to clone.
@@ -22,7 +22,7 @@ use crate::types::Term;
 pub(super) struct LogStore {
     kept: Arc<Mutex<Kept>>,
     disk: Arc<dyn LogWriter>,
-    versions: Arc<VersionStore>,
+    versions: Arc<MetadataStore>,
 }
 
 /// The part of the log in memory.
@@ -58,7 +58,7 @@ impl LogStore {
     pub(super) fn new(
         recovered: Recovered,
         disk: Arc<dyn LogWriter>,
-        versions: Arc<VersionStore>,
+        versions: Arc<MetadataStore>,
     ) -> io::Result<Self> {
         let entry = |LogEntry { at, body }| entry_of(at.into(), body).map_err(io::Error::other);
         let entries: io::Result<_> = recovered.entries.into_iter().map(entry).collect();

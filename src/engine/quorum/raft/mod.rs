@@ -1,5 +1,5 @@
-//! Consensus, by openraft. The rest of the engine does not name openraft: it proposes entries, gets
-//! them back in order once a majority has them on disk, and learns who leads.
+//! Raft, by openraft. The rest of the engine does not name openraft: it proposes entries, receives
+//! them in order once they are committed, and learns who leads.
 //!
 //! The configuration differs from openraft's defaults; `config` says why.
 
@@ -40,7 +40,7 @@ use self::types::{Data, OnRejection, Types, entry_of};
 use super::core::Timeouts;
 use super::disk::{LogWriter, Recovered, SnapshotFile, SnapshotStore};
 use super::entry::Membership;
-use super::link::{Dialler, Link, Links};
+use super::link::{Link, LinkConfig, Links};
 use super::protocol::{
     Append, Appended, Ballot, Installed, SnapshotMeta, Transfer, Transferred, Unanswered, Vote,
 };
@@ -107,15 +107,15 @@ impl Consensus {
     /// Begins to take part, with the state that was on disk. Committed entries go to `driver`,
     /// which must be running. A member that lacks more than `kept_entries` counts as lagging.
     pub(super) async fn join(
-        dialler: Dialler,
+        link_config: LinkConfig,
         (log, disk): (Recovered, Arc<dyn LogWriter>),
         (snapshots, kept_entries): (SnapshotStore, u64),
         driver: mpsc::Sender<FromLog>,
     ) -> Result<Self, Stopped> {
         let failed = |error: io::Error| Stopped(error.to_string());
-        let log = LogStore::new(log, disk.clone(), dialler.versions.clone()).map_err(failed)?;
-        let (me, timeouts) = (dialler.from, dialler.timeouts);
-        let links = Links::new(dialler);
+        let log = LogStore::new(log, disk.clone(), link_config.versions.clone()).map_err(failed)?;
+        let (me, timeouts) = (link_config.from, link_config.timeouts);
+        let links = Links::new(link_config);
         let raft = Raft::new(
             me,
             config::config(timeouts, kept_entries)?,
@@ -143,7 +143,7 @@ impl Consensus {
         entry: Bytes,
         rejected: impl FnOnce() + Send + 'static,
     ) -> Result<(), Stopped> {
-        // It would be committed when nobody expects it any more.
+        // Without a majority the entry would wait, and commit long after its caller has given up.
         if !self.can_lead() {
             rejected();
             return Ok(());
@@ -265,9 +265,8 @@ impl Consensus {
         Ok(self.raft.trigger().purge_log(last).await?)
     }
 
-    /// Makes `membership` the first members of a new cluster. Call it only on a member without a
-    /// log.
-    pub(super) async fn initialise(&self, membership: Membership) -> Result<(), ChangeError> {
+    /// Starts a new cluster with `membership`. Call it only on a member without a log.
+    pub(super) async fn initialize(&self, membership: Membership) -> Result<(), ChangeError> {
         use ChangeError::Other;
         match self.raft.initialize(membership.members).await {
             // It was done before.
@@ -289,7 +288,7 @@ impl Consensus {
         changed.map(drop).map_err(change_error)
     }
 
-    /// Ends the time in which majorities of both the old and the new members must agree.
+    /// Leaves joint consensus.
     pub(super) async fn complete_change(&self) -> Result<(), ChangeError> {
         // The last configuration, without a further change.
         let change = ChangeMembers::AddVoterIds([].into());

@@ -1,5 +1,5 @@
-//! The state machine, for openraft. The driver owns the state, and gets every committed entry in
-//! order.
+//! openraft's state machine. It passes every committed entry in order to the driver, which owns the
+//! state, and it builds and installs snapshots.
 
 use std::io;
 

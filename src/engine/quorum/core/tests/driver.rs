@@ -1,4 +1,4 @@
-//! What a driver tells the core beside requests, and what it learns from it.
+//! Tests of the core's other inputs and effects: roles, snapshots, settings and reports.
 
 use std::num::NonZeroU32;
 
@@ -31,9 +31,9 @@ fn a_restored_member_has_the_state_and_the_term_of_the_snapshot() {
 }
 
 #[test]
-fn a_member_begins_the_cluster_that_it_has_reserved() {
+fn the_first_leader_proposes_its_genesis() {
     let (mut world, cluster, base) = (World::new(), ClusterId(77), OpNumber(1));
-    world.core(A).reserve(Genesis { cluster, base });
+    world.core(A).set_genesis(Genesis { cluster, base });
     world.elect(A);
     world.settle();
     assert_eq!(world.cluster_of(C), Some(cluster));
@@ -51,7 +51,7 @@ fn the_leaders_clock_is_replicated_before_a_grant_and_only_if_it_is_later() {
     ];
     for (seq, (time, grants, clock, ops)) in (1..).zip(steps) {
         let before = world.core(B).machine().op();
-        world.core(A).tell_time(UnixTime(time));
+        world.core(A).set_wall_clock(UnixTime(time));
         if grants {
             world.acquire(A, seq, &seq.to_string());
         } else {
@@ -96,6 +96,37 @@ fn the_leader_refuses_by_the_oldest_release_and_by_the_quotas_that_it_is_told() 
     });
     let quota = Resource::Quota(Quota::Sessions(NonZeroU32::MIN));
     assert_eq!(second, Some(Err(Refusal::Overloaded(quota))));
+}
+
+#[test]
+fn an_unseen_member_is_reported_as_outdated_only_after_four_seconds() {
+    let mut world = World::begun_by(A);
+    let (session, seq) = world.open_leased(A, LEASE);
+    let (server, version) = (Outdated::Member(MemberId(2)), Versions::OURS.oldest);
+    let oldest = PeerVersion { server, version };
+    world.core(A).set_oldest(Some(oldest));
+    let (not_ready, outdated) = (Refusal::NotReady, server.into());
+    // The milliseconds that pass, the unseen members after that, and the refusal.
+    let steps = [
+        (0, 2, not_ready),
+        (3_999, 2, not_ready),
+        (1, 2, outdated),
+        (0, 1, outdated),
+        (0, 2, not_ready),
+    ];
+    for (millis, unseen, refusal) in steps {
+        world.stop_for(Duration::from_millis(millis));
+        let now = world.now();
+        world.core(A).set_unseen_members(now, unseen);
+        let claim = Claim {
+            value: LockValue::new("v").ok(),
+            ..Claim::default()
+        };
+        let acquire = Request::acquire(id(session, seq), name("x"), exclusive(), claim);
+        let with_value = world.request(A, acquire);
+        world.settle();
+        assert_eq!(world.answer(with_value), Some(Err(refusal)), "at {now:?}");
+    }
 }
 
 #[test]
@@ -176,14 +207,14 @@ fn planned_commands_share_an_entry_which_waits_for_none_of_the_same_size() {
 
 #[test]
 fn a_member_remembers_its_last_1024_states() {
-    let (mut machine, mut checkpoints) = (Machine::default(), Checkpoints::default());
+    let (mut machine, mut digests) = (Machine::default(), RecentDigests::default());
     let ops = (0..=1_024).map(|time| {
         let time = UnixTime(time);
         machine.apply(&Command::Clock { time }, ISSUER);
-        checkpoints.note(&machine);
+        digests.note(&machine);
         machine.op()
     });
     let ops: Vec<_> = ops.collect();
-    let differs = |op| checkpoints.compare((op, Digest(1))).is_err();
+    let differs = |op| digests.compare((op, Digest(1))).is_err();
     assert_eq!((differs(ops[0]), differs(ops[1])), (false, true));
 }

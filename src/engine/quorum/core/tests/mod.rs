@@ -1,4 +1,4 @@
-//! What a member decides, with consensus moved by hand.
+//! Tests of the core, over a model of Raft that each test steps.
 
 mod driver;
 mod election;
@@ -253,7 +253,7 @@ fn a_genesis_that_was_rejected_is_proposed_again() {
     world.commit();
     world.reject_last(A);
     assert_eq!(world.cluster_of(A), None);
-    world.pass(GENESIS_PAUSE);
+    world.pass(GENESIS_RETRY_DELAY);
     world.settle();
     assert!(world.cluster_of(A).is_some());
 }

@@ -1,4 +1,4 @@
-//! Three members, and a log that a test moves by hand.
+//! Three cores, and a model of Raft that a test steps.
 //!
 //! Raft gives one order of entries: a leader appends to its own log, an entry counts once a
 //! majority has it and the leader of its term still leads, and a later leader has every entry that
@@ -86,6 +86,10 @@ impl World {
         world.settle();
         world.session = world.open_leased(leader, LEASE * 1_000).0;
         world
+    }
+
+    pub(super) const fn now(&self) -> Now {
+        Now(self.now)
     }
 
     pub(super) fn core(&mut self, member: usize) -> &mut Core<u32> {

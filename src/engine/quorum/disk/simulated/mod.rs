@@ -1,5 +1,4 @@
-//! A disk in memory that fails as disks do, on command. Tests of the disk and simulations of whole
-//! servers use it.
+//! An in-memory disk with fault injection, for the tests of the log and for simulated servers.
 
 mod writer;
 
@@ -121,7 +120,7 @@ impl SimulatedDisk {
         let disk = Self::default();
         let identity = Identity {
             disk: DiskId(id),
-            belonging: None,
+            cluster: None,
         };
         identity.write(&disk).expect("it does not fail yet");
         disk

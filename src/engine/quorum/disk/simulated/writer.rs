@@ -1,5 +1,5 @@
-//! Writes the log to a simulated disk. Each write takes simulated time, so that how long the disk
-//! takes is a part of the schedule.
+//! Writes the log to a simulated disk. Each write takes simulated time, so that the disk's latency
+//! is part of the schedule.
 
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

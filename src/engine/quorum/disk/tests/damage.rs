@@ -1,4 +1,4 @@
-//! A damaged log is refused, or has lost nothing.
+//! Tests of corruption: a damaged log is refused, unless nothing is lost.
 
 use std::sync::Arc;
 
@@ -93,7 +93,7 @@ fn a_log_without_one_of_its_files_is_refused() {
 fn the_log_of_another_disk_is_refused() {
     let identity = Identity {
         disk: DiskId(8),
-        belonging: None,
+        cluster: None,
     };
     let opened = Wal::open(Arc::new(written()), &identity, None, SEGMENT_BYTES);
     assert!(matches!(opened, Err(DiskError::Damaged { .. })));
@@ -103,7 +103,7 @@ fn the_log_of_another_disk_is_refused() {
 fn a_member_without_a_log_or_a_snapshot_is_refused() {
     let mut identity = Identity {
         disk: DiskId(7),
-        belonging: Some(Bytes::from_static(b"a cluster")),
+        cluster: Some(Bytes::from_static(b"a cluster")),
     };
     let opened = Wal::open(
         Arc::new(SimulatedDisk::default()),
@@ -112,7 +112,7 @@ fn a_member_without_a_log_or_a_snapshot_is_refused() {
         SEGMENT_BYTES,
     );
     assert!(matches!(opened, Err(DiskError::Missing { .. })), "no log");
-    identity.belonging = None;
+    identity.cluster = None;
     let opened = Wal::open(Arc::new(written()), &identity, None, SEGMENT_BYTES);
     assert!(
         matches!(opened, Err(DiskError::Missing { .. })),

@@ -1,4 +1,4 @@
-//! A data directory is used by one server, for one format, and by nobody else.
+//! Tests of the data directory: exclusive use, formats and unexpected files.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -45,7 +45,7 @@ fn a_directory_keeps_its_identity_its_log_and_its_snapshot() {
     let (data, new) = DataDir::open(&path).expect("it is made");
     let mode = fs::metadata(&path).expect("it exists").permissions().mode();
     assert_eq!(mode & 0o777, 0o700);
-    assert_eq!(new.belonging, None);
+    assert_eq!(new.cluster, None);
     let (wal, _) = Wal::open(data.disk(), &new, None, SEGMENT_BYTES).expect("a new log");
     let writer = LogThread::spawn(wal, Duration::from_mins(1), Arc::default()).expect("a thread");
     let append = Change::Append(vec![entry(1, 0, 5_000), entry(1, 1, 0)]);
@@ -62,7 +62,7 @@ fn a_directory_keeps_its_identity_its_log_and_its_snapshot() {
 
     let (data, identity) = DataDir::open(&path).expect("it is free again");
     assert_eq!(identity.disk, new.disk);
-    assert_eq!(identity.belonging.as_deref(), Some(&b"cluster"[..]));
+    assert_eq!(identity.cluster.as_deref(), Some(&b"cluster"[..]));
     let snapshots = SnapshotStore::open(data.disk()).expect("no damage");
     let snapshot = snapshots.current().expect("there is one");
     let chunks: Result<Vec<_>, _> = snapshot.chunks().collect();
@@ -155,7 +155,7 @@ fn after_any_failure_and_a_power_cut_the_old_or_the_new_identity_is_there() {
     let old = Identity::draw();
     old.write(&written).expect("written");
     let new = Identity {
-        belonging: Some(b"cluster"[..].into()),
+        cluster: Some(b"cluster"[..].into()),
         ..old.clone()
     };
     for operation in 1..=6 {
@@ -175,7 +175,7 @@ fn after_any_failure_and_a_power_cut_the_old_or_the_new_identity_is_there() {
 fn a_damaged_identity_is_refused() {
     let disk = SimulatedDisk::default();
     let mut identity = Identity::draw();
-    identity.belonging = Some(b"cluster"[..].into());
+    identity.cluster = Some(b"cluster"[..].into());
     identity.write(&disk).expect("written");
     assert_eq!(Identity::read(&disk).expect("no damage"), identity);
     let mut length = 0;

@@ -1,4 +1,4 @@
-//! A log that is written, and what it must say after each write.
+//! A sequence of writes to the log, and the expected contents after each.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ pub(super) const SEGMENT_BYTES: u64 = 512;
 pub(super) fn open(disk: &SimulatedDisk) -> Result<(Wal, Recovered), DiskError> {
     let identity = Identity {
         disk: DiskId(7),
-        belonging: None,
+        cluster: None,
     };
     let snapshot = LogPosition {
         term: u64::MAX,

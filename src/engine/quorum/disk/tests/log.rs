@@ -1,4 +1,4 @@
-//! The log has what it reported as durable, whatever fails.
+//! Tests of durability: acknowledged writes survive every failure.
 
 use bytes::Bytes;
 

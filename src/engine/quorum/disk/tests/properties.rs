@@ -1,4 +1,4 @@
-//! Any history, with restarts and power cuts anywhere, leaves what a simple model says.
+//! Property tests: after any writes, restarts and power failures, the log matches a model.
 
 use bytes::Bytes;
 use proptest::collection::vec;

@@ -1,4 +1,4 @@
-//! There is one snapshot, and it is whole.
+//! Tests of the snapshot store: it keeps one snapshot, and that is complete.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The thread that writes the log: in order, together, and never after a failure.
+//! Tests of the log's writer thread: order, group commit, and no write after a failure.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! When another member is dialled, and what it gets.
+//! Tests of the network for openraft: when it dials a member, and what it sends.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -22,24 +22,24 @@ use tokio_util::sync::CancellationToken;
 use super::super::network::{Member, Members};
 use super::super::types::{Data, RaftEntry, RaftLogId, RaftVote, Types};
 use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES, MAX_PAYLOAD_BYTES, Timing};
-use crate::engine::quorum::addresses::Addresses;
 use crate::engine::quorum::core::Timeouts;
 use crate::engine::quorum::disk::simulated::SimulatedDisk;
 use crate::engine::quorum::disk::{LogPosition, SnapshotStore};
-use crate::engine::quorum::link::{Dialler, Links};
+use crate::engine::quorum::link::{LinkConfig, Links};
+use crate::engine::quorum::metadata::tests::store_on;
 use crate::engine::quorum::protocol::{
     Append, Appended, Ballot, Candidacy, Consensus, Installed, Position, SnapshotPart, Transfer,
     Transferred, Unanswered,
 };
 use crate::engine::quorum::raft::RaftState;
-use crate::engine::quorum::versions::tests::store_on;
+use crate::engine::quorum::raft_state::Addresses;
 use crate::rpc::serve::{AdmissionControl, Cost, Idle, answer_requests};
 use crate::rpc::{greet, server_transport, welcome};
 use crate::service::{Answer, Answers, Detailed, Refusal, Request};
 use crate::transport::{Addr, BoxFuture, Listener, MemoryNetwork, Network, Stream};
 use crate::types::{ClusterId, MemberId, Term};
 
-/// A network without another member. It counts how often one was dialled.
+/// A network without another member. It counts how often one was dialed.
 #[derive(Debug, Default)]
 struct Nobody(AtomicUsize);
 
@@ -55,7 +55,7 @@ impl Network for Nobody {
 }
 
 async fn member(network: Arc<dyn Network>, address: &Addr) -> Member {
-    let dialler = Dialler {
+    let link_config = LinkConfig {
         network,
         from: MemberId(1),
         cluster: ClusterId(1),
@@ -64,7 +64,7 @@ async fn member(network: Arc<dyn Network>, address: &Addr) -> Member {
         relays: 0,
         versions: store_on(&SimulatedDisk::new(1)),
     };
-    let mut members = Members::new(Links::new(dialler));
+    let mut members = Members::new(Links::new(link_config));
     members.new_client(MemberId(2), address).await
 }
 

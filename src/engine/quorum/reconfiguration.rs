@@ -1,7 +1,10 @@
-//! Serves administrators: initializes a cluster, and changes its members.
+//! Serves the [`Administration`] service: initializes a cluster, changes its members, and transfers
+//! leadership.
 //!
-//! Replies are truthful. A change is decided on a committed membership, and once it is proposed,
-//! every failure is [`Refused::Failed`], because the next leader may still commit it.
+//! A new member catches up as a learner before it votes. The voters change by joint consensus
+//! (Ongaro and Ousterhout, 2014, section 6), one change at a time, each decided on a committed
+//! membership. Once a change is proposed, every failure is [`Refused::Failed`], which means that
+//! the outcome is unknown: the next leader may still commit the change.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -13,13 +16,13 @@ use tokio::sync::{SemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::belonging::Belonging;
 use super::entry::Membership;
+use super::metadata::ClusterIdentity;
 use super::raft::{ChangeError, Consensus};
 use super::raft_state::{RaftRole, RaftState};
 use super::{QuorumHandle, Shared};
 use crate::administration::{
-    self, Administration, Description, Founding, MemberInfo, ReachError, Refused, Roster,
+    self, Administration, BootstrapConfig, Description, MemberInfo, ReachError, Refused, Roster,
 };
 use crate::config::{CALLS_PER_CONNECTION, LONGEST_WAIT, MAX_FRAME_BYTES};
 use crate::engine::Dialer;
@@ -33,27 +36,15 @@ use crate::types::{ClusterId, MemberId, OpNumber};
 /// How long a new member may take to catch up. Ten minutes: it copies the state and the log.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// For how many election timeouts a member that catches up may be silent: time to restart.
+/// For how many election timeouts a learner may be silent: enough time for a restart.
 const SILENT_TICKS: u32 = 10;
 
 /// How often to look at the progress of replication, which sends no notification.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long to wait while the members are changed otherwise. A second: a change takes some
-/// milliseconds, unless a majority is slow or away.
-const TURN_TIMEOUT: Duration = Duration::from_secs(1);
-
-impl Shared {
-    /// How long another server may take to accept a new connection, and reply on it.
-    pub(super) fn reach_timeout(&self) -> Duration {
-        2 * self.timeouts.reply
-    }
-
-    /// How long a change may take, which needs several round trips and syncs.
-    pub(super) fn change_timeout(&self) -> Duration {
-        4 * self.timeouts.reply
-    }
-}
+/// How long to wait for another membership change. A second: a change takes some milliseconds,
+/// unless a majority is slow or down.
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves a connection of an administrator until it ends.
 pub(super) async fn serve(
@@ -87,7 +78,36 @@ pub(super) async fn serve(
         () = &mut serving => return,
     }
     // Whoever removes a member with that member's certificate still gets the reply.
-    let _ = timeout(quorum.0.reach_timeout(), serving).await;
+    let _ = timeout(quorum.0.timeouts.reach, serving).await;
+}
+
+/// Completes an abandoned membership change, whenever `member` leads.
+///
+/// In joint consensus, majorities of both the old and the new voters must agree, so the loss of one
+/// server may stop the cluster. If the leader fails in that state, or the administrator
+/// disconnects, no request is left to propose the new configuration.
+pub(super) async fn leave_joint_consensus(member: &Shared) {
+    let is_joint = |raft_state: &RaftState| {
+        raft_state.role == RaftRole::Leader && raft_state.membership.is_changing()
+    };
+    let mut raft_state = member.raft_state.clone();
+    while raft_state.wait_for(is_joint).await.is_ok() {
+        // A request that is still making the change holds the permit.
+        let permit = member.changing.acquire().await;
+        if let Some(consensus) = member.consensus.get()
+            && is_joint(&member.raft_state.borrow())
+        {
+            match timeout(member.timeouts.change, consensus.complete_change()).await {
+                Ok(Ok(())) => tracing::info!("completed a change of the members"),
+                // The joint configuration may not be committed yet.
+                failed => {
+                    tracing::debug!(?failed, "a change of the members is not completed");
+                    drop(permit);
+                    sleep(member.timeouts.election).await;
+                }
+            }
+        }
+    }
 }
 
 /// Implements the service.
@@ -102,7 +122,7 @@ impl Administrator {
     /// Returns consensus if this member leads.
     fn leading(&self) -> Result<&Consensus, Refused> {
         let raft_state = self.raft_state();
-        if self.0.belonging.borrow().is_none() {
+        if self.0.identity.borrow().is_none() {
             return Err(Refused::NoCluster);
         }
         if let (RaftRole::Leader, Some(consensus)) = (raft_state.role, self.0.consensus.get()) {
@@ -113,27 +133,27 @@ impl Administrator {
         Err(Refused::NotLeader { leader })
     }
 
-    /// Returns consensus if a majority follows this member now. Without one, a change would wait,
-    /// and be made when nobody expects it any more.
-    async fn followed(&self) -> Result<&Consensus, Refused> {
+    /// Returns consensus if a majority confirms this leader now. Without a majority, a change would
+    /// stay in the log, and take effect long after the administrator has given up.
+    async fn confirmed_leader(&self) -> Result<&Consensus, Refused> {
         let consensus = self.leading()?;
         let confirmed = timeout(
-            self.0.reach_timeout(),
+            self.0.timeouts.reach,
             consensus.confirm(self.raft_state().term),
         )
         .await;
         if confirmed == Ok(true) {
-            self.0.admission.forget_introductions();
+            self.0.provisional.clear();
             return Ok(consensus);
         }
         self.leading().and(Err(Refused::Unfollowed))
     }
 
     /// Waits until earlier changes are complete and committed, and keeps later ones out.
-    async fn turn(&self, consensus: &Consensus) -> Result<SemaphorePermit<'_>, Refused> {
+    async fn change_permit(&self, consensus: &Consensus) -> Result<SemaphorePermit<'_>, Refused> {
         let settled = async {
             loop {
-                let turn = self.0.changing.acquire().await;
+                let permit = self.0.changing.acquire().await;
                 self.leading()?;
                 let RaftState {
                     membership,
@@ -143,25 +163,25 @@ impl Administrator {
                 let is_committed =
                     consensus.progress().committed >= membership_at.map(|at| at.index);
                 if is_committed && !membership.is_changing() {
-                    return turn.map_err(|_| Refused::InProgress);
+                    return permit.map_err(|_| Refused::InProgress);
                 }
-                // Completing a change needs the turn too.
-                drop(turn);
+                // `leave_joint_consensus` needs the permit too.
+                drop(permit);
                 sleep(POLL_INTERVAL).await;
             }
         };
-        timeout(TURN_TIMEOUT, settled)
+        timeout(PERMIT_TIMEOUT, settled)
             .await
             .map_err(|_| Refused::InProgress)?
     }
 
-    /// Waits until a change is made.
-    async fn changed(
+    /// Waits until a membership change is committed.
+    async fn await_change(
         &self,
         change: impl Future<Output = Result<(), ChangeError>>,
     ) -> Result<(), Refused> {
         let late = |_| Refused::Failed("no majority has acknowledged the change yet".to_owned());
-        let changed = timeout(self.0.change_timeout(), change)
+        let changed = timeout(self.0.timeouts.change, change)
             .await
             .map_err(late)?;
         changed.map_err(unconfirmed)
@@ -175,7 +195,7 @@ impl Administrator {
         }
     }
 
-    /// Lets another member lead.
+    /// Transfers leadership to `member`.
     async fn hand_over(&self, consensus: &Consensus, member: MemberId) -> Result<(), Refused> {
         let term = self.raft_state().term;
         self.checkpoint().await;
@@ -184,15 +204,15 @@ impl Administrator {
         let mut raft_state = self.0.raft_state.clone();
         let is_decided =
             |it: &RaftState| it.leader == Some(member) || (it.term > term && it.leader.is_some());
-        let led = timeout(self.0.change_timeout(), raft_state.wait_for(is_decided)).await;
+        let led = timeout(self.0.timeouts.change, raft_state.wait_for(is_decided)).await;
         let led = matches!(led, Ok(Ok(it)) if it.leader == Some(member));
         let late = || Refused::Failed(format!("member {member} did not take over in time"));
         led.then_some(()).ok_or_else(late)
     }
 
-    /// Returns the members with a vote except one, and how many of them answer. A new leader waits
-    /// a moment for their first answers.
-    async fn left_without(
+    /// Returns the voters other than `member`, and how many of them respond. A new leader waits a
+    /// moment for their first replies.
+    async fn remaining_voters(
         &self,
         consensus: &Consensus,
         member: MemberId,
@@ -210,7 +230,7 @@ impl Administrator {
     }
 
     /// Waits until a member has not answered for a while.
-    async fn is_silent(&self, consensus: &Consensus, member: MemberId) {
+    async fn until_silent(&self, consensus: &Consensus, member: MemberId) {
         let mut silent = 0;
         while silent < SILENT_TICKS {
             sleep(self.0.timeouts.election).await;
@@ -220,9 +240,8 @@ impl Administrator {
         }
     }
 
-    /// Adds a member without a vote, and waits until it has the log. While the log is short,
-    /// consensus counts a member without any entry as up to date. With a vote, such a member could
-    /// stop the cluster.
+    /// Adds a learner, and waits until it has the log. While the log is short, openraft counts a
+    /// learner without any entry as up to date. As a voter, such a member could stop the cluster.
     async fn add_learner(
         &self,
         consensus: &Consensus,
@@ -240,44 +259,45 @@ impl Administrator {
         Ok(())
     }
 
-    /// Makes this server a member of a cluster, durably, unless it belongs to another one.
-    async fn belong(&self, belonging: Belonging) -> Result<(), Refused> {
+    /// Stores the cluster identity durably, unless this server has a different identity already.
+    async fn store_identity(&self, identity: ClusterIdentity) -> Result<(), Refused> {
         let shared = Arc::clone(&self.0);
         let disk = shared.storage.snapshots().disk().clone();
-        let kept = disk.run(move || {
-            let mut kept = Ok(());
-            shared.belonging.send_if_modified(|current| {
+        let result = disk.run(move || {
+            let mut result = Ok(());
+            shared.identity.send_if_modified(|current| {
                 if let Some(current) = current {
-                    if *current != belonging {
-                        kept = Err(Refused::BelongsElsewhere {
+                    if *current != identity {
+                        result = Err(Refused::BelongsElsewhere {
                             address: shared.address.clone(),
                             cluster: current.cluster,
                         });
                     }
                     return false;
                 }
-                let stored = shared.storage.versions.store_belonging(&belonging);
-                kept = stored.map_err(|error| Refused::Failed(error.to_string()));
-                if kept.is_ok() {
-                    *current = Some(belonging);
+                let stored = shared.storage.metadata.store_identity(&identity);
+                result = stored.map_err(|error| Refused::Failed(error.to_string()));
+                if result.is_ok() {
+                    *current = Some(identity);
                 }
-                kept.is_ok()
+                result.is_ok()
             });
-            kept
+            result
         });
-        kept.await
+        result
+            .await
             .unwrap_or_else(|error| Err(Refused::Failed(error.to_string())))
     }
 
     fn check_version(&self, member: MemberId, address: &Addr) -> Result<(), Refused> {
-        let checked = self.0.storage.versions.check(member);
+        let checked = self.0.storage.metadata.check_version(member);
         checked.map_err(|why| Refused::Unreachable {
             address: address.clone(),
             why: why.to_string(),
         })
     }
 
-    /// Makes the server at an address a member of this cluster, without a vote yet.
+    /// Checks the server at `address`, and gives it the cluster id and the members to trust.
     async fn invite(&self, address: &Addr, cluster: ClusterId) -> Result<Description, Refused> {
         let unreachable = |why: ReachError| Refused::Unreachable {
             address: address.clone(),
@@ -288,7 +308,7 @@ impl Administrator {
                 why => why.to_string(),
             },
         };
-        let (network, deadline) = (&self.0.network, || Instant::now() + self.0.reach_timeout());
+        let (network, deadline) = (&self.0.network, || Instant::now() + self.0.timeouts.reach);
         let described = administration::describe(network, address, deadline()).await;
         let (client, it) = described.map_err(unreachable)?;
         let members = self.0.known_members();
@@ -298,18 +318,18 @@ impl Administrator {
             return Err(Refused::Taken { address, member });
         }
         let version = async {
-            let dialling = dial_for_relay(&**network, address, Purpose::Administration);
-            Ok(timeout(self.0.reach_timeout(), dialling).await??.1)
+            let dialing = dial_for_relay(&**network, address, Purpose::Administration);
+            Ok(timeout(self.0.timeouts.reach, dialing).await??.1)
         };
         let version = version.await.map_err(unreachable)?;
-        self.0.storage.versions.note(it.member, version);
+        self.0.storage.metadata.note_version(it.member, version);
         self.check_version(it.member, address)?;
         let joined = async {
             administration::check_advertised(network, address, &it, deadline()).await?;
             let joined =
-                timeout(self.0.change_timeout(), client.join(unhurried(), cluster)).await??;
+                timeout(self.0.timeouts.change, client.join(unhurried(), cluster)).await??;
             if joined.is_ok() {
-                timeout(self.0.reach_timeout(), client.meet(unhurried(), members)).await??;
+                timeout(self.0.timeouts.reach, client.meet(unhurried(), members)).await??;
             }
             Ok(joined)
         };
@@ -322,20 +342,20 @@ impl Administration for Administrator {
     async fn describe(self, _: Context) -> Description {
         let time = SystemTime::now().duration_since(UNIX_EPOCH);
         let micros = time.map_or(0, |time| time.as_micros());
-        let belonging = self.0.belonging.borrow().clone();
+        let identity = self.0.identity.borrow().clone();
         Description {
             member: self.0.me,
             address: self.0.address.clone(),
-            cluster: belonging.as_ref().map(|it| it.cluster),
+            cluster: identity.as_ref().map(|it| it.cluster),
             base: OpNumber(u64::try_from(micros).unwrap_or(u64::MAX / 2)),
-            founding: belonging.and_then(|it| it.founding),
+            bootstrap: identity.and_then(|it| it.bootstrap),
         }
     }
 
-    async fn found(self, _: Context, founding: Founding) -> Result<(), Refused> {
-        self.belong(Belonging {
-            cluster: founding.cluster,
-            founding: Some(founding),
+    async fn found(self, _: Context, bootstrap: BootstrapConfig) -> Result<(), Refused> {
+        self.store_identity(ClusterIdentity {
+            cluster: bootstrap.cluster,
+            bootstrap: Some(bootstrap),
         })
         .await
     }
@@ -345,31 +365,31 @@ impl Administration for Administrator {
         if is_member {
             return Ok(());
         }
-        self.belong(Belonging {
+        self.store_identity(ClusterIdentity {
             cluster,
-            founding: None,
+            bootstrap: None,
         })
         .await
     }
 
     async fn begin(self, _: Context) -> Result<(), Refused> {
-        let belonging = self.0.belonging.borrow().clone();
-        let Some(founding) = belonging.ok_or(Refused::NoCluster)?.founding else {
-            return Ok(()); // it joined a cluster that had begun
+        let identity = self.0.identity.borrow().clone();
+        let Some(bootstrap) = identity.ok_or(Refused::NoCluster)?.bootstrap else {
+            return Ok(()); // this member joined an existing cluster
         };
-        // The member begins to take part a moment after it belongs to the cluster.
+        // Consensus starts a moment after the cluster identity is stored.
         let consensus = self.0.consensus.wait().await;
         let membership = Membership {
-            voters: vec![founding.members.keys().copied().collect()],
-            members: founding.members,
+            voters: vec![bootstrap.members.keys().copied().collect()],
+            members: bootstrap.members,
         };
-        let begun = consensus.initialise(membership).await;
+        let begun = consensus.initialize(membership).await;
         begun.map_err(unconfirmed)
     }
 
     async fn meet(self, _: Context, members: BTreeMap<MemberId, Addr>) {
         self.0.addresses.note(members.clone());
-        self.0.admission.introduce(members);
+        self.0.provisional.add(members);
     }
 
     async fn roster(self, _: Context) -> Roster {
@@ -381,17 +401,17 @@ impl Administration for Administrator {
     }
 
     async fn add(self, _: Context, address: Addr) -> Result<MemberId, Refused> {
-        let consensus = self.followed().await?;
+        let consensus = self.confirmed_leader().await?;
         let cluster = self.0.cluster.borrow().ok_or(Refused::NoCluster)?;
         let Description {
             member, address, ..
         } = self.invite(&address, cluster).await?;
-        let turn = self.turn(consensus).await?;
+        let permit = self.change_permit(consensus).await?;
         if self.raft_state().membership.votes(member) {
             return Ok(member);
         }
         // Catching up can take minutes, in which a member may have to be removed.
-        drop(turn);
+        drop(permit);
         let stalled = |what| Refused::Unreachable {
             address: address.clone(),
             why: format!(
@@ -404,23 +424,22 @@ impl Administration for Administrator {
             biased;
             learnt = learning => learnt?,
             () = sleep(CATCH_UP_TIMEOUT) => return Err(stalled("does not catch up")),
-            () = self.is_silent(consensus, member) => return Err(stalled("stopped responding")),
+            () = self.until_silent(consensus, member) => return Err(stalled("stopped responding")),
         }
-        // It is never closed.
-        let _turn = self.0.changing.acquire().await;
-        self.changed(consensus.promote(member)).await?;
+        let _permit = self.0.changing.acquire().await;
+        self.await_change(consensus.promote(member)).await?;
         Ok(member)
     }
 
     async fn remove(self, _: Context, member: MemberId) -> Result<(), Refused> {
-        let consensus = self.followed().await?;
-        let _turn = self.turn(consensus).await?;
+        let consensus = self.confirmed_leader().await?;
+        let _permit = self.change_permit(consensus).await?;
         let membership = self.raft_state().membership;
         if !membership.members.contains_key(&member) {
             return Err(Refused::Unknown(member));
         }
         let is_voter = membership.votes(member);
-        let (left, answering) = self.left_without(consensus, member).await;
+        let (left, answering) = self.remaining_voters(consensus, member).await;
         if left.is_empty() {
             return Err(Refused::Last(member));
         }
@@ -429,17 +448,17 @@ impl Administration for Administrator {
             return Err(Refused::NoMajority { voters, answering });
         }
         if member == self.0.me {
-            // The next leader removes this one: so somebody leads all the while.
+            // The next leader removes this member, so the cluster is never without a leader.
             let next = consensus.successor().ok_or(Refused::Last(member))?;
             let handed_over = self.hand_over(consensus, next.member).await;
             let leader = handed_over.ok().map(|()| next.address);
             return Err(Refused::NotLeader { leader });
         }
-        self.changed(consensus.remove(member, is_voter)).await
+        self.await_change(consensus.remove(member, is_voter)).await
     }
 
     async fn transfer(self, _: Context, member: MemberId) -> Result<(), Refused> {
-        let consensus = self.followed().await?;
+        let consensus = self.confirmed_leader().await?;
         if !self.raft_state().membership.votes(member) {
             return Err(Refused::Unknown(member));
         }
@@ -462,9 +481,8 @@ impl Administration for Administrator {
 
     async fn locate(self, _: Context, member: MemberId, address: Addr) -> Result<(), Refused> {
         let consensus = self.leading()?;
-        // It is never closed.
-        let _turn = self.0.changing.acquire().await;
-        // A leader that was replaced may not know a new member.
+        let _permit = self.0.changing.acquire().await;
+        // A deposed leader may not know a new member, and would report it as removed.
         if !consensus.confirm(self.raft_state().term).await {
             return Err(Refused::NotLeader { leader: None });
         }
@@ -472,8 +490,7 @@ impl Administration for Administrator {
             None => return Err(Refused::Unknown(member)),
             Some(known) if *known == address => return self.check_version(member, known),
             Some(known) => {
-                let (network, deadline) =
-                    (&self.0.network, Instant::now() + self.0.reach_timeout());
+                let (network, deadline) = (&self.0.network, Instant::now() + self.0.timeouts.reach);
                 let (found, old) = tokio::join!(
                     administration::find(network, member, &address, deadline),
                     administration::find(network, member, known, deadline),
@@ -489,11 +506,11 @@ impl Administration for Administrator {
                 })?;
             }
         }
-        self.changed(consensus.relocate(member, address)).await
+        self.await_change(consensus.relocate(member, address)).await
     }
 }
 
-/// A change takes two entries, and consensus does not say which of them failed.
+/// A change takes two entries, and openraft does not say which failed: the outcome is unknown.
 fn unconfirmed(error: ChangeError) -> Refused {
     Refused::Failed(match error {
         ChangeError::NotLeading => "the leader changed meanwhile".to_owned(),

@@ -1,9 +1,10 @@
-//! Finds out whether a member was moved or removed.
+//! Verifies that this server is still a member, and is listed at its current address.
 //!
-//! The leader dials a member that has moved at its old address, and does not dial one that was
-//! removed. Neither would ever learn why. So a member that receives nothing, or whose address
-//! differs from the one in the membership, asks the leader. It may also receive nothing because it
-//! slept while the leader joined, and does not trust it. So it asks who the members are now, too.
+//! The leader dials a member that has moved at its old address, and does not dial a member that was
+//! removed. In both cases the member would only notice silence. So a member that hears from no
+//! leader, or whose address differs from that in the membership, asks the leader. Silence has a
+//! third cause: the leader joined while this member was down, and is not trusted yet. So the member
+//! also fetches the current membership from its peers.
 
 use std::future::pending;
 use std::iter::once;
@@ -18,15 +19,14 @@ use super::raft_state::{RaftRole, RaftState};
 use crate::administration::{self, ReachError, Refused, Roster};
 use crate::engine::EngineFailure;
 use crate::rpc::{DialError, Rejection, unhurried};
-use crate::service::Obstacle;
 use crate::transport::Addr;
 
 /// How often a member checks its own membership.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Shared {
-    /// Bootstraps a cluster of the `initial` servers, if any, and keeps this member's place in it.
-    pub(super) async fn take_place(&self, initial: Option<Vec<Addr>>) -> EngineFailure {
+    /// Bootstraps a cluster of the `initial` servers, if any, and keeps verifying the membership.
+    pub(super) async fn maintain_membership(&self, initial: Option<Vec<Addr>>) -> EngineFailure {
         let bootstrap = async {
             if let Some(servers) = &initial {
                 self.bootstrap(servers).await;
@@ -35,15 +35,15 @@ impl Shared {
         };
         tokio::select! {
             biased;
-            failure = self.keep_place() => failure,
+            failure = self.verify_membership() => failure,
             never = bootstrap => never,
         }
     }
 
-    /// Asks the leader whenever this member may have been moved or removed. Ends if another server
-    /// runs with the same data, because the two would make promises that contradict each other.
-    async fn keep_place(&self) -> EngineFailure {
-        let mut told = None;
+    /// Asks the leader whenever this member may have been moved or removed. Returns if another
+    /// server runs on a copy of the data directory, because the two would cast conflicting votes.
+    async fn verify_membership(&self) -> EngineFailure {
+        let mut logged = None;
         loop {
             sleep(CHECK_INTERVAL).await;
             let raft_state = self.raft_state.borrow().clone();
@@ -52,18 +52,18 @@ impl Shared {
                 .get()
                 .is_some_and(|it| it.progress().is_followed())
             {
-                self.admission.forget_introductions();
+                self.provisional.clear();
             } else if !self.hears_leader() {
-                self.admission.note_leaderless();
+                self.provisional.note_leaderless();
             }
-            let answer = if self.has_place(&raft_state) {
+            let answer = if self.is_active_member(&raft_state) {
                 Some(Ok(()))
             } else if raft_state.membership.members.is_empty() {
                 // The leader will soon send the log, if this member trusts it.
                 self.learn_members().await;
                 None
             } else {
-                let (answer, is_denied) = join(self.ask_for_place(), self.learn_members()).await;
+                let (answer, is_denied) = join(self.ask_leader(), self.learn_members()).await;
                 answer.or_else(|| is_denied.then(|| Err(self.why_denied())))
             };
             let Some(answer) = answer else { continue };
@@ -73,19 +73,19 @@ impl Shared {
             if let Some(copied @ Refused::Copied { .. }) = refused {
                 return EngineFailure(copied.to_string());
             }
-            if refused != told {
+            if refused != logged {
                 if let Some(refused) = &refused {
-                    self.report(refused);
+                    self.report_refusal(refused);
                 }
-                told = refused;
+                logged = refused;
             }
         }
     }
 
-    fn has_place(&self, raft_state: &RaftState) -> bool {
+    fn is_active_member(&self, raft_state: &RaftState) -> bool {
         let members = &raft_state.membership.members;
-        let is_called = raft_state.role == RaftRole::Leader || self.hears_leader();
-        is_called && members.get(&self.me) == Some(&self.address)
+        let has_leader = raft_state.role == RaftRole::Leader || self.hears_leader();
+        has_leader && members.get(&self.me) == Some(&self.address)
     }
 
     /// The members in this member's log.
@@ -99,16 +99,16 @@ impl Shared {
         }
     }
 
-    /// The addresses of the other members that this one knows of.
+    /// The addresses of all other members that are known, trusted provisionally or not.
     fn others(&self) -> Vec<Addr> {
         let mut members = self.known_members();
-        members.extend(self.admission.introduced());
+        members.extend(self.provisional.members());
         members.remove(&self.me);
         members.into_values().collect()
     }
 
-    /// Trusts the members that others list in newer entries. Returns whether most of the others
-    /// deny this member access, which a few may do only because they lag.
+    /// Provisionally trusts the members that peers list in newer entries. Returns whether most
+    /// peers deny this member access: a few may do so only because they lag.
     async fn learn_members(&self) -> bool {
         let others = self.others();
         let replies = join_all(others.iter().map(|it| self.learn_members_at(it))).await;
@@ -123,19 +123,20 @@ impl Shared {
 
     async fn learn_members_at(&self, address: &Addr) -> Result<(), ReachError> {
         let client = timeout(
-            self.reach_timeout(),
+            self.timeouts.reach,
             administration::connect(&self.network, address),
         )
         .await??;
-        let theirs = timeout(self.reach_timeout(), client.roster(unhurried())).await??;
+        let theirs = timeout(self.timeouts.reach, client.roster(unhurried())).await??;
         let own = self.roster();
         if theirs.cluster == own.cluster && theirs.entry > own.entry {
-            self.admission.introduce(theirs.members);
+            self.provisional.add(theirs.members);
         }
         Ok(())
     }
 
-    /// Why the other members do not count this host as that of a member.
+    /// Explains why most peers deny this member access: it has moved to another host, or was
+    /// removed.
     fn why_denied(&self) -> Refused {
         match self.addresses.of(self.me) {
             Some(listed) if listed != self.address => Refused::Unreachable {
@@ -149,7 +150,7 @@ impl Shared {
     }
 
     /// Returns the leader's answer; none if no leader answers.
-    async fn ask_for_place(&self) -> Option<Result<(), Refused>> {
+    async fn ask_leader(&self) -> Option<Result<(), Refused>> {
         for address in self.others().into_iter().chain(once(self.address.clone())) {
             let answer = match self.ask_at(&address).await {
                 Some(Err(Refused::NotLeader {
@@ -166,13 +167,13 @@ impl Shared {
 
     async fn ask_at(&self, address: &Addr) -> Option<Result<(), Refused>> {
         let connecting = administration::connect(&self.network, address);
-        let client = timeout(self.reach_timeout(), connecting).await.ok()?.ok()?;
+        let client = timeout(self.timeouts.reach, connecting).await.ok()?.ok()?;
         // The leader first looks for a copy of this member at its old address.
         let located = client.locate(unhurried(), self.me, self.address.clone());
-        timeout(2 * self.reach_timeout(), located).await.ok()?.ok()
+        timeout(2 * self.timeouts.reach, located).await.ok()?.ok()
     }
 
-    fn report(&self, refused: &Refused) {
+    fn report_refusal(&self, refused: &Refused) {
         let (me, address) = (self.me, &self.address);
         match refused {
             Refused::Unknown(_) => self.report_removal(),
@@ -182,13 +183,5 @@ impl Shared {
             ),
             refused => tracing::warn!("member {me} is not known at {address} yet: {refused}"),
         }
-    }
-
-    pub(super) fn report_removal(&self) {
-        tracing::error!(
-            "member {} no longer participates: {}",
-            self.me,
-            Obstacle::Removed
-        );
     }
 }

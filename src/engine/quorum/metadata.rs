@@ -1,10 +1,12 @@
-//! The protocol version that a member's data requires, and those of the other members.
+//! The metadata of a member, which the `identity` file stores in this order:
 //!
-//! Both are stored in the identity file after the [`Belonging`], where older releases ignore them.
-//! The others' versions are stored so that a member which is down does not block a feature, even
-//! after the rest have restarted. `service/versions.rs` has the rules.
+//! 1. The [`ClusterIdentity`], which never changes.
+//! 2. The [`KnownVersions`]: the protocol version that the data requires, and those of the members.
+//!    They are stored so that a member which is down does not block a feature, even after the rest
+//!    have restarted. `service/versions.rs` has the rules.
+//! 3. The [`Founder`], if the cluster grew from one server.
 //!
-//! The [`Founder`], if there is one, comes last in that file, and is ignored likewise.
+//! Older releases ignore the parts that they do not know.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,13 +15,44 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::belonging::Belonging;
+use super::core::Genesis;
 use super::disk::{DataDir, DiskError, Format};
 use super::entry::Membership;
-use super::founder::Founder;
+use crate::administration::BootstrapConfig;
 use crate::machine::Chunk;
 use crate::service::{Outdated, PeerVersion, Versions};
-use crate::types::MemberId;
+use crate::transport::Addr;
+use crate::types::{ClusterId, MemberId};
+
+/// The cluster that a member belongs to.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "Belonging")] // as in tests/formats.txt
+pub(super) struct ClusterIdentity {
+    pub(super) cluster: ClusterId,
+    /// The bootstrap configuration, if this is an initial member. All initial members store the
+    /// same value before any of them starts consensus.
+    #[serde(rename = "founding")]
+    pub(super) bootstrap: Option<BootstrapConfig>,
+}
+
+impl ClusterIdentity {
+    /// The entry that the first leader proposes. Only initial members have it.
+    pub(super) fn genesis(&self) -> Option<Genesis> {
+        let (cluster, bootstrap) = (self.cluster, self.bootstrap.as_ref()?);
+        Some(Genesis {
+            cluster,
+            base: bootstrap.base,
+        })
+    }
+}
+
+/// The only initial member of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Founder {
+    pub(super) member: MemberId,
+    /// Its last address as a member.
+    pub(super) address: Addr,
+}
 
 /// What a member knows about versions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,8 +64,8 @@ pub(super) struct KnownVersions {
 }
 
 impl KnownVersions {
-    /// The member with the oldest version, learners included. One that was never seen counts as
-    /// old.
+    /// The member with the oldest version, learners included. A member that was never seen counts
+    /// as running the oldest supported release.
     pub(super) fn oldest(&self, membership: &Membership) -> Option<PeerVersion> {
         let members = membership.members.keys().map(|member| PeerVersion {
             server: Outdated::Member(*member),
@@ -56,16 +89,16 @@ impl KnownVersions {
 
 /// The contents of the identity file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Stored {
-    pub(super) belonging: Option<Belonging>,
+pub(super) struct Metadata {
+    pub(super) identity: Option<ClusterIdentity>,
     versions: KnownVersions,
     founder: Option<Founder>,
 }
 
-impl Stored {
+impl Metadata {
     /// Returns `None` if it takes a newer release to read the directory.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let (belonging, rest) = postcard::take_from_bytes(bytes).ok()?;
+        let (identity, rest) = postcard::take_from_bytes(bytes).ok()?;
         let (versions, rest) = match rest {
             [] => (KnownVersions::default(), rest),
             rest => postcard::take_from_bytes(rest).ok()?,
@@ -75,26 +108,26 @@ impl Stored {
             rest => postcard::from_bytes(rest).ok()?,
         };
         (versions.required <= Some(Versions::OURS.newest)).then_some(Self {
-            belonging: Some(belonging),
+            identity: Some(identity),
             versions,
             founder,
         })
     }
 }
 
-/// Keeps the [`KnownVersions`], and is the only writer of the identity file.
+/// The only writer of the identity file. It also publishes the [`KnownVersions`].
 #[derive(Debug)]
-pub(super) struct VersionStore {
+pub(super) struct MetadataStore {
     dir: DataDir,
     /// Locked during a write, and so only where a thread may block.
-    stored: Mutex<Stored>,
+    stored: Mutex<Metadata>,
     /// `seen` changes before it is stored, `required` after.
     known: watch::Sender<KnownVersions>,
     initial_founder: Option<Founder>,
 }
 
-impl VersionStore {
-    pub(super) fn new(me: MemberId, dir: DataDir, stored: Stored) -> Arc<Self> {
+impl MetadataStore {
+    pub(super) fn new(me: MemberId, dir: DataDir, stored: Metadata) -> Arc<Self> {
         let mut known = stored.versions.clone();
         known.seen.insert(me, Versions::OURS.newest);
         Arc::new(Self {
@@ -110,20 +143,20 @@ impl VersionStore {
     }
 
     /// Notes the version of a new connection to a member.
-    pub(super) fn note(&self, member: MemberId, version: u16) {
+    pub(super) fn note_version(&self, member: MemberId, version: u16) {
         self.known
             .send_if_modified(|it| it.seen.insert(member, version) != Some(version));
     }
 
     /// Checks that a member's release can read this one's data.
-    pub(super) fn check(&self, member: MemberId) -> Result<(), TooOld> {
+    pub(super) fn check_version(&self, member: MemberId) -> Result<(), TooOld> {
         if self.known.borrow().excludes(member) {
             return Err(TooOld);
         }
         Ok(())
     }
 
-    /// Waits until [`Self::check`] fails.
+    /// Waits until [`Self::check_version`] fails.
     pub(super) async fn excluded(&self, member: MemberId) {
         // Its sender is in `self`.
         let _ = self.subscribe().wait_for(|it| it.excludes(member)).await;
@@ -164,9 +197,9 @@ impl VersionStore {
         }
     }
 
-    /// Stores durably to which cluster the member belongs. Blocks.
-    pub(super) fn store_belonging(&self, belonging: &Belonging) -> Result<(), DiskError> {
-        self.store(|it| it.belonging = Some(belonging.clone()))
+    /// Stores the cluster identity durably. Blocks the thread.
+    pub(super) fn store_identity(&self, identity: &ClusterIdentity) -> Result<(), DiskError> {
+        self.store(|it| it.identity = Some(identity.clone()))
     }
 
     /// The founder that was stored when this member started.
@@ -191,18 +224,18 @@ impl VersionStore {
         Ok(self.dir.disk().run(store).await??)
     }
 
-    fn store(&self, change: impl FnOnce(&mut Stored)) -> Result<(), DiskError> {
+    fn store(&self, change: impl FnOnce(&mut Metadata)) -> Result<(), DiskError> {
         let mut stored = self.stored.lock().unwrap_or_else(PoisonError::into_inner);
         let mut new = stored.clone();
         change(&mut new);
-        if let Some(belonging) = &new.belonging
+        if let Some(identity) = &new.identity
             && new != *stored
         {
             let format = match new.versions.required {
                 None => Format::Original,
                 Some(_) => Format::Versioned,
             };
-            let bytes = postcard::to_stdvec(&(belonging, &new.versions, &new.founder));
+            let bytes = postcard::to_stdvec(&(identity, &new.versions, &new.founder));
             self.dir
                 .store(format, &bytes.expect("memory takes everything"))?;
         }
@@ -220,18 +253,17 @@ pub(super) struct TooOld;
 pub(super) mod tests {
     use super::*;
     use crate::engine::quorum::disk::simulated::SimulatedDisk;
-    use crate::types::ClusterId;
 
-    const BELONGING: Belonging = Belonging {
+    const IDENTITY: ClusterIdentity = ClusterIdentity {
         cluster: ClusterId(7),
-        founding: None,
+        bootstrap: None,
     };
 
-    pub(in crate::engine::quorum) fn store_on(disk: &SimulatedDisk) -> Arc<VersionStore> {
+    pub(in crate::engine::quorum) fn store_on(disk: &SimulatedDisk) -> Arc<MetadataStore> {
         let (dir, identity) = DataDir::on(Arc::new(disk.clone())).expect("a data directory");
-        let decode = |bytes| Stored::decode(bytes).expect("it is readable");
-        let stored = identity.belonging.as_deref().map(decode);
-        VersionStore::new(MemberId(1), dir, stored.unwrap_or_default())
+        let decode = |bytes| Metadata::decode(bytes).expect("it is readable");
+        let stored = identity.cluster.as_deref().map(decode);
+        MetadataStore::new(MemberId(1), dir, stored.unwrap_or_default())
     }
 
     #[test]
@@ -246,12 +278,12 @@ pub(super) mod tests {
             let oldest = store.subscribe().borrow().oldest(&membership);
             oldest.filter(|it| it.version < 13).map(|it| it.server)
         };
-        store.note(MemberId(3), 12);
+        store.note_version(MemberId(3), 12);
         assert_eq!(outdated(), Some(Outdated::Member(MemberId(2))));
-        store.note(MemberId(2), 13);
+        store.note_version(MemberId(2), 13);
         assert_eq!(outdated(), Some(Outdated::Member(MemberId(3))));
-        store.note(MemberId(3), 13);
-        store.note(MemberId(4), 12);
+        store.note_version(MemberId(3), 13);
+        store.note_version(MemberId(4), 12);
         assert_eq!(outdated(), None);
     }
 
@@ -259,20 +291,20 @@ pub(super) mod tests {
     async fn old_members_stay_excluded_after_a_restart() {
         let disk = SimulatedDisk::new(1);
         let store = store_on(&disk);
-        store.store_belonging(&BELONGING).expect("it is stored");
-        store.note(MemberId(2), 12);
-        assert_eq!(store.check(MemberId(2)), Ok(()));
+        store.store_identity(&IDENTITY).expect("it is stored");
+        store.note_version(MemberId(2), 12);
+        assert_eq!(store.check_version(MemberId(2)), Ok(()));
         store.require(Some(13)).await.expect("it is stored");
         let store = store_on(&disk);
-        store.note(MemberId(2), 12);
-        assert_eq!(store.check(MemberId(2)), Err(TooOld));
+        store.note_version(MemberId(2), 12);
+        assert_eq!(store.check_version(MemberId(2)), Err(TooOld));
     }
 
     #[tokio::test]
     async fn the_founder_is_stored_where_older_releases_ignore_it() {
         let disk = SimulatedDisk::new(1);
         let store = store_on(&disk);
-        store.store_belonging(&BELONGING).expect("it is stored");
+        store.store_identity(&IDENTITY).expect("it is stored");
         let founder = Founder {
             member: MemberId(2),
             address: "a:1".parse().expect("an address"),
@@ -281,8 +313,8 @@ pub(super) mod tests {
         stored.expect("it is stored");
         assert_eq!(store_on(&disk).founder(), Some(founder));
         let (_, identity) = DataDir::on(Arc::new(disk)).expect("a data directory");
-        let older = postcard::from_bytes(&identity.belonging.expect("it belongs"));
-        assert_eq!(older, Ok((BELONGING, KnownVersions::default())));
+        let older = postcard::from_bytes(&identity.cluster.expect("it belongs"));
+        assert_eq!(older, Ok((IDENTITY, KnownVersions::default())));
     }
 
     #[test]
@@ -292,8 +324,8 @@ pub(super) mod tests {
                 required: Some(required),
                 seen: BTreeMap::new(),
             };
-            let bytes = postcard::to_stdvec(&(BELONGING, versions)).expect("it encodes");
-            Stored::decode(&bytes).is_some()
+            let bytes = postcard::to_stdvec(&(IDENTITY, versions)).expect("it encodes");
+            Metadata::decode(&bytes).is_some()
         };
         assert!(opens(Versions::OURS.newest) && !opens(Versions::OURS.newest + 1));
     }
