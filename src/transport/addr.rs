@@ -94,7 +94,7 @@ impl Addr {
     }
 
     /// Whether it means every address of its host. A server can listen on it, but it cannot be
-    /// dialled.
+    /// dialed.
     #[cfg(any(feature = "quorum", feature = "tls"))]
     pub(crate) fn is_any_host(&self) -> bool {
         let Self::Tcp(text) = self else {

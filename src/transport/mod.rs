@@ -9,6 +9,7 @@ mod memory;
 mod names;
 mod network;
 mod race;
+mod read_hook;
 #[cfg(feature = "server")]
 mod redial;
 mod resolve;

@@ -1,24 +1,23 @@
-//! The addresses of host names, as the last successful look-up returned them.
+//! A DNS cache: the addresses of each host name, from its last successful look-up.
 //!
 //! A resolver's failure is never evidence about a host. DNS entries are withdrawn exactly when a
-//! host dies, and a hanging resolver would look like a hanging host. So a look-up runs beside the
-//! dials that need it, and continues when they end. A failed one keeps the known addresses, and a
-//! dial waits for it only if no address is known.
+//! host dies, and a hanging resolver would look like a hanging host. So a look-up runs in the
+//! background, and outlives the dials that need it. A failed look-up keeps the cached addresses,
+//! and a dial waits for a look-up only if no address is cached.
 
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::AsyncRead as _;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use super::Resolve;
+use super::read_hook::with_read_hook;
+use super::{Resolve, Stream};
 use crate::config::{MAX_ADDRESSES, MAX_NAMES};
 
-/// The host names that a network has dialled.
+/// The host names that a network has dialed.
 #[derive(Debug)]
 pub(super) struct Names {
     resolver: Arc<dyn Resolve>,
@@ -52,7 +51,7 @@ impl Names {
         Self { resolver, names }
     }
 
-    /// Returns the entry of a host name. It is new if the name was never dialled, or long ago.
+    /// Returns the entry of a host name. It is new if the name was never dialed, or long ago.
     pub(super) fn name(&self, host: &str, port: u16) -> Arc<Name> {
         // Each entry is inserted or removed in one step, so a poisoned lock holds sound data.
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
@@ -109,13 +108,20 @@ impl Name {
 
     /// Moves the address of a new connection to the back, and to the front once its server sends
     /// something. The kernel accepts connections even for a process that hangs.
-    pub(super) fn on_trial(self: Arc<Self>, addr: SocketAddr, stream: TcpStream) -> Trial {
+    pub(super) fn on_trial(self: Arc<Self>, addr: SocketAddr, stream: TcpStream) -> Stream {
         self.state.send_if_modified(|state| {
             state.known.sort_by_key(|known| *known == addr);
             false
         });
-        let pending = Some((self, addr));
-        Trial { stream, pending }
+        let mut on_trial = Some(self);
+        Stream::new(with_read_hook(stream, move |stream, cx, buf| {
+            let before = buf.filled().len();
+            let read = stream.poll_read(cx, buf);
+            if let Some(name) = on_trial.take_if(|_| buf.filled().len() > before) {
+                name.prefer(addr);
+            }
+            read
+        }))
     }
 
     /// Whether an address is known.
@@ -172,45 +178,6 @@ impl Name {
             });
         }
         ended
-    }
-}
-
-/// A connection that prefers its address at the first byte that it reads.
-pub(super) struct Trial {
-    stream: TcpStream,
-    pending: Option<(Arc<Name>, SocketAddr)>,
-}
-
-impl AsyncRead for Trial {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let before = buf.filled().len();
-        let read = Pin::new(&mut self.stream).poll_read(cx, buf);
-        if let Some((name, addr)) = self.pending.take_if(|_| buf.filled().len() > before) {
-            name.prefer(addr);
-        }
-        read
-    }
-}
-
-impl AsyncWrite for Trial {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The interface to the network.
+//! The [`Network`] trait: dials and listens.
 
 use std::fmt;
 use std::future::ready;

@@ -40,7 +40,7 @@ where
         if (dials.is_empty() || Instant::now() >= next_due)
             && let Some(addr) = waiting.pop_front()
         {
-            dials.push(dial(addr).map(move |dialled| (addr, dialled)));
+            dials.push(dial(addr).map(move |dialed| (addr, dialed)));
             next_due = Instant::now() + CONNECTION_ATTEMPT_DELAY;
         }
         let all_failed = dials.is_empty() && waiting.is_empty();
@@ -49,7 +49,7 @@ where
         }
         tokio::select! {
             biased;
-            Some((addr, dialled)) = dials.next() => match dialled {
+            Some((addr, dialed)) = dials.next() => match dialed {
                 Ok(connection) => return Ok((addr, connection)),
                 Err(failure) => {
                     failures.push(failure);

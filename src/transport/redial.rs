@@ -127,8 +127,8 @@ mod tests {
     async fn the_number_of_dials_to_a_silent_address_is_limited() {
         let addr = Addr::Memory("a".to_owned());
         let (network, redial) = lossy(usize::MAX);
-        let dialling = timeout(DELAY * 100, redial.connect(&addr));
-        dialling.await.expect_err("cancelled");
+        let dialing = timeout(DELAY * 100, redial.connect(&addr));
+        dialing.await.expect_err("cancelled");
         assert_eq!(network.dials.load(Ordering::Relaxed), MAX_DIALS);
     }
 }

@@ -1,4 +1,4 @@
-//! The interface to resolvers of host names.
+//! The trait for DNS resolvers, and the resolver of the operating system.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::{fmt, io, thread};

@@ -1,4 +1,4 @@
-//! Dials with small segments, for network paths that lose large packets.
+//! Dials with a small TCP segment size (MSS), for paths with an MTU black hole.
 
 use std::io;
 use std::sync::Arc;

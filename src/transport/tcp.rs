@@ -113,7 +113,7 @@ pub(super) async fn connect(
         Target::Address(addr) => connect_to(addr).await.map(Stream::new),
         Target::Name(name) => {
             let (addr, stream) = race(name.known(), name.look_up(), connect_to).await?;
-            Ok(Stream::new(name.on_trial(addr, stream)))
+            Ok(name.on_trial(addr, stream))
         }
     }
 }

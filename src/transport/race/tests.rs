@@ -43,7 +43,7 @@ fn no_such_name() -> Found {
 }
 
 /// Dials the known addresses with these last bytes. Returns which answered, and after how long.
-async fn dialled<const N: usize>(
+async fn dialed<const N: usize>(
     known: [u8; N],
     look_up: impl Future<Output = io::Result<Vec<SocketAddr>>>,
     dial: impl Fn(u8) -> BoxFuture<'static, io::Result<u8>>,
@@ -56,7 +56,7 @@ async fn dialled<const N: usize>(
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_address_is_dialled_after_a_delay_while_the_first_dial_continues() {
+async fn the_next_address_is_dialed_after_a_delay_while_the_first_dial_continues() {
     let silent_first = |last| {
         if last == 1 {
             pending().boxed()
@@ -64,7 +64,7 @@ async fn the_next_address_is_dialled_after_a_delay_while_the_first_dial_continue
             answers(last)
         }
     };
-    let (who, after) = dialled([1, 2], found([1, 2]), silent_first).await;
+    let (who, after) = dialed([1, 2], found([1, 2]), silent_first).await;
     assert_eq!(
         (who.expect("it answers"), after),
         (2, CONNECTION_ATTEMPT_DELAY)
@@ -78,7 +78,7 @@ async fn the_next_address_is_dialled_after_a_delay_while_the_first_dial_continue
         .boxed(),
         _ => pending().boxed(),
     };
-    let (who, after) = dialled([1, 2], found([1, 2]), slow_first).await;
+    let (who, after) = dialed([1, 2], found([1, 2]), slow_first).await;
     assert_eq!(
         (who.expect("it answers"), after),
         (1, CONNECTION_ATTEMPT_DELAY * 3 / 2)
@@ -86,7 +86,7 @@ async fn the_next_address_is_dialled_after_a_delay_while_the_first_dial_continue
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_address_is_dialled_at_once_when_one_fails() {
+async fn the_next_address_is_dialed_at_once_when_one_fails() {
     for error in [Errno::CONNREFUSED, Errno::NETUNREACH, Errno::ACCESS] {
         let dial = |last| {
             if last < 3 {
@@ -95,7 +95,7 @@ async fn the_next_address_is_dialled_at_once_when_one_fails() {
                 answers(last)
             }
         };
-        let (who, after) = dialled([1, 2, 3], pending(), dial).await;
+        let (who, after) = dialed([1, 2, 3], pending(), dial).await;
         assert_eq!(
             (who.expect("it answers"), after),
             (3, Duration::ZERO),
@@ -105,13 +105,13 @@ async fn the_next_address_is_dialled_at_once_when_one_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn known_addresses_are_dialled_while_the_resolver_hangs() {
-    let (who, after) = dialled([1], pending(), answers).await;
+async fn known_addresses_are_dialed_while_the_resolver_hangs() {
+    let (who, after) = dialed([1], pending(), answers).await;
     assert_eq!((who.expect("it answers"), after), (1, Duration::ZERO));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_address_is_dialled_beside_the_known_ones() {
+async fn a_new_address_is_dialed_beside_the_known_ones() {
     let moved = |last| {
         if last == 1 {
             pending().boxed()
@@ -119,21 +119,21 @@ async fn a_new_address_is_dialled_beside_the_known_ones() {
             answers(last)
         }
     };
-    let (who, after) = dialled([1], found([2]), moved).await;
+    let (who, after) = dialed([1], found([2]), moved).await;
     assert_eq!(
         (who.expect("it answers"), after),
         (2, CONNECTION_ATTEMPT_DELAY)
     );
-    let (who, _) = dialled([], found([2]), moved).await;
+    let (who, _) = dialed([], found([2]), moved).await;
     assert_eq!(who.expect("it answers"), 2);
     let refused_there = |last| if last == 1 { refused() } else { answers(last) };
-    let (who, after) = dialled([1], found([2]), refused_there).await;
+    let (who, after) = dialed([1], found([2]), refused_there).await;
     assert_eq!((who.expect("it answers"), after), (2, Duration::ZERO));
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_result_is_refused_if_every_confirmed_address_refuses() {
-    let (error, after) = dialled([1, 2], found([1, 2]), |_| refused()).await;
+    let (error, after) = dialed([1, 2], found([1, 2]), |_| refused()).await;
     let error = error.expect_err("refused");
     assert_eq!(
         (error.kind(), after),
@@ -143,7 +143,7 @@ async fn the_result_is_refused_if_every_confirmed_address_refuses() {
 
 #[tokio::test(start_paused = true)]
 async fn a_refusal_at_an_unconfirmed_address_counts_as_silence() {
-    let (error, after) = dialled([1], no_such_name(), |_| refused()).await;
+    let (error, after) = dialed([1], no_such_name(), |_| refused()).await;
     let error = error.expect_err("it does not answer");
     assert_eq!(
         (error.kind(), after),
@@ -152,7 +152,7 @@ async fn a_refusal_at_an_unconfirmed_address_counts_as_silence() {
     assert!(error.to_string().contains("no such name"), "{error}");
     assert!(!could_not_dial(&error), "{error}");
 
-    let (error, after) = dialled([1], pending(), |_| refused()).await;
+    let (error, after) = dialed([1], pending(), |_| refused()).await;
     let error = error.expect_err("it does not answer");
     let kind = io::ErrorKind::HostUnreachable;
     assert_eq!((error.kind(), after), (kind, CONNECTION_ATTEMPT_DELAY));
@@ -175,8 +175,8 @@ async fn one_silent_address_makes_the_host_silent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_an_address_the_host_cannot_be_dialled() {
-    let (error, _) = dialled([], no_such_name(), |_| refused()).await;
+async fn without_an_address_the_host_cannot_be_dialed() {
+    let (error, _) = dialed([], no_such_name(), |_| refused()).await;
     let error = error.expect_err("there is no address");
     assert!(could_not_dial(&error), "{error}");
     let racing = race(vec![], pending(), |_| refused());
@@ -184,7 +184,7 @@ async fn without_an_address_the_host_cannot_be_dialled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_address_that_cannot_be_dialled_does_not_hide_a_refusal_by_another() {
+async fn an_address_that_cannot_be_dialed_does_not_hide_a_refusal_by_another() {
     let no_v6 = |last| {
         if last == 1 {
             refused()
@@ -192,12 +192,12 @@ async fn an_address_that_cannot_be_dialled_does_not_hide_a_refusal_by_another() 
             failed(Errno::ADDRNOTAVAIL)
         }
     };
-    let (error, _) = dialled([1, 2], found([1, 2]), no_v6).await;
+    let (error, _) = dialed([1, 2], found([1, 2]), no_v6).await;
     let error = error.expect_err("it is refused");
     assert_eq!(error.kind(), io::ErrorKind::HostUnreachable);
     assert!(!could_not_dial(&error), "{error}");
 
-    let (error, _) = dialled([1], found([1]), |_| failed(Errno::ADDRNOTAVAIL)).await;
+    let (error, _) = dialed([1], found([1]), |_| failed(Errno::ADDRNOTAVAIL)).await;
     let error = error.expect_err("there is no such family here");
     assert!(could_not_dial(&error), "{error}");
 }
@@ -206,7 +206,7 @@ async fn an_address_that_cannot_be_dialled_does_not_hide_a_refusal_by_another() 
 async fn a_lack_of_descriptors_proves_nothing_about_the_host() {
     for own in [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM] {
         let dial = |last| if last == 1 { failed(own) } else { refused() };
-        let (error, _) = dialled([1, 2], found([1, 2]), dial).await;
+        let (error, _) = dialed([1, 2], found([1, 2]), dial).await;
         let error = error.expect_err("not all were asked");
         assert!(could_not_dial(&error), "{own}: {error}");
     }

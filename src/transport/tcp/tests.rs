@@ -35,9 +35,9 @@ async fn both_ends(host_port: &str) -> [TcpStream; 2] {
     let addrs = [host_port.parse().expect("an address")];
     let mut incoming = bind_all(host_port, &addrs).expect("a free port");
     let addr = incoming.listeners[0].local_addr().expect("an address");
-    let dialled = connect_to(addr, Segments::Usual).await.expect("connected");
+    let dialed = connect_to(addr, Segments::Usual).await.expect("connected");
     let accepted = poll_fn(|cx| incoming.poll_stream(cx)).await;
-    [dialled, accepted.expect("accepted").0]
+    [dialed, accepted.expect("accepted").0]
 }
 
 #[tokio::test]
@@ -83,10 +83,10 @@ async fn a_listener_at_every_ipv6_address_knows_an_ipv4_client_by_its_own_addres
     let any = "[::]:0";
     let mut incoming = bind_all(any, &[any.parse().expect("an address")]).expect("a free port");
     let bound = incoming.listeners[0].local_addr().expect("an address");
-    let dialled = connect_to((Ipv4Addr::LOCALHOST, bound.port()).into(), Segments::Usual);
-    let dialled = dialled.await.expect("it listens");
+    let dialed = connect_to((Ipv4Addr::LOCALHOST, bound.port()).into(), Segments::Usual);
+    let dialed = dialed.await.expect("it listens");
     let accepted = poll_fn(|cx| incoming.poll_stream(cx)).await;
-    assert_eq!(accepted.ok().map(|it| it.1), dialled.local_addr().ok());
+    assert_eq!(accepted.ok().map(|it| it.1), dialed.local_addr().ok());
 }
 
 #[test]
@@ -117,11 +117,11 @@ async fn a_listener_uses_every_address_of_its_host_that_this_machine_has() {
     let port: u16 = port.expect("the port");
     assert_ne!(port, 0);
     for addr in [addrs(port)[0], addrs(port)[2]] {
-        let dialled = connect_to(addr, Segments::Usual).await.expect("it listens");
+        let dialed = connect_to(addr, Segments::Usual).await.expect("it listens");
         let (_, from) = poll_fn(|cx| incoming.poll_stream(cx))
             .await
             .expect("accepted");
-        assert_eq!(from, dialled.local_addr().expect("an address"));
+        assert_eq!(from, dialed.local_addr().expect("an address"));
     }
     let elsewhere = bind_all("it.test:0", &addrs(0)[1..2])
         .err()

@@ -1,12 +1,9 @@
 //! Explains why TLS failed.
 
 use std::io;
-use std::path::{Path, PathBuf};
-use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::path::Path;
 
 use rustls::{AlertDescription, CertificateError, Error};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// What ring can verify and sign.
 pub(super) const ALGORITHMS: &str = "expected ECDSA P-256 or P-384, Ed25519, or RSA of 2048 to \
@@ -101,46 +98,4 @@ const fn refused(alert: AlertDescription) -> Option<&'static str> {
         | UnsupportedCertificate => "see the peer's log for the reason",
         _ => return None,
     })
-}
-
-/// A stream to a server. In TLS 1.3 the server judges this side's certificate when the handshake is
-/// over here, so the first read tells the result.
-pub(super) struct Explained<S> {
-    stream: S,
-    cert: PathBuf,
-}
-
-impl<S> Explained<S> {
-    pub(super) const fn new(stream: S, cert: PathBuf) -> Self {
-        Self { stream, cert }
-    }
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for Explained<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let read = Pin::new(&mut self.stream).poll_read(cx, buf);
-        read.map_err(|error| explained(error, &self.cert))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for Explained<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
 }

@@ -1,4 +1,4 @@
-//! The files of TLS.
+//! The paths of certificates, keys and CRLs, and the errors of loading them.
 
 use std::io;
 use std::path::{Path, PathBuf};

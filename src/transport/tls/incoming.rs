@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::failure::explained;
 use super::loaded::for_http;
 use super::{AccessToken, Tls};
+use crate::transport::read_hook::with_read_hook;
 use crate::transport::stream::Security;
 use crate::transport::{Accept, Addr, Listener, Stream, farewell};
 
@@ -110,24 +111,28 @@ impl Accept for Incoming {
     }
 }
 
-trait Bytes: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Bytes for T {}
-
 /// Finds out what the dialer means, and shakes hands if that is TLS.
 async fn open(
     mut stream: Stream,
     tls: Tls,
     helper: Handle,
     security: Arc<OnceLock<Security>>,
-) -> io::Result<Box<dyn Bytes>> {
+) -> io::Result<Stream> {
     let mut byte = [0];
     let first = (stream.read(&mut byte).await? > 0).then_some(byte[0]);
-    let stream = Begun { first, stream };
+    // The protocol that follows needs that byte too.
+    let mut unread = first;
+    let stream = with_read_hook(stream, move |stream, cx, buf| {
+        let Some(byte) = unread.take_if(|_| buf.remaining() > 0) else {
+            return stream.poll_read(cx, buf);
+        };
+        buf.put_slice(&[byte]);
+        Poll::Ready(Ok(()))
+    });
     // Nothing else sets it.
     if first != Some(HANDSHAKE) {
         let _ = security.set(Security::Plaintext);
-        return Ok(Box::new(stream));
+        return Ok(Stream::new(stream));
     }
     let loaded = tls.loaded();
     let server = loaded.server.as_ref().expect("it listens");
@@ -156,18 +161,18 @@ async fn open(
         None if tls.is_http => Security::Anonymous,
         None => Security::AccessToken(AccessToken::receive(&mut stream).await?),
     });
-    Ok(Box::new(stream))
+    Ok(Stream::new(stream))
 }
 
 /// An accepted connection. Whoever reads it also drives the handshake.
 struct Accepted {
-    opening: BoxFuture<'static, io::Result<Box<dyn Bytes>>>,
+    opening: BoxFuture<'static, io::Result<Stream>>,
     /// Set once it is open.
-    stream: Option<Box<dyn Bytes>>,
+    stream: Option<Stream>,
 }
 
 impl Accepted {
-    fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut dyn Bytes>>> {
+    fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut Stream>>> {
         let stream = if let Some(stream) = self.stream.take() {
             stream
         } else {
@@ -179,7 +184,7 @@ impl Accepted {
             self.opening = std::future::ready(Err(kind.into())).boxed();
             opened?
         };
-        Poll::Ready(Ok(Pin::new(&mut **self.stream.insert(stream))))
+        Poll::Ready(Ok(Pin::new(self.stream.insert(stream))))
     }
 }
 
@@ -208,46 +213,6 @@ impl AsyncWrite for Accepted {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_open(cx))?.poll_shutdown(cx)
-    }
-}
-
-/// A stream whose first byte was read already.
-struct Begun {
-    first: Option<u8>,
-    stream: Stream,
-}
-
-impl AsyncRead for Begun {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if buf.remaining() > 0
-            && let Some(first) = self.first.take()
-        {
-            buf.put_slice(&[first]);
-            return Poll::Ready(Ok(()));
-        }
-        Pin::new(&mut self.stream).poll_read(cx, buf)
-    }
-}
-
-impl AsyncWrite for Begun {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
 

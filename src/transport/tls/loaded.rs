@@ -1,4 +1,4 @@
-//! What the files of TLS say, as configurations of rustls.
+//! Builds the rustls configurations from the certificates, keys and CRLs.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! TLS for the connections of any network, by rustls: version 1.3, with certificates on both sides,
 //! or an access token of the client.
 //!
-//! [`Tls`] wraps a network. Clients and servers that dial get an encrypted stream or an error. A
-//! server that listens accepts both kinds of connection, which it tells apart by the first byte,
-//! and decides when it knows what the connection is for: see [`Stream::security`].
+//! [`Tls`] wraps a network. A dial returns an encrypted stream or an error. A listener accepts both
+//! TLS and plaintext, which it tells apart by the first byte. The server decides whether to allow a
+//! connection once it knows the purpose: see [`Stream::security`].
 //!
-//! Unix sockets stay as they are: the system knows who is at the other end.
+//! Unix sockets are not encrypted: the kernel authenticates the peer.
 
 mod access_token;
 mod failure;
@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use rustls::pki_types::{CertificateDer, ServerName};
+use tokio::io::AsyncRead as _;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
@@ -39,6 +40,7 @@ use self::failure::explained;
 pub use self::files::{TlsError, TlsFiles};
 use self::incoming::{Handshakes, Incoming};
 use self::loaded::{Loaded, Source};
+use super::read_hook::with_read_hook;
 use super::{Addr, BoxFuture, Listener, Network, Stream};
 
 /// How a client or a server proves who it is, and whom it trusts. Cheap to clone: clones share it.
@@ -290,10 +292,14 @@ impl Tls {
         if let Some(token) = &loaded.token {
             token.send(&mut stream).await?;
         }
-        Ok(Stream::new(failure::Explained::new(
-            stream,
-            proof.to_owned(),
-        )))
+        // In TLS 1.3 the server verifies the client's certificate after the client has finished
+        // the handshake, so a rejection arrives as an error of the first read.
+        let proof = proof.to_owned();
+        let stream = with_read_hook(stream, move |stream, cx, buf| {
+            let read = stream.poll_read(cx, buf);
+            read.map_err(|error| explained(error, &proof))
+        });
+        Ok(Stream::new(stream))
     }
 }
 

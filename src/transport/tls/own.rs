@@ -1,4 +1,4 @@
-//! Checks this side's certificate before it is used, and explains why peers would refuse it.
+//! Validates the local certificate before it is used, and explains why peers would reject it.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
