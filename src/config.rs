@@ -1,4 +1,8 @@
-//! Every limit and timeout, with its meaning, unit and default, and the reason for the default.
+//! The limits and timeouts that users can set, and the constants that several modules share, each
+//! with its unit, its value and the reason for that value.
+//!
+//! A constant of a single rule, such as the size of a log segment, is private and stands beside
+//! that rule.
 
 #[cfg(feature = "server")]
 mod server;
@@ -143,7 +147,7 @@ pub const KEEPALIVE_PROBES: u32 = 3;
 /// requests have timed out before.
 pub const TCP_USER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The maximum number of addresses of a host name that are dialled. 64: a lock server has one or
+/// The maximum number of addresses of a host name that are dialed. 64: a lock server has one or
 /// two.
 pub const MAX_ADDRESSES: usize = 64;
 
@@ -151,7 +155,7 @@ pub const MAX_ADDRESSES: usize = 64;
 /// one or two.
 pub const MAX_NAMES: usize = 64;
 
-/// How often a server looks up its peer's name without dialling it. 30 s: the usual lifetime of a
+/// How often a server looks up its peer's name without dialing it. 30 s: the usual lifetime of a
 /// DNS entry where servers move.
 pub const LOOK_UP_EVERY: Duration = Duration::from_secs(30);
 

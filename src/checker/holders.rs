@@ -55,6 +55,7 @@ pub struct Granted {
 
 /// An impossible grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[doc(alias = "Violation")]
 pub enum Wrong {
     /// The lock has more holders than one of them allows.
     #[error(

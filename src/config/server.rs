@@ -41,12 +41,13 @@ pub struct Timing {
     /// that much longer when a server hangs. (A server that *stops* is noticed immediately.)
     /// Default 1 s: ten times the longest scheduling delay seen on a loaded two-core machine.
     pub peer_timeout: Duration,
-    /// How long a backup may answer probes without acknowledging anything. Then the primary asks it
-    /// to step down, and continues alone.
+    /// The replication stall timeout: how long a backup may answer probes without acknowledging
+    /// anything. Then the primary asks it to step down, and continues alone.
     ///
     /// Clients get no answer meanwhile. Too low: a backup is dismissed although smaller frames
     /// could have reached it. Too high: calls fail. Default 4 s: four `peer_timeout`s, and well
     /// below the 10 s after which a call fails.
+    #[doc(alias = "replication_stall_timeout")]
     pub feed_timeout: Duration,
     /// How long a session without a lease outlives its client's last request. Also how long a
     /// connection may be silent, unless a request waits on it.
@@ -106,11 +107,15 @@ impl Default for Timing {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Limits {
-    /// Connections of clients; those of the peer do not count. Default 16,384: below the usual
-    /// limit of 20,000 file descriptors. A client above the limit learns that the server is busy.
+    /// Connections of clients; those of the peer do not count. A client above the limit learns that
+    /// the server is busy. Default 16,384. Each takes a file descriptor, and the soft limit of a
+    /// process is often 1,024: `lockd` raises it to the hard limit, and lowers this value to fit. A
+    /// program that embeds a server must do so itself.
     pub connections: usize,
-    /// Further connections that have not sent their preface yet, or that are being refused. The
-    /// oldest of the former is closed for a new one, which may be the peer's. Default 1,024.
+    /// Pending handshakes: further connections that have not sent their preface yet, or that are
+    /// being refused. At the limit the oldest handshake is closed for a new connection, which may
+    /// be the peer's. Default 1,024.
+    #[doc(alias = "pending_handshakes")]
     pub greetings: usize,
     /// Unanswered calls on one connection. Default 1,024.
     pub calls_per_connection: usize,

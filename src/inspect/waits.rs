@@ -153,6 +153,7 @@ impl WaitGraph {
     /// Whether a later inspection of the [deadlock set](Self::deadlock_set) confirms the deadlock.
     /// True if there is none.
     #[must_use]
+    #[doc(alias = "is_confirmed_by")]
     pub fn stands(&self, later: &[LockInfo]) -> bool {
         let both: Vec<_> = later.iter().map(|lock| self.as_before(lock)).collect();
         let deadlocked = Deadlocked::among(&both.iter().collect::<Vec<_>>());

@@ -35,9 +35,11 @@ pub trait Faults {
     fn restart(&mut self, server: ServerId);
 
     /// Pauses a server, like `kill -STOP`. Its connections stay open.
+    #[doc(alias = "pause")]
     fn stop(&mut self, server: ServerId);
 
     /// Continues a paused server.
+    #[doc(alias = "resume")]
     fn wake(&mut self, server: ServerId);
 
     /// Asks a server to stop, like `kill -TERM`, and waits until it has ended. Panics if it fails.
@@ -45,6 +47,7 @@ pub trait Faults {
 
     /// Makes a server execute requests and lose its replies to clients. It refuses new connections
     /// of clients, and in a pair also of its peer. Existing ones between servers still work.
+    #[doc(alias = "drop_replies")]
     fn deafen(&mut self, server: ServerId);
 
     /// Ends [`Self::deafen`]. Client connections that have lost replies are reset.
@@ -55,6 +58,7 @@ pub trait Faults {
     fn cut_client(&self, server: ServerId);
 
     /// Ends [`Self::cut_client`].
+    #[doc(alias = "heal")]
     fn mend_client(&self, server: ServerId);
 }
 

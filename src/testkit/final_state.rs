@@ -1,4 +1,4 @@
-//! The state that servers are left in.
+//! Collects the final state of the servers, for the invariants.
 
 use super::invariants::FinalState;
 use super::pair::SOON;

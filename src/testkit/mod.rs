@@ -1,4 +1,4 @@
-//! Runs a whole pair inside a test, with failures on command (feature `testkit`).
+//! Runs a pair or a cluster inside a test, with fault injection (feature `testkit`).
 //!
 //! - [`Pair`] runs two servers, as processes or threads. It can kill, pause and restart them, lose
 //!   their replies, and cut the connections between them. It uses [`Proxy`] and [`Process`].

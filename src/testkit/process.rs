@@ -90,6 +90,7 @@ impl Process {
 
     /// Pauses the process (`SIGSTOP`) until [`Self::wake`]. Its connections stay open. It is paused
     /// when this returns.
+    #[doc(alias = "pause")]
     pub fn stop(&self) {
         self.signal(Signal::STOP);
         // An error means that it has ended, so it does not run either.
@@ -97,6 +98,7 @@ impl Process {
     }
 
     /// Continues a paused process (`SIGCONT`).
+    #[doc(alias = "resume")]
     pub fn wake(&self) {
         self.signal(Signal::CONT);
     }

@@ -1,4 +1,4 @@
-//! Cuts one client off, while the servers and all other clients continue.
+//! Partitions one client from the servers, while all other clients continue.
 
 use super::Proxy;
 use crate::clerk::{Clerk, ClerkBuilder};
@@ -67,6 +67,7 @@ impl Uplink {
     }
 
     /// Ends [`Self::cut`]. What was sent meanwhile arrives late.
+    #[doc(alias = "heal")]
     pub fn mend(&self) {
         self.proxies.iter().for_each(Proxy::pass);
     }

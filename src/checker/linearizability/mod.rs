@@ -33,6 +33,7 @@ use super::history::{History, Operation};
 
 /// The first answer that no order of the calls explains, and the calls around it.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(alias = "NotLinearizable")]
 pub struct Inexplicable {
     /// The call whose answer cannot be explained.
     pub call: Operation,

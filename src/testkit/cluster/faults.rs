@@ -32,6 +32,7 @@ impl Cluster {
     }
 
     /// Ends every fault between two servers.
+    #[doc(alias = "heal")]
     pub fn mend(&self, one: ServerId, other: ServerId) {
         self.between(one, other).into_iter().for_each(Proxy::pass);
     }

@@ -48,6 +48,7 @@ impl Pair {
     }
 
     /// Ends [`Self::cut_link`].
+    #[doc(alias = "heal")]
     pub fn mend_link(&self) {
         self.links().for_each(Proxy::mend);
     }

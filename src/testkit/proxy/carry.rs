@@ -1,7 +1,8 @@
-//! A connection through the proxy: two pumps that check the faults before they pass any byte.
+//! Forwards one connection through the proxy: each direction checks the injected faults before
+//! every write.
 //!
-//! The faults change only on the thread that runs the pumps, and there is no await between the
-//! check and the write. So once a control has returned, no byte passes that it forbids.
+//! The faults change only on the thread that forwards, and there is no await between the check and
+//! the write. So once a fault is injected, no byte passes that the fault forbids.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,7 +1,7 @@
-//! A proxy on real sockets in front of one server, which breaks connections on command.
+//! A fault-injecting proxy on real sockets, in front of one server.
 //!
-//! A control is active when it returns, even for existing connections: from then on, no byte passes
-//! that it forbids, and no connection is accepted that it refuses.
+//! A fault is in effect when its method returns, even for existing connections: from then on, no
+//! byte passes and no connection is accepted that the fault forbids.
 //!
 //! A proxy refuses connections when its server does. Two servers that reach each other through
 //! proxies must be able to distinguish a dead peer, whose connections are refused, from one that
@@ -222,6 +222,7 @@ impl Proxy {
     }
 
     /// Listens again at the same address, after [`Self::cut`] or [`Self::refuse_new`].
+    #[doc(alias = "heal")]
     pub fn mend(&self) {
         self.send(Control::Listen);
     }

@@ -1,4 +1,4 @@
-//! The task that owns a proxy's listener and connections, and executes its controls.
+//! The task that owns a proxy's listener and connections, and injects its faults.
 //!
 //! All proxies share a separate thread. So they continue while a test blocks its own thread, and
 //! under a test's paused clock.
