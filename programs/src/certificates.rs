@@ -1,4 +1,4 @@
-//! Makes the certificates of a small deployment: a CA, and what it signs.
+//! Generates the certificates of a small deployment: a CA, and the certificates that it signs.
 
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write as _};

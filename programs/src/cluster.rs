@@ -1,4 +1,4 @@
-//! The servers that a program talks to, and how it proves who it is.
+//! The connection options of a program: the list of servers, and the credentials.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What Linux offers beyond POSIX, and what the programs do without it, as on macOS.
+//! The Linux-specific features of the programs, and their POSIX fallbacks, as on macOS.
 //!
 //! So that tests on Linux reach the portable code, a debug build uses it if [`PORTABLE`] is set.
 

@@ -1,93 +1,84 @@
-//! The signals that ask a program to stop.
+//! Catches signals: any list of them, and those that ask a program to stop.
 
 use std::fmt;
 use std::future::poll_fn;
 use std::io;
 use std::task::Poll;
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use rustix::process::Signal;
+use tokio::signal::unix::{self, SignalKind, signal};
 
 use super::exit::Exit;
 use super::platform;
 
-/// A signal that asks a program to stop.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum StopSignal {
-    Terminate,
-    Interrupt,
-    HangUp,
-    Quit,
-    User1,
-    User2,
-}
+/// Receives signals to this process. Once caught, a signal no longer has its default effect.
+pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
 
-impl StopSignal {
-    fn kind(self) -> SignalKind {
-        match self {
-            Self::Terminate => SignalKind::terminate(),
-            Self::Interrupt => SignalKind::interrupt(),
-            Self::HangUp => SignalKind::hangup(),
-            Self::Quit => SignalKind::quit(),
-            Self::User1 => SignalKind::user_defined1(),
-            Self::User2 => SignalKind::user_defined2(),
-        }
+impl Signals {
+    pub(super) fn catch(signals: impl IntoIterator<Item = Signal>) -> io::Result<Self> {
+        let catch = |number: Signal| Ok((number, signal(SignalKind::from_raw(number.as_raw()))?));
+        let caught = signals.into_iter().map(catch);
+        caught.collect::<io::Result<_>>().map(Self)
     }
 
+    /// Waits for the next signal.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    pub(super) async fn next(&mut self) -> Signal {
+        poll_fn(|context| {
+            let caught = self.0.iter_mut().find_map(|(number, signal)| {
+                signal.poll_recv(context).is_ready().then_some(*number)
+            });
+            caught.map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
+    }
+}
+
+/// A signal that asks a program to stop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct StopSignal(Signal);
+
+impl StopSignal {
     /// The exit code of an interrupted program, by the convention of shells.
     pub(super) fn exit(self) -> Exit {
-        let number = self.kind().as_raw_value();
-        Exit::Code(u8::try_from(128 + number).unwrap_or(u8::MAX))
+        Exit::Code(u8::try_from(128 + self.0.as_raw()).unwrap_or(u8::MAX))
     }
 }
 
 impl fmt::Display for StopSignal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Terminate => "SIGTERM",
-            Self::Interrupt => "SIGINT",
-            Self::HangUp => "SIGHUP",
-            Self::Quit => "SIGQUIT",
-            Self::User1 => "SIGUSR1",
-            Self::User2 => "SIGUSR2",
-        })
+        match self.0 {
+            Signal::TERM => f.write_str("SIGTERM"),
+            Signal::INT => f.write_str("SIGINT"),
+            other => write!(f, "signal {}", other.as_raw()),
+        }
     }
 }
 
-/// The signals that ask a program to stop. Once caught, they no longer end it.
-pub(super) struct StopSignals(Vec<(StopSignal, Signal)>);
+/// Receives the signals that ask a program to stop.
+pub(super) struct StopSignals(Signals);
 
 impl StopSignals {
     /// Catches SIGTERM and SIGINT.
     pub(super) fn catch() -> io::Result<Self> {
-        Self::catch_each(&[StopSignal::Terminate, StopSignal::Interrupt])
+        Self::catch_with([])
     }
 
     /// Catches SIGHUP as well, unless the program was started to ignore it, as by nohup(1).
     pub(super) fn catch_with_hang_up() -> io::Result<Self> {
-        let all = [
-            StopSignal::Terminate,
-            StopSignal::Interrupt,
-            StopSignal::HangUp,
-        ];
-        let caught = if ignores_hang_ups() { &all[..2] } else { &all };
-        Self::catch_each(caught)
+        Self::catch_with(hang_up())
     }
 
     /// Catches the other signals that people send as well, for a program that must clean up.
     pub(super) fn catch_all() -> io::Result<Self> {
-        let mut all = Self::catch_with_hang_up()?;
-        let others = [StopSignal::Quit, StopSignal::User1, StopSignal::User2];
-        all.0.extend(Self::catch_each(&others)?.0);
-        Ok(all)
+        Self::catch_with(hang_up().chain([Signal::QUIT, Signal::USR1, Signal::USR2]))
     }
 
-    fn catch_each(signals: &[StopSignal]) -> io::Result<Self> {
-        let catch = |stop: &StopSignal| Ok((*stop, signal(stop.kind())?));
-        signals
-            .iter()
-            .map(catch)
-            .collect::<io::Result<_>>()
-            .map(Self)
+    fn catch_with(others: impl IntoIterator<Item = Signal>) -> io::Result<Self> {
+        Signals::catch([Signal::TERM, Signal::INT].into_iter().chain(others)).map(Self)
     }
 
     /// Waits for the next signal.
@@ -96,18 +87,12 @@ impl StopSignals {
     ///
     /// Safe.
     pub(super) async fn next(&mut self) -> StopSignal {
-        poll_fn(|context| {
-            let caught = self
-                .0
-                .iter_mut()
-                .find_map(|(stop, signal)| signal.poll_recv(context).is_ready().then_some(*stop));
-            caught.map_or(Poll::Pending, Poll::Ready)
-        })
-        .await
+        StopSignal(self.0.next().await)
     }
 }
 
-/// Whether this process is known to ignore SIGHUP.
-fn ignores_hang_ups() -> bool {
-    platform::not_ignored(&[rustix::process::Signal::HUP]).is_ok_and(|heeded| heeded.is_empty())
+/// SIGHUP, unless this process is known to ignore it.
+fn hang_up() -> impl Iterator<Item = Signal> {
+    let heeded = platform::not_ignored(&[Signal::HUP]);
+    heeded.unwrap_or_else(|_| vec![Signal::HUP]).into_iter()
 }

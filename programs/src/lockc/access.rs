@@ -1,4 +1,4 @@
-//! `lockc access` and `lockc whoami`: what an access policy says.
+//! `lockc access` and `lockc whoami`: show identities and rights under an access policy.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

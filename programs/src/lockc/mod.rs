@@ -57,7 +57,7 @@ pub fn before_main() {
 /// Runs `lockc` with the command line of this process.
 #[must_use]
 pub fn main() -> ExitCode {
-    if let Some(code) = run::help() {
+    if let Some(code) = run::subprocess_main() {
         return code;
     }
     exit::main("lockc", environment::parse, |cli| {

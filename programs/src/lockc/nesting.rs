@@ -1,5 +1,4 @@
-//! `lockc` under `lockc run`: it may ask for the lock that is held around it, and would then wait
-//! for itself.
+//! Detects a self-deadlock: `lockc` under `lockc run` may request a lock that an ancestor holds.
 
 use std::env;
 use std::time::Duration;

@@ -77,7 +77,7 @@ pub(super) async fn survey(cluster: &Cluster, timeout: Duration, wait: Wait) -> 
 struct Survey<'a> {
     given: &'a [Addr],
     discovers: bool,
-    /// With the address that was dialled, in the order of arrival.
+    /// With the address that was dialed, in the order of arrival.
     replies: Vec<(Addr, Result<ServerStatus, AttemptError>)>,
 }
 
@@ -116,11 +116,11 @@ impl Survey<'_> {
         [self.given, &members].concat()
     }
 
-    /// The status of the server that was dialled at `addr`, or else of the one that advertises it.
+    /// The status of the server that was dialed at `addr`, or else of the one that advertises it.
     fn status_of(&self, addr: &Addr) -> Result<&ServerStatus, AttemptError> {
-        let dialled = self.trusted().find(|(from, _)| *from == addr);
+        let dialed = self.trusted().find(|(from, _)| *from == addr);
         let advertising = || self.trusted().find(|(_, status)| is_at(status, addr));
-        let found = dialled.or_else(|| advertising().filter(|_| !self.given.contains(addr)));
+        let found = dialed.or_else(|| advertising().filter(|_| !self.given.contains(addr)));
         match (found, self.replies.iter().find(|(from, _)| from == addr)) {
             (Some((_, status)), _) => Ok(status),
             (None, Some((_, Ok(_)))) => Err(AttemptError::NotAMember),

@@ -1,4 +1,4 @@
-//! Messages about a lock, during the wait for it and if it was not granted.
+//! The messages that `lockc` prints while it waits for a lock, and when the lock is not granted.
 
 use std::convert::Infallible;
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! Divides the descriptors of this process between clients and the server itself.
+//! Divides the file descriptors of this process between clients and the server itself.
 //!
 //! If clients used up all descriptors, the server could neither probe its peer nor be probed, and
 //! would not take over. So it keeps some for itself.

@@ -1,7 +1,7 @@
-//! Logs to stderr, for people or for machines, and the audit log to a file.
+//! Logs to stderr, as text or JSON, and writes the audit log to a file.
 //!
-//! Only the threads of [`stderr`] and of the file write there. If they cannot, lines are lost, and
-//! nothing else.
+//! Only the writer threads of [`stderr`] and of the file do I/O. If a write fails or blocks, lines
+//! are dropped, and the server continues.
 
 use std::fmt;
 use std::io::{self, IsTerminal as _};

@@ -1,8 +1,8 @@
 //! Checks that a server listens where the other servers will dial it.
 //!
-//! On Debian, the own name of a machine often means 127.0.1.1. A server that listens only there can
-//! dial its peer, and the two form a pair. But the peer finds nobody at the server's address, and
-//! takes over while it runs.
+//! On Debian, a machine's host name often resolves to 127.0.1.1. A server that listens only on that
+//! loopback address can dial its peer, and the two form a pair. But the peer's dials are refused,
+//! so it takes over while the server still runs: split brain.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Finds the names of locks and members at the servers, while somebody waits at a shell.
+//! Fetches the names of locks and members from the servers, for shell completion.
 
 use std::time::Duration;
 

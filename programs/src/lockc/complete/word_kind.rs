@@ -1,6 +1,6 @@
-//! Finds out what kind of word is the last one of an unfinished command line.
+//! Classifies the last word of an unfinished command line, for shell completion.
 //!
-//! It follows the definition of the command line, as the parser does, but reports no errors.
+//! The classifier follows clap's definition of the command line, but reports no errors.
 
 use std::any::TypeId;
 

@@ -1,7 +1,8 @@
-//! `lockc elect`: is the leader while it holds a lock.
+//! `lockc elect`: leader election. The process is the leader while it holds a lock.
 //!
-//! Its exit is what ends the leadership for whoever has started it. So it exits one grace period
-//! of `lockc run` before its lease ends, and waits for no server beyond that.
+//! Its parent learns that the leadership has ended from the exit of the process. So the process
+//! exits one grace period of `lockc run` before its lease ends, and waits for no server beyond
+//! that.
 
 use std::future::pending;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Formats who waits for whom, for people.
+//! Formats the wait-for graph of a lock as text.
 
 use std::fmt::Write as _;
 use std::time::SystemTime;

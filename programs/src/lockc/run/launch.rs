@@ -1,9 +1,9 @@
-//! Starts a command, so that it is watched before its first instruction.
+//! Starts a command only after the watchdog knows its process group.
 //!
-//! `lockc run` can be killed after it has started a process, and before the watchdog knows its
-//! group. So it starts this program first, which waits at a gate: a pipe. When the watchdog knows
-//! the group, `lockc run` writes a byte, and the process becomes the command. If the pipe is closed
-//! instead, the command never runs.
+//! `lockc run` could be killed between starting a process and telling the watchdog. So it first
+//! starts a launcher, which blocks on a pipe. Once the watchdog knows the group, `lockc run` writes
+//! a byte, and the launcher execs the command. If the pipe is closed instead, the command never
+//! runs.
 
 use std::ffi::{CString, OsStr, OsString};
 use std::fs::File;

@@ -1,8 +1,7 @@
-//! Finds processes that have left the command's process group and outlive the command.
+//! Finds processes that have escaped the command's process group and outlive the command.
 //!
-//! `lockc run` does not wait for them: a daemon would hold the lock for ever. Nor does the watchdog
-//! know them, so nothing could end them in time, and the lock does not cover them. A message says
-//! so.
+//! `lockc run` does not wait for them: a daemon would hold the lock forever. The watchdog cannot
+//! kill them either, so the lock does not cover them. `lockc run` prints a warning.
 
 use std::fmt;
 

@@ -36,7 +36,7 @@ pub(super) use self::signals::note_ignored as note_ignored_signals;
 
 use self::acquire::{Hold, Wanted};
 use self::options::{GraceError, NoNameError, Terms};
-use self::signals::{Signals, stop_job};
+use self::signals::{catch_forwarded, stop_job};
 use self::supervise::{Cut, Ended, supervise};
 use crate::cluster::Cluster;
 use crate::death::SignalDeath;
@@ -48,11 +48,13 @@ use crate::lockc::request::RequestError;
 use crate::lockc::session_name::session_name;
 use crate::output::stderr;
 use crate::platform;
+use crate::signals::Signals;
 use lockservice::clerk::{Clerk, Once, OnceError, ReleaseError};
 use lockservice::types::LockName;
 
-/// Runs the watchdog or a command, if a `lockc run` has started this program for that.
-pub(super) fn help() -> Option<ExitCode> {
+/// The entry point of the subprocesses that `lockc run` starts from this executable: the watchdog,
+/// and the launcher of the command. Returns `None` in any other process.
+pub(super) fn subprocess_main() -> Option<ExitCode> {
     match env::args_os().next()?.to_str()? {
         watchdog::PROGRAM => Some(exit::main("lockc", parse, watchdog::watch)),
         launch::PROGRAM => Some(exit::main("lockc", parse, launch::become_command)),
@@ -119,7 +121,7 @@ async fn connect_and_run(
     if fs::symlink_metadata(platform::this_program()?).is_err() {
         return Err(Unfinished::NoProc);
     }
-    let mut signals = Signals::catch()?;
+    let mut signals = catch_forwarded()?;
     let begun = Instant::now();
     let mut builder = cluster
         .clerk()

@@ -1,4 +1,4 @@
-//! Reads about processes in `/proc`. On a system without it, all processes are hidden.
+//! Reads the state of processes from `/proc`. Without `/proc`, no process is found.
 
 use std::fs;
 

@@ -3,18 +3,16 @@
 //! A signal that was ignored when the program was started stays ignored, by it and by the command,
 //! as `nohup` and shells expect. One that was blocked stays blocked. Only SIGCHLD is never ignored.
 
-use std::future::poll_fn;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::Poll;
 
 use super::process::Process;
 use crate::platform;
+use crate::signals::Signals;
 use rustix::process::{Signal, getpgid, getpgrp, getppid, getsid, kill_current_process_group};
-use tokio::signal::unix::{self, SignalKind, signal};
 
 /// The signals that `lockc run` forwards to the command.
-const CAUGHT: [Signal; 9] = [
+const FORWARDED: [Signal; 9] = [
     Signal::TERM,
     Signal::INT,
     Signal::HUP,
@@ -26,31 +24,9 @@ const CAUGHT: [Signal; 9] = [
     Signal::CONT,
 ];
 
-/// Receives the signals to this process.
-pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
-
-impl Signals {
-    /// Starts to catch signals.
-    pub(super) fn catch() -> io::Result<Self> {
-        let caught = platform::not_ignored(&CAUGHT)?.into_iter();
-        let catch = |number: Signal| Ok((number, signal(SignalKind::from_raw(number.as_raw()))?));
-        caught.map(catch).collect::<io::Result<_>>().map(Self)
-    }
-
-    /// Waits for the next signal.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe.
-    pub(super) async fn next(&mut self) -> Signal {
-        poll_fn(|context| {
-            let caught = self.0.iter_mut().find_map(|(number, signal)| {
-                signal.poll_recv(context).is_ready().then_some(*number)
-            });
-            caught.map_or(Poll::Pending, Poll::Ready)
-        })
-        .await
-    }
+/// Starts to catch the signals to forward.
+pub(super) fn catch_forwarded() -> io::Result<Signals> {
+    Signals::catch(platform::not_ignored(&FORWARDED)?)
 }
 
 static IGNORES_BROKEN_PIPES: AtomicBool = AtomicBool::new(false);

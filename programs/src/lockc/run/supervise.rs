@@ -19,12 +19,13 @@ use super::group::{Group, Members};
 use super::launch::launch;
 use super::left::LeftBehind;
 use super::options::Terms;
-use super::signals::{Signals, stop_job};
+use super::signals::stop_job;
 use super::terminal::Terminal;
 use super::watchdog::{Moment, Report, Watchdog, WatchdogCommand};
 use crate::death::SignalDeath;
 use crate::exit::Exit;
 use crate::platform;
+use crate::signals::Signals;
 use lockservice::clerk::{LockGuard, LossReason};
 
 /// How often to check whether the last process of a command has ended.

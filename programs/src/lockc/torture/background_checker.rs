@@ -1,4 +1,4 @@
-//! Checks the histories of the rounds in the background: one while the next round runs.
+//! Checks the history of each round in the background, while the next round runs.
 
 use tokio::task::{JoinHandle, spawn_blocking};
 

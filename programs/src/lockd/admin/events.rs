@@ -1,4 +1,4 @@
-//! Keeps the last events of the log, for the page.
+//! Keeps the most recent log events, for the status page.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};

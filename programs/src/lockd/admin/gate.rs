@@ -1,4 +1,4 @@
-//! Decides which requests get an answer.
+//! Authorizes requests to the admin listener.
 
 use std::time::Duration;
 

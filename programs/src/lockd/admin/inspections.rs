@@ -1,7 +1,7 @@
-//! Inspects the servers and their locks, for the API.
+//! Inspects the servers and their locks, for the admin API.
 //!
-//! A task asks one question after the other, and repeats an answer for a second. So any number of
-//! pages costs the servers no more than one. The status has a task of its own, because questions
+//! One task runs the queries in turn, and caches each result for a second. So any number of open
+//! pages costs the servers no more than one page. The status has a separate task, because queries
 //! about locks can hang just when the status matters most.
 
 use std::cmp::Reverse;

@@ -1,7 +1,7 @@
 //! The admin listener: health checks, metrics, an API and a page, over HTTP.
 //!
-//! It has a thread with a runtime of its own, and asks the servers only when somebody asks it. So
-//! whatever happens here costs the locks nothing.
+//! The listener has its own thread and runtime, and queries the servers only on request. So it
+//! never delays a lock request.
 
 pub(super) mod events;
 mod gate;

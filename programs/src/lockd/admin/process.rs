@@ -1,4 +1,4 @@
-//! What the system says about this process.
+//! The resource usage of this process, as the operating system reports it.
 
 use std::fs;
 

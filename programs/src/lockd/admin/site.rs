@@ -1,4 +1,4 @@
-//! What is at each address of the site.
+//! The routes of the admin listener.
 
 use std::fmt::Write as _;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! `lockd check`: whether a server would start, and what the others say.
+//! `lockd check`: checks whether a server would start, and whether its peers are compatible.
 //!
-//! It works while the server runs, and changes nothing. It binds a free port of the server's host
-//! for a moment, as only that shows whether the host is this machine.
+//! The check works while the server runs, and changes nothing. It briefly binds a free port at the
+//! server's host, as only that shows whether the host is this machine.
 
 mod others;
 

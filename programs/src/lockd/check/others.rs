@@ -1,4 +1,4 @@
-//! Asks the other servers whether they fit to one that has not started.
+//! Asks the running servers whether they are compatible with the server that is being checked.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Why a request is not granted: a status for programs, and a text for people.
+//! The error responses of the HTTP gateway: a status code, and a message.
 
 use hyper::StatusCode;
 use hyper::header::{ALLOW, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};

@@ -1,7 +1,7 @@
-//! Locks for other languages, over HTTP: `lockd --http`.
+//! The HTTP gateway, which serves locks to other languages: `lockd --http`.
 //!
-//! The gateway remembers nothing. The secret of a session says which session it is, and all else is
-//! in the replicated state. So after a failover, any other server continues.
+//! The gateway is stateless. A secret identifies each session, and everything else is in the
+//! replicated state. So after a failover, any other server can continue the session.
 
 mod failure;
 mod parameters;

@@ -1,4 +1,4 @@
-//! What is at each address of the gateway.
+//! The routes of the HTTP gateway.
 
 use std::io;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Answers to HTTP requests.
+//! Builds HTTP responses.
 
 use http_body_util::Full;
 use hyper::body::Bytes;

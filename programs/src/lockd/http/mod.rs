@@ -1,6 +1,6 @@
-//! What the listeners that speak HTTP have in common.
+//! The HTTP server that the admin listener and the gateway share.
 //!
-//! Each has a thread with a runtime of its own, so that nothing that happens there delays the
+//! Each listener has its own thread and runtime, so that HTTP requests never delay the lock
 //! servers.
 
 pub(super) mod answer;

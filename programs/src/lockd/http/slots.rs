@@ -1,7 +1,7 @@
-//! Shares the connections of a listener, so that idle ones keep nobody out.
+//! Limits the connections of an HTTP listener, so that idle connections cannot exhaust it.
 //!
-//! While a new connection waits for a slot, the one that has been idle longest is closed, and none
-//! is kept after its response. A connection is idle until a whole request has arrived on it.
+//! While a new connection waits for a slot, the longest-idle connection is closed, and keep-alive
+//! is off. A connection counts as idle until a complete request has arrived on it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -75,14 +75,14 @@ impl Slot {
         let mut is_busy = self.is_busy.subscribe();
         loop {
             let is_idle = !*is_busy.borrow_and_update();
-            let turn = async {
+            let eviction = async {
                 sleep(GRACE).await;
                 self.slots.eviction.acquire().await
             };
             tokio::select! {
                 biased;
                 _ = is_busy.changed() => {}
-                Ok(permit) = turn, if is_idle => return permit.forget(),
+                Ok(permit) = eviction, if is_idle => return permit.forget(),
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Whether the servers serve, and the sentences that say so and name what is wrong.
+//! Judges the health of a pair or a cluster, and words the verdict and each problem.
 
 use super::{ClusterStatus, ServerLine, is_refused};
 use crate::escape::escaped;

@@ -1,4 +1,4 @@
-//! Decides when a group is asked to end, and when it is killed. Pure.
+//! Decides when a process group gets SIGTERM, and when SIGKILL. It has no clock or I/O.
 
 use std::time::Duration;
 
