@@ -1,22 +1,22 @@
-//! The admission rule: renewals and releases come first.
+//! Admission control: renewals and releases come first.
 //!
-//! Calls and watches have a budget each, and are refused beyond it. What keeps or frees a lock
-//! needs neither, so no load of others costs a holder its lock. Every server applies this to every
-//! request, whether it comes from a clerk, the gateway or another server, and whether it is
-//! executed or relayed. A relay has room for all that is admitted: see [`Limits::relays`].
+//! Calls and watches each have a budget, and are refused beyond it. Renewals and releases need no
+//! budget, so other clients' load never costs a holder its lock. Every server applies this rule to
+//! every request: from a clerk, the gateway or another server, executed or relayed. The relay has
+//! room for all admitted requests: see [`Limits::relays`].
 
 use super::budget::{Budget, Permit};
 use crate::config::Limits;
 use crate::service::{Refusal, Request, Resource};
 
-/// Requests that are answered together. One that has been refused already keeps its place.
+/// Requests that are answered together. A request that is already refused keeps its position.
 pub(crate) type Batch = Vec<Result<Request, Refusal>>;
 
 /// What a request counts against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Priority {
-    /// Nothing, also no quota: it is a step of a renewal or of a release. The limits of
-    /// connections bound those whose callers wait, and a session has one poll at a time.
+    /// No budget and no quota: the request is part of a renewal or a release. The limits per
+    /// connection still bound such requests, and a session has one poll at a time.
     Exempt,
     /// [`Limits::calls`].
     Call,

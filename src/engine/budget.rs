@@ -1,4 +1,4 @@
-//! Counts what is in use of something limited, such as connections or calls.
+//! Counts the permits in use for a limited resource, such as connections or calls.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,4 +1,4 @@
-//! Decides when a lasting problem is logged: once it is no blip, now and then, and at its end.
+//! Decides when to log a lasting problem: after a grace period, then periodically, and at its end.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 /// then, and with the time to notice it, the warning comes within 5 s.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// How often it is logged again.
+/// How often the warning is repeated.
 const REMIND: Duration = Duration::from_mins(1);
 
 /// The course of one problem.

@@ -1,8 +1,8 @@
-//! Engines: submit a request, get its answer once it is safe.
+//! The replication engines: the server submits a request, and gets the answer once it is safe.
 //!
-//! An engine gives commands their one order, applies them to the [lock machine](crate::machine),
-//! and answers when no single failure can take the answer back. There are two: the [`pair`], and
-//! the quorum engine for three or five servers. The server knows `Engine` alone.
+//! An engine puts commands in one order, applies them to the [lock machine](crate::machine), and
+//! answers when no single failure can undo the result. There are two engines: the [`pair`], and the
+//! Raft engine in `quorum` for three or five servers. The server knows only `Engine`.
 
 mod admission;
 mod budget;

@@ -1,4 +1,4 @@
-//! Logs and counts what a leader reports, for both engines.
+//! Logs and counts the leader's events, for both engines.
 
 use super::leader::LeaderEvent;
 use crate::metrics::Metrics;

@@ -1,4 +1,4 @@
-//! Sends requests to the task that owns an engine's state.
+//! The driver's inbox for clients' requests, and the path of the answers back to their handlers.
 
 use std::mem::take;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,4 +1,4 @@
-//! Follows a request on its way through the servers.
+//! Carries the trace context of a request through the servers, and measures its time in the queue.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};

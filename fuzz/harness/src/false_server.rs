@@ -66,9 +66,7 @@ impl FalseAnswer {
         let append = |is: FrameAnswer| answer(&ReplicationResponse::Append(is));
         let relay = |is: Result<Answer, Refusal>| answer(&ReplicationResponse::Relay(is));
         match self {
-            Self::PeerState(state) => {
-                answer(&ReplicationResponse::Probe(state.introduction(known)))
-            }
+            Self::PeerState(state) => answer(&ReplicationResponse::Probe(state.peer_info(known))),
             Self::Ack(op) => append(FrameAnswer::Ack {
                 op: op.number(known),
             }),

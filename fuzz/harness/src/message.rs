@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arbitrary::{Arbitrary, Unstructured};
 use lockservice::engine::pair::protocol::{
-    Frame, Introduction, PeerState, ReplicationRequest, StreamPurpose,
+    Frame, PeerInfo, PeerState, ReplicationRequest, StreamPurpose,
 };
 use lockservice::machine::Command;
 use lockservice::service::{
@@ -292,7 +292,7 @@ impl Method {
                 session: session.number(known),
             }),
             Self::Probe(state) => encode(&Peer::Probe {
-                prober: state.introduction(known),
+                prober: state.peer_info(known),
             }),
             Self::AnnounceView(view) => encode(&Peer::AnnounceView {
                 view: view.view(known),
@@ -425,8 +425,8 @@ impl AnyOp {
 }
 
 impl AnyPeerState {
-    pub(crate) fn introduction(&self, known: &Known) -> Introduction {
-        Introduction {
+    pub(crate) fn peer_info(&self, known: &Known) -> PeerInfo {
+        PeerInfo {
             state: self.state(known),
             peer_timeout: lockservice::Timing::default().peer_timeout,
             highest: known.op,

@@ -1,9 +1,10 @@
-//! Acknowledges broken locks for clients of the gateway.
+//! Acknowledges broken locks on behalf of the HTTP gateway's clients.
 //!
-//! A session remembers each broken lock until its client releases it, and has room for a few. A
-//! stateless client never does: it sees a token missing when it renews. So when a break finds no
-//! room, the leader releases those locks in the client's name, and has the break retried. The
-//! machine cannot do this by itself, because a stored command must keep its effect.
+//! A session remembers each broken lock until its client releases that lock, and has room for only
+//! a few. A stateless client never sends such a release: it just finds the token missing when it
+//! renews. So when a break finds no room, the leader releases the session's broken locks, and has
+//! the break retried. The machine cannot do this by itself, because a command in a stored log must
+//! keep its effect.
 
 use super::{Leader, Now};
 use crate::machine::{CallRefusal, Command, Machine};

@@ -1,4 +1,4 @@
-//! Sessions and other things, ordered by their deadlines.
+//! A timer queue: keys, such as sessions, ordered by their deadlines.
 
 use std::collections::BTreeSet;
 
@@ -21,6 +21,10 @@ impl<K> Deadlines<K> {
 }
 
 impl<K: Copy + Ord> Deadlines<K> {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     pub(super) fn insert(&mut self, due: Now, key: K) {
         self.0.insert((due, key));
     }
@@ -34,12 +38,12 @@ impl<K: Copy + Ord> Deadlines<K> {
         self.0.first().map(|(due, _)| *due)
     }
 
-    /// The one with the next deadline.
+    /// The key with the next deadline.
     pub(super) fn first(&self) -> Option<K> {
         self.0.first().map(|(_, key)| *key)
     }
 
-    /// Removes one whose deadline has passed.
+    /// Removes a key whose deadline has passed.
     pub(super) fn pop(&mut self, now: Now) -> Option<K> {
         self.next().filter(|due| *due <= now)?;
         self.0.pop_first().map(|(_, key)| key)

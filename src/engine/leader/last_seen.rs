@@ -1,8 +1,7 @@
-//! When each client was last seen, for sessions without a lease. This decides which clients are
-//! gone.
+//! The idle timeout of sessions without a lease: when each client was last seen.
 //!
-//! It is the leader's own knowledge, not replicated state. A new leader counts every session as
-//! just seen, so a session survives a failover for its whole time to live.
+//! These times are not replicated. A new leader counts every session as just seen, so a session has
+//! its whole time to live after a failover.
 
 use std::time::Duration;
 
@@ -81,7 +80,7 @@ impl LastSeen {
     }
 
     #[cfg(test)]
-    pub(super) fn name(&mut self, names: &mut impl Moments) {
+    pub(super) fn canonicalize(&mut self, names: &mut impl Moments) {
         names.due(&mut self.next_sweep, self.time_to_live / Self::SWEEPS);
         let sessions = self.sessions.values_mut();
         sessions.for_each(|last_seen| names.past(last_seen, self.time_to_live));

@@ -1,9 +1,10 @@
-//! When the lease of each session ends, unless it is renewed.
+//! The lease timers: when each session expires, unless it is renewed.
 //!
-//! Like [`LastSeen`](super::last_seen::LastSeen), this is the leader's own knowledge; a replicated
-//! command closes the session. A new leader counts every session as renewed. A leader that was
-//! paused does not count that time, because renewals may lie unread. So a lease never ends early. A
-//! failover delays its end by at most one lease, and a pause by its own length.
+//! Like [`LastSeen`](super::last_seen::LastSeen), the timers are not replicated; a replicated
+//! command closes the session. A new leader counts every session as renewed. A leader does not
+//! count the time that it was paused, because renewals may lie unread. So a lease never expires
+//! early. A failover delays the expiry by at most one lease, and a pause by the length of the
+//! pause.
 
 use std::collections::BTreeMap;
 use std::iter::from_fn;
@@ -40,6 +41,14 @@ struct LeaseTimer {
 }
 
 impl Leases {
+    pub(super) fn assert_invariants(&self) {
+        // A lease that begins again leaves its old deadline behind, so there may be more.
+        assert!(
+            self.deadlines.len() >= self.sessions.len(),
+            "a lease without a deadline would never expire"
+        );
+    }
+
     pub(super) fn begin(&mut self, session_id: SessionId, lease: Lease, now: Now) {
         let lease = lease.duration();
         let due = now.after(lease);
@@ -121,7 +130,7 @@ impl Leases {
     }
 
     #[cfg(test)]
-    pub(super) fn name(&mut self, names: &mut impl Moments) {
+    pub(super) fn canonicalize(&mut self, names: &mut impl Moments) {
         self.deadlines.clear();
         for (session_id, session) in &mut self.sessions {
             names.past(&mut session.renewed, session.lease);

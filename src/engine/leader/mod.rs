@@ -1,27 +1,28 @@
-//! What any leader does, in every engine: it plans requests, keeps time for sessions and
-//! retentions, and holds polls and watches until there is something to tell.
+//! The logic that a pair's primary and a Raft leader share: planning requests, timing sessions and
+//! retentions, and holding polls and watches until they have an answer.
 //!
-//! A request that changes something takes two steps. First, `Leader::plan` looks up duplicates,
-//! checks limits and ownership, and returns the command to propose. It leaves the machine
-//! unchanged. Then, when that command has been applied, `Leader::applied` processes the outcome and
-//! returns the answer. Other commands may be planned and applied between the two. So the machine
-//! decides everything that must hold when a command takes effect, and looks up duplicates again.
+//! A request that changes the state takes two steps. First, `Leader::plan` detects duplicates,
+//! checks limits and ownership, and returns the command to propose, without changing the machine.
+//! Once that command is applied, `Leader::applied` processes the outcome and returns the answer.
+//! Other commands may be applied between the two steps. So the machine checks again everything that
+//! must hold when a command takes effect, including duplicates.
 //!
-//! `Leader::expired` returns a command that closes each session whose time has passed. Until that
-//! command is applied, nothing renews the session, and its polls wait.
+//! `Leader::expired` returns a command that closes each expired session. Until that command is
+//! applied, nothing renews the session, and its polls wait.
 //!
-//! Nothing here is replicated state. A new leader counts every session as renewed, and starts each
-//! retention with its last replicated time. So nothing ends early because the leader has changed.
+//! The leader's state is not replicated. A new leader counts every session as renewed, and resumes
+//! each retention from its last replicated time. So a failover never ends a lease or a retention
+//! early.
 //!
-//! Everything here is pure: the caller passes in `now`, and gets plans, commands and answers.
+//! The leader is pure: the caller passes in `now`, and gets plans, commands and answers.
 
 mod broken;
 mod deadlines;
 mod event;
-mod fullness;
 mod journal;
 mod last_seen;
 mod leases;
+mod limits;
 mod plan;
 mod polls;
 mod quotas;
@@ -36,11 +37,11 @@ mod watches;
 use std::time::Duration;
 
 pub use self::event::{LeaderEvent, SessionOwner};
-use self::fullness::Fullness;
-pub(crate) use self::fullness::limit_usage;
 use self::last_seen::LastSeen;
 use self::leases::Leases;
-pub(crate) use self::plan::{Basis, Plan};
+use self::limits::UsageWatermark;
+pub(crate) use self::limits::limit_usage;
+pub(crate) use self::plan::{Plan, PlanContext};
 pub(crate) use self::polls::Poll;
 use self::polls::Polls;
 pub use self::quotas::{QuotaTable, Usage};
@@ -66,10 +67,10 @@ pub(crate) struct Leader<T> {
     watches: Watches<T>,
     /// The sessions with new notifications since polls were last answered.
     notified: Vec<SessionId>,
-    /// Since when a break waits for room in which session: see `broken.rs`.
+    /// The session in which a break found no room, and since when: see `broken.rs`.
     unacknowledged: Option<(Now, SessionId)>,
     /// What was last reported about limits.
-    fullness: Fullness,
+    watermark: UsageWatermark,
 }
 
 /// What has expired.
@@ -104,7 +105,7 @@ impl<T> Leader<T> {
             watches: Watches::new(),
             notified: Vec::new(),
             unacknowledged: None,
-            fullness: Fullness::default(),
+            watermark: UsageWatermark::default(),
         }
     }
 
@@ -195,6 +196,9 @@ impl<T> Leader<T> {
     /// Returns the commands for all that has expired by now: they replicate or end retentions, and
     /// close the sessions of silent clients.
     pub(crate) fn expired(&mut self, now: Now, machine: &Machine) -> Expired {
+        self.leases.assert_invariants();
+        self.retentions.assert_invariants();
+        self.polls.assert_invariants();
         let mut commands = self.retentions.take_due(now, machine);
         let mut silent = self.last_seen.take_silent(now);
         silent.extend(self.leases.take_expired(now));
@@ -203,7 +207,7 @@ impl<T> Leader<T> {
             let session = *session;
             Some(Command::Expire { session, seen })
         }));
-        // After `Expire`, which would take them for signs of life.
+        // These calls must follow `Expire`, which has no effect on a session that has called since.
         if let Some((_, session)) = self.unacknowledged.take() {
             commands.extend(broken::acknowledgements(machine, session));
         }
@@ -220,7 +224,7 @@ impl<T> Leader<T> {
         self.retentions.checkpoint(now, machine)
     }
 
-    /// Restarts the timer that has waited for a command, because that was not proposed.
+    /// Restarts the timer that was waiting for `command`, which could not be proposed.
     #[cfg(feature = "quorum")]
     pub(crate) fn restart(&mut self, now: Now, machine: &Machine, command: &Command) {
         match command {
@@ -267,7 +271,8 @@ impl<T> Leader<T> {
         self.watches.hold(hold, pending);
     }
 
-    /// Removes a watch that the last commands have updates for. Its answer is safe when they are.
+    /// Removes a watch that the last commands have updates for. The answer is safe once those
+    /// commands are committed.
     pub(crate) fn pop_woken_watch(
         &mut self,
         machine: &Machine,
@@ -275,7 +280,7 @@ impl<T> Leader<T> {
         self.watches.pop_woken(machine)
     }
 
-    /// Removes a watch that has waited long enough. Its answer is safe as that of a read.
+    /// Removes a watch that has waited long enough. The answer must be confirmed like a read.
     pub(crate) fn pop_due_watch(
         &mut self,
         now: Now,
@@ -290,21 +295,21 @@ impl<T> Leader<T> {
         polls.chain(self.watches.into_waiting())
     }
 
-    /// Extends all leases by a time in which this server may not have run, and renewals lay unread.
-    /// Call it before any input that follows the pause, or that input's lease is extended too.
+    /// Extends all leases by a pause of this server, during which renewals lay unread. Call this
+    /// before any input that follows the pause, or a lease which that input renews is extended too.
     pub(crate) fn discount_pause(&mut self, pause: Duration) {
         self.leases.extend_all(pause);
     }
 
     /// Returns the event to report about limits after a command was applied, or refused for lack of
     /// a resource.
-    pub(crate) fn note_fullness(
+    pub(crate) fn note_usage(
         &mut self,
         machine: &Machine,
         limits: &Limits,
         refused: Option<Resource>,
     ) -> Option<LeaderEvent> {
-        self.fullness.note(machine, limits, refused)
+        self.watermark.note(machine, limits, refused)
     }
 
     /// When [`Self::expired`] may return something. Read all renewals that have arrived before

@@ -1,14 +1,14 @@
-//! How a leader handles a request before it proposes a command.
+//! Planning: the leader turns a request into a command, a recorded result, a read or a wait.
 //!
-//! Nothing here may decide what must hold when the command is applied: other commands may come
-//! first, and other servers, with other limits, apply it too.
+//! A plan must not decide anything that has to hold when the command is applied: other commands may
+//! come first, and servers with other limits apply the command too.
 
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 
-use super::fullness::{lacking_for_client, lacking_for_lock};
+use super::limits::{lacking_for_client, lacking_for_lock};
 use super::polls::PollRequest;
 use super::reads::notifications;
 use super::sessions::lease_of;
@@ -26,8 +26,8 @@ use crate::types::{ClientId, Lease, LockName, LockValue, Retention, Seq, Session
 pub(crate) enum Plan {
     /// Propose the command; [`Leader::applied`] returns the answer.
     Propose(Command),
-    /// The call was executed before. The answer is safe as soon as that command is, which may have
-    /// been applied just now.
+    /// The request is a retry of an executed call. The recorded answer is safe once the first
+    /// attempt's command is committed, which may not have happened yet.
     Duplicate(Answer),
     /// The request changes nothing. The answer is safe if this server still leads after the request
     /// arrived.
@@ -38,9 +38,9 @@ pub(crate) enum Plan {
     Hold(Hold),
 }
 
-/// What a plan depends on.
+/// The state and the settings that a plan depends on.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Basis<'a> {
+pub(crate) struct PlanContext<'a> {
     pub(crate) now: Now,
     pub(crate) machine: &'a Machine,
     pub(crate) view: View,
@@ -50,7 +50,7 @@ pub(crate) struct Basis<'a> {
     pub(crate) oldest: Option<PeerVersion>,
 }
 
-impl Basis<'_> {
+impl PlanContext<'_> {
     /// The server that could not apply a command. Once the state requires the same version, such a
     /// server is shut out instead: see `service/versions.rs`.
     fn outdated(&self, command: &Command) -> Option<Outdated> {
@@ -63,10 +63,10 @@ impl Basis<'_> {
 
 impl<T> Leader<T> {
     /// Plans a request, and renews its session, because its client is alive.
-    pub(crate) fn plan(&mut self, basis: Basis<'_>, request: &Request) -> Plan {
-        let exceeded = |command| basis.quotas.exceeded(basis.machine, command);
-        match self.plan_within_quotas(basis, request) {
-            Plan::Propose(command) if let Some(server) = basis.outdated(&command) => {
+    pub(crate) fn plan(&mut self, context: PlanContext<'_>, request: &Request) -> Plan {
+        let exceeded = |command| context.quotas.exceeded(context.machine, command);
+        match self.plan_within_quotas(context, request) {
+            Plan::Propose(command) if let Some(server) = context.outdated(&command) => {
                 Plan::Read(Err(server.into()))
             }
             Plan::Propose(command) if let Some(quota) = exceeded(&command) => {
@@ -80,36 +80,36 @@ impl<T> Leader<T> {
         }
     }
 
-    fn plan_within_quotas(&mut self, basis: Basis<'_>, request: &Request) -> Plan {
-        let Basis { now, machine, .. } = basis;
+    fn plan_within_quotas(&mut self, context: PlanContext<'_>, request: &Request) -> Plan {
+        let PlanContext { now, machine, .. } = context;
         match request {
-            Request::OpenSession { client, terms } => open(basis, *client, terms.as_ref()),
+            Request::OpenSession { client, terms } => open(context, *client, terms.as_ref()),
             Request::Call { id, verb, name } => {
                 let growth = match verb {
                     Verb::Lock if !machine.is_held(name) => footprint::of_lock(name),
                     Verb::Lock | Verb::Unlock => 0,
                 };
-                self.call(basis, id, growth, || Command::Call {
+                self.call(context, id, growth, || Command::Call {
                     id: *id,
                     verb: *verb,
                     name: name.clone(),
                 })
             }
             Request::Acquire { id, name, options } => {
-                self.acquire(basis, *id, name, *options, None)
+                self.acquire(context, *id, name, *options, None)
             }
             Request::AcquireWith {
                 id,
                 name,
                 options,
                 claim,
-            } => self.acquire(basis, *id, name, *options, Some(claim)),
+            } => self.acquire(context, *id, name, *options, Some(claim)),
             Request::SetValue {
                 id,
                 acquired,
                 value,
-            } => self.set_value(basis, *id, *acquired, value),
-            Request::Release { id, acquired } => self.call(basis, id, 0, || Command::Release {
+            } => self.set_value(context, *id, *acquired, value),
+            Request::Release { id, acquired } => self.call(context, id, 0, || Command::Release {
                 id: *id,
                 acquired: *acquired,
             }),
@@ -117,10 +117,10 @@ impl<T> Leader<T> {
                 id,
                 acquired,
                 retention,
-            } => self.retain(basis, *id, *acquired, *retention),
+            } => self.retain(context, *id, *acquired, *retention),
             Request::Break {
                 id, name, token, ..
-            } => self.call(basis, id, 0, || Command::Break {
+            } => self.call(context, id, 0, || Command::Break {
                 id: *id,
                 name: name.clone(),
                 token: *token,
@@ -139,7 +139,7 @@ impl<T> Leader<T> {
                 let page = self.list(now, machine, &is_listed, from);
                 Plan::Read(Ok(Answer::Page(page.into())))
             }
-            Request::Watch(request) => self.watch(basis, request),
+            Request::Watch(request) => self.watch(context, request),
             Request::Poll {
                 client,
                 session,
@@ -159,26 +159,26 @@ impl<T> Leader<T> {
                     since: *since,
                     view: *view,
                 };
-                self.poll(basis, request)
+                self.poll(context, request)
             }
             Request::Holdings {
                 client,
                 session,
                 from,
-            } => self.holdings(basis, *client, *session, *from),
+            } => self.holdings(context, *client, *session, *from),
             Request::FindEntry {
                 client,
                 session,
                 name,
-            } => self.find_entry(basis, *client, *session, name),
-            Request::KeepAlive { client, session } => self.keep_alive(basis, *client, *session),
+            } => self.find_entry(context, *client, *session, name),
+            Request::KeepAlive { client, session } => self.keep_alive(context, *client, *session),
             Request::CloseSession { client, session } => close(machine, *client, *session),
         }
     }
 
     fn acquire(
         &mut self,
-        basis: Basis<'_>,
+        context: PlanContext<'_>,
         id: CallId,
         name: &LockName,
         options: AcquireOptions,
@@ -200,8 +200,8 @@ impl<T> Leader<T> {
                 claim,
             },
         };
-        match self.call(basis, &id, growth, command) {
-            Plan::Duplicate(_) => Plan::Duplicate(Answer::Acquired(basis.machine.acquired(&id))),
+        match self.call(context, &id, growth, command) {
+            Plan::Duplicate(_) => Plan::Duplicate(Answer::Acquired(context.machine.acquired(&id))),
             plan => plan,
         }
     }
@@ -209,23 +209,23 @@ impl<T> Leader<T> {
     /// A value adds no lock, so only the memory limit applies, and only if the value grows.
     fn set_value(
         &mut self,
-        basis: Basis<'_>,
+        context: PlanContext<'_>,
         id: CallId,
         acquired: Seq,
         value: &LockValue,
     ) -> Plan {
-        let old = basis.machine.value(id.session, acquired);
+        let old = context.machine.value(id.session, acquired);
         let growth = footprint::of_value(value).saturating_sub(old.map_or(0, footprint::of_value));
-        let room = basis
+        let room = context
             .limits
             .lock_bytes()
-            .saturating_sub(basis.machine.footprint());
+            .saturating_sub(context.machine.footprint());
         let command = || Command::SetValue {
             id,
             acquired,
             value: value.clone(),
         };
-        match self.call(basis, &id, 0, command) {
+        match self.call(context, &id, 0, command) {
             Plan::Propose(_) if growth > room => overloaded(Resource::Memory),
             plan => plan,
         }
@@ -233,7 +233,7 @@ impl<T> Leader<T> {
 
     fn retain(
         &mut self,
-        basis: Basis<'_>,
+        context: PlanContext<'_>,
         id: CallId,
         acquired: Seq,
         retention: Retention,
@@ -243,45 +243,47 @@ impl<T> Leader<T> {
         } else {
             footprint::RETAINED_BYTES
         };
-        self.call(basis, &id, growth, || Command::Retain {
+        self.call(context, &id, growth, || Command::Retain {
             id,
             acquired,
             retention,
         })
     }
 
-    /// Plans a call, which its session makes run at most once. `growth` is the memory that it may
-    /// take, in bytes.
+    /// Plans a numbered call. The session records each result, so a retry is answered from that
+    /// record and never runs twice. `growth` is the memory that the call may take, in bytes.
     fn call(
         &mut self,
-        basis: Basis<'_>,
+        context: PlanContext<'_>,
         id: &CallId,
         growth: u64,
         command: impl FnOnce() -> Command,
     ) -> Plan {
-        if owns(basis.machine, id.client, id.session) {
-            // If it has expired, the order of the two commands decides.
-            let _ = self.note_seen(id.session, basis.now);
+        if owns(context.machine, id.client, id.session) {
+            // If the session has expired, the order of this call and the `Expire` command decides.
+            let _ = self.note_seen(id.session, context.now);
         }
-        match basis.machine.find_duplicate(id) {
+        match context.machine.find_duplicate(id) {
             DuplicateLookup::Done(done) => Plan::Duplicate(Answer::Call(done)),
             DuplicateLookup::Refused(refusal) => Plan::Read(Err(refusal.into())),
-            DuplicateLookup::Fresh => match lacking_for_lock(basis.machine, basis.limits, growth) {
-                Some(resource) => overloaded(resource),
-                None => Plan::Propose(command()),
-            },
+            DuplicateLookup::Fresh => {
+                match lacking_for_lock(context.machine, context.limits, growth) {
+                    Some(resource) => overloaded(resource),
+                    None => Plan::Propose(command()),
+                }
+            }
         }
     }
 
-    fn poll(&mut self, basis: Basis<'_>, request: PollRequest) -> Plan {
-        let Basis {
+    fn poll(&mut self, context: PlanContext<'_>, request: PollRequest) -> Plan {
+        let PlanContext {
             now, machine, view, ..
-        } = basis;
+        } = context;
         let lease = match lease_of(machine, request.client, request.session) {
             Ok(lease) => lease,
             Err(refusal) => return Plan::Read(Err(refusal)),
         };
-        // If it has expired, the poll waits for the outcome.
+        // If the session has expired, the poll waits for the outcome of the `Expire` command.
         let _ = self.note_seen(request.session, now);
         let notifications = notifications(machine, view, request);
         let Notifications {
@@ -295,14 +297,14 @@ impl<T> Leader<T> {
 
     fn holdings(
         &mut self,
-        basis: Basis<'_>,
+        context: PlanContext<'_>,
         client: ClientId,
         session: SessionId,
         from: Seq,
     ) -> Plan {
-        let Basis {
+        let PlanContext {
             now, machine, view, ..
-        } = basis;
+        } = context;
         Plan::Read(self.renew(now, machine, client, session).map(|()| {
             let answer = machine.holdings(session, from, MAX_HOLDINGS);
             Answer::Holdings(InView { view, answer }.into())
@@ -311,14 +313,14 @@ impl<T> Leader<T> {
 
     fn find_entry(
         &mut self,
-        basis: Basis<'_>,
+        context: PlanContext<'_>,
         client: ClientId,
         session: SessionId,
         name: &LockName,
     ) -> Plan {
-        let Basis {
+        let PlanContext {
             now, machine, view, ..
-        } = basis;
+        } = context;
         let renewed = self.renew(now, machine, client, session);
         Plan::Read(renewed.and_then(|()| {
             let answer = machine.find_entry(session, name);
@@ -327,16 +329,21 @@ impl<T> Leader<T> {
         }))
     }
 
-    fn keep_alive(&mut self, basis: Basis<'_>, client: ClientId, session: SessionId) -> Plan {
-        if !owns(basis.machine, client, session) {
+    fn keep_alive(
+        &mut self,
+        context: PlanContext<'_>,
+        client: ClientId,
+        session: SessionId,
+    ) -> Plan {
+        if !owns(context.machine, client, session) {
             return Plan::Read(Err(Refusal::UnknownSession));
         }
-        Plan::Read(self.note_seen(session, basis.now).map(|()| Answer::Done))
+        Plan::Read(self.note_seen(session, context.now).map(|()| Answer::Done))
     }
 }
 
-fn open(basis: Basis<'_>, client: ClientId, terms: Option<&Arc<SessionTerms>>) -> Plan {
-    match lacking_for_client(basis.machine, basis.limits) {
+fn open(context: PlanContext<'_>, client: ClientId, terms: Option<&Arc<SessionTerms>>) -> Plan {
+    match lacking_for_client(context.machine, context.limits) {
         Some(resource) => overloaded(resource),
         None => Plan::Propose(Command::OpenSession {
             client,

@@ -1,4 +1,4 @@
-//! Polls of sessions without notifications. They wait for some, for a limited time.
+//! Long polls, which wait for a session's next notification or for a timeout.
 //!
 //! Each session has at most one waiting poll. So thousands of sessions that wait for locks cost one
 //! poll each, and no calls in flight.
@@ -81,6 +81,11 @@ impl<T> Polls<T> {
         }
     }
 
+    pub(super) fn assert_invariants(&self) {
+        let (polls, deadlines) = (self.waiting.len(), self.deadlines.len());
+        assert_eq!(polls, deadlines, "each waiting poll has one deadline");
+    }
+
     /// Makes a poll wait. Returns the session's earlier poll, if one was waiting.
     pub(super) fn insert(&mut self, poll: Poll<T>, lease: Lease, now: Now) -> Option<Poll<T>> {
         let session = poll.request.session;
@@ -131,7 +136,7 @@ impl<T> Polls<T> {
     }
 
     #[cfg(test)]
-    pub(super) fn name(&mut self, longest: std::time::Duration, names: &mut impl Moments) {
+    pub(super) fn canonicalize(&mut self, longest: std::time::Duration, names: &mut impl Moments) {
         self.deadlines.clear();
         for (session, (due, _)) in &mut self.waiting {
             names.due(due, longest);

@@ -1,7 +1,7 @@
-//! Refuses what would exceed the quota of a client's identity.
+//! Quotas: the leader refuses a command that would exceed the quota of the client's identity.
 //!
-//! As with [`Limits`](crate::config::Limits), the leader decides when it plans a command. The
-//! machine counts what each identity has, so a new leader continues with the same numbers.
+//! As with [`Limits`](crate::config::Limits), the leader decides when it plans the command. The
+//! machine counts each identity's usage, so a new leader continues with the same numbers.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::polls::PollRequest;
 use super::watches::Watched;
-use super::{Basis, Leader, Now, Plan};
+use super::{Leader, Now, Plan, PlanContext};
 use crate::config::MAX_NOTIFICATIONS;
 use crate::machine::Machine;
 use crate::service::{
@@ -67,8 +67,8 @@ impl<T> Leader<T> {
         page
     }
 
-    pub(super) fn watch(&mut self, basis: Basis<'_>, request: &WatchRequest) -> Plan {
-        let mut updates = match self.watches.plan(basis, request) {
+    pub(super) fn watch(&mut self, context: PlanContext<'_>, request: &WatchRequest) -> Plan {
+        let mut updates = match self.watches.plan(context, request) {
             Ok(Watched::Answer(updates)) => updates,
             Ok(Watched::Hold(hold)) => return Plan::Hold(hold),
             Err(refusal) => return Plan::Read(Err(refusal)),
@@ -76,7 +76,7 @@ impl<T> Leader<T> {
         // Those of a scan: the journal shares its updates, which describe the past.
         for update in updates.page.iter_mut().filter_map(Arc::get_mut) {
             if let EntryState::Owned(entry) = &mut update.state {
-                self.update_retention(basis.now, &mut entry.0);
+                self.update_retention(context.now, &mut entry.0);
             }
         }
         Plan::Read(Ok(Answer::Updates(updates.into())))

@@ -1,13 +1,13 @@
-//! How long retained locks stay held, whatever happens to their sessions.
+//! The retention timers: how long retained locks stay held, whatever happens to their sessions.
 //!
-//! Like the [leases](super::leases), this is the leader's own knowledge; a replicated command
+//! Like the [lease timers](super::leases), these timers are not replicated; a replicated command
 //! releases the lock. At intervals a command replicates the remaining time, and a new leader counts
 //! from there. So a retention never ends early, and a failover extends it by at most one interval.
 //! A leader that hands over first replicates all remaining times.
 //!
-//! The race: a command of the old timer that follows a `Retain` in the log would cut the new
-//! retention short. So a timer proposes nothing while a `Retain` of its lock is in flight. It keeps
-//! running, because that command may be refused.
+//! The race: if a command of the old timer followed a `Retain` in the log, it would cut the new
+//! retention short. So a timer proposes nothing while a `Retain` of its lock is in flight. The
+//! timer keeps running, because the `Retain` may be refused.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -62,6 +62,11 @@ impl RetentionTimer {
 }
 
 impl Retentions {
+    pub(super) fn assert_invariants(&self) {
+        let (timers, deadlines) = (self.timers.len(), self.deadlines.len());
+        assert_eq!(timers, deadlines, "each retention has one deadline");
+    }
+
     /// Starts a timer, or restarts it.
     pub(super) fn begin(&mut self, token: Token, left: Retention, now: Now) {
         self.end(token);
@@ -161,7 +166,7 @@ impl Retentions {
     }
 
     #[cfg(test)]
-    pub(super) fn name(&mut self, longest: Duration, names: &mut impl Moments) {
+    pub(super) fn canonicalize(&mut self, longest: Duration, names: &mut impl Moments) {
         self.deadlines.clear();
         for (token, timer) in &mut self.timers {
             names.due(&mut timer.ends, longest);

@@ -1,5 +1,5 @@
-//! How long sessions live: with a lease until it ends, without one until their client has been
-//! silent for the time to live.
+//! The lifetime of sessions. A session with a lease lives until the lease expires; any other
+//! session lives until its client has been silent for the time to live.
 
 use super::{Leader, Now};
 use crate::machine::Machine;
@@ -7,7 +7,7 @@ use crate::service::{Answer, Opened, Refusal};
 use crate::types::{ClientId, Lease, SessionId, View};
 
 impl<T> Leader<T> {
-    /// Starts the time of a session that was just opened.
+    /// Starts the timer of a session that was just opened.
     pub(super) fn opened(
         &mut self,
         now: Now,
@@ -16,6 +16,11 @@ impl<T> Leader<T> {
         session: SessionId,
         lease: Option<Lease>,
     ) -> Answer {
+        debug_assert_eq!(
+            machine.session(session).map(|info| info.lease),
+            Some(lease),
+            "the leader times the lease that the next leader would find in the machine"
+        );
         self.begin(now, session, lease);
         let time_to_live = match lease {
             Some(lease) => lease.duration(),
@@ -29,7 +34,7 @@ impl<T> Leader<T> {
         })
     }
 
-    /// Starts the time of a session.
+    /// Starts the timer of a session.
     pub(super) fn begin(&mut self, now: Now, session: SessionId, lease: Option<Lease>) {
         match lease {
             Some(lease) => self.leases.begin(session, lease, now),

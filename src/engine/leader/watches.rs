@@ -1,7 +1,8 @@
-//! The scopes that clients follow, each with its journal and the requests that wait for it.
+//! Watches: the scopes that clients follow, each with a journal of updates and its waiting
+//! requests.
 //!
-//! A change of a lock that nobody follows is not recorded. The leader keeps nothing for a client
-//! between its requests, so a slow one delays nobody: it finds that the journal has moved on.
+//! Changes to a lock that nobody watches are not recorded. The leader keeps nothing for a client
+//! between requests, so a slow client delays nobody: it finds that the journal has moved on.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use super::deadlines::Deadlines;
 use super::journal::Journal;
-use super::{Basis, Now, PendingRequest};
+use super::{Now, PendingRequest, PlanContext};
 use crate::config::Limits;
 use crate::machine::{Machine, Touched};
 use crate::service::{Answer, Refusal, Request, Resource, Scope, Updates, WatchRequest};
@@ -94,17 +95,17 @@ impl<T> Watches<T> {
 
     pub(super) fn plan(
         &mut self,
-        basis: Basis<'_>,
+        context: PlanContext<'_>,
         request: &WatchRequest,
     ) -> Result<Watched, Refusal> {
-        self.max_bytes = max_bytes(basis.limits);
+        self.max_bytes = max_bytes(context.limits);
         self.make_room(2 * watch_bytes(&request.scope))?;
-        let feed = self.open(basis, &request.scope);
-        let updates = self.feeds[&feed].journal.read(basis.machine, request);
+        let feed = self.open(context, &request.scope);
+        let updates = self.feeds[&feed].journal.read(context.machine, request);
         if request.hold.is_zero() || updates.cursor.scan.is_some() || !updates.page.is_empty() {
             return Ok(Watched::Answer(updates));
         }
-        let due = basis.now.after(request.hold.min(WatchRequest::MAX_HOLD));
+        let due = context.now.after(request.hold.min(WatchRequest::MAX_HOLD));
         Ok(Watched::Hold(Hold { feed, due }))
     }
 
@@ -119,18 +120,18 @@ impl<T> Watches<T> {
     }
 
     /// Finds or creates the feed of a scope, and renews it.
-    fn open(&mut self, basis: Basis<'_>, scope: &Scope) -> FeedId {
+    fn open(&mut self, context: PlanContext<'_>, scope: &Scope) -> FeedId {
         let ids = self.by_prefix.entry(scope.prefix().into()).or_default();
         let known = ids.iter().find(|id| self.feeds[id].scope == *scope);
         let id = known.copied().unwrap_or(FeedId(self.last_number + 1));
-        let expires = basis.now.after(LINGER);
+        let expires = context.now.after(LINGER);
         let feed = self.feeds.entry(id).or_insert_with(|| {
             ids.push(id);
             self.last_number += 1;
             self.watch_bytes += watch_bytes(scope);
             Feed {
                 scope: scope.clone(),
-                journal: Journal::new(basis.machine, basis.view, scope),
+                journal: Journal::new(context.machine, context.view, scope),
                 expires,
                 waiting: BTreeMap::new(),
             }

@@ -1,4 +1,4 @@
-//! The clock of the driver. It goes on while the machine is suspended.
+//! The driver's monotonic clock, which also counts the time that the host is suspended.
 
 use std::time::Duration;
 

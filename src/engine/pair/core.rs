@@ -1,55 +1,67 @@
-//! The role machine of one server of the pair: a pure function `step(now, input) -> effects`.
+//! The protocol of one server of the pair, as a pure state machine: `step(now, input) -> effects`.
 //!
-//! It has no clock, IO, randomness or tasks. Its shell, the driver, passes in each event and the
-//! time, and carries out the effects. So the code that runs is also the code that tests explore,
-//! replay and simulate. Comments mark where each of the rules M1 to M12 of `docs/protocol.md` is
-//! kept.
+//! The core has no clock, I/O, randomness or tasks. The driver passes in each event and the time,
+//! and executes the effects. So tests explore, replay and simulate the code that runs in
+//! production. Comments mark where the rules M1 to M12 of `docs/protocol.md` are enforced.
 //!
-//! A *replication stream* is a connection on which a primary sends frames to the other server. The
-//! primary dials it and calls it [`OutStream`]; the receiver accepts it and calls it [`InStream`].
+//! A request enters at [`Core::step`] and passes through these files:
+//!
+//! 1. `primary.rs` applies the command, queues it, and holds the answer back.
+//! 2. `forward.rs` *forwards* the queued commands to the backup.
+//! 3. `backup.rs` applies the commands and acknowledges them, which releases the answers.
+//!
+//! A backup *relays* its own clients' requests to the primary (`relay_table.rs`). Failover takes
+//! three more files: `timers.rs` starts a probe, `probes.rs` interprets the result, and `roles.rs`
+//! changes the role.
+//!
+//! A *replication stream* is the connection on which a primary forwards. The primary dials it and
+//! calls it [`OutStream`]; the receiver accepts it and calls it [`InStream`]. A *sync* is the state
+//! transfer to a server that has no state.
 
-mod dismissal;
+mod backup;
+mod black_hole;
 mod event;
 mod failure_detector;
+mod forward;
 mod io;
-mod limits;
-mod overview;
-mod passage;
+mod pending_answers;
 mod primary;
-mod receiver;
-mod relays;
+mod probes;
+mod relay_table;
 mod replication_queue;
-mod retire;
-mod sender;
-mod suspicion;
+mod roles;
 #[cfg(test)]
 mod tests;
-mod transitions;
-mod waiting;
+mod timers;
+
+use std::time::Duration;
 
 pub use event::{Event, FailureCause, StepDownReason, Suspicion};
 pub use io::{
     Effect, FrameNumber, InStream, Input, OutStream, ProbeId, ProbeResult, RelayId, Reply, Settings,
 };
 
+use self::backup::{Backup, MinimumStream, Starting};
 use self::failure_detector::FailureDetector;
-use self::primary::Primary;
-use self::receiver::{Backup, MinimumStream, Starting};
-use self::relays::RelayTable;
-use self::retire::Retired;
-use super::protocol::Dropped;
+use self::primary::{Primary, ReplicationMode};
+use self::relay_table::{RelayEnd, RelayTable};
+use self::replication_queue::ReplicationQueue;
+use self::roles::Retired;
+use super::protocol::{Dropped, PeerState};
+use crate::engine::leader::{PendingRequest, limit_usage};
 use crate::engine::{EngineStatus, Now, QuotaTable, Via};
-use crate::service::{Obstacle, StateLimits};
-use crate::types::{OpNumber, UnixTime, View};
+use crate::machine::Machine;
+use crate::service::{Answer, Obstacle, Refusal, Request, Resource, RoleName, StateLimits};
+use crate::types::{ClusterId, Digest, OpNumber, UnixTime, View};
 
-/// The role machine.
+/// The protocol state of one server. `T` is where the answer to a request goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Core<T> {
-    /// The limits in it are the smaller ones of the two servers.
+    /// `settings.limits` holds the smaller limits of the two servers.
     settings: Settings,
-    /// How large this server's state may become.
+    /// This server's own limits on the size of the state.
     limits: StateLimits,
-    /// The same for the peer; assumed equal until the peer names its own.
+    /// The peer's limits; assumed equal until a probe reports them.
     peer_limits: StateLimits,
     role: Role<T>,
     detector: FailureDetector,
@@ -64,7 +76,8 @@ pub struct Core<T> {
     /// The highest number that this server may have given to a command or a grant, in an earlier
     /// state. Earlier processes of this server gave only numbers below this one's start time.
     highest: OpNumber,
-    /// What it did alone before it stepped down; kept until it has a state again.
+    /// What this server lost when it stepped down after a split brain; kept until it has a state
+    /// again.
     dropped: Option<Dropped>,
     /// The view of the peer's last loss that was reported.
     peer_dropped: Option<View>,
@@ -114,17 +127,20 @@ impl<T> Core<T> {
         self.settings.quotas = quotas;
     }
 
-    /// Processes one input, and adds what the shell must do to `effects`.
+    /// Processes one input, and adds what the driver must do to `effects`.
     ///
-    /// When no more input is ready, the shell calls [`Self::flush`].
+    /// When no more input is ready, the driver calls [`Self::flush`].
     pub fn step(&mut self, now: Now, input: Input<T>, effects: &mut Vec<Effect<T>>) {
+        let before = self.progress();
         self.check_clock(now, effects);
         match input {
             Input::Wake => self.wake(now, effects),
-            Input::Request { to, via, request } => self.request(now, to, via, request, effects),
+            Input::Request { to, via, request } => {
+                self.route_request(now, to, via, request, effects)
+            }
             Input::Probe { stream, prober } => self.answer_probe(now, stream, prober, effects),
             Input::Frame { stream, frame } => {
-                let answer = self.frame(now, stream, frame, effects);
+                let answer = self.receive_frame(now, stream, frame, effects);
                 effects.push(Effect::FrameAnswer(answer));
             }
             Input::InStreamClosed { stream } => self.in_stream_closed(now, stream, effects),
@@ -143,5 +159,210 @@ impl<T> Core<T> {
                 self.checkpoint(now);
             }
         }
+        self.assert_invariants(before);
+    }
+
+    /// Ends a round of inputs: forwards the commands of the whole round in one frame.
+    pub fn flush(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
+        let before = self.progress();
+        self.send_ready_frames(now, effects);
+        self.consider_retiring(now, effects);
+        self.assert_invariants(before);
+    }
+
+    /// Routes a client's request: a primary executes it, and a backup relays it to the primary.
+    fn route_request(
+        &mut self,
+        now: Now,
+        to: T,
+        via: Via,
+        request: Request,
+        effects: &mut Vec<Effect<T>>,
+    ) {
+        let is_handing_over = self.is_handing_over();
+        let refusal = match &mut self.role {
+            // [M11] The pending answers must drain, so no new request may add to them.
+            _ if is_handing_over => Refusal::NotReady,
+            Role::Primary(primary) => {
+                let pending = PendingRequest { to, via, request };
+                primary.clock = self.clock;
+                return primary.execute(now, &self.settings, self.next_frame, pending, effects);
+            }
+            // A request is relayed only once, or it could circle between the servers.
+            Role::Backup(_) if via == Via::Client => {
+                if self.relays.len() < self.settings.limits.relays() {
+                    return self.relays.relay(to, request, false, effects);
+                }
+                Refusal::Overloaded(Resource::Calls)
+            }
+            Role::Backup(_) | Role::Starting(_) | Role::Retired(_) => Refusal::NotReady,
+        };
+        let result = Err(refusal);
+        effects.push(Effect::Reply(Reply { to, result }));
+    }
+
+    /// Passes the primary's answer on to the client, or suspects the primary if the relay failed.
+    fn relayed(
+        &mut self,
+        now: Now,
+        relay: RelayId,
+        result: Option<Result<Answer, Refusal>>,
+        effects: &mut Vec<Effect<T>>,
+    ) {
+        let is_backup = matches!(self.role, Role::Backup(_));
+        if self.relays.finish(relay, result, is_backup, effects) == RelayEnd::Retry {
+            self.suspect(now, Suspicion::RelayFailed, effects);
+        }
+    }
+
+    /// The view and the last applied op, if this server has a state.
+    fn progress(&self) -> Option<(View, OpNumber)> {
+        match self.peer_state() {
+            PeerState::Primary { view, op } | PeerState::Backup { view, op } => Some((view, op)),
+            PeerState::Starting | PeerState::Retired { .. } => None,
+        }
+    }
+
+    /// Checks, in debug builds, what holds between any two steps. `before` is the
+    /// [progress](Self::progress) before the last step.
+    fn assert_invariants(&self, before: Option<(View, OpNumber)>) {
+        if let (Some((old_view, old_op)), Some((view, op))) = (before, self.progress()) {
+            debug_assert!(view >= old_view, "the view never goes back");
+            debug_assert!(op >= old_op, "an applied command is never undone");
+        }
+        debug_assert!(
+            !self.detector.is_unconfirmed() || self.has_partner(),
+            "only a server that its peer could replace is unconfirmed"
+        );
+        debug_assert!(
+            self.dropped.is_none() || self.machine().is_none(),
+            "a lost state is reported only until the server has a new state"
+        );
+        if let Role::Primary(primary) = &self.role {
+            debug_assert_eq!(self.relays.len(), 0, "a primary relays nothing");
+            debug_assert_eq!(
+                primary.view.primary, self.settings.me,
+                "a primary has made its own view"
+            );
+            if let Some(queue) = primary.queue() {
+                queue.assert_invariants(primary.machine.op());
+            }
+        }
+    }
+
+    /// Returns this server's status.
+    #[must_use]
+    pub fn status(&self, now: Now) -> EngineStatus {
+        let unconfirmed = self.is_unconfirmed(now);
+        let trusted = self.has_stream()
+            && !self.retiring
+            && !unconfirmed
+            && !self.detector.stream_is_silent(now);
+        let machine = self.machine();
+        let (role, view, acked, in_sync) = match &self.role {
+            Role::Starting(_) | Role::Retired(_) => (RoleName::Starting, None, None, false),
+            Role::Primary(primary) => {
+                let (role, queue) = match &primary.mode {
+                    ReplicationMode::Standalone { .. } => (RoleName::Standalone, None),
+                    ReplicationMode::Replicated { queue, .. } => (RoleName::Primary, Some(queue)),
+                };
+                // Under load the backup always lags, so progress counts, not an empty queue.
+                let keeps_up = |queue: &ReplicationQueue| {
+                    queue.is_followed()
+                        && !primary.black_hole.is_stalled()
+                        && queue.behind_for(now) < self.detector.quiet()
+                };
+                let in_sync = trusted && queue.is_some_and(keeps_up);
+                let acked = queue.map(ReplicationQueue::acked);
+                (role, Some(primary.view), acked, in_sync)
+            }
+            Role::Backup(backup) => (RoleName::Backup, Some(backup.view), None, trusted),
+        };
+        let limits = &self.settings.limits;
+        EngineStatus {
+            cluster: machine.map(Machine::cluster),
+            role,
+            view,
+            op: machine.map_or(OpNumber(0), Machine::op),
+            digest: machine.map_or(Digest(0), Machine::digest),
+            acked,
+            in_sync,
+            unconfirmed,
+            last_contact: view.map(|_| self.detector.silence(now)),
+            obstacle: self.obstacle,
+            member: None,
+            different_limits: self.different_limits(),
+            clients: machine.map_or(0, Machine::clients),
+            locks: machine.map_or(0, Machine::locks),
+            unowned_locks: machine.map_or(0, Machine::unowned_locks),
+            waiters: machine.map_or(0, Machine::waiters),
+            state_bytes: machine.map_or(0, Machine::footprint),
+            state_limit: limits.memory.map(|_| limits.lock_bytes()),
+            usage: machine.map(limit_usage).unwrap_or_default(),
+        }
+    }
+
+    /// The state of this server, if it has any.
+    #[must_use]
+    pub const fn machine(&self) -> Option<&Machine> {
+        match &self.role {
+            Role::Starting(_) | Role::Retired(_) => None,
+            Role::Primary(primary) => Some(&primary.machine),
+            Role::Backup(backup) => Some(&backup.machine),
+        }
+    }
+
+    /// The cluster of this server; `None` while it has no state.
+    #[must_use]
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.machine().map(Machine::cluster)
+    }
+
+    /// Returns this server's role, view and op number.
+    #[must_use]
+    pub fn peer_state(&self) -> PeerState {
+        match &self.role {
+            Role::Starting(_) => PeerState::Starting,
+            Role::Primary(primary) => PeerState::Primary {
+                view: primary.view,
+                op: primary.machine.op(),
+            },
+            Role::Backup(backup) => PeerState::Backup {
+                view: backup.view,
+                op: backup.machine.op(),
+            },
+            Role::Retired(retired) => PeerState::Retired { view: retired.view },
+        }
+    }
+
+    /// Why this server cannot pair with the server at the peer's address.
+    #[must_use]
+    pub const fn obstacle(&self) -> Option<Obstacle> {
+        self.obstacle
+    }
+
+    /// See [`Settings::peer_timeout`].
+    #[must_use]
+    pub const fn peer_timeout(&self) -> Duration {
+        self.settings.peer_timeout
+    }
+
+    /// Whether this server has a stream from or to its peer.
+    fn has_stream(&self) -> bool {
+        match &self.role {
+            Role::Starting(starting) => starting.is_receiving(),
+            Role::Primary(primary) => match &primary.mode {
+                ReplicationMode::Standalone { sync, .. } => sync.is_some(),
+                ReplicationMode::Replicated { queue, .. } => queue.stream().is_some(),
+            },
+            Role::Backup(backup) => backup.stream.is_some(),
+            Role::Retired(_) => false,
+        }
+    }
+
+    /// Where the answer to a relayed request goes.
+    #[must_use]
+    pub fn relayed_for(&self, relay: RelayId) -> Option<&T> {
+        self.relays.caller(relay)
     }
 }

@@ -1,12 +1,12 @@
-//! The driver: the task that owns the role machine, and with it the lock machine.
+//! The driver: the task that owns the core, and with it the lock machine.
 //!
-//! All events reach it through its inboxes, one at a time. It passes each to the core and carries
-//! out the effects. It never waits for another task, so its answer to a probe or a heartbeat proves
-//! that the owner of the state is alive.
+//! All events reach the driver through its inboxes. The driver passes each event to the core and
+//! executes the effects. It never waits for another task, so its answer to a probe or a heartbeat
+//! proves that the owner of the state is alive.
 //!
-//! It reads all ready input before it sends, so each batch is as large as possible. It also reads
-//! all ready input before it acts on a timer, so it never overlooks an answer that has arrived
-//! (rule M1).
+//! The driver reads all ready input before it forwards, so each batch is as large as possible. It
+//! also reads all ready input before it acts on a timeout, so no answer that has arrived is
+//! overlooked (rule M1).
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -23,13 +23,13 @@ use super::clock::Clock;
 use super::core::{
     Core, Effect, FrameNumber, InStream, Input, OutStream, ProbeId, RelayId, Reply, Settings,
 };
-use super::forward::Forwarder;
+use super::forwarder::Forwarder;
 use super::inbox::{FromPeer, PeerInbox};
 use super::peer::Peer;
 use super::probe::{self, ProbeRequest};
 use super::relay::RelayQueue;
 use super::report::Reporter;
-use crate::engine::pair::protocol::{Frame, FrameAnswer, Introduction};
+use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo};
 use crate::engine::requests::{FromClient, ReplyTo};
 use crate::engine::{LoadCounter, Now};
 use crate::rpc::unhurried;
@@ -62,7 +62,7 @@ pub(super) struct Driver {
     accepted: BTreeMap<InStream, CancellationToken>,
     forwarder: Option<(OutStream, Forwarder)>,
     relays: Option<RelayQueue>,
-    /// Set once a relay connection has timed out: later ones use small segments.
+    /// Set once a relay connection has timed out: later connections use small TCP segments.
     small_relays: bool,
     probe: Option<AbortHandle>,
     reporter: Reporter,
@@ -147,7 +147,7 @@ impl Driver {
 
     async fn wake(&mut self) {
         let now = self.now();
-        if now < self.core.next_verdict() {
+        if now < self.core.next_timeout() {
             return self.step_at(now, Input::Wake, Some);
         }
         for _ in 0..YIELDS {
@@ -205,10 +205,10 @@ impl Driver {
                 return;
             }
             FromPeer::Probe { stream, prober, to } => {
-                return self.introduce(Input::Probe { stream, prober }, to);
+                return self.answer_probe(Input::Probe { stream, prober }, to);
             }
             FromPeer::Dismissed { stream, view, to } => {
-                return self.introduce(Input::Dismissed { stream, view }, to);
+                return self.answer_probe(Input::Dismissed { stream, view }, to);
             }
             FromPeer::Frame { stream, frame, to } => return self.answer_frame(stream, frame, to),
             FromPeer::ViewAnnounced { view } => Input::ViewAnnounced { view },
@@ -235,12 +235,12 @@ impl Driver {
         self.step(input);
     }
 
-    fn introduce(&mut self, input: Input<ReplyTo>, to: oneshot::Sender<Introduction>) {
+    fn answer_probe(&mut self, input: Input<ReplyTo>, to: oneshot::Sender<PeerInfo>) {
         let mut to = Some(to);
         self.step_and(input, |effect| match effect {
-            Effect::Introduction(introduction) => {
+            Effect::ProbeAnswer(info) => {
                 if let Some(to) = to.take() {
-                    let _ = to.send(introduction);
+                    let _ = to.send(info);
                 }
                 None
             }
@@ -361,7 +361,7 @@ impl Driver {
             Effect::Relay { relay, request } => self.relay(relay, &request),
             Effect::AbandonRelays => self.relays = None,
             Effect::Event(event) => self.reporter.report(&event, &self.peer),
-            Effect::FrameAnswer(_) | Effect::Introduction(_) => {
+            Effect::FrameAnswer(_) | Effect::ProbeAnswer(_) => {
                 debug_assert!(false, "answers come in the step of their request");
             }
         }

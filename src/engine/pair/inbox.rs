@@ -1,11 +1,11 @@
-//! Messages about the peer to the driver. They have their own queue, so that clients cannot crowd
-//! them out.
+//! The driver's inbox for messages from the peer. Clients have a separate inbox, so that their load
+//! cannot delay a heartbeat or a probe.
 
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::core::{FrameNumber, InStream, OutStream, ProbeId, ProbeResult, RelayId};
-use crate::engine::pair::protocol::{Frame, FrameAnswer, Introduction};
+use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo};
 use crate::service::{Answer, Refusal};
 use crate::types::View;
 
@@ -19,8 +19,8 @@ pub(super) enum FromPeer {
     },
     Probe {
         stream: InStream,
-        prober: Introduction,
-        to: oneshot::Sender<Introduction>,
+        prober: PeerInfo,
+        to: oneshot::Sender<PeerInfo>,
     },
     Frame {
         stream: InStream,
@@ -33,7 +33,7 @@ pub(super) enum FromPeer {
     Dismissed {
         stream: InStream,
         view: View,
-        to: oneshot::Sender<Introduction>,
+        to: oneshot::Sender<PeerInfo>,
     },
     InStreamClosed {
         stream: InStream,

@@ -1,35 +1,36 @@
 //! The pair engine: a primary and a backup keep the same [lock machine](crate::machine) in memory.
 //!
-//! It tolerates servers that stop. `docs/protocol.md` describes the protocol: its terms, the rules
-//! M1 to M12 with the trace that each prevents, and the safety argument. In short:
+//! The pair tolerates a server that crashes or is paused. `docs/protocol.md` has the terms, the
+//! rules M1 to M12 with the trace that each prevents, and the safety argument. In short:
 //!
-//! - The primary gives each command an op number, applies it and appends it to the replication
-//!   queue, in one step. It answers when the backup has acknowledged that op.
+//! - The primary applies each command and *forwards* it to the backup. The client gets the answer
+//!   when the backup has acknowledged the command. A backup *relays* its clients' requests to the
+//!   primary.
 //! - A server probes a suspected peer before it decides anything. The peer counts as dead if it
 //!   refuses the connection, or is silent for a whole `peer_timeout` while the prober runs
 //!   throughout.
 //! - A backup whose primary is dead takes over. A primary whose backup is dead continues alone.
 //!   Each makes a new view, and frames from older views are refused.
 //! - A server that was paused does not continue from its state until its peer has confirmed it.
-//! - A restarted server receives a snapshot, then the commands since, and joins. Clients continue.
-//! - A network partition between the servers is **not tolerated**: both may continue, and when it
-//!   heals, one steps down. Their fencing tokens differ. Sessions then compare their holdings with
-//!   the state that was kept.
+//! - A restarted server rejoins by state transfer, while clients continue.
+//! - A network partition between the servers is **not tolerated**: it causes a split brain. The two
+//!   sides grant different fencing tokens. When the partition heals, one server steps down, and
+//!   sessions reconcile their locks with the state that was kept.
 //!
-//! [`core`] decides, as a pure function of its inputs. The `driver` task owns it. `forward`,
-//! `probe` and `relay` talk to the other server, through [`protocol`]. Handlers submit a request
-//! and wait; dropping one has no effect on the state.
+//! [`core`] makes every decision, as a pure function of its inputs, and the `driver` task owns it.
+//! `forwarder`, `relay` and `probe` are the clients of the [`protocol`] between the servers, and
+//! `peer_service` is its server.
 
 mod clock;
 pub mod core;
 mod driver;
-mod forward;
+mod forwarder;
 mod inbox;
 mod peer;
+mod peer_service;
 mod probe;
 pub mod protocol;
 mod relay;
-mod replication;
 mod report;
 mod versions;
 
@@ -113,7 +114,7 @@ impl PairHandle {
         (pair, driver.run(), peer.keep_located())
     }
 
-    /// Why a connection is refused, if it is. Notes the `version` of one from the peer.
+    /// Why a connection is refused, if it is. Notes the `version` of a connection from the peer.
     pub(crate) fn refuse(&self, purpose: &Purpose, version: u16) -> Option<Rejection> {
         let Purpose::Peer { from, servers, run } = *purpose else {
             return Some(Rejection::OtherKind);
@@ -169,7 +170,7 @@ impl PairHandle {
         stream: Stream,
         stopping: &CancellationToken,
     ) {
-        replication::serve(self, InStream(number.0), stream, stopping).await;
+        peer_service::serve(self, InStream(number.0), stream, stopping).await;
     }
 }
 

@@ -31,15 +31,15 @@ pub(super) struct Peer {
     /// Limits how often a repeated warning is logged.
     pub(super) warnings: Arc<Warnings>,
     pub(super) metrics: Arc<Metrics>,
-    /// Whether to use small segments, because large packets may get lost.
+    /// Whether to use a small TCP segment size, because of an MTU black hole.
     pub(super) small_segments: bool,
     pub(super) versions: Arc<PairVersions>,
 }
 
 type Client = ReplicationClient<Checked<ReplicationRequest, ReplicationResponse>>;
 
-/// A connection to the peer. `running` transfers its bytes and ends with it, so its owner polls
-/// both.
+/// A connection to the peer. `running` does the I/O and ends with the connection, so the owner must
+/// poll it while calling `client`.
 pub(super) struct Connection<C = Client> {
     pub(super) client: C,
     pub(super) running: BoxFuture<'static, ()>,
@@ -77,7 +77,7 @@ impl Peer {
         self.network.locate(&self.address).await.is_ok()
     }
 
-    /// Refreshes the peer's address, so that the peer can be dialled when the resolver fails.
+    /// Refreshes the peer's address, so that the peer can be dialed when the resolver fails.
     pub(super) async fn keep_located(self) -> Infallible {
         loop {
             let located = self.locate().await;
@@ -102,7 +102,7 @@ impl Peer {
         Ok(Connection { client, running })
     }
 
-    /// The same for the requests of clients, which travel in batches.
+    /// Dials the peer for relayed requests, which travel in batches.
     pub(super) async fn connect_for_relays(
         &self,
         max_in_flight: usize,

@@ -1,6 +1,6 @@
 //! Probes: a new connection on which this server asks the peer for its state.
 //!
-//! A wrong verdict splits the pair, so rule M2 distinguishes three outcomes:
+//! A wrong verdict causes a split brain, so rule M2 distinguishes three outcomes:
 //!
 //! - *Refused*: the peer's machine answers that no process listens, at each of its addresses.
 //! - *Silent*: the connection cannot be opened, or the answer does not come. The core decides how
@@ -9,9 +9,9 @@
 //!   address of the peer or has no file descriptor left.
 //!
 //! A failing resolver is inconclusive. This server then dials the peer's last known addresses.
-//! Without any, no timeout runs against the peer, or a hanging resolver would make each server take
-//! the other for dead. The exception is a server without state that was started with `--alone`: its
-//! operator says that the peer is gone.
+//! Without any address, no timeout runs against the peer, or a hanging resolver would make each
+//! server declare the other dead. The exception is a server without state that was started with
+//! `--alone`: its operator says that the peer is gone.
 
 #[cfg(test)]
 mod tests;
@@ -23,24 +23,24 @@ use tokio::time::{sleep, timeout};
 
 use super::core::ProbeResult;
 use super::peer::{Connection, Peer};
-use crate::engine::pair::protocol::{Introduction, PeerState};
+use crate::engine::pair::protocol::{PeerInfo, PeerState};
 use crate::rpc::{DialError, Rejection, unhurried};
 use crate::service::Obstacle;
 use crate::types::View;
 
-/// The pause before it retries an unreachable address.
+/// The delay before an unreachable address is dialed again.
 const RETRY: Duration = Duration::from_millis(50);
 
 /// The request to the peer.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum ProbeRequest {
-    /// Who are you?
-    Probe(Introduction),
+    /// Report your state. Carries the prober's state.
+    Probe(PeerInfo),
     /// Step down as backup of `view`.
     StepDown {
         /// The prober's view.
         view: View,
-        /// See [`Introduction::peer_timeout`].
+        /// See [`PeerInfo::peer_timeout`].
         peer_timeout: Duration,
     },
 }
@@ -50,8 +50,9 @@ impl ProbeRequest {
     fn time_limit(&self) -> Option<Duration> {
         match self {
             Self::Probe(prober) if prober.state == PeerState::Starting => None,
-            Self::Probe(Introduction { peer_timeout, .. })
-            | Self::StepDown { peer_timeout, .. } => Some(*peer_timeout),
+            Self::Probe(PeerInfo { peer_timeout, .. }) | Self::StepDown { peer_timeout, .. } => {
+                Some(*peer_timeout)
+            }
         }
     }
 }
@@ -114,7 +115,7 @@ pub(super) async fn ask(peer: &Peer, request: ProbeRequest) -> ProbeResult {
     }
 }
 
-/// What keeps the servers from pairing while that process runs; `None` if it is only busy.
+/// The mismatch that a rejection proves; `None` if the rejection may be temporary.
 const fn obstacle(rejection: Rejection) -> Option<Obstacle> {
     match rejection {
         Rejection::Version { theirs } => Some(Obstacle::Version {

@@ -14,15 +14,15 @@ use crate::types::{ClusterId, Digest, OpNumber, View};
 #[tarpc::service]
 pub trait Replication {
     /// A probe: asks for the server's state. The task that owns the state answers.
-    async fn probe(prober: Introduction) -> Introduction;
-    /// A frame of the replication stream.
+    async fn probe(prober: PeerInfo) -> PeerInfo;
+    /// A frame of the replication stream: the primary forwards commands to its backup with this.
     async fn append(frame: Frame) -> FrameAnswer;
     /// Tells a server in a lower view that a higher one exists.
     async fn announce_view(view: View);
     /// A client's request that the backup relays to its primary.
     async fn relay(request: Request) -> Result<Answer, Refusal>;
     /// Asks the backup of `view`, which acknowledges nothing, to step down. Answered like `probe`.
-    async fn dismiss(view: View) -> Introduction;
+    async fn dismiss(view: View) -> PeerInfo;
     /// Relays several requests, and answers them together.
     async fn relay_batch(requests: Vec<Request>) -> Detailed<Answers>;
 }
@@ -35,17 +35,18 @@ relays!(ReplicationRequest, ReplicationResponse);
 
 /// A server's description of itself: the request and the answer of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Introduction {
-    /// Its role, view and op number.
+#[serde(rename = "Introduction")] // The name in `tests/formats.txt`.
+pub struct PeerInfo {
+    /// The server's role, view and op number.
     pub state: PeerState,
     /// The server's `peer_timeout`. Two servers pair only if theirs are equal.
     pub peer_timeout: Duration,
-    /// The highest number that it may have given to a command or a grant, in any process. A server
-    /// that pairs with it gives higher ones.
+    /// The highest op number or token that any process of the server may have issued. A server that
+    /// pairs with it issues higher numbers.
     pub highest: OpNumber,
-    /// What it did alone before it gave up its state; kept until it has a state again.
+    /// What the server lost after a split brain; reported until it has a state again.
     pub dropped: Option<Dropped>,
-    /// How large its state may become.
+    /// The server's limits on the size of the state.
     pub limits: StateLimits,
 }
 
@@ -65,8 +66,7 @@ impl From<Limits> for StateLimits {
     }
 }
 
-/// What a standalone primary did before it gave up its state, because the other server had also
-/// continued alone.
+/// What a standalone primary lost when it stepped down after a split brain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Dropped {
     /// The view that it was in.
@@ -152,7 +152,7 @@ pub enum Frame {
         /// The part.
         chunk: Chunk,
     },
-    /// Commands in op order. An empty one is a heartbeat.
+    /// Commands that the primary forwards, in op order. Without commands, this is a heartbeat.
     Forward {
         /// The sender's view.
         view: View,
@@ -198,7 +198,7 @@ pub enum StreamPurpose {
     },
     /// The receiver is backup of the view: continue where the last stream ended.
     Resume,
-    /// The receiver is starting: a snapshot of the machine follows.
+    /// The receiver is starting: a state transfer follows.
     Sync,
 }
 

@@ -1,8 +1,8 @@
-//! Relays clients' requests to the primary over one connection.
+//! The connection on which a backup relays its clients' requests to the primary.
 //!
 //! A primary answers a call soon or not at all. If nothing arrives for two `peer_timeout`s while a
-//! call waits, the connection is closed, and the next one uses small segments. A poll may wait for
-//! long, so it does not count as a call.
+//! call waits, the connection is closed, and the next connection uses small TCP segments in case of
+//! an MTU black hole. A poll may wait for long, so polls do not start that timeout.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! What the engine logs: one line for each change, and few lines for repeated events.
+//! The pair's log: a line for each change of role, and throttled lines for repeated events.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -102,7 +102,7 @@ impl Reporter {
         if now.saturating_duration_since(since) >= peer_timeout && self.waiting.pass(now).is_some()
         {
             let (other, address) = (started_as(peer.me.peer()), &peer.address);
-            // It runs: going on without it would split the pair.
+            // The peer is running, so suggesting --alone would cause a split brain.
             if let Some(obstacle) = obstacle {
                 return tracing::info!(
                     "not serving: cannot pair with the `{other}` at {address}: {obstacle}"

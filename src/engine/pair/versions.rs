@@ -1,4 +1,4 @@
-//! Passes protocol versions between the connections to the peer and the core.
+//! Shares protocol versions between the peer's connections and the core, for rolling upgrades.
 
 use std::sync::atomic::{AtomicU16, Ordering};
 

@@ -42,7 +42,7 @@ impl Fixture {
     }
 
     fn run(&mut self, request: &Request) -> Result<(), Refusal> {
-        let basis = Basis {
+        let context = PlanContext {
             now: Now::default(),
             machine: &self.machine,
             view: View::first(ServerId::A),
@@ -50,8 +50,8 @@ impl Fixture {
             quotas: &self.quotas,
             oldest: self.oldest,
         };
-        let mut leader = Leader::<()>::new(&self.machine, Duration::from_mins(1), basis.now);
-        match leader.plan(basis, request) {
+        let mut leader = Leader::<()>::new(&self.machine, Duration::from_mins(1), context.now);
+        match leader.plan(context, request) {
             Plan::Propose(command) => self.machine.apply(&command, ServerId::A),
             Plan::Read(Err(refusal)) => return Err(refusal),
             plan => panic!("{plan:?}"),

@@ -25,11 +25,16 @@ pub(crate) trait Moments {
 
 /// For exploration, which simulates the passing of time by moving times back.
 impl<T> Leader<T> {
-    pub(crate) fn name(&mut self, retention: Duration, poll: Duration, moments: &mut impl Moments) {
-        self.last_seen.name(moments);
-        self.leases.name(moments);
-        self.retentions.name(retention, moments);
-        self.polls.name(poll, moments);
+    pub(crate) fn canonicalize(
+        &mut self,
+        retention: Duration,
+        poll: Duration,
+        moments: &mut impl Moments,
+    ) {
+        self.last_seen.canonicalize(moments);
+        self.leases.canonicalize(moments);
+        self.retentions.canonicalize(retention, moments);
+        self.polls.canonicalize(poll, moments);
     }
 
     pub(crate) fn end_lease(&mut self, session: SessionId, now: Now) {
@@ -108,7 +113,7 @@ impl Engine {
     }
 
     fn plan(&mut self, now: Now, request: &Request) -> Plan {
-        let basis = Basis {
+        let context = PlanContext {
             now,
             machine: &self.machine,
             view: view(),
@@ -116,7 +121,7 @@ impl Engine {
             quotas: &self.quotas,
             oldest: None,
         };
-        self.leader.plan(basis, request)
+        self.leader.plan(context, request)
     }
 
     fn propose(&mut self, now: Now, request: &Request) -> Command {

@@ -39,9 +39,7 @@ fn an_expiry_names_the_first_session_with_a_lock_and_escapes_its_text() {
 fn a_limit_that_is_reached_is_named_and_needs_attention() {
     let (mut engine, _) = Engine::new();
     let (machine, refused) = (&engine.machine, Some(Resource::Locks));
-    let event = engine
-        .leader
-        .note_fullness(machine, &engine.limits, refused);
+    let event = engine.leader.note_usage(machine, &engine.limits, refused);
     let event = event.expect("an event");
     assert!(event.to_string().contains("the limit of held locks"));
     assert!(event.needs_attention());

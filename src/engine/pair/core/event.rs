@@ -1,4 +1,4 @@
-//! The events that the role machine reports: each change of role or view, with its reason.
+//! The events that the core reports to the log: each change of role or view, with its reason.
 
 use std::fmt;
 use std::time::Duration;
@@ -121,7 +121,7 @@ pub enum Event {
         /// What is lost with its state, if it was a standalone primary.
         dropped: Option<Dropped>,
     },
-    /// The peer has dropped what it did alone while this server continued without it.
+    /// A split brain has ended, and the peer has dropped what it did alone.
     PeerDropped {
         /// What is lost.
         dropped: Dropped,
@@ -154,12 +154,12 @@ pub enum Event {
         reason: Suspicion,
     },
     /// A frame was not acknowledged for a whole `peer_timeout`, while the peer answered probes.
-    /// Large packets seem to get lost, so frames are small from now on.
+    /// That suggests an MTU black hole, so frames are small from now on.
     FrameLost {
         /// The size of its payload.
         bytes: usize,
     },
-    /// A frame as large as the lost one was acknowledged.
+    /// A frame as large as the lost frame was acknowledged.
     FramePassed {
         /// The size of its payload.
         bytes: usize,
@@ -168,8 +168,8 @@ pub enum Event {
     Dismissing {
         /// The view.
         view: View,
-        /// How long it has acknowledged nothing.
-        unfed: Duration,
+        /// How long replication has been stalled.
+        stalled: Duration,
     },
     /// The peer answered as expected, and replication continues.
     Resumed,
@@ -305,9 +305,9 @@ impl fmt::Display for Event {
                     "a frame of {bytes} bytes has passed: frames may be large again"
                 )
             }
-            Self::Dismissing { view, unfed } => write!(
+            Self::Dismissing { view, stalled } => write!(
                 f,
-                "the backup of view {view} answers, but nothing got through to it for {unfed:?}: \
+                "the backup of view {view} answers, but nothing got through to it for {stalled:?}: \
                  asking it to step down"
             ),
             Self::Resumed => f.write_str("the peer answered: replication continues"),

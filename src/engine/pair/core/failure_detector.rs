@@ -1,9 +1,8 @@
-//! The failure detector: watches the peer, and whether this server itself runs.
+//! The failure detector: the timers for the peer's liveness, and for pauses of this server.
 //!
-//! It guards against this race: a server that was paused wakes up with its timers expired, and the
-//! peer's answer unread beside them. So a verdict counts only if this server ran throughout (rule
-//! M1), and a server that was paused for long is unconfirmed until the peer answers it again (rule
-//! M8). Timers only start a probe, or time one out.
+//! The race: a paused server wakes up with its timers expired, and with the peer's answer unread in
+//! a socket. So a probe times out only if this server ran throughout (rule M1), and after a long
+//! pause the server is unconfirmed until the peer answers again (rule M8).
 
 use std::time::Duration;
 
@@ -23,10 +22,10 @@ pub(super) struct FailureDetector {
     last_seen_on_stream: Now,
     probe: Option<Probe>,
     next_id: ProbeId,
-    /// Without a stream: when to send the next probe, and the pause before the one after it.
+    /// Without a stream: when to send the next probe, and the current backoff.
     next_probe: Now,
     pause: Duration,
-    /// Set while this server is unconfirmed: it sent frames from this number on after it woke.
+    /// While this server is unconfirmed: the first frame that it sends after the pause.
     unconfirmed_since: Option<FrameNumber>,
 }
 
@@ -124,8 +123,9 @@ impl FailureDetector {
         now.since(self.last_seen_on_stream) >= self.peer_timeout
     }
 
-    /// How long ago a frame without an answer must have left to count as lost. A silent stream has
-    /// lost its frame too, though that may have left after the last answer.
+    /// How long a frame must be unacknowledged to count as lost. On a stream that has been silent
+    /// for a `peer_timeout`, a shorter time suffices: the frame may have left after the last
+    /// answer.
     pub(super) fn loss_span(&self, now: Now) -> Duration {
         if self.stream_is_silent(now) {
             self.quiet()
@@ -148,7 +148,7 @@ impl FailureDetector {
         self.probe.is_some()
     }
 
-    /// Begins a probe, which voids the one in progress.
+    /// Begins a probe, which voids any probe in progress.
     pub(super) fn begin_probe(&mut self, now: Now) -> ProbeId {
         self.begin(now, 0)
     }
@@ -175,7 +175,7 @@ impl FailureDetector {
     }
 
     /// Repeats the probe in progress, whose connection broke before the answer (rule M2). Returns
-    /// the pause before the new one; the first is zero.
+    /// the new probe and its delay, which is zero after the first break.
     pub(super) fn repeat_probe(&mut self, now: Now) -> (ProbeId, Duration) {
         let breaks = self.probe.take().map_or(0, |probe| probe.breaks);
         let pause = self.peer_timeout / 64 * breaks.min(8);
@@ -189,8 +189,8 @@ impl FailureDetector {
             .is_some_and(|probe| now.since(probe.begun) >= self.peer_timeout)
     }
 
-    /// Ends the probe in progress, which was answered as expected.
-    pub(super) const fn satisfy(&mut self, now: Now) {
+    /// Ends the probe in progress, whose answer confirms that this server is current.
+    pub(super) const fn confirm(&mut self, now: Now) {
         self.probe = None;
         self.unconfirmed_since = None;
         self.last_seen = now;
@@ -210,7 +210,7 @@ impl FailureDetector {
     }
 
     /// Makes the next probe due at once, and resets the pause.
-    pub(super) const fn hurry(&mut self, now: Now) {
+    pub(super) const fn reset_backoff(&mut self, now: Now) {
         self.pause = Duration::ZERO;
         self.next_probe = now;
     }
@@ -258,7 +258,7 @@ impl FailureDetector {
     }
 
     #[cfg(test)]
-    pub(super) fn name(&mut self, names: &mut impl Names) {
+    pub(super) fn canonicalize(&mut self, names: &mut impl Names) {
         let (tick, quiet) = (self.tick(), self.quiet());
         names.past(&mut self.ran, tick);
         names.past(&mut self.last_seen, quiet);

@@ -1,20 +1,19 @@
-//! The inputs and effects of the role machine.
+//! The settings, inputs and effects of the core.
 
 use std::time::Duration;
 
 use super::Event;
 use crate::config::{Limits, Timing};
-use crate::engine::pair::protocol::{Frame, FrameAnswer, Introduction};
+use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo};
 use crate::engine::{Now, QuotaTable, Via};
 use crate::service::{Answer, Obstacle, PeerVersion, Refusal, Request};
 use crate::types::{OpNumber, ServerId, View};
 
-/// A replication stream that this server dialled. The core numbers them.
+/// A replication stream that this server dialed. The core numbers them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OutStream(pub u64);
 
-/// A connection from the peer that this server accepted. The shell numbers them, in the order of
-/// acceptance.
+/// A connection from the peer that this server accepted, numbered in the order of acceptance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InStream(pub u64);
 
@@ -35,7 +34,7 @@ pub struct RelayId(pub u64);
 pub struct Settings {
     /// Which server of the pair this is.
     pub me: ServerId,
-    /// Whether it may form a pair without its peer when no peer answers.
+    /// Whether this server may form a view alone when no peer answers (`--alone`).
     pub standalone: bool,
     /// See [`Timing::peer_timeout`].
     pub peer_timeout: Duration,
@@ -43,7 +42,7 @@ pub struct Settings {
     pub feed_timeout: Duration,
     /// See [`Timing::session_time_to_live`].
     pub session_time_to_live: Duration,
-    /// The limits on its state and its load.
+    /// The limits on the state and the load.
     pub limits: Limits,
     /// What each identity may use of the state.
     pub quotas: QuotaTable,
@@ -53,7 +52,7 @@ pub struct Settings {
     /// at the wall clock, and a server that joins is given only tokens above its start time. So all
     /// are higher than any that were given before.
     pub started_at: u64,
-    /// The random part of the [`ClusterId`](crate::types::ClusterId) of a pair that it forms.
+    /// The random part of the [`ClusterId`](crate::types::ClusterId) of a new pair.
     pub cluster_seed: u64,
 }
 
@@ -82,7 +81,7 @@ impl Settings {
     }
 }
 
-/// An event. `T` is where the shell sends the answer to a request; the core only returns it.
+/// An event. `T` is where the driver sends the answer to a request; the core only returns it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Input<T> {
     /// Time has passed. Due at [`Core::next_wake`](super::Core::next_wake).
@@ -96,12 +95,12 @@ pub enum Input<T> {
         /// The request.
         request: Request,
     },
-    /// The peer probes this server. [`Effect::Introduction`] answers it in the same step.
+    /// The peer probes this server. [`Effect::ProbeAnswer`] answers it in the same step.
     Probe {
         /// The connection on which it came.
         stream: InStream,
         /// The peer's description of itself.
-        prober: Introduction,
+        prober: PeerInfo,
     },
     /// A frame from the peer. [`Effect::FrameAnswer`] answers it in the same step.
     Frame {
@@ -112,7 +111,7 @@ pub enum Input<T> {
     },
     /// A connection from the peer ended.
     InStreamClosed {
-        /// Which.
+        /// The stream.
         stream: InStream,
     },
     /// The answer to a frame that this server sent.
@@ -124,9 +123,9 @@ pub enum Input<T> {
         /// The answer.
         answer: FrameAnswer,
     },
-    /// A stream that this server dialled has ended, or did not open.
+    /// A stream that this server dialed has ended, or did not open.
     OutStreamClosed {
-        /// Which.
+        /// The stream.
         stream: OutStream,
     },
     /// A probe ended.
@@ -148,7 +147,7 @@ pub enum Input<T> {
         /// That view.
         view: View,
     },
-    /// The peer asks this server to step down as its backup. [`Effect::Introduction`] answers it in
+    /// The primary asks this server, its backup, to step down. [`Effect::ProbeAnswer`] answers in
     /// the same step.
     Dismissed {
         /// The connection on which it came.
@@ -165,7 +164,7 @@ pub enum Input<T> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ProbeResult {
     /// The peer answered.
-    Answered(Introduction),
+    Answered(PeerInfo),
     /// Nobody listens at the peer's address.
     Refused,
     /// The connection broke before the answer.
@@ -183,7 +182,7 @@ pub struct Reply<T> {
     pub result: Result<Answer, Refusal>,
 }
 
-/// What the shell must do.
+/// What the driver must do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect<T> {
     /// Answer a client.
@@ -191,7 +190,7 @@ pub enum Effect<T> {
     /// Answer the frame of this step.
     FrameAnswer(FrameAnswer),
     /// Answer the probe of this step.
-    Introduction(Introduction),
+    ProbeAnswer(PeerInfo),
     /// Dial the peer and send the opening frame.
     OpenStream {
         /// The new stream.
@@ -200,10 +199,10 @@ pub enum Effect<T> {
         number: FrameNumber,
         /// The opening frame.
         frame: Frame,
-        /// Whether to use small segments, because large packets may get lost.
+        /// Whether to use a small TCP segment size, because of an MTU black hole.
         small_segments: bool,
     },
-    /// Send a frame.
+    /// Send a frame on the replication stream: forwarded commands, a heartbeat, or part of a sync.
     Send {
         /// Its stream.
         stream: OutStream,
@@ -212,7 +211,7 @@ pub enum Effect<T> {
         /// The frame.
         frame: Frame,
     },
-    /// Close a stream that this server dialled.
+    /// Close a stream that this server dialed.
     CloseOutStream(OutStream),
     /// Close a connection that this server accepted.
     CloseInStream(InStream),
@@ -223,7 +222,7 @@ pub enum Effect<T> {
         /// How long to wait first.
         pause: Duration,
         /// This server's description of itself.
-        prober: Introduction,
+        prober: PeerInfo,
     },
     /// Open a new connection to the peer and ask it to step down as backup of `view`. The answer is
     /// an [`Input::Probed`].
@@ -238,7 +237,7 @@ pub enum Effect<T> {
         /// That view.
         view: View,
     },
-    /// Send a client's request to the primary.
+    /// Relay a client's request to the primary.
     Relay {
         /// The number of the relay.
         relay: RelayId,

@@ -1,12 +1,19 @@
-//! The primary: orders commands, and answers each when that is safe.
+//! The primary: puts commands in order, and answers each request once the backup has its command.
+//!
+//! [`Primary::execute`] applies a command and queues it for [forwarding](super::forward) in one
+//! step, so both servers apply commands in the same order. The answer waits until the backup's
+//! acknowledgement reaches [`Primary::advance_commit`]. So no client sees a result that a failover
+//! could lose.
 
 use std::time::Duration;
 
-use super::passage::Passage;
+use super::black_hole::BlackHoleDetector;
+use super::pending_answers::{PendingAnswer, PendingAnswers};
 use super::replication_queue::ReplicationQueue;
-use super::waiting::{PendingAnswer, Waiting};
 use super::{Effect, Event, FrameNumber, Now, Reply, Settings};
-use crate::engine::leader::{Basis, Leader, LeaderEvent, PendingRequest, Plan, Poll, poll_answer};
+use crate::engine::leader::{
+    Leader, LeaderEvent, PendingRequest, Plan, PlanContext, Poll, poll_answer,
+};
 use crate::engine::pair::protocol::Dropped;
 use crate::machine::{Command, Machine};
 use crate::service::{Answer, Refusal, Resource};
@@ -20,16 +27,16 @@ pub(super) struct Primary<T> {
     pub(super) leader: Leader<T>,
     /// The wall clock.
     pub(super) clock: UnixTime,
-    /// How large a frame may be to reach the other server.
-    pub(super) passage: Passage,
+    /// Limits the size of frames while the network loses large packets.
+    pub(super) black_hole: BlackHoleDetector,
     pub(super) mode: ReplicationMode<T>,
 }
 
 /// Whether there is a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ReplicationMode<T> {
-    /// Without a backup. None has acknowledged anything after `since`. `sync` feeds a server that
-    /// will become the backup.
+    /// Without a backup, so answers leave at once. Only this server has the ops after `since`.
+    /// `sync` is the state transfer to a server that will become the backup.
     Standalone {
         since: OpNumber,
         sync: Option<ReplicationQueue>,
@@ -37,7 +44,7 @@ pub(super) enum ReplicationMode<T> {
     /// With a backup, which must acknowledge before any answer leaves.
     Replicated {
         queue: ReplicationQueue,
-        waiting: Waiting<T>,
+        waiting: PendingAnswers<T>,
     },
 }
 
@@ -51,13 +58,13 @@ impl<T> Primary<T> {
             machine,
             leader,
             clock: UnixTime(0),
-            passage: Passage::new(),
+            black_hole: BlackHoleDetector::new(),
             mode: ReplicationMode::Standalone { since, sync: None },
         }
     }
 
-    /// Executes a request in one step, and answers it now or later. Frames from `next_frame` on are
-    /// sent after the request arrived.
+    /// Executes a request in one step, and answers it now or later. `next_frame` is the first frame
+    /// that will be sent after the request arrived.
     pub(super) fn execute(
         &mut self,
         now: Now,
@@ -71,7 +78,7 @@ impl<T> Primary<T> {
             effects.push(Effect::Reply(Reply { to, result }));
             return;
         }
-        let basis = Basis {
+        let context = PlanContext {
             now,
             machine: &self.machine,
             view: self.view,
@@ -79,22 +86,25 @@ impl<T> Primary<T> {
             quotas: &settings.quotas,
             oldest: settings.peer_version,
         };
-        match self.leader.plan(basis, &pending.request) {
+        match self.leader.plan(context, &pending.request) {
             Plan::Propose(command) => {
                 let breaks = LeaderEvent::of_break(&pending.request, &self.machine);
                 let result = self.propose(now, command);
                 let breaks = breaks.filter(|_| result == Ok(Answer::Call(true)));
-                self.note_fullness(settings, None, effects);
+                self.note_usage(settings, None, effects);
                 effects.extend(breaks.map(Event::from).map(Effect::Event));
                 self.answer(None, pending, result, effects);
                 self.answer_notified_polls(effects);
                 self.answer_woken_watches(effects);
             }
+            // A retry. The backup may still lack the first attempt's command, so this waits too.
             Plan::Duplicate(answer) => self.answer(None, pending, Ok(answer), effects),
             Plan::Read(result) => {
                 if let Err(Refusal::Overloaded(resource)) = result {
-                    self.note_fullness(settings, Some(resource), effects);
+                    self.note_usage(settings, Some(resource), effects);
                 }
+                // [M5] The backup may have taken over unnoticed. Only its acknowledgement of a
+                // later frame proves that this state was still current.
                 self.answer(Some(next_frame), pending, result, effects);
             }
             Plan::Hold(hold) => self.leader.hold(hold, pending),
@@ -108,7 +118,39 @@ impl<T> Primary<T> {
         }
     }
 
-    /// Answers once the last op is acknowledged, and also `next_frame` if it is given.
+    /// Appends a command. If the command may grant a lock and the wall clock has changed, a
+    /// [`Command::Clock`] goes first.
+    fn propose(&mut self, now: Now, command: Command) -> Result<Answer, Refusal> {
+        if self.clock != self.machine.clock() && self.machine.may_grant(&command) {
+            let _ = self.append(now, Command::Clock { time: self.clock });
+        }
+        self.append(now, command)
+    }
+
+    /// Applies a command, which gives it the next op number, and queues it for forwarding. This is
+    /// the only place that decides the order of commands.
+    fn append(&mut self, now: Now, command: Command) -> Result<Answer, Refusal> {
+        let (issuer, op) = (self.view.primary, self.machine.op().next());
+        let outcome = self.leader.apply(&mut self.machine, &command, issuer);
+        // The backup numbers forwarded commands by counting them.
+        assert!(self.machine.op() == op, "a command takes one op number");
+        let answer = self
+            .leader
+            .applied(now, &self.machine, self.view, &command, outcome);
+        match &mut self.mode {
+            ReplicationMode::Standalone { sync: None, .. } => {}
+            ReplicationMode::Standalone {
+                sync: Some(queue), ..
+            }
+            | ReplicationMode::Replicated { queue, .. } => {
+                queue.push(command, now);
+            }
+        }
+        answer
+    }
+
+    /// Holds an answer until the backup has acknowledged the last op, and `next_frame` if given. A
+    /// standalone primary answers at once.
     fn answer(
         &mut self,
         next_frame: Option<FrameNumber>,
@@ -129,6 +171,27 @@ impl<T> Primary<T> {
         }
     }
 
+    /// Releases the answers that are safe once the backup has acknowledged `frame`, and all ops up
+    /// to `op`.
+    pub(super) fn advance_commit(
+        &mut self,
+        op: OpNumber,
+        frame: Option<FrameNumber>,
+        effects: &mut Vec<Effect<T>>,
+    ) {
+        let ReplicationMode::Replicated { waiting, .. } = &mut self.mode else {
+            return;
+        };
+        debug_assert!(op <= self.machine.op(), "only applied ops are committed");
+        while let Some(pending) = waiting.pop_for_op(op) {
+            effects.push(Effect::Reply(pending.into_reply()));
+        }
+        let Some(frame) = frame else { return };
+        while let Some(pending) = waiting.pop_for_frame(frame, op) {
+            effects.push(Effect::Reply(pending.into_reply()));
+        }
+    }
+
     fn answer_poll(
         &mut self,
         next_frame: Option<FrameNumber>,
@@ -139,7 +202,7 @@ impl<T> Primary<T> {
         self.answer(next_frame, poll.into_request(), result, effects);
     }
 
-    /// Tells the sessions of a new view, so that they compare their locks with this server's.
+    /// Answers all polls with the new view, so that each session reconciles its locks.
     pub(super) fn end_polls(&mut self, next_frame: FrameNumber, effects: &mut Vec<Effect<T>>) {
         for poll in self.leader.take_polls() {
             self.answer_poll(Some(next_frame), poll, effects);
@@ -186,8 +249,8 @@ impl<T> Primary<T> {
         }
     }
 
-    /// Returns what is lost if this server gives up its state now and has no backup.
-    pub(super) fn unshared(&self) -> Option<Dropped> {
+    /// Returns what a standalone primary loses if it drops its state now.
+    pub(super) fn unreplicated(&self) -> Option<Dropped> {
         let ReplicationMode::Standalone { since, .. } = self.mode else {
             return None;
         };
@@ -199,7 +262,7 @@ impl<T> Primary<T> {
         })
     }
 
-    /// Returns the queue for the other server, whether that is a backup or is being synced.
+    /// Returns the queue of commands to forward, to the backup or to a server that is being synced.
     pub(super) const fn queue(&self) -> Option<&ReplicationQueue> {
         match &self.mode {
             ReplicationMode::Standalone { sync, .. } => sync.as_ref(),
@@ -208,7 +271,7 @@ impl<T> Primary<T> {
     }
 
     /// Returns the replication queue, with the machine whose commands it holds.
-    pub(super) const fn sending(&mut self) -> Option<(&mut ReplicationQueue, &Machine)> {
+    pub(super) const fn queue_and_machine(&mut self) -> Option<(&mut ReplicationQueue, &Machine)> {
         match &mut self.mode {
             ReplicationMode::Standalone { sync: None, .. } => None,
             ReplicationMode::Standalone {
@@ -218,22 +281,32 @@ impl<T> Primary<T> {
         }
     }
 
-    /// Notes that the payload in flight is lost, if it has been in flight for `span` although the
-    /// peer answers.
-    pub(super) fn lose_payload(
+    /// Counts the payload in flight as lost, if it has been unacknowledged for `span`.
+    pub(super) fn detect_lost_payload(
         &mut self,
         now: Now,
         span: Duration,
         peer_timeout: Duration,
     ) -> Option<Event> {
         let (sent, bytes) = self.queue()?.overdue(now, span)?;
-        let is_new = self.passage.lose(bytes, sent, now, peer_timeout);
+        let is_new = self.black_hole.on_lost(bytes, sent, now, peer_timeout);
         is_new.then_some(Event::FrameLost { bytes })
     }
 
-    /// Whether an answer waits for the next frame, even an empty one.
+    /// Whether an answer waits for the next frame, even if that frame is empty.
     pub(super) fn waits_for_frame(&self) -> bool {
         matches!(&self.mode, ReplicationMode::Replicated { waiting, .. } if waiting.wants_frame())
+    }
+
+    /// Whether the backup has acknowledged everything and all answers have left. A standalone
+    /// primary has nothing outstanding, unless it syncs its peer.
+    pub(super) fn is_drained(&self) -> bool {
+        match &self.mode {
+            ReplicationMode::Standalone { sync, .. } => sync.is_none(),
+            ReplicationMode::Replicated { queue, waiting } => {
+                queue.is_followed() && queue.len() == 0 && waiting.is_empty()
+            }
+        }
     }
 
     fn backlog_is_full(&self, settings: &Settings) -> bool {
@@ -243,63 +316,14 @@ impl<T> Primary<T> {
         }
     }
 
-    fn note_fullness(
+    fn note_usage(
         &mut self,
         settings: &Settings,
         refused: Option<Resource>,
         effects: &mut Vec<Effect<T>>,
     ) {
         let limits = &settings.limits;
-        let event = self.leader.note_fullness(&self.machine, limits, refused);
+        let event = self.leader.note_usage(&self.machine, limits, refused);
         effects.extend(event.map(Event::from).map(Effect::Event));
-    }
-
-    /// Appends a command. If the command may grant a lock and the wall clock has changed, a
-    /// [`Command::Clock`] goes first.
-    fn propose(&mut self, now: Now, command: Command) -> Result<Answer, Refusal> {
-        if self.clock != self.machine.clock() && self.machine.may_grant(&command) {
-            let _ = self.append(now, Command::Clock { time: self.clock });
-        }
-        self.append(now, command)
-    }
-
-    /// Applies a command, numbers it and queues it for the other server. This is the only place
-    /// that decides the order of commands.
-    fn append(&mut self, now: Now, command: Command) -> Result<Answer, Refusal> {
-        let issuer = self.view.primary;
-        let outcome = self.leader.apply(&mut self.machine, &command, issuer);
-        let answer = self
-            .leader
-            .applied(now, &self.machine, self.view, &command, outcome);
-        match &mut self.mode {
-            ReplicationMode::Standalone { sync: None, .. } => {}
-            ReplicationMode::Standalone {
-                sync: Some(queue), ..
-            }
-            | ReplicationMode::Replicated { queue, .. } => {
-                queue.push(command, now);
-            }
-        }
-        answer
-    }
-
-    /// Releases the answers that are safe once the backup has acknowledged `frame`, and all ops up
-    /// to `op`.
-    pub(super) fn advance_commit(
-        &mut self,
-        op: OpNumber,
-        frame: Option<FrameNumber>,
-        effects: &mut Vec<Effect<T>>,
-    ) {
-        let ReplicationMode::Replicated { waiting, .. } = &mut self.mode else {
-            return;
-        };
-        while let Some(pending) = waiting.pop_for_op(op) {
-            effects.push(Effect::Reply(pending.into_reply()));
-        }
-        let Some(frame) = frame else { return };
-        while let Some(pending) = waiting.pop_for_frame(frame, op) {
-            effects.push(Effect::Reply(pending.into_reply()));
-        }
     }
 }

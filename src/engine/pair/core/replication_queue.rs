@@ -1,8 +1,8 @@
-//! The commands that the other server has not acknowledged, and the stream that carries them.
+//! The commands that the backup has not acknowledged, and the stream that forwards them.
 //!
-//! One frame with a payload is in flight at a time, and the next batch fills meanwhile. When the
-//! stream is free, all queued commands leave at once. A heartbeat may be in flight beside the
-//! payload.
+//! Only one frame with a payload is in flight, and the next batch fills meanwhile. So batches grow
+//! with the load and the round-trip time, and need no timer. A heartbeat may be in flight beside
+//! the payload.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,14 +24,14 @@ pub(super) struct ReplicationQueue {
     /// The memory that `commands` take.
     bytes: u64,
     acked: OpNumber,
-    /// Since when `commands` are not empty, and none was acknowledged.
+    /// Since when the receiver has lacked commands without acknowledging any.
     behind_since: Now,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct ReplicationStream {
     id: OutStream,
-    /// The view that its frames carry.
+    /// The view that the stream's frames carry.
     view: View,
     stage: Stage,
     /// The last op that was sent.
@@ -71,9 +71,9 @@ pub(super) enum Acked {
     Progress,
     /// The receiver has become a backup.
     Joined,
-    /// It belongs to no frame in flight on the current stream, and means nothing.
+    /// The acknowledged frame is not in flight on the current stream.
     Stale,
-    /// It names an op that does not exist.
+    /// The acknowledged op does not exist.
     Impossible,
 }
 
@@ -86,6 +86,23 @@ impl ReplicationQueue {
             bytes: 0,
             acked,
             behind_since: Now(Duration::ZERO),
+        }
+    }
+
+    /// Checks the queue, in debug builds, against the last op that the primary has applied.
+    pub(super) fn assert_invariants(&self, applied: OpNumber) {
+        debug_assert_eq!(
+            self.acked.0 + self.commands.len() as u64,
+            applied.0,
+            "every applied command is acknowledged or queued"
+        );
+        debug_assert_eq!(self.bytes == 0, self.commands.is_empty());
+        if let Some(stream) = &self.stream {
+            let unacknowledged = self.acked..=applied;
+            debug_assert!(
+                unacknowledged.contains(&stream.sent),
+                "the stream continues within the queue"
+            );
         }
     }
 
@@ -155,6 +172,7 @@ impl ReplicationQueue {
             id,
             view,
             stage: Stage::Opening { snapshot },
+            // Frames on the old stream may be lost, so resend all that is not acknowledged.
             sent: self.acked,
             payload: Some(InFlight {
                 number: frame,
@@ -248,8 +266,8 @@ impl ReplicationQueue {
         }
     }
 
-    /// Returns the next frame with a payload, if the stream is free. `wanted` sends an empty one
-    /// when there is nothing to send, because an answer waits for an acknowledgement.
+    /// Returns the next frame with a payload, if the stream is free. With `wanted`, an empty frame
+    /// is sent even if no command is queued, because an answer waits for an acknowledgement.
     pub(super) fn next_payload(
         &mut self,
         machine: &Machine,
@@ -299,8 +317,8 @@ impl ReplicationQueue {
         self.payload().map(|payload| payload.sent.after(span))
     }
 
-    /// Restarts the timer of the payload in flight. After a pause its acknowledgement may lie
-    /// unread.
+    /// Restarts the timer of the payload in flight, whose acknowledgement may lie unread after a
+    /// pause.
     pub(super) fn restart_payload_timer(&mut self, now: Now) {
         if let Some(payload) = self
             .stream
@@ -355,7 +373,7 @@ impl ReplicationQueue {
     }
 
     #[cfg(test)]
-    pub(super) fn name(
+    pub(super) fn canonicalize(
         &mut self,
         interval: Duration,
         peer_timeout: Duration,
@@ -435,6 +453,7 @@ impl ReplicationStream {
             view: self.view,
             first_op,
             commands,
+            // The machine knows only its current digest, so only the last batch carries it.
             digest: (self.sent == machine.op()).then(|| machine.digest()),
         })
     }
@@ -448,8 +467,8 @@ impl ReplicationStream {
         Some(Frame::Join { view, op })
     }
 
-    /// Returns an empty [`Frame::Forward`]. It starts after the last acknowledged op, so it fits
-    /// even if it overtakes the batch in flight.
+    /// Returns an empty [`Frame::Forward`]. The frame starts after the last acknowledged op, so the
+    /// receiver sees no gap if it overtakes the batch in flight.
     fn heartbeat(&self, acked: OpNumber, machine: &Machine) -> Frame {
         Frame::Forward {
             view: self.view,

@@ -48,17 +48,17 @@ impl Network for Failing {
     }
 }
 
-fn backup() -> Introduction {
+fn backup() -> PeerInfo {
     let view = View {
         number: 1,
         primary: ServerId::A,
     };
     let op = OpNumber(1);
-    introduced(PeerState::Backup { view, op })
+    peer_in(PeerState::Backup { view, op })
 }
 
-fn introduced(state: PeerState) -> Introduction {
-    Introduction {
+fn peer_in(state: PeerState) -> PeerInfo {
+    PeerInfo {
         state,
         peer_timeout: PEER_TIMEOUT,
         highest: OpNumber(1),
@@ -69,7 +69,7 @@ fn introduced(state: PeerState) -> Introduction {
 
 /// The result of a probe, when it came, and whether the peer was dialled.
 async fn probed(
-    prober: Introduction,
+    prober: PeerInfo,
     resolver: Resolver,
     dial: Errno,
 ) -> (Option<ProbeResult>, Duration, bool) {
@@ -110,11 +110,7 @@ async fn no_timeout_runs_against_a_peer_without_a_known_address() {
 #[tokio::test(start_paused = true)]
 async fn a_server_without_state_counts_a_peer_that_cannot_be_found_as_silent() {
     for resolver in [Resolver::Hangs, Resolver::Fails] {
-        let probing = probed(
-            introduced(PeerState::Starting),
-            resolver,
-            Errno::CONNREFUSED,
-        );
+        let probing = probed(peer_in(PeerState::Starting), resolver, Errno::CONNREFUSED);
         assert_eq!(probing.await.0, None, "{resolver:?}");
     }
 }
@@ -129,7 +125,7 @@ async fn an_error_from_the_network_path_counts_as_silence() {
         Errno::PERM,
         Errno::INVAL,
     ] {
-        for prober in [backup(), introduced(PeerState::Starting)] {
+        for prober in [backup(), peer_in(PeerState::Starting)] {
             let (result, ..) = probed(prober, Resolver::Knows, errno).await;
             assert_eq!(result, None, "{errno}");
         }
@@ -139,7 +135,7 @@ async fn an_error_from_the_network_path_counts_as_silence() {
 #[tokio::test(start_paused = true)]
 async fn a_local_error_is_inconclusive_and_a_refusal_is_conclusive() {
     for errno in [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::CONNRESET] {
-        for prober in [backup(), introduced(PeerState::Starting)] {
+        for prober in [backup(), peer_in(PeerState::Starting)] {
             let (result, ..) = probed(prober, Resolver::Knows, errno).await;
             assert_eq!(result, Some(ProbeResult::Broken), "{errno}");
         }

@@ -8,7 +8,7 @@ use super::rounds::Rounds;
 use super::{Effect, ISSUER, Reply, Settings, VIEW, set_clock};
 use crate::config::{MAX_BATCH_COMMANDS, MAX_PAYLOAD_BYTES};
 use crate::engine::leader::{
-    Basis, Leader, LeaderEvent, PendingRequest, Plan, Poll, has_timer, poll_answer,
+    Leader, LeaderEvent, PendingRequest, Plan, PlanContext, Poll, has_timer, poll_answer,
 };
 use crate::engine::quorum::entry::{Batch, Entry, Round};
 use crate::engine::{Now, Via};
@@ -115,7 +115,7 @@ impl<T> Leadership<T> {
         request: &Request,
         effects: &mut Vec<Effect<T>>,
     ) {
-        let basis = Basis {
+        let context = PlanContext {
             now,
             machine,
             view: self.view,
@@ -124,7 +124,7 @@ impl<T> Leadership<T> {
             oldest: settings.oldest,
         };
         let covered_by = self.rounds.next();
-        match self.leader.plan(basis, request) {
+        match self.leader.plan(context, request) {
             Plan::Propose(command) => {
                 let caller = Caller {
                     to: Some(to),
@@ -200,9 +200,7 @@ impl<T> Leadership<T> {
         refused: Option<Resource>,
         effects: &mut Vec<Effect<T>>,
     ) {
-        let event = self
-            .leader
-            .note_fullness(machine, &settings.limits, refused);
+        let event = self.leader.note_usage(machine, &settings.limits, refused);
         effects.extend(event.map(Effect::Report));
     }
 

@@ -7,7 +7,7 @@ use super::sessions::{TestSession, granted};
 use super::world::{Envelope, Message, PEER_TIMEOUT, World};
 use super::{A, B};
 use crate::engine::pair::core::{Effect, Event, Input, Now, ProbeResult};
-use crate::engine::pair::protocol::{Dropped, Frame, Introduction, PeerState, StreamPurpose};
+use crate::engine::pair::protocol::{Dropped, Frame, PeerInfo, PeerState, StreamPurpose};
 use crate::service::Answer;
 use crate::types::{OpNumber, ServerId, Token};
 
@@ -99,9 +99,9 @@ fn a_restarted_server_never_repeats_a_token() {
 fn a_new_pair_gives_higher_tokens_than_either_server_before() {
     let mut world = World::new();
     world.start(A);
-    let ours = world.core(A).introduction().highest;
+    let ours = world.core(A).peer_info().highest;
     for (theirs, base) in [(0, ours.next()), (1_000_000, OpNumber(1_000_001))] {
-        let peer = Introduction {
+        let peer = PeerInfo {
             highest: OpNumber(theirs),
             ..World::says(PeerState::Starting)
         };
@@ -149,8 +149,8 @@ fn both_servers_report_once_what_is_lost_when_a_partition_heals() {
     assert!(world.events(B).iter().any(broke_off));
     world.run(PEER_TIMEOUT * 10);
     world.assert_whole(B);
-    let introduction = world.core(A).introduction();
-    assert_eq!(introduction.dropped, None, "it has a state again");
+    let info = world.core(A).peer_info();
+    assert_eq!(info.dropped, None, "it has a state again");
     let notified = |server, about: fn(&Event) -> Option<Dropped>| {
         let events = world.events(server).iter().filter_map(about);
         events.collect::<Vec<_>>()
@@ -186,7 +186,7 @@ fn a_loss_is_not_reported_again_when_a_server_gives_up_a_later_state() {
         _ => None,
     });
     assert_eq!(last, Some(None));
-    assert_eq!(world.core(A).introduction().dropped, None);
+    assert_eq!(world.core(A).peer_info().dropped, None);
 }
 
 /// This is no partition, because only one of them answered.

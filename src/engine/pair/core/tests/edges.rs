@@ -191,7 +191,7 @@ fn a_partial_snapshot_is_dropped_when_its_stream_ends_or_is_silent() {
     assert!(has(&ended, &Event::SyncBroken));
     assert!(ended.contains(&Effect::CloseInStream(stream)));
     for server in [A, B] {
-        assert!(world.core(server).next_verdict() <= Now(world.now + PEER_TIMEOUT));
+        assert!(world.core(server).next_timeout() <= Now(world.now + PEER_TIMEOUT));
         assert_eq!(effects_of(&world, server, Input::Wake), [], "{server}");
     }
     world.run_but(PEER_TIMEOUT * 2, |_| true);

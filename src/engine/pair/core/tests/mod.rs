@@ -1,4 +1,4 @@
-//! Tests of the role machine, one step at a time.
+//! Tests of the core, one step at a time.
 
 mod cut;
 mod edges;

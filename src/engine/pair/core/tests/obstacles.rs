@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::world::{Message, PEER_TIMEOUT, World};
 use super::{A, B};
 use crate::engine::pair::core::{Effect, Event, InStream, Input, Now, ProbeResult};
-use crate::engine::pair::protocol::{Introduction, PeerState};
+use crate::engine::pair::protocol::{PeerInfo, PeerState};
 use crate::service::{Answer, Obstacle, RoleName};
 use crate::types::ServerId;
 
@@ -73,7 +73,7 @@ fn a_server_that_is_restarted_with_another_peer_timeout_does_not_join() {
 fn a_newcomer_with_another_peer_timeout_does_not_disturb_a_pair() {
     let world = World::new().whole();
     for server in [A, B] {
-        let prober = Introduction {
+        let prober = PeerInfo {
             peer_timeout: OTHER,
             ..World::says(PeerState::Starting)
         };
@@ -84,7 +84,7 @@ fn a_newcomer_with_another_peer_timeout_does_not_disturb_a_pair() {
             Input::Probe { stream, prober },
             &mut effects,
         );
-        let introduction = Introduction {
+        let info = PeerInfo {
             highest: world.machine(server).op(),
             ..World::says(core.peer_state())
         };
@@ -94,7 +94,7 @@ fn a_newcomer_with_another_peer_timeout_does_not_disturb_a_pair() {
         };
         let expected = [
             Effect::Event(Event::Obstructed { obstacle }),
-            Effect::Introduction(introduction),
+            Effect::ProbeAnswer(info),
         ];
         assert_eq!(effects, expected, "{server}");
     }

@@ -142,8 +142,8 @@ fn a_probe_of_a_retired_peer_changes_nothing() {
                 Input::Probe { stream, prober },
                 &mut effects,
             );
-            let introduction = super::super::Effect::Introduction(core.introduction());
-            assert_eq!(effects, [introduction], "{server}, {view:?}");
+            let info = super::super::Effect::ProbeAnswer(core.peer_info());
+            assert_eq!(effects, [info], "{server}, {view:?}");
             assert_eq!(&core, world.core(server), "{server}, {view:?}");
         }
     };

@@ -464,14 +464,14 @@ fn the_end_of_a_lease_grants_the_lock_with_the_current_time() {
 #[test]
 fn the_time_costs_at_most_one_command_a_second_and_unowned_calls_none() {
     let (mut world, mut alice, mut bob) = contended();
-    let mut plain = world.open_session(A, 3);
+    let mut unowned = world.open_session(A, 3);
     let ops = |world: &mut World, request| {
         let before = world.machine(A).op().0;
         world.answer(A, request).expect("an answer");
         world.machine(A).op().0 - before
     };
     world.tell_time(A, 100);
-    assert_eq!(ops(&mut world, plain.lock("other")), 1);
+    assert_eq!(ops(&mut world, unowned.lock("other")), 1);
     assert_eq!(ops(&mut world, alice.acquire("one")), 2);
     assert_eq!(ops(&mut world, alice.acquire("two")), 1);
     world.tell_time(A, 101);
@@ -479,8 +479,8 @@ fn the_time_costs_at_most_one_command_a_second_and_unowned_calls_none() {
     assert_eq!(ops(&mut world, alice.release(1)), 2);
     assert_eq!(ops(&mut world, bob.release(0)), 1);
     world.tell_time(A, 102);
-    assert_eq!(ops(&mut world, plain.unlock("other")), 1);
-    assert_eq!(ops(&mut world, plain.close_session()), 1);
+    assert_eq!(ops(&mut world, unowned.unlock("other")), 1);
+    assert_eq!(ops(&mut world, unowned.close_session()), 1);
     // The time also follows a clock that is set back.
     world.tell_time(A, 7);
     assert_eq!(ops(&mut world, alice.release(0)), 2);
@@ -489,12 +489,12 @@ fn the_time_costs_at_most_one_command_a_second_and_unowned_calls_none() {
 #[test]
 fn an_unlock_that_grants_the_lock_to_a_waiter_records_the_time() {
     let mut world = World::new().whole();
-    let mut plain = world.open_session(A, 3);
+    let mut unowned = world.open_session(A, 3);
     let mut alice = TestSession::open(&mut world, A, 1);
-    world.answer(A, plain.lock("job")).expect("it is free");
+    world.answer(A, unowned.lock("job")).expect("it is free");
     world.answer(A, alice.acquire("job")).expect("it is queued");
     world.tell_time(A, 100);
-    world.answer(A, plain.unlock("job")).expect("it was held");
+    world.answer(A, unowned.unlock("job")).expect("it was held");
     assert_eq!(since(&world, A), [100]);
 }
 

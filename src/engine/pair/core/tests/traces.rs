@@ -423,14 +423,14 @@ fn a_frame_taken_on_the_old_stream_is_not_sent_again_on_the_new_one() {
     world.run(PEER_TIMEOUT * 21 / 20);
     world.wake(A);
     let token = world.ask(A, client.lock("x"));
-    let by_link = |envelope: &Envelope| {
-        let by_link = matches!(
+    let by_stream = |envelope: &Envelope| {
+        let by_stream = matches!(
             envelope.message,
             Message::Frame { .. } | Message::Closed { .. }
         );
-        by_link && envelope.to == B
+        by_stream && envelope.to == B
     };
-    world.run_to_rest_but(by_link);
+    world.run_to_rest_but(by_stream);
     assert!(world.events(A).contains(&Event::Resumed));
     world.run_to_rest();
     assert_eq!(world.reply_to(token), Some(Ok(Answer::Call(true))));
@@ -484,7 +484,7 @@ fn m11_a_server_retires_when_no_answer_waits_and_answers_no_client_afterwards() 
 }
 
 /// Nothing reaches B, and A asks it to step down. Meanwhile the lost frames arrive after all, and A
-/// feeds B on a new stream. The dismissal arrives late, and then A halts.
+/// forwards to B on a new stream. The dismissal arrives late, and then A halts.
 #[test]
 fn m12_a_late_dismissal_changes_nothing() {
     let mut world = World::new().whole();

@@ -1,4 +1,4 @@
-//! Two role machines and the network between them, moved by hand. A message stays in the network
+//! Two cores and the network between them, moved by hand. A message stays in the network
 //! until the test delivers it, so a test decides which of two racing messages arrives first.
 
 mod clients;
@@ -15,7 +15,7 @@ use crate::engine::pair::core::{
     Core, Effect, Event, FrameNumber, InStream, Input, Now, OutStream, ProbeId, ProbeResult,
     RelayId, Reply, Settings, Via,
 };
-use crate::engine::pair::protocol::{Frame, FrameAnswer, Introduction, PeerState};
+use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo, PeerState};
 use crate::machine::Machine;
 use crate::service::{Answer, CallId, Refusal, Request, RoleName, SessionTerms, Verb};
 use crate::types::{ClientId, Lease, LockName, OpNumber, Seq, ServerId, SessionId, UnixTime, View};
@@ -48,7 +48,7 @@ pub(super) enum Message {
     },
     Probe {
         probe: ProbeId,
-        prober: Introduction,
+        prober: PeerInfo,
     },
     Dismiss {
         probe: ProbeId,
@@ -150,9 +150,9 @@ impl World {
         self
     }
 
-    /// The introduction of a server with the usual timeout.
-    pub(super) fn says(state: PeerState) -> Introduction {
-        Introduction {
+    /// What a server reports that has the usual timeout.
+    pub(super) fn says(state: PeerState) -> PeerInfo {
+        PeerInfo {
             state,
             peer_timeout: PEER_TIMEOUT,
             highest: OpNumber(0),
@@ -258,7 +258,7 @@ impl World {
         let now = Now(self.now);
         let host = &mut self.hosts[server.index()];
         let Some(core) = &mut host.core else { return };
-        let only_ticks = matches!(input, Input::Wake) && now < core.next_verdict();
+        let only_ticks = matches!(input, Input::Wake) && now < core.next_timeout();
         let mut effects = Vec::new();
         core.step(now, input, &mut effects);
         assert!(
@@ -292,7 +292,7 @@ impl World {
                     },
                 );
             }
-            Effect::Introduction(peer) => {
+            Effect::ProbeAnswer(peer) => {
                 let pending = pending.map(|pending| &pending.message);
                 let Some(Message::Probe { probe, .. } | Message::Dismiss { probe, .. }) = pending
                 else {
@@ -372,7 +372,7 @@ impl World {
         let core = self.hosts[server.index()].core.as_mut().expect("it runs");
         let mut effects = Vec::new();
         core.step(now, Input::Dismissed { stream, view }, &mut effects);
-        effects.retain(|effect| !matches!(effect, Effect::Introduction(_)));
+        effects.retain(|effect| !matches!(effect, Effect::ProbeAnswer(_)));
         for effect in effects {
             self.perform(server, effect, None);
         }
@@ -516,7 +516,7 @@ impl World {
         };
         let now = Now(self.now);
         let core = self.hosts[to.index()].core.as_mut().expect("it runs");
-        let only_ticks = matches!(input, Input::Wake) && now < core.next_verdict();
+        let only_ticks = matches!(input, Input::Wake) && now < core.next_timeout();
         let mut effects = Vec::new();
         core.step(now, input, &mut effects);
         assert!(

@@ -67,7 +67,12 @@ fn fill(core: &mut Core<Caller>, commands: usize) {
         | ReplicationMode::Replicated { queue, .. } => queue,
         ReplicationMode::Standalone { sync: None, .. } => panic!("no receiver"),
     };
-    (0..commands).for_each(|_| queue.push(open(), Now::default()));
+    let time = primary.machine.clock();
+    for _ in 0..commands {
+        // Takes the op number, and uses none of the machine's limits.
+        primary.machine.apply(&Command::Clock { time }, A);
+        queue.push(open(), Now::default());
+    }
 }
 
 #[test]
@@ -82,7 +87,7 @@ fn a_frame_on_a_silent_stream_is_lost_though_it_left_after_the_last_heartbeat() 
         };
         matches!(frame, Frame::Forward { commands, .. } if !commands.is_empty())
     });
-    let peer = world.core(B).introduction();
+    let peer = world.core(B).peer_info();
     let mut core = world.core(A).clone();
     let now = Now(world.now + PEER_TIMEOUT / 50);
     assert!(core.detector.stream_is_silent(now));
@@ -123,7 +128,7 @@ fn a_primary_whose_frames_get_lost_is_not_in_sync_though_its_backup_has_everythi
     let Role::Primary(primary) = &mut core.role else {
         panic!("no primary");
     };
-    primary.passage.starve(now, PEER_TIMEOUT);
+    primary.black_hole.stall(now, PEER_TIMEOUT);
     assert!(!core.status(now).in_sync, "{:?}", core.status(now));
 }
 

@@ -42,7 +42,7 @@ pub(super) enum Action {
     /// A frame on such a stream is not acknowledged for a `peer_timeout`; or several are not, and
     /// the backup is dismissed.
     Overdue(ServerId),
-    Unfed(ServerId),
+    Stalled(ServerId),
     Reset,
     Drop(u8, u8, ServerId),
     Copy(u8, u8, ServerId),
@@ -143,7 +143,7 @@ impl World {
         let is_stuck =
             streams.any(|conn| conn.from == server && conn.back.read && conn.forth.stuck);
         if is_stuck && core.has_payload_under_way() {
-            actions.extend([Action::Overdue(server), Action::Unfed(server)]);
+            actions.extend([Action::Overdue(server), Action::Stalled(server)]);
         }
         let peer_is_stopped = self.host(server.peer()).stopped.is_some();
         if (scope.beats || still) && core.has_stream() {
@@ -194,14 +194,14 @@ impl World {
     }
 
     pub(super) fn hears_something(&self, server: ServerId) -> bool {
-        let by_link = self.conns.iter().any(|conn| {
+        let by_stream = self.conns.iter().any(|conn| {
             if conn.from == server {
                 conn.back.is_ready()
             } else {
                 conn.forth.is_ready()
             }
         });
-        by_link || self.flights.iter().any(|flight| flight.to == server)
+        by_stream || self.flights.iter().any(|flight| flight.to == server)
     }
 
     pub(super) fn faults(

@@ -93,10 +93,10 @@ impl World {
                 self.conns[at].forth.stuck = true;
             }
             Action::Overdue(server) => self.drive(server, Drive::Overdue, None, context)?,
-            Action::Unfed(server) => {
+            Action::Stalled(server) => {
                 // The backup is about to give up its state.
                 self.failures = (self.failures + 1).min(2);
-                self.drive(server, Drive::Unfed, None, context)?;
+                self.drive(server, Drive::Stalled, None, context)?;
             }
             Action::Reset => self.reset(context),
             Action::Drop(client, step, at) => {
@@ -130,7 +130,7 @@ impl World {
         let (input, pending) = match message {
             Message::Probe {
                 asks,
-                link: stream,
+                stream,
                 awaited,
             } => {
                 let input = match asks {

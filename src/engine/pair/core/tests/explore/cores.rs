@@ -16,7 +16,7 @@ use crate::engine::EngineStatus;
 use crate::engine::pair::core::{
     Core, Effect, Event, FrameNumber, InStream, Input, Now, Reply, Role, Settings,
 };
-use crate::engine::pair::protocol::{Frame, FrameAnswer, Introduction};
+use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo};
 use crate::service::{Answer, Refusal, Request, Revision};
 use crate::types::{OpNumber, ServerId, SessionId, Token, View};
 
@@ -24,8 +24,8 @@ use crate::types::{OpNumber, ServerId, SessionId, Token, View};
 pub(super) const NOW: Now = Now(Duration::from_secs(10));
 const PEER_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// Longer than any time that passes for a running server, so that only [`Drive::Unfed`] dismisses a
-/// backup.
+/// Longer than any time that passes for a running server, so that only [`Drive::Stalled`] dismisses
+/// a backup.
 const FEED_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Longer than any time that passes for a running server, so that only [`Drive::LeaseEnds`] ends a
@@ -89,7 +89,7 @@ pub(super) enum Drive {
     /// holds for the variants below.
     Overdue,
     /// Nothing was acknowledged for a whole `feed_timeout`.
-    Unfed,
+    Stalled,
     /// A session was silent for its whole lease. Other events of that time have happened already,
     /// so its last renewal is moved back instead of the clock forward.
     LeaseEnds(SessionId),
@@ -104,7 +104,7 @@ pub(super) enum Drive {
 pub(super) enum NamedEffect {
     Reply(Caller, Result<Answer, Refusal>),
     FrameAnswer(FrameAnswer),
-    Introduction(Introduction),
+    ProbeAnswer(PeerInfo),
     OpenStream(FrameNumber, Rc<Frame>),
     Send(FrameNumber, Rc<Frame>),
     CloseOutStream,
@@ -216,12 +216,12 @@ fn drive_core(
             Drive::LeaseEnds(session) => primary.leader.end_lease(session, NOW),
             Drive::RetentionEnds(token) => primary.leader.end_retention(token, NOW),
             Drive::PollEnds(session) => primary.leader.end_poll(session, NOW),
-            Drive::Overdue | Drive::Unfed => {
-                if let Some((queue, _)) = primary.sending() {
+            Drive::Overdue | Drive::Stalled => {
+                if let Some((queue, _)) = primary.queue_and_machine() {
                     queue.delay(NOW, PEER_TIMEOUT);
                 }
-                if drive == Drive::Unfed {
-                    primary.passage.starve(NOW, FEED_TIMEOUT);
+                if drive == Drive::Stalled {
+                    primary.black_hole.stall(NOW, FEED_TIMEOUT);
                 }
             }
             _ => {}
@@ -248,7 +248,7 @@ fn drive_core(
         | Drive::PollEnds(_)
         | Drive::RetentionEnds(_)
         | Drive::Overdue
-        | Drive::Unfed => {
+        | Drive::Stalled => {
             step(NOW, Input::Wake);
             NOW
         }
@@ -295,7 +295,7 @@ fn named_effect(effect: Effect<Caller>, names: &InUse, core: &Servant) -> Option
     Some(match effect {
         Effect::Reply(Reply { to, result }) => NamedEffect::Reply(to, result),
         Effect::FrameAnswer(answer) => NamedEffect::FrameAnswer(answer),
-        Effect::Introduction(introduction) => NamedEffect::Introduction(introduction),
+        Effect::ProbeAnswer(info) => NamedEffect::ProbeAnswer(info),
         Effect::OpenStream { number, frame, .. } => {
             NamedEffect::OpenStream(names.frame(number).unwrap_or(unknown), Rc::new(frame))
         }

@@ -112,9 +112,9 @@ impl World {
                     self.conns[at].back.send((number, *answer));
                 }
             }
-            NamedEffect::Introduction(introduction) => {
+            NamedEffect::ProbeAnswer(info) => {
                 if let Some(Answered::Who { awaited: true }) = pending {
-                    let answered = ProbeResult::Answered(*introduction);
+                    let answered = ProbeResult::Answered(*info);
                     self.send(peer, Message::Probed(answered));
                 }
             }
@@ -157,7 +157,7 @@ impl World {
             me.peer(),
             Message::Probe {
                 asks,
-                link: stream,
+                stream,
                 awaited,
             },
         );

@@ -34,31 +34,31 @@ pub(super) const MINIMUM: InStream = InStream(3);
 fn show(core: &mut Servant, names: &mut impl Names) {
     let interval = core.detector.heartbeat_interval();
     let (peer_timeout, feed_timeout) = (core.settings.peer_timeout, core.settings.feed_timeout);
-    core.detector.name(names);
-    core.minimum_stream.name(names);
-    core.relays.name(names);
+    core.detector.canonicalize(names);
+    core.minimum_stream.canonicalize(names);
+    core.relays.canonicalize(names);
     names.out_stream(&mut core.next_stream);
     names.frame(&mut core.next_frame);
     match &mut core.role {
-        Role::Starting(starting) => starting.name(names),
+        Role::Starting(starting) => starting.canonicalize(names),
         Role::Retired(_) => {}
         Role::Backup(backup) => backup
             .stream
             .iter_mut()
             .for_each(|stream| names.in_stream(stream)),
         Role::Primary(primary) => {
-            primary.leader.name(RETENTION, LEASE / 4, names);
-            primary.passage.name(feed_timeout, names);
+            primary.leader.canonicalize(RETENTION, LEASE / 4, names);
+            primary.black_hole.canonicalize(feed_timeout, names);
             match &mut primary.mode {
                 ReplicationMode::Standalone { since, sync } => {
                     names.forget(since);
                     if let Some(queue) = sync {
-                        queue.name(interval, peer_timeout, names);
+                        queue.canonicalize(interval, peer_timeout, names);
                     }
                 }
                 ReplicationMode::Replicated { queue, waiting } => {
-                    queue.name(interval, peer_timeout, names);
-                    waiting.name(names);
+                    queue.canonicalize(interval, peer_timeout, names);
+                    waiting.canonicalize(names);
                 }
             }
         }
@@ -71,7 +71,7 @@ pub(super) struct InUse {
     frames: BTreeSet<FrameNumber>,
     probes: BTreeSet<ProbeId>,
     relays: BTreeSet<RelayId>,
-    out_links: BTreeSet<OutStream>,
+    out_streams: BTreeSet<OutStream>,
     current: Option<InStream>,
     minimum_stream: Option<InStream>,
 }
@@ -129,7 +129,7 @@ impl Names for InUse {
         self.relays.insert(*id);
     }
     fn out_stream(&mut self, stream: &mut OutStream) {
-        self.out_links.insert(*stream);
+        self.out_streams.insert(*stream);
     }
     fn in_stream(&mut self, stream: &mut InStream) {
         self.current = Some(*stream);
@@ -173,7 +173,7 @@ impl Names for Rename<'_> {
         id.0 = rank(&self.names.relays, id);
     }
     fn out_stream(&mut self, stream: &mut OutStream) {
-        stream.0 = rank(&self.names.out_links, stream);
+        stream.0 = rank(&self.names.out_streams, stream);
     }
     fn in_stream(&mut self, stream: &mut InStream) {
         *stream = CURRENT;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use super::cores::{Attempt, Caller};
 use crate::engine::pair::core::{FrameNumber, InStream, ProbeResult};
-use crate::engine::pair::protocol::{Frame, FrameAnswer, Introduction};
+use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo};
 use crate::service::{Answer, Refusal, Request};
 use crate::types::{ServerId, View};
 
@@ -105,7 +105,7 @@ impl Conn {
 /// The request of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum PeerRequest {
-    Who(Introduction),
+    Who(PeerInfo),
     StepDown(View),
 }
 
@@ -115,7 +115,7 @@ pub(super) enum Message {
     /// A probe, on its own connection. If nobody awaits it, its sender has begun another one.
     Probe {
         asks: PeerRequest,
-        link: InStream,
+        stream: InStream,
         awaited: bool,
     },
     /// The result of the receiver's probe.

@@ -186,7 +186,7 @@ impl World {
         let conns = conns.filter(move |conn| conn.from != server && conn.forth.read);
         let probes = self.flights.iter_mut();
         let probes = probes.filter_map(move |flight| match &mut flight.message {
-            Message::Probe { link: stream, .. } if flight.to == server => Some(stream),
+            Message::Probe { stream, .. } if flight.to == server => Some(stream),
             _ => None,
         });
         conns.map(|conn| &mut conn.accepted).chain(probes)

@@ -1,5 +1,8 @@
-//! The receiving end of a replication stream: how a backup, or a server that is synced, takes
-//! frames.
+//! The backup: applies the commands that the primary forwards, and acknowledges them.
+//!
+//! [`Core::receive_frame`] acknowledges a frame only after applying it, so a takeover keeps every
+//! command that a client has seen the result of. A starting server receives a snapshot on the same
+//! kind of stream, and becomes the backup when the join arrives.
 
 #[cfg(test)]
 use super::tests::Names;
@@ -53,7 +56,7 @@ impl Starting {
     }
 
     #[cfg(test)]
-    pub(super) fn name(&mut self, names: &mut impl Names) {
+    pub(super) fn canonicalize(&mut self, names: &mut impl Names) {
         let incoming = self.incoming.iter_mut();
         incoming.for_each(|incoming| names.in_stream(&mut incoming.stream));
     }
@@ -61,8 +64,8 @@ impl Starting {
 
 /// Decides which connections from the peer may open a stream.
 ///
-/// A connection may still hold unread frames after a newer one has replaced it, or after this
-/// server has answered that it has no state. Those frames must never be read (rule M3).
+/// A connection may still hold unread frames after a newer connection has replaced it, or after
+/// this server has answered that it has no state. Those frames must never be applied (rule M3).
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct MinimumStream {
     last_closed: Option<InStream>,
@@ -83,7 +86,7 @@ impl MinimumStream {
         Some(stream) > self.last_closed
     }
 
-    /// Returns whether `stream` may open, and if so, rejects it and all older ones from now on.
+    /// Returns whether `stream` may open. If so, no older connection may open a stream afterwards.
     fn admit(&mut self, stream: InStream) -> bool {
         let newer = self.is_below(stream);
         if newer {
@@ -93,14 +96,14 @@ impl MinimumStream {
     }
 
     #[cfg(test)]
-    pub(super) fn name(&mut self, names: &mut impl Names) {
+    pub(super) fn canonicalize(&mut self, names: &mut impl Names) {
         let last_closed = self.last_closed.iter_mut();
         last_closed.for_each(|stream| names.minimum_stream(stream));
     }
 }
 
 /// Why a frame of the current stream cannot be applied.
-enum Misfit {
+enum FrameError {
     /// An earlier frame is missing, or the frame is of the wrong kind.
     Gap,
     /// The primary's state differs from this server's.
@@ -112,15 +115,15 @@ enum Misfit {
 }
 
 impl<T> Core<T> {
-    /// Processes a frame, and returns the answer to it.
-    pub(super) fn frame(
+    /// Processes a frame from the primary, and returns the acknowledgement or the rejection.
+    pub(super) fn receive_frame(
         &mut self,
         now: Now,
         stream: InStream,
         frame: Frame,
         effects: &mut Vec<Effect<T>>,
     ) -> FrameAnswer {
-        // [M7] Any frame from a lower view is refused first.
+        // [M7] This fences a replaced primary: without acknowledgements it answers no client.
         let theirs = frame.view();
         if let Some(view) = self.peer_state().view()
             && theirs < view
@@ -144,13 +147,43 @@ impl<T> Core<T> {
                     self.receive_snapshot(now, frame, effects)
                 }
                 Role::Backup(backup) if backup.stream == Some(stream) => {
-                    self.follow(now, frame, effects)
+                    self.apply_forwarded(now, frame, effects)
                 }
                 _ => FrameAnswer::Closed,
             },
         }
     }
 
+    /// Applies forwarded commands, and acknowledges the last op.
+    fn apply_forwarded(
+        &mut self,
+        now: Now,
+        frame: Frame,
+        effects: &mut Vec<Effect<T>>,
+    ) -> FrameAnswer {
+        let Role::Backup(backup) = &mut self.role else {
+            return FrameAnswer::Closed;
+        };
+        match backup.apply(frame) {
+            Ok(op) => {
+                self.detector.note_seen_on_stream(now);
+                FrameAnswer::Ack { op }
+            }
+            Err(FrameError::Gap) => {
+                effects.extend(backup.stream.take().map(Effect::CloseInStream));
+                self.suspect(now, Suspicion::BadFrame, effects);
+                FrameAnswer::Closed
+            }
+            Err(FrameError::Diverged { op, theirs, ours }) => {
+                // A state that differs must never take over. A sync will replace it.
+                let reason = StepDownReason::Diverged { op, theirs, ours };
+                self.step_down(now, reason, effects);
+                FrameAnswer::Closed
+            }
+        }
+    }
+
+    /// Processes the first frame of a stream, which names its purpose.
     fn open(
         &mut self,
         now: Now,
@@ -206,6 +239,7 @@ impl<T> Core<T> {
         FrameAnswer::Ack { op }
     }
 
+    /// Processes a frame of a state transfer.
     fn receive_snapshot(
         &mut self,
         now: Now,
@@ -245,28 +279,6 @@ impl<T> Core<T> {
         self.probe_if_due(now, effects);
     }
 
-    fn follow(&mut self, now: Now, frame: Frame, effects: &mut Vec<Effect<T>>) -> FrameAnswer {
-        let Role::Backup(backup) = &mut self.role else {
-            return FrameAnswer::Closed;
-        };
-        match backup.take(frame) {
-            Ok(op) => {
-                self.detector.note_seen_on_stream(now);
-                FrameAnswer::Ack { op }
-            }
-            Err(Misfit::Gap) => {
-                effects.extend(backup.stream.take().map(Effect::CloseInStream));
-                self.suspect(now, Suspicion::BadFrame, effects);
-                FrameAnswer::Closed
-            }
-            Err(Misfit::Diverged { op, theirs, ours }) => {
-                let reason = StepDownReason::Diverged { op, theirs, ours };
-                self.step_down(now, reason, effects);
-                FrameAnswer::Closed
-            }
-        }
-    }
-
     pub(super) fn in_stream_closed(
         &mut self,
         now: Now,
@@ -301,8 +313,8 @@ impl Starting {
             .is_some_and(|incoming| incoming.stream == stream)
     }
 
-    fn receive(&mut self, frame: Frame) -> Result<Received, Misfit> {
-        let incoming = self.incoming.as_mut().ok_or(Misfit::Gap)?;
+    fn receive(&mut self, frame: Frame) -> Result<Received, FrameError> {
+        let incoming = self.incoming.as_mut().ok_or(FrameError::Gap)?;
         match frame {
             Frame::SnapshotChunk { view, chunk } if view == incoming.view => {
                 incoming.add(chunk).map(Received::Op)
@@ -313,7 +325,7 @@ impl Starting {
                 commands,
                 digest,
             } if view == incoming.view => incoming
-                .forward(first_op, &commands, digest)
+                .catch_up(first_op, &commands, digest)
                 .map(Received::Op),
             Frame::Join { view, op } => {
                 let Some(IncomingSnapshot {
@@ -322,7 +334,7 @@ impl Starting {
                     ..
                 }) = self.incoming.take_if(|incoming| incoming.op() == Some(op))
                 else {
-                    return Err(Misfit::Gap);
+                    return Err(FrameError::Gap);
                 };
                 let stream = Some(stream);
                 Ok(Received::Join(Box::new(Backup {
@@ -331,7 +343,7 @@ impl Starting {
                     stream,
                 })))
             }
-            _ => Err(Misfit::Gap),
+            _ => Err(FrameError::Gap),
         }
     }
 }
@@ -345,11 +357,11 @@ impl IncomingSnapshot {
         }
     }
 
-    fn add(&mut self, chunk: Chunk) -> Result<OpNumber, Misfit> {
+    fn add(&mut self, chunk: Chunk) -> Result<OpNumber, FrameError> {
         let SnapshotTransfer::Chunks(receiver) = &mut self.transfer else {
-            return Err(Misfit::Gap);
+            return Err(FrameError::Gap);
         };
-        let Some(machine) = receiver.add(chunk).map_err(|_| Misfit::Gap)? else {
+        let Some(machine) = receiver.add(chunk).map_err(|_| FrameError::Gap)? else {
             return Ok(OpNumber(0));
         };
         let op = machine.op();
@@ -357,24 +369,25 @@ impl IncomingSnapshot {
         Ok(op)
     }
 
-    fn forward(
+    /// Applies commands that follow the snapshot. Heartbeats may also arrive between its chunks.
+    fn catch_up(
         &mut self,
         first_op: OpNumber,
         commands: &[Command],
         digest: Option<Digest>,
-    ) -> Result<OpNumber, Misfit> {
+    ) -> Result<OpNumber, FrameError> {
         match &mut self.transfer {
             SnapshotTransfer::Complete(machine) => {
-                apply(machine, self.view.primary, first_op, commands, digest)
+                apply_batch(machine, self.view.primary, first_op, commands, digest)
             }
             SnapshotTransfer::Chunks(_) if commands.is_empty() => Ok(OpNumber(0)),
-            SnapshotTransfer::Chunks(_) => Err(Misfit::Gap),
+            SnapshotTransfer::Chunks(_) => Err(FrameError::Gap),
         }
     }
 }
 
 impl Backup {
-    fn take(&mut self, frame: Frame) -> Result<OpNumber, Misfit> {
+    fn apply(&mut self, frame: Frame) -> Result<OpNumber, FrameError> {
         match frame {
             Frame::Forward {
                 view,
@@ -383,32 +396,34 @@ impl Backup {
                 digest,
             } if view == self.view => {
                 let issuer = view.primary;
-                apply(&mut self.machine, issuer, first_op, &commands, digest)
+                apply_batch(&mut self.machine, issuer, first_op, &commands, digest)
             }
-            _ => Err(Misfit::Gap),
+            _ => Err(FrameError::Gap),
         }
     }
 }
 
 /// Applies the new commands of a batch in order. Then compares digests, if the sender's is known.
-fn apply(
+fn apply_batch(
     machine: &mut Machine,
     issuer: ServerId,
     first_op: OpNumber,
     commands: &[Command],
     digest: Option<Digest>,
-) -> Result<OpNumber, Misfit> {
+) -> Result<OpNumber, FrameError> {
     let next = machine.op().next();
-    let known = next.0.checked_sub(first_op.0).ok_or(Misfit::Gap)?;
-    let known = usize::try_from(known).map_err(|_| Misfit::Gap)?;
+    // A resumed stream repeats the commands whose acknowledgement was lost: skip them.
+    let known = next.0.checked_sub(first_op.0).ok_or(FrameError::Gap)?;
+    let known = usize::try_from(known).map_err(|_| FrameError::Gap)?;
     for command in commands.iter().skip(known) {
         machine.apply(command, issuer);
     }
     let op = machine.op();
     let ours = machine.digest();
     match digest {
+        // If this server is already past the batch, the digests are of different ops.
         Some(theirs) if known <= commands.len() && theirs != ours => {
-            Err(Misfit::Diverged { op, theirs, ours })
+            Err(FrameError::Diverged { op, theirs, ours })
         }
         _ => Ok(op),
     }

@@ -1,4 +1,7 @@
-//! Serves the other server's requests. The driver answers all of them.
+//! The server side of [`Replication`]: forwarded frames, probes and relayed requests from the peer.
+//!
+//! Each handler passes its message to the driver and waits. So an answer proves that the task which
+//! owns the state is alive.
 
 use tarpc::context::Context;
 use tokio::sync::oneshot;
@@ -8,7 +11,7 @@ use super::PairHandle;
 use super::core::InStream;
 use super::inbox::FromPeer;
 use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES};
-use crate::engine::pair::protocol::{Frame, FrameAnswer, Introduction, Replication};
+use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo, Replication};
 use crate::rpc::serve::{AdmissionControl, Cost, Idle, answer_requests};
 use crate::rpc::{accept, server_transport};
 use crate::service::{Answer, Answers, Detailed, Refusal, Request, sole_answer};
@@ -68,15 +71,15 @@ struct ReplicationRpc {
 }
 
 impl ReplicationRpc {
-    /// Sends a message to the driver, and waits for its introduction.
-    async fn introduce(
+    /// Sends a probe or a dismissal to the driver, and waits for the answer.
+    async fn ask_driver(
         &self,
-        message: impl FnOnce(oneshot::Sender<Introduction>) -> FromPeer,
-    ) -> Introduction {
-        let (to, introduction) = oneshot::channel();
+        message: impl FnOnce(oneshot::Sender<PeerInfo>) -> FromPeer,
+    ) -> PeerInfo {
+        let (to, info) = oneshot::channel();
         self.pair.peers.send(message(to)).await;
-        match introduction.await {
-            Ok(introduction) => introduction,
+        match info.await {
+            Ok(info) => info,
             // The server is stopping and the connection is about to end, so do not answer.
             Err(_) => std::future::pending().await,
         }
@@ -84,9 +87,9 @@ impl ReplicationRpc {
 }
 
 impl Replication for ReplicationRpc {
-    async fn probe(self, _: Context, prober: Introduction) -> Introduction {
+    async fn probe(self, _: Context, prober: PeerInfo) -> PeerInfo {
         let stream = self.stream;
-        self.introduce(|to| FromPeer::Probe { stream, prober, to })
+        self.ask_driver(|to| FromPeer::Probe { stream, prober, to })
             .await
     }
 
@@ -111,9 +114,9 @@ impl Replication for ReplicationRpc {
         Detailed(self.pair.requests().relayed(requests).await)
     }
 
-    async fn dismiss(self, _: Context, view: View) -> Introduction {
+    async fn dismiss(self, _: Context, view: View) -> PeerInfo {
         let stream = self.stream;
-        self.introduce(|to| FromPeer::Dismissed { stream, view, to })
+        self.ask_driver(|to| FromPeer::Dismissed { stream, view, to })
             .await
     }
 }

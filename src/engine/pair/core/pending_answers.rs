@@ -1,10 +1,10 @@
-//! Answers that wait until the backup's acknowledgement makes them safe.
+//! The answers that a primary holds back until the backup's acknowledgement makes them safe.
 //!
-//! The answer to a command waits until the command's op is acknowledged. A refusal or a read has no
-//! op. It depends on state that a paused primary may still hold after its backup has taken over. So
-//! it waits for a frame that was sent after the request arrived (rule M5). It also waits for the
-//! last op that it depends on, because a frame can be acknowledged before earlier commands: a
-//! heartbeat beside a batch, or the first frame of a new stream.
+//! The answer to a command waits until the command's op is acknowledged. A read or a refusal has no
+//! op, and could come from the stale state of a primary that was replaced during a pause. So such
+//! an answer waits for a frame that was sent after the request arrived (rule M5), like Raft's
+//! `ReadIndex`. It also waits for the last applied op, because a frame can be acknowledged before
+//! earlier commands: a heartbeat beside a batch, or the first frame of a new stream.
 
 use std::collections::VecDeque;
 
@@ -15,7 +15,8 @@ use crate::engine::leader::PendingRequest;
 use crate::service::{Answer, Refusal};
 use crate::types::OpNumber;
 
-/// A waiting answer, with its request: another server answers it if this one loses its role.
+/// A held answer, with its request: if this server steps down, the new primary answers that
+/// request.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct PendingAnswer<T> {
     pub(super) request: PendingRequest<T>,
@@ -33,12 +34,12 @@ impl<T> PendingAnswer<T> {
 
 /// All answers that wait for the backup, each queue in the order of release.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Waiting<T> {
+pub(super) struct PendingAnswers<T> {
     for_op: VecDeque<(OpNumber, PendingAnswer<T>)>,
     for_frame: VecDeque<(FrameNumber, OpNumber, PendingAnswer<T>)>,
 }
 
-impl<T> Waiting<T> {
+impl<T> PendingAnswers<T> {
     pub(super) const fn new() -> Self {
         Self {
             for_op: VecDeque::new(),
@@ -60,6 +61,8 @@ impl<T> Waiting<T> {
         op: OpNumber,
         pending: PendingAnswer<T>,
     ) {
+        let last = self.for_frame.back();
+        debug_assert!(last.is_none_or(|last| last.0 <= frame && last.1 <= op));
         self.for_frame.push_back((frame, op, pending));
     }
 
@@ -101,7 +104,7 @@ impl<T> Waiting<T> {
     }
 
     #[cfg(test)]
-    pub(super) fn name(&mut self, names: &mut impl Names) {
+    pub(super) fn canonicalize(&mut self, names: &mut impl Names) {
         let frames = self.for_frame.iter_mut();
         frames.for_each(|(frame, _, _)| names.frame(frame));
     }
@@ -125,7 +128,7 @@ mod tests {
         };
         let result = Ok(Answer::Done);
         let pending = PendingAnswer { request, result };
-        let mut waiting = Waiting::new();
+        let mut waiting = PendingAnswers::new();
         for frame in [5, 6] {
             waiting.push_for_frame(FrameNumber(frame), OpNumber(30), pending.clone());
         }

@@ -122,7 +122,7 @@ fn an_unlocked_lock_frees_its_memory() {
 
 #[test]
 fn a_refusal_is_reported_at_once_and_again_only_after_less_than_70_percent_were_used() {
-    let (mut filling, mut fullness) = (Filling::new(), Fullness::default());
+    let (mut filling, mut watermark) = (Filling::new(), UsageWatermark::default());
     for name in 0..70 {
         filling.call(Verb::Lock, &name.to_string().parse().expect("a good name"));
     }
@@ -131,8 +131,8 @@ fn a_refusal_is_reported_at_once_and_again_only_after_less_than_70_percent_were_
             locks,
             ..Limits::default()
         };
-        assert_eq!(fullness.note(&filling.machine, &limits, None), None);
-        let event = fullness.note(&filling.machine, &limits, Some(Resource::Locks));
+        assert_eq!(watermark.note(&filling.machine, &limits, None), None);
+        let event = watermark.note(&filling.machine, &limits, Some(Resource::Locks));
         assert_eq!(event.is_some(), is_reported, "70 of {locks}");
     }
 }
@@ -144,13 +144,13 @@ fn a_limit_is_reported_once_when_it_is_close_and_once_when_it_is_reached() {
         ..Limits::default()
     };
     let mut filling = Filling::new();
-    let mut fullness = Fullness::default();
+    let mut watermark = UsageWatermark::default();
     let names: Vec<LockName> = (0..100)
         .map(|n| n.to_string().parse().expect("a good name"))
         .collect();
     let mut notified = Vec::new();
     let mut note = |filling: &Filling, refused| {
-        notified.extend(fullness.note(&filling.machine, &limits, refused));
+        notified.extend(watermark.note(&filling.machine, &limits, refused));
     };
     for name in &names {
         filling.call(Verb::Lock, name);

@@ -1,7 +1,7 @@
-//! How close a leader is to its limits: what it refuses, and when it reports that.
+//! The limits on the state: which requests the leader refuses, and when it warns of a limit.
 //!
 //! The leader checks the limits when it plans a command. The machine does not check them when it
-//! applies the command, because the other servers may have different limits by then.
+//! applies the command, because replicas with different limits would then diverge.
 
 #[cfg(test)]
 mod tests;
@@ -11,11 +11,11 @@ use crate::config::{Limits, TEXT_BYTES_PER_CLIENT};
 use crate::machine::{Machine, footprint};
 use crate::service::{LimitUsage, Resource};
 
-/// What was last reported. Each state is reported once while use rises, and again after it has
-/// fallen.
+/// The usage level that was last reported. Each level is reported once, until usage has fallen
+/// below the low watermark.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Fullness {
-    /// Nothing.
+pub(super) enum UsageWatermark {
+    /// Nothing was reported.
     #[default]
     Low,
     /// A limit is close.
@@ -24,11 +24,11 @@ pub(super) enum Fullness {
     Refusing,
 }
 
-/// A limit is close from this percentage on.
-const NEAR: u64 = 80;
+/// The usage of a limit, in percent, from which the leader warns.
+const HIGH_WATERMARK: u64 = 80;
 
-/// A limit is no longer close below this percentage.
-const FAR: u64 = 70;
+/// The usage below which the warning is armed again. The gap keeps the log from flapping.
+const LOW_WATERMARK: u64 = 70;
 
 /// Returns the resource that is exhausted when a lock needs `growth` more bytes.
 pub(super) fn lacking_for_lock(
@@ -77,7 +77,7 @@ fn clients(machine: &Machine) -> u64 {
     machine.clients() + machine.text_bytes() / TEXT_BYTES_PER_CLIENT
 }
 
-impl Fullness {
+impl UsageWatermark {
     /// Returns the event to report after a request. `refused` is the resource that it lacked, if
     /// any.
     pub(super) fn note(
@@ -96,9 +96,9 @@ impl Fullness {
             return is_new.then_some(LeaderEvent::Refusing { resource });
         }
         let (percent, resource) = fullest(machine, limits);
-        if percent < FAR {
+        if percent < LOW_WATERMARK {
             *self = Self::Low;
-        } else if percent >= NEAR && *self == Self::Low {
+        } else if percent >= HIGH_WATERMARK && *self == Self::Low {
             *self = Self::Near;
             return Some(LeaderEvent::NearLimit { resource, percent });
         }

@@ -1,6 +1,8 @@
-//! The forwarder: a task for each replication stream that this server dials.
+//! The forwarder: the task that carries a primary's frames to the backup.
 //!
-//! It sends the core's frames in order and returns the answers. All decisions are the core's.
+//! Each replication stream has its own forwarder, which sends the core's frames in order as
+//! `Replication::append` calls, and returns the acknowledgements to the driver. The forwarder never
+//! retries or times out: the core decides that.
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
@@ -14,7 +16,7 @@ use super::peer::{Connection, Peer};
 use crate::engine::pair::protocol::Frame;
 use crate::rpc::unhurried;
 
-/// At most one frame with a payload and one heartbeat are in flight, so there is always room.
+/// The core has at most one payload and one heartbeat in flight, so this queue always has room.
 const FRAMES_IN_FLIGHT: usize = 4;
 
 /// The driver's handle to a stream. Dropping it closes the stream.

@@ -1,0 +1,258 @@
+//! Forwarding: the primary sends its commands to the backup, and processes the acknowledgements.
+//!
+//! [`Core::forward`] sends the queued commands as one frame, and [`Core::frame_answered`] releases
+//! the answers that the acknowledgement makes safe. `backup.rs` is the other end of the stream.
+//!
+//! A state transfer (*sync*) uses the same stream: first a snapshot, then the commands since, and
+//! last the join that makes the receiver a backup.
+
+use super::pending_answers::PendingAnswers;
+use super::primary::ReplicationMode;
+use super::replication_queue::{Acked, ReplicationQueue};
+use super::{Core, Effect, Event, FailureCause, FrameNumber, Now, OutStream, Role, Suspicion};
+use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo, StreamPurpose};
+
+impl<T> Core<T> {
+    /// Sends the next batch or snapshot chunk if the stream is free, and a heartbeat if that is
+    /// due.
+    pub(super) fn send_ready_frames(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
+        self.forward(now, effects);
+        // The last chunk of a snapshot may just have been acknowledged.
+        if self.consider_join(now, effects) {
+            self.checkpoint(now);
+            self.forward(now, effects);
+        }
+        let interval = self.detector.heartbeat_interval();
+        let Role::Primary(primary) = &mut self.role else {
+            return;
+        };
+        let Some((queue, _)) = primary.queue_and_machine() else {
+            return;
+        };
+        // A retry adds no command, so no acknowledgement will come to release its answer. That
+        // answer is safe now if the backup has acknowledged every op.
+        let acked = queue.is_followed().then(|| queue.acked());
+        if let Some((queue, machine)) = primary.queue_and_machine() {
+            let heartbeat = queue.next_heartbeat(machine, interval, self.next_frame, now);
+            send(heartbeat, &mut self.next_frame, effects);
+        }
+        if let Some(acked) = acked {
+            primary.advance_commit(acked, None, effects);
+        }
+    }
+
+    /// Forwards the queued commands, or the next part of a state transfer, unless a payload is
+    /// already in flight.
+    fn forward(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
+        let Role::Primary(primary) = &mut self.role else {
+            return;
+        };
+        let wanted = primary.waits_for_frame();
+        let limit = primary.black_hole.limit();
+        if let Some((queue, machine)) = primary.queue_and_machine() {
+            let payload = queue.next_payload(machine, wanted, limit, self.next_frame, now);
+            send(payload, &mut self.next_frame, effects);
+        }
+    }
+
+    /// Processes the receiver's answer to a frame. An acknowledgement commits the ops that it
+    /// covers.
+    pub(super) fn frame_answered(
+        &mut self,
+        now: Now,
+        stream: OutStream,
+        frame: FrameNumber,
+        answer: FrameAnswer,
+        effects: &mut Vec<Effect<T>>,
+    ) {
+        // [M7] The peer has continued without this server, which must not answer any more.
+        if let FrameAnswer::HigherView { view } = answer {
+            return self.view_announced(now, view, effects);
+        }
+        let Role::Primary(primary) = &mut self.role else {
+            return;
+        };
+        let view = primary.view;
+        let Some((queue, _)) = primary.queue_and_machine() else {
+            return;
+        };
+        let op = match answer {
+            FrameAnswer::Ack { op } => op,
+            FrameAnswer::PeerTimeout { theirs } => {
+                self.check_peer_timeout(theirs, effects);
+                return self.out_stream_closed(now, stream, effects);
+            }
+            _ => return self.out_stream_closed(now, stream, effects),
+        };
+        let bytes = queue.bytes_of(frame);
+        let acked = queue.acknowledge(stream, frame, op, now);
+        let safe = queue.acked();
+        match acked {
+            Acked::Stale => return,
+            Acked::Impossible => return self.peer_is_dead(now, FailureCause::Diverged, effects),
+            Acked::Joined => effects.push(Effect::Event(Event::BackupJoined { view })),
+            Acked::Progress => {}
+        }
+        if let Some(bytes) = bytes
+            && primary.black_hole.on_acked(bytes, now)
+        {
+            effects.push(Effect::Event(Event::FramePassed { bytes }));
+        }
+        // An acknowledged heartbeat ends a stall only if the receiver lacks no command.
+        if primary.queue().is_some_and(|queue| queue.len() == 0) {
+            primary.black_hole.clear_stall();
+        }
+        self.detector.note_seen_on_stream(now);
+        self.detector.note_acked(frame);
+        primary.advance_commit(safe, Some(frame), effects);
+    }
+
+    /// Dials a new replication stream, which replaces the current stream.
+    pub(super) fn open_stream(
+        &mut self,
+        now: Now,
+        purpose: StreamPurpose,
+        effects: &mut Vec<Effect<T>>,
+    ) {
+        let Role::Primary(primary) = &mut self.role else {
+            return;
+        };
+        let view = primary.view;
+        let small_segments = primary.black_hole.needs_small_segments();
+        let Some((queue, machine)) = primary.queue_and_machine() else {
+            return;
+        };
+        effects.extend(queue.close().map(Effect::CloseOutStream));
+        let stream = self.next_stream;
+        self.next_stream = OutStream(stream.0 + 1);
+        let number = self.next_frame;
+        self.next_frame = FrameNumber(number.0 + 1);
+        let snapshot = (purpose == StreamPurpose::Sync).then(|| machine.snapshot());
+        queue.open(stream, view, number, snapshot, now);
+        self.detector.note_seen_on_stream(now);
+        effects.push(Effect::OpenStream {
+            stream,
+            number,
+            frame: Frame::Open {
+                view,
+                purpose,
+                peer_timeout: self.settings.peer_timeout,
+            },
+            small_segments,
+        });
+    }
+
+    pub(super) fn out_stream_closed(
+        &mut self,
+        now: Now,
+        stream: OutStream,
+        effects: &mut Vec<Effect<T>>,
+    ) {
+        let Role::Primary(primary) = &mut self.role else {
+            return;
+        };
+        match &mut primary.mode {
+            ReplicationMode::Standalone {
+                sync: Some(queue), ..
+            } if queue.is_current(stream) => {
+                self.break_sync(now, effects);
+            }
+            ReplicationMode::Replicated { queue, .. } if queue.is_current(stream) => {
+                effects.extend(queue.close().map(Effect::CloseOutStream));
+                self.suspect(now, Suspicion::StreamClosed, effects);
+            }
+            ReplicationMode::Standalone { .. } | ReplicationMode::Replicated { .. } => {}
+        }
+    }
+
+    /// Starts the state transfer to the peer. The peer may have granted locks during a split brain,
+    /// so this server grants higher tokens from now on.
+    pub(super) fn sync(&mut self, now: Now, peer: &PeerInfo, effects: &mut Vec<Effect<T>>) {
+        let Role::Primary(primary) = &mut self.role else {
+            return;
+        };
+        let ReplicationMode::Standalone {
+            sync: sync @ None, ..
+        } = &mut primary.mode
+        else {
+            return;
+        };
+        primary.machine.give_tokens_above(peer.highest);
+        let op = primary.machine.op();
+        *sync = Some(ReplicationQueue::new(op));
+        self.detector.end_probe();
+        if let Some(dropped) = peer.dropped
+            && self.peer_dropped.replace(dropped.view) != Some(dropped.view)
+        {
+            effects.push(Effect::Event(Event::PeerDropped { dropped }));
+        }
+        effects.push(Effect::Event(Event::SyncBegan { op }));
+        self.open_stream(now, StreamPurpose::Sync, effects);
+    }
+
+    /// Aborts the state transfer. A later probe starts it again.
+    pub(super) fn break_sync(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
+        let span = self.detector.loss_span(now);
+        let Role::Primary(primary) = &mut self.role else {
+            return;
+        };
+        let lost = primary.detect_lost_payload(now, span, self.settings.peer_timeout);
+        let ReplicationMode::Standalone { sync, .. } = &mut primary.mode else {
+            return;
+        };
+        let Some(mut queue) = sync.take() else {
+            return;
+        };
+        effects.extend(lost.map(Effect::Event));
+        effects.extend(queue.close().map(Effect::CloseOutStream));
+        effects.push(Effect::Event(Event::SyncBroken));
+        self.detector.back_off(now);
+    }
+
+    /// [M4] Makes the new view once the peer has nearly caught up, and returns whether it did. In
+    /// the same step the primary stops answering alone, because the peer may take over as soon as
+    /// it has the join.
+    fn consider_join(&mut self, now: Now, effects: &mut Vec<Effect<T>>) -> bool {
+        let Role::Primary(primary) = &mut self.role else {
+            return false;
+        };
+        let ReplicationMode::Standalone { sync, .. } = &mut primary.mode else {
+            return false;
+        };
+        if sync
+            .as_ref()
+            .is_some_and(|queue| queue.overflows(&self.settings.limits))
+        {
+            self.break_sync(now, effects);
+            return false;
+        }
+        let Some(mut queue) = sync.take_if(|queue| queue.has_nearly_caught_up()) else {
+            return false;
+        };
+        primary.view = primary.view.next(self.settings.me);
+        let view = primary.view;
+        queue.join(view, primary.machine.op());
+        primary.mode = ReplicationMode::Replicated {
+            queue,
+            waiting: PendingAnswers::new(),
+        };
+        primary.end_polls(self.next_frame, effects);
+        self.detector.restart(now);
+        effects.push(Effect::Event(Event::BackupJoining { view }));
+        true
+    }
+}
+
+fn send<T>(
+    frame: Option<(OutStream, Frame)>,
+    next: &mut FrameNumber,
+    effects: &mut Vec<Effect<T>>,
+) {
+    let Some((stream, frame)) = frame else { return };
+    effects.push(Effect::Send {
+        stream,
+        number: *next,
+        frame,
+    });
+    *next = FrameNumber(next.0 + 1);
+}

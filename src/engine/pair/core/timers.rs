@@ -1,0 +1,210 @@
+//! Timeouts: what the core does when time passes, and when the driver must wake it.
+//!
+//! A timeout alone never causes a failover. Silence starts a probe, and only a probe that stays
+//! unanswered for a whole `peer_timeout` declares the peer dead. A server that was paused finds its
+//! own timers expired, so each step first checks the clock (rules M1 and M8).
+
+use std::time::Duration;
+
+use super::failure_detector::Lateness;
+use super::primary::ReplicationMode;
+use super::replication_queue::ReplicationQueue;
+use super::{Core, Effect, Event, FailureCause, Now, Role, Suspicion};
+
+impl<T> Core<T> {
+    /// Detects that this server was paused, and discounts the timeouts that ran meanwhile.
+    pub(super) fn check_clock(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
+        let pause = self.detector.since_check(now);
+        let late = match self.detector.check_clock(now) {
+            Lateness::None => return,
+            Lateness::Voids => None,
+            Lateness::Unconfirmed(late) => Some(late),
+        };
+        // Clients' renewals and the backup's acknowledgement may lie unread in the sockets.
+        if let Role::Primary(primary) = &mut self.role {
+            primary.leader.discount_pause(pause);
+            if let Some((queue, _)) = primary.queue_and_machine() {
+                queue.restart_payload_timer(now);
+            }
+        }
+        // [M1] A verdict counts only if this server ran throughout. The answer to the old probe may
+        // lie unread, and does not count either.
+        if self.detector.is_probing() {
+            self.probe(now, effects);
+        }
+        let Some(late) = late else { return };
+        // [M8] The peer may have taken over, answered clients and stopped since.
+        if self.has_partner() {
+            self.detector.unconfirmed_from(self.next_frame);
+            effects.push(Effect::Event(Event::Unconfirmed { late }));
+            self.suspect(now, Suspicion::Unconfirmed, effects);
+        }
+    }
+
+    /// Whether the peer must confirm this server after a pause. A status request does not check the
+    /// clock, so this also counts a pause that no step has noticed yet.
+    pub(super) fn is_unconfirmed(&self, now: Now) -> bool {
+        let was_paused = matches!(self.detector.lateness(now), Lateness::Unconfirmed(_));
+        self.detector.is_unconfirmed() || was_paused && self.has_partner()
+    }
+
+    /// Acts on the timeouts that have expired.
+    pub(super) fn wake(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
+        match &mut self.role {
+            Role::Starting(starting) => {
+                if starting.is_receiving() {
+                    if self.detector.stream_is_silent(now) {
+                        self.drop_transfer(now, effects);
+                    }
+                    return;
+                }
+                if self.detector.probe_is_over(now) {
+                    if self.settings.standalone {
+                        return self.form_standalone(now, effects);
+                    }
+                    self.detector.back_off(now);
+                }
+                self.probe_if_due(now, effects);
+            }
+            Role::Primary(primary) => {
+                primary.clock = self.clock;
+                primary.wake(now, self.next_frame, effects);
+                match &primary.mode {
+                    ReplicationMode::Standalone {
+                        sync: Some(queue), ..
+                    } if self.detector.stream_is_silent(now)
+                        || queue.overdue(now, self.settings.peer_timeout).is_some() =>
+                    {
+                        self.break_sync(now, effects);
+                    }
+                    ReplicationMode::Standalone { sync: Some(_), .. } => {}
+                    ReplicationMode::Standalone { sync: None, .. } => {
+                        if self.detector.probe_is_over(now) {
+                            self.detector.back_off(now);
+                        }
+                        self.probe_if_due(now, effects);
+                    }
+                    ReplicationMode::Replicated { .. } => self.monitor_peer(now, effects),
+                }
+            }
+            Role::Backup(_) => self.monitor_peer(now, effects),
+            // A peer that has not probed by now does not wait for this server.
+            Role::Retired(retired) => retired.may_end |= self.detector.stream_is_silent(now),
+        }
+    }
+
+    /// Probes a quiet peer, and acts on a probe that has timed out.
+    fn monitor_peer(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
+        let cut = !self.has_stream();
+        if self.detector.probe_is_over(now) {
+            // Traffic on the stream proves that the peer lives, even if the probe got no answer.
+            if cut || self.detector.stream_is_silent(now) {
+                return self.peer_is_dead(now, FailureCause::Silent, effects);
+            }
+            self.detector.end_probe();
+        }
+        if self.detector.is_probing() {
+            return;
+        }
+        let due = match (cut, self.is_joined()) {
+            (true, _) => self.detector.is_probe_due(now),
+            (false, true) => self.detector.is_quiet(now),
+            (false, false) => self.detector.stream_is_silent(now),
+        };
+        if self.is_unacknowledged(now) {
+            self.suspect(now, Suspicion::Unacknowledged, effects);
+        } else if due {
+            self.probe(now, effects);
+        }
+    }
+
+    /// Whether a frame was not acknowledged for a whole `peer_timeout`, even if other messages
+    /// came.
+    fn is_unacknowledged(&self, now: Now) -> bool {
+        let Role::Primary(primary) = &self.role else {
+            return false;
+        };
+        let mut queue = primary.queue().into_iter();
+        queue.any(|queue| queue.overdue(now, self.settings.peer_timeout).is_some())
+    }
+
+    /// Whether the peer has received the join. Until then the peer is starting, and a probe would
+    /// make it drop its partial snapshot.
+    fn is_joined(&self) -> bool {
+        match &self.role {
+            Role::Primary(primary) => primary.queue().is_some_and(ReplicationQueue::is_followed),
+            Role::Starting(_) | Role::Backup(_) | Role::Retired(_) => true,
+        }
+    }
+
+    /// When [`Input::Wake`](super::Input::Wake) is due, if no other input comes first.
+    #[must_use]
+    pub fn next_wake(&self) -> Now {
+        let heartbeat = match &self.role {
+            Role::Primary(primary) => primary
+                .queue()
+                .and_then(|queue| queue.heartbeat_due(self.detector.heartbeat_interval())),
+            Role::Starting(_) | Role::Backup(_) | Role::Retired(_) => None,
+        };
+        let leader = match &self.role {
+            Role::Primary(primary) => Some(primary.leader.next_wake()),
+            Role::Starting(_) | Role::Backup(_) | Role::Retired(_) => None,
+        };
+        let due = self.detector.tick_due().min(self.next_timeout());
+        [heartbeat, leader]
+            .into_iter()
+            .flatten()
+            .fold(due, Now::min)
+    }
+
+    /// When the peer or a session may time out. The driver must read all pending input before such
+    /// a wake. An earlier wake only checks the clock or sends a heartbeat.
+    #[must_use]
+    pub fn next_timeout(&self) -> Now {
+        let detector = &self.detector;
+        match &self.role {
+            Role::Starting(starting) if starting.is_receiving() => detector.silence_deadline(),
+            Role::Starting(_) => self.probe_wake(detector.next_probe()),
+            Role::Primary(primary) => {
+                let of_peer = match &primary.mode {
+                    ReplicationMode::Standalone { sync: Some(_), .. } => {
+                        detector.silence_deadline().min(self.overdue_wake())
+                    }
+                    ReplicationMode::Standalone { sync: None, .. } => {
+                        self.probe_wake(detector.next_probe())
+                    }
+                    ReplicationMode::Replicated { .. } => self.monitor_wake(),
+                };
+                of_peer.min(primary.leader.next_expiry())
+            }
+            Role::Backup(_) => self.monitor_wake(),
+            Role::Retired(_) => Now(Duration::MAX),
+        }
+    }
+
+    /// When the probe in progress times out, or `next` if there is no probe.
+    fn probe_wake(&self, next: Now) -> Now {
+        self.detector.probe_deadline().unwrap_or(next)
+    }
+
+    /// When the frame in flight is overdue; never if no frame is in flight.
+    fn overdue_wake(&self) -> Now {
+        let Role::Primary(primary) = &self.role else {
+            return Now(Duration::MAX);
+        };
+        let overdue = primary
+            .queue()
+            .and_then(|queue| queue.overdue_at(self.settings.peer_timeout));
+        overdue.unwrap_or(Now(Duration::MAX))
+    }
+
+    /// When [`Self::monitor_peer`] has something to do.
+    fn monitor_wake(&self) -> Now {
+        let next = match (self.has_stream(), self.is_joined()) {
+            (false, _) => self.detector.next_probe(),
+            (true, true) => self.detector.quiet_deadline(),
+            (true, false) => self.detector.silence_deadline(),
+        };
+        self.probe_wake(next.min(self.overdue_wake()))
+    }
+}
