@@ -16,7 +16,6 @@ pub mod pair;
 mod quorum;
 mod report;
 mod requests;
-mod status;
 mod trace;
 
 use std::sync::Arc;
@@ -40,12 +39,13 @@ pub use self::quorum::simulated;
 #[cfg(feature = "quorum")]
 pub(crate) use self::quorum::{MemberConfig, QuorumHandle, Storage};
 pub(crate) use self::requests::Requests;
-pub use self::status::EngineStatus;
 pub(crate) use self::trace::RequestTrace;
 use crate::config::{Limits, Timing};
 use crate::metrics::Metrics;
 use crate::rpc::{Purpose, Rejection, RunId};
-use crate::service::{Answer, Answers, MemberTiming, PeerStatus, Refusal, Request, sole_answer};
+use crate::service::{
+    Answer, Answers, MemberTiming, PeerStatus, Refusal, Request, ServerStatus, sole_answer,
+};
 use crate::throttle::Warnings;
 use crate::transport::{Addr, Network, Servers, Stream};
 use crate::types::{ClusterId, IdentityHash, ServerId};
@@ -192,8 +192,8 @@ impl Engine {
         self.requests().usage(identities).await
     }
 
-    /// Returns the server's status. A stopping server reports that it is starting.
-    pub(crate) async fn status(&self) -> EngineStatus {
+    /// Returns the engine's part of the status. A stopping server reports that it is starting.
+    pub(crate) async fn status(&self) -> ServerStatus {
         match self {
             Self::Pair(pair) => pair.requests().status().await,
             #[cfg(feature = "quorum")]
@@ -275,7 +275,7 @@ impl Engine {
     }
 
     /// The address of the primary or leader that `status` names.
-    pub(crate) fn leader(&self, status: &EngineStatus) -> Option<Addr> {
+    pub(crate) fn leader(&self, status: &ServerStatus) -> Option<Addr> {
         match self {
             Self::Pair(_) => self.servers().get(status.view?.primary.index()).cloned(),
             #[cfg(feature = "quorum")]

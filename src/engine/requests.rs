@@ -8,10 +8,10 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
 use super::admission::{Admission, Batch, Permits};
-use super::{EngineStatus, QuotaTable, RequestTrace, Usage, Via};
+use super::{QuotaTable, RequestTrace, Usage, Via};
 use crate::config::Limits;
 use crate::machine::Machine;
-use crate::service::{Answer, Answers, Refusal, Request};
+use crate::service::{Answer, Answers, Refusal, Request, ServerStatus};
 use crate::types::IdentityHash;
 
 /// The capacity of each of the driver's inboxes: a few rounds of its work. Senders wait when it is
@@ -96,7 +96,7 @@ pub(super) fn refuse_all(batch: &Batch, why: Refusal) -> Answers {
 pub(super) enum FromClient {
     Requests(Submitted),
     Status {
-        to: oneshot::Sender<EngineStatus>,
+        to: oneshot::Sender<ServerStatus>,
     },
     /// The access policy has other quotas.
     Quotas(QuotaTable),
@@ -187,11 +187,11 @@ impl Requests {
     }
 
     /// Returns the server's status. A stopping server reports that it is starting.
-    pub(super) async fn status(&self) -> EngineStatus {
+    pub(super) async fn status(&self) -> ServerStatus {
         let (to, status) = oneshot::channel();
         let _ = self.driver.send(FromClient::Status { to }).boxed().await;
-        let mut status = status.await.unwrap_or_default();
-        status.usage.calls = self.admission.calls.taken() as u64;
+        let mut status = status.await.unwrap_or_else(|_| ServerStatus::blank());
+        status.usage.get_or_insert_default().calls = self.admission.calls.taken() as u64;
         status
     }
 

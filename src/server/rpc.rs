@@ -177,23 +177,6 @@ impl Shared {
             servers: servers.iter().map(ToString::to_string).collect(),
             leader: self.engine.leader(&status).map(|it| it.to_string()),
             server: self.me,
-            cluster: status.cluster,
-            role: status.role,
-            view: status.view,
-            op: status.op,
-            digest: status.digest,
-            acked: status.acked,
-            in_sync: status.in_sync,
-            unconfirmed: status.unconfirmed,
-            last_contact: status.last_contact,
-            obstacle: status.obstacle,
-            member: status.member,
-            different_limits: status.different_limits,
-            clients: status.clients,
-            locks: status.locks,
-            unowned_locks: status.unowned_locks,
-            waiters: status.waiters,
-            state_bytes: status.state_bytes,
             state_limit: status.state_limit.or(own_limit),
             memory_limit: limits.memory,
             uptime,
@@ -206,10 +189,10 @@ impl Shared {
             #[cfg(not(feature = "tls"))]
             certificate: None,
             access,
-            usage: Some(status.usage),
             timing: self.engine.timing(),
             reason,
             peers,
+            ..status
         }
     }
 }

@@ -143,14 +143,23 @@ impl ServerStatus {
     }
 }
 
-#[cfg(feature = "internals")]
+#[cfg(any(feature = "internals", feature = "server"))]
 #[doc(hidden)]
 impl ServerStatus {
     /// Returns the status of a server that has just started, for tests.
+    #[cfg(feature = "internals")]
     #[must_use]
     pub fn starting(server: ServerId) -> Self {
         Self {
             server: Some(server),
+            ..Self::blank()
+        }
+    }
+
+    /// A status without a role, for the engine and then the server to fill in.
+    pub(crate) const fn blank() -> Self {
+        Self {
+            server: None,
             cluster: None,
             role: RoleName::Starting,
             view: None,

@@ -49,9 +49,11 @@ use self::replication_queue::ReplicationQueue;
 use self::roles::Retired;
 use super::protocol::{Dropped, PeerState};
 use crate::engine::leader::{PendingRequest, limit_usage};
-use crate::engine::{EngineStatus, Now, QuotaTable, Via};
+use crate::engine::{Now, QuotaTable, Via};
 use crate::machine::Machine;
-use crate::service::{Answer, Obstacle, Refusal, Request, Resource, RoleName, StateLimits};
+use crate::service::{
+    Answer, Obstacle, Refusal, Request, Resource, RoleName, ServerStatus, StateLimits,
+};
 use crate::types::{ClusterId, Digest, OpNumber, UnixTime, View};
 
 /// The protocol state of one server. `T` is where the answer to a request goes.
@@ -250,9 +252,9 @@ impl<T> Core<T> {
         }
     }
 
-    /// Returns this server's status.
+    /// Returns the part of this server's status that the core knows.
     #[must_use]
-    pub fn status(&self, now: Now) -> EngineStatus {
+    pub fn status(&self, now: Now) -> ServerStatus {
         let unconfirmed = self.is_unconfirmed(now);
         let trusted = self.has_stream()
             && !self.retiring
@@ -279,7 +281,7 @@ impl<T> Core<T> {
             Role::Backup(backup) => (RoleName::Backup, Some(backup.view), None, trusted),
         };
         let limits = &self.settings.limits;
-        EngineStatus {
+        ServerStatus {
             cluster: machine.map(Machine::cluster),
             role,
             view,
@@ -290,7 +292,6 @@ impl<T> Core<T> {
             unconfirmed,
             last_contact: view.map(|_| self.detector.silence(now)),
             obstacle: self.obstacle,
-            member: None,
             different_limits: self.different_limits(),
             clients: machine.map_or(0, Machine::clients),
             locks: machine.map_or(0, Machine::locks),
@@ -298,7 +299,8 @@ impl<T> Core<T> {
             waiters: machine.map_or(0, Machine::waiters),
             state_bytes: machine.map_or(0, Machine::footprint),
             state_limit: limits.memory.map(|_| limits.lock_bytes()),
-            usage: machine.map(limit_usage).unwrap_or_default(),
+            usage: machine.map(limit_usage),
+            ..ServerStatus::blank()
         }
     }
 

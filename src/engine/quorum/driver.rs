@@ -22,9 +22,9 @@ use super::versions::KnownVersions;
 use crate::engine::leader::limit_usage;
 use crate::engine::report::report_leader;
 use crate::engine::requests::{FromClient, ReplyTo};
-use crate::engine::{EngineStatus, LoadCounter, Now};
+use crate::engine::{LoadCounter, Now};
 use crate::metrics::Metrics;
-use crate::service::Refusal;
+use crate::service::{Refusal, ServerStatus};
 use crate::types::Term;
 
 /// The most input to process before the next proposal: some 100 us of work, so that the first of
@@ -321,9 +321,9 @@ impl Driver {
     }
 
     /// The status, from the state. `in_sync`: whether it answers requests.
-    fn status(&self) -> EngineStatus {
+    fn status(&self) -> ServerStatus {
         let machine = self.core.machine();
-        EngineStatus {
+        ServerStatus {
             op: machine.op(),
             digest: machine.digest(),
             in_sync: self.core.is_leading(),
@@ -332,8 +332,8 @@ impl Driver {
             unowned_locks: machine.unowned_locks(),
             waiters: machine.waiters(),
             state_bytes: machine.footprint(),
-            usage: limit_usage(machine),
-            ..EngineStatus::default()
+            usage: Some(limit_usage(machine)),
+            ..ServerStatus::blank()
         }
     }
 }

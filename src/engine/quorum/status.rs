@@ -12,9 +12,8 @@ use super::entry::Membership;
 use super::raft::Consensus;
 use super::raft_state::{RaftRole, RaftState};
 use super::{QuorumHandle, Shared};
-use crate::engine::EngineStatus;
 use crate::engine::episode::Episode;
-use crate::service::{MemberStatus, MemberTiming, Obstacle, PeerStatus, RoleName};
+use crate::service::{MemberStatus, MemberTiming, Obstacle, PeerStatus, RoleName, ServerStatus};
 use crate::transport::Addr;
 use crate::types::MemberId;
 
@@ -30,7 +29,7 @@ const UNUSED: Duration = Duration::from_secs(1);
 
 impl QuorumHandle {
     /// The address of the leader that `status` names.
-    pub(crate) fn leader(&self, status: &EngineStatus) -> Option<Addr> {
+    pub(crate) fn leader(&self, status: &ServerStatus) -> Option<Addr> {
         self.0.addresses.of(status.member?.leader?)
     }
 
@@ -47,7 +46,7 @@ impl QuorumHandle {
     }
 
     /// Returns the status. A stopping member reports that it is starting.
-    pub(crate) async fn status(&self) -> EngineStatus {
+    pub(crate) async fn status(&self) -> ServerStatus {
         let state = self.0.requests.status().await;
         let raft_state = self.0.raft_state.borrow().clone();
         let consensus = self.0.consensus.get();
@@ -65,7 +64,7 @@ impl QuorumHandle {
         } else {
             diagnosis.is_caught_up
         };
-        EngineStatus {
+        ServerStatus {
             cluster: *self.0.cluster.borrow(),
             role,
             in_sync,

@@ -10,14 +10,15 @@ use std::time::Duration;
 pub(super) use self::clients::{Client, name};
 
 use crate::config::{Limits, Timing};
-use crate::engine::EngineStatus;
 use crate::engine::pair::core::{
     Core, Effect, Event, FrameNumber, InStream, Input, Now, OutStream, ProbeId, ProbeResult,
     RelayId, Reply, Settings, Via,
 };
 use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo, PeerState};
 use crate::machine::Machine;
-use crate::service::{Answer, CallId, Refusal, Request, RoleName, SessionTerms, Verb};
+use crate::service::{
+    Answer, CallId, Refusal, Request, RoleName, ServerStatus, SessionTerms, Verb,
+};
 use crate::types::{ClientId, Lease, LockName, OpNumber, Seq, ServerId, SessionId, UnixTime, View};
 
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_millis(800);
@@ -216,7 +217,7 @@ impl World {
         core.tell_time(UnixTime(seconds));
     }
 
-    pub(super) fn status(&self, server: ServerId) -> EngineStatus {
+    pub(super) fn status(&self, server: ServerId) -> ServerStatus {
         self.core(server).status(Now(self.now))
     }
 

@@ -12,12 +12,11 @@ use foldhash::quality::FixedState;
 use super::names::InUse;
 use super::network::PeerRequest;
 use crate::config::{Limits, Timing};
-use crate::engine::EngineStatus;
 use crate::engine::pair::core::{
     Core, Effect, Event, FrameNumber, InStream, Input, Now, Reply, Role, Settings,
 };
 use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo};
-use crate::service::{Answer, Refusal, Request, Revision};
+use crate::service::{Answer, Refusal, Request, Revision, ServerStatus};
 use crate::types::{OpNumber, ServerId, SessionId, Token, View};
 
 /// The time of every stored core.
@@ -127,7 +126,7 @@ pub(super) struct Moved {
 
 #[derive(Debug, Default)]
 pub(super) struct Cores {
-    kept: Vec<(Servant, EngineStatus)>,
+    kept: Vec<(Servant, ServerStatus)>,
     ids: HashMap<u64, CoreId, FixedState>,
     moved: HashMap<(CoreId, Drive, OpNumber), Rc<Moved>, FixedState>,
     judged: RefCell<HashSet<u64, FixedState>>,
@@ -173,7 +172,7 @@ impl Cores {
         &self.kept[id.0 as usize].0
     }
 
-    pub(super) fn status(&self, id: CoreId) -> &EngineStatus {
+    pub(super) fn status(&self, id: CoreId) -> &ServerStatus {
         &self.kept[id.0 as usize].1
     }
 
