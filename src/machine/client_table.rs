@@ -8,12 +8,11 @@
 
 use std::sync::Arc;
 
-use super::command::CallRefusal;
 use super::digest::{self, EntryHash, Sum};
 use super::session::{DuplicateLookup, Session, SessionInfo};
 use super::shards::{Slot, Table, Walk};
 use super::usage::Usage;
-use crate::service::{CallId, Revision, SessionTerms};
+use crate::service::{CallId, Refusal, Revision, SessionTerms};
 use crate::types::{ClientId, IdentityHash, Seq, SessionId};
 
 /// A snapshot costs a pointer for each shard, and each first write after it copies one. Tests keep
@@ -71,7 +70,7 @@ impl ClientTable {
     pub(super) fn find_duplicate(&self, id: &CallId) -> DuplicateLookup {
         match self.table.get(slot(id.session), &id.session) {
             Some(session) => session.find_duplicate(id),
-            None => DuplicateLookup::Refused(CallRefusal::UnknownSession),
+            None => DuplicateLookup::Refused(Refusal::UnknownSession),
         }
     }
 

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::footprint;
-use crate::service::{
-    AcquireOptions, Acquired, CallId, Claim, Refusal, Resource, SessionTerms, Verb,
-};
+use crate::service::{AcquireOptions, Acquired, CallId, Claim, Refusal, SessionTerms, Verb};
 use crate::types::{
     ClientId, LockName, LockValue, OpNumber, Retention, Seq, SessionId, Token, UnixTime,
 };
@@ -203,8 +201,9 @@ pub enum Outcome {
     Dropped(bool),
     /// Of `Clock`.
     Noted,
-    /// Of a call: it was not executed.
-    Refused(CallRefusal),
+    /// Of a call: it was not executed. The reason depends on the state alone, so every replica
+    /// finds the same.
+    Refused(Refusal),
 }
 
 /// The part of a lock that a command has changed. A queue entry is named by its ticket, the op
@@ -217,40 +216,4 @@ pub enum Touched {
     Holder(OpNumber),
     /// An entry that has joined or left the queue.
     Waiter(OpNumber),
-}
-
-/// Why a call was not executed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
-pub enum CallRefusal {
-    /// The client has no session of that number.
-    #[error("the client's session is not known")]
-    UnknownSession,
-    /// The call is below `first_incomplete`, so its outcome has been forgotten.
-    #[error("the call was given up by its client")]
-    GivenUp,
-    /// The call is [`CALL_WINDOW`](crate::config::CALL_WINDOW) or more above `first_incomplete`.
-    #[error("too many calls of one client are unanswered")]
-    WindowFull,
-    /// The lock is owned by a session, and cannot be unlocked.
-    #[error("the lock is owned by a session")]
-    Owned,
-    /// The session has no lease, and cannot own locks.
-    #[error("the session has no lease")]
-    NoLease,
-    /// The holder has not given up [`MAX_BROKEN`](crate::config::MAX_BROKEN) broken locks yet.
-    #[error("too many locks of one session are broken")]
-    TooManyBroken,
-}
-
-impl From<CallRefusal> for Refusal {
-    fn from(refusal: CallRefusal) -> Self {
-        match refusal {
-            CallRefusal::UnknownSession => Self::UnknownSession,
-            CallRefusal::GivenUp => Self::GivenUp,
-            CallRefusal::WindowFull => Self::WindowFull,
-            CallRefusal::Owned => Self::Owned,
-            CallRefusal::NoLease => Self::NoLease,
-            CallRefusal::TooManyBroken => Self::Overloaded(Resource::Broken),
-        }
-    }
 }

@@ -34,7 +34,7 @@ mod values;
 
 use std::fmt;
 
-use crate::service::{CallId, Claim, Revision, SessionTerms, Verb};
+use crate::service::{CallId, Claim, Refusal, Revision, SessionTerms, Verb};
 use crate::types::{
     ClusterId, Digest, IdentityHash, LockName, OpNumber, Retention, ServerId, SessionId, Token,
     UnixTime,
@@ -45,7 +45,7 @@ use retained::Retained;
 use session_index::SessionIndex;
 use values::Values;
 
-pub use command::{CallRefusal, Command, Outcome, Touched};
+pub use command::{Command, Outcome, Touched};
 #[cfg(test)]
 pub(crate) use locks::Queue;
 pub use session::{DuplicateLookup, SessionInfo};
@@ -230,7 +230,7 @@ impl Machine {
         let (outcome, is_awaited) = match verb {
             Verb::Lock => (self.locks.lock(name, id.client.identity()), false),
             Verb::Unlock => match self.locks.unlock(name) {
-                Unlocked::Owned => return Outcome::Refused(CallRefusal::Owned),
+                Unlocked::Owned => return Outcome::Refused(Refusal::Owned),
                 Unlocked::WasFree => (false, false),
                 Unlocked::Freed => (true, false),
                 Unlocked::Awaited => (true, true),

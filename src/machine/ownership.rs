@@ -4,14 +4,14 @@
 //! what another call has acquired since, and a repeated call finds its entry. Every command that
 //! may free a lock then grants it to the next waiters.
 
-use super::command::{CallRefusal, Command, Outcome, Touched};
+use super::command::{Command, Outcome, Touched};
 use super::owned::{AcquireRequest, Grant, Holder, Owner, QueueEntry, RetainedLock, Ticket};
 use super::session::SessionInfo;
 use super::session_index::EntryRef;
 use super::{DuplicateLookup, Machine, Step};
 use crate::service::{
     AcquireOptions, Acquired, CallId, Change, Claim, FoundEntry, Holding, HoldingState, Holdings,
-    Notifications, Revision, SessionEntry, Verb,
+    Notifications, Refusal, Resource, Revision, SessionEntry, Verb,
 };
 use crate::types::{
     ClientId, LockName, LockValue, OpNumber, Retention, Seq, ServerId, SessionId, Token,
@@ -32,7 +32,7 @@ impl Machine {
             DuplicateLookup::Fresh => {}
         }
         if !self.is_session(id.session) {
-            return Outcome::Refused(CallRefusal::NoLease);
+            return Outcome::Refused(Refusal::NoLease);
         }
         let request = AcquireRequest {
             session: id.session,
@@ -200,7 +200,7 @@ impl Machine {
             if !is_left {
                 let revision = revision_after(&mut self.revision, self.op, step.issuer);
                 if !self.clients.note_broken(session, revision, seq) {
-                    return Outcome::Refused(CallRefusal::TooManyBroken);
+                    return Outcome::Refused(Refusal::Overloaded(Resource::Broken));
                 }
                 self.sessions.remove(session, seq);
                 (step.notify)(session);

@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::command::CallRefusal;
 use super::outcomes::Outcomes;
 use crate::config::{CALL_WINDOW, MAX_BROKEN};
-use crate::service::{CallId, Revision, SessionTerms};
+use crate::service::{CallId, Refusal, Revision, SessionTerms};
 use crate::types::{ClientId, Lease, Seq};
 
 /// The result of a duplicate lookup.
@@ -18,7 +17,7 @@ pub enum DuplicateLookup {
     /// The call has been executed, with this outcome.
     Done(bool),
     /// The call must not be executed.
-    Refused(CallRefusal),
+    Refused(Refusal),
 }
 
 /// The properties of a session that other modules use.
@@ -71,13 +70,13 @@ impl Session {
     pub(super) fn find_duplicate(&self, id: &CallId) -> DuplicateLookup {
         let first_incomplete = self.first_incomplete().max(id.first_incomplete);
         if !id.client.is_same(self.client) {
-            DuplicateLookup::Refused(CallRefusal::UnknownSession)
+            DuplicateLookup::Refused(Refusal::UnknownSession)
         } else if let Some(outcome) = self.outcomes.find(id.seq) {
             DuplicateLookup::Done(outcome)
         } else if id.seq < first_incomplete {
-            DuplicateLookup::Refused(CallRefusal::GivenUp)
+            DuplicateLookup::Refused(Refusal::GivenUp)
         } else if id.seq.0 >= first_incomplete.0.saturating_add(CALL_WINDOW) {
-            DuplicateLookup::Refused(CallRefusal::WindowFull)
+            DuplicateLookup::Refused(Refusal::WindowFull)
         } else {
             DuplicateLookup::Fresh
         }

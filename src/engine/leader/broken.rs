@@ -7,8 +7,8 @@
 //! keep its effect.
 
 use super::{Leader, Now};
-use crate::machine::{CallRefusal, Command, Machine};
-use crate::service::{CallId, Refusal, Revision};
+use crate::machine::{Command, Machine};
+use crate::service::{CallId, Refusal, Resource, Revision};
 use crate::types::{LockName, Seq, SessionId, Token};
 
 impl<T> Leader<T> {
@@ -26,7 +26,7 @@ impl<T> Leader<T> {
                 self.unacknowledged = Some((now, session));
                 Refusal::NotReady
             }
-            _ => CallRefusal::TooManyBroken.into(),
+            _ => Refusal::Overloaded(Resource::Broken),
         }
     }
 }

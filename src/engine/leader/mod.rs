@@ -53,7 +53,7 @@ pub(crate) use self::tests::Moments;
 use self::watches::{Hold, Watches};
 use super::Now;
 use crate::config::Limits;
-use crate::machine::{CallRefusal, Command, Machine, Outcome};
+use crate::machine::{Command, Machine, Outcome};
 use crate::service::{Answer, CallId, Refusal, Resource};
 use crate::types::{Lease, Seq, ServerId, SessionId, View};
 
@@ -163,7 +163,7 @@ impl<T> Leader<T> {
                 }
             }
             Command::Break { name, token, .. }
-                if outcome == Outcome::Refused(CallRefusal::TooManyBroken) =>
+                if outcome == Outcome::Refused(Refusal::Overloaded(Resource::Broken)) =>
             {
                 return Err(self.refuse_break(now, machine, name, *token));
             }
@@ -343,7 +343,7 @@ fn answer(outcome: Outcome) -> Result<Answer, Refusal> {
     match outcome {
         Outcome::Call(answer) => Ok(Answer::Call(answer)),
         Outcome::Acquired(acquired) => Ok(Answer::Acquired(acquired)),
-        Outcome::Refused(refusal) => Err(refusal.into()),
+        Outcome::Refused(refusal) => Err(refusal),
         Outcome::Opened(_) | Outcome::Dropped(_) | Outcome::Noted => Ok(Answer::Done),
     }
 }

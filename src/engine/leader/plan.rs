@@ -265,7 +265,7 @@ impl<T> Leader<T> {
         }
         match context.machine.find_duplicate(id) {
             DuplicateLookup::Done(done) => Plan::Duplicate(Answer::Call(done)),
-            DuplicateLookup::Refused(refusal) => Plan::Read(Err(refusal.into())),
+            DuplicateLookup::Refused(refusal) => Plan::Read(Err(refusal)),
             DuplicateLookup::Fresh => {
                 match lacking_for_lock(context.machine, context.limits, growth) {
                     Some(resource) => overloaded(resource),

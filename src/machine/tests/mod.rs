@@ -112,7 +112,7 @@ fn every_command_takes_an_op_number() {
     };
     assert_eq!(
         machine.apply(&call(stranger, Verb::Lock, "job"), ServerId::A),
-        Outcome::Refused(CallRefusal::UnknownSession)
+        Outcome::Refused(Refusal::UnknownSession)
     );
     assert_eq!(
         machine.apply(
@@ -152,7 +152,7 @@ fn a_late_copy_of_a_call_is_refused_after_its_session_is_closed() {
     open(&mut machine, ALICE);
     assert_eq!(
         machine.apply(&lock, ServerId::A),
-        Outcome::Refused(CallRefusal::UnknownSession)
+        Outcome::Refused(Refusal::UnknownSession)
     );
     assert!(!machine.is_held(&name("job")));
 }
@@ -204,7 +204,7 @@ fn a_call_below_first_incomplete_is_refused_and_a_late_call_does_not_lower_it() 
         seq: Seq(seq),
         first_incomplete: Seq(first_incomplete),
     };
-    let given_up = Outcome::Refused(CallRefusal::GivenUp);
+    let given_up = Outcome::Refused(Refusal::GivenUp);
 
     machine.apply(&call(id(5, 4), Verb::Lock, "job"), ServerId::A);
     assert_eq!(
@@ -237,7 +237,7 @@ fn a_call_too_far_ahead_is_refused() {
         seq: Seq(seq),
         first_incomplete: Seq(first_incomplete),
     };
-    let full = Outcome::Refused(CallRefusal::WindowFull);
+    let full = Outcome::Refused(Refusal::WindowFull);
 
     let before = machine.session(session);
     for (seq, first_incomplete) in [(CALL_WINDOW, 0), (u64::MAX, 0), (u64::MAX, u64::MAX)] {

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::config::{MAX_BROKEN, MAX_NESTING};
-use crate::service::{Holding, HoldingState, LockMode, QueueEntryInfo, SessionEntry, SessionTerms};
+use crate::service::{
+    Holding, HoldingState, LockMode, QueueEntryInfo, Resource, SessionEntry, SessionTerms,
+};
 use crate::types::LockValue;
 
 #[derive(Default)]
@@ -188,23 +190,23 @@ impl Model {
     }
 
     /// The outcome of a call that was executed, or `None` if it may be.
-    fn find_duplicate(&self, id: &CallId) -> Result<Option<bool>, CallRefusal> {
+    fn find_duplicate(&self, id: &CallId) -> Result<Option<bool>, Refusal> {
         let session = self.sessions.get(&id.session);
         let session = session
             .filter(|session| is_same(session.client, id.client))
-            .ok_or(CallRefusal::UnknownSession)?;
+            .ok_or(Refusal::UnknownSession)?;
         if id.seq < session.first_incomplete {
-            return Err(CallRefusal::GivenUp);
+            return Err(Refusal::GivenUp);
         }
         if let Some(outcome) = session.outcomes.get(&id.seq) {
             return Ok(Some(*outcome));
         }
         if id.seq < id.first_incomplete {
-            return Err(CallRefusal::GivenUp);
+            return Err(Refusal::GivenUp);
         }
         let first_incomplete = session.first_incomplete.max(id.first_incomplete);
         if id.seq.0 - first_incomplete.0 >= CALL_WINDOW || id.seq == Seq(u64::MAX) {
-            return Err(CallRefusal::WindowFull);
+            return Err(Refusal::WindowFull);
         }
         Ok(None)
     }
@@ -229,7 +231,7 @@ impl Model {
         }
     }
 
-    fn call(&mut self, id: &CallId, verb: Verb, name: &LockName) -> Result<bool, CallRefusal> {
+    fn call(&mut self, id: &CallId, verb: Verb, name: &LockName) -> Result<bool, Refusal> {
         if let Some(outcome) = self.find_duplicate(id)? {
             return Ok(outcome);
         }
@@ -244,7 +246,7 @@ impl Model {
                 lock.locker = id.client.identity();
             }
             Verb::Lock => {}
-            Verb::Unlock if !lock.is_free() && !outcome => return Err(CallRefusal::Owned),
+            Verb::Unlock if !lock.is_free() && !outcome => return Err(Refusal::Owned),
             Verb::Unlock => lock.unowned = false,
         }
         self.grant_waiters(name);
@@ -258,12 +260,12 @@ impl Model {
         name: &LockName,
         options: AcquireOptions,
         claim: &Claim,
-    ) -> Result<Acquired, CallRefusal> {
+    ) -> Result<Acquired, Refusal> {
         match self.find_duplicate(id)? {
             Some(false) => return Ok(Acquired::Held),
             Some(true) => return Ok(self.acquired(id)),
             None if self.sessions[&id.session].session.is_none() => {
-                return Err(CallRefusal::NoLease);
+                return Err(Refusal::NoLease);
             }
             None => {}
         }
@@ -302,7 +304,7 @@ impl Model {
         }
     }
 
-    fn release(&mut self, id: &CallId, acquired: Seq) -> Result<bool, CallRefusal> {
+    fn release(&mut self, id: &CallId, acquired: Seq) -> Result<bool, Refusal> {
         if let Some(outcome) = self.find_duplicate(id)? {
             return Ok(outcome);
         }
@@ -326,7 +328,7 @@ impl Model {
         id: &CallId,
         acquired: Seq,
         value: &LockValue,
-    ) -> Result<bool, CallRefusal> {
+    ) -> Result<bool, Refusal> {
         if let Some(outcome) = self.find_duplicate(id)? {
             return Ok(outcome);
         }
@@ -345,7 +347,7 @@ impl Model {
         id: &CallId,
         acquired: Seq,
         retention: Retention,
-    ) -> Result<bool, CallRefusal> {
+    ) -> Result<bool, Refusal> {
         if let Some(outcome) = self.find_duplicate(id)? {
             return Ok(outcome);
         }
@@ -372,12 +374,7 @@ impl Model {
         Outcome::Dropped(true)
     }
 
-    fn break_lock(
-        &mut self,
-        id: &CallId,
-        name: &LockName,
-        token: Token,
-    ) -> Result<bool, CallRefusal> {
+    fn break_lock(&mut self, id: &CallId, name: &LockName, token: Token) -> Result<bool, Refusal> {
         if let Some(outcome) = self.find_duplicate(id)? {
             return Ok(outcome);
         }
@@ -401,7 +398,7 @@ impl Model {
                 .expect("it holds a lock")
                 .broken;
             if broken.len() == MAX_BROKEN {
-                return Err(CallRefusal::TooManyBroken);
+                return Err(Refusal::Overloaded(Resource::Broken));
             }
             self.revision = next_revision(self.op, self.revision, self.issuer);
             broken.push((self.revision, seq));

@@ -6,7 +6,7 @@ mod notifications;
 
 use super::*;
 use crate::config::{LOCKS_LISTED, MAX_BROKEN};
-use crate::service::{Cursor, HoldingState, LockMode};
+use crate::service::{Cursor, HoldingState, LockMode, Resource};
 
 const WAITS: AcquireOptions = AcquireOptions {
     mode: LockMode::Exclusive,
@@ -308,7 +308,7 @@ fn unlock_refuses_an_owned_lock_and_sessions_wait_for_an_unowned_one() {
     let mut plain = Caller::open(&mut machine, BOB);
     let (first, _) = alice.acquire(&mut machine, "job", WAITS);
     let refused = machine.apply(&plain.next(Verb::Unlock, "job"), ServerId::A);
-    assert_eq!(refused, Outcome::Refused(CallRefusal::Owned));
+    assert_eq!(refused, Outcome::Refused(Refusal::Owned));
     assert_eq!(
         machine.apply(&plain.next(Verb::Lock, "job"), ServerId::A),
         Outcome::Call(false)
@@ -340,7 +340,7 @@ fn a_session_without_a_lease_owns_nothing() {
     };
     assert_eq!(
         machine.apply(&acquire, ServerId::A),
-        Outcome::Refused(CallRefusal::NoLease)
+        Outcome::Refused(Refusal::NoLease)
     );
     assert!(!machine.is_held(&name("job")));
 }
@@ -398,7 +398,10 @@ fn the_broken_locks_of_a_session_are_limited() {
             assert_eq!(outcome, Outcome::Call(true));
             admin.id.seq = id.seq.next();
         } else {
-            assert_eq!(outcome, Outcome::Refused(CallRefusal::TooManyBroken));
+            assert_eq!(
+                outcome,
+                Outcome::Refused(Refusal::Overloaded(Resource::Broken))
+            );
         }
     }
     assert!(alice.release(&mut machine, Seq(0)) || machine.is_owned(&name("job")));

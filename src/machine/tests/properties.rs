@@ -126,7 +126,7 @@ proptest! {
             let acquires = matches!(command, Command::Acquire { .. } | Command::AcquireWith { .. });
             match before.find_duplicate(id) {
                 DuplicateLookup::Fresh => {
-                    let unknown = DuplicateLookup::Refused(CallRefusal::UnknownSession);
+                    let unknown = DuplicateLookup::Refused(Refusal::UnknownSession);
                     prop_assert_ne!(machine.find_duplicate(id), unknown);
                 }
                 DuplicateLookup::Done(_) if acquires => {
