@@ -110,6 +110,43 @@ fn forbid(places: &[&str], words: &[&str], why: &str) {
     assert!(found.is_empty(), "{why}\n{found}");
 }
 
+/// Whether `source` defines `function` in an `impl` or a `trait` block of `owner`.
+fn defines(source: &Source, owner: &str, function: &str) -> bool {
+    let mut is_inside = false;
+    source.lines.iter().any(|(_, line)| {
+        if line.starts_with("impl") || has_word(line, "trait") {
+            is_inside = has_word(line, owner);
+        }
+        is_inside &= line != "}";
+        is_inside && has_word(line, &format!("fn {function}"))
+    })
+}
+
+#[test]
+fn each_step_of_the_life_of_a_call_names_a_function_in_its_file() {
+    let page = include_str!("../../ARCHITECTURE.md");
+    let rows = page.lines().skip_while(|it| !it.starts_with("| step |"));
+    let rows: Vec<_> = rows.skip(2).take_while(|it| it.starts_with('|')).collect();
+    assert!(rows.len() > 5, "the table of steps is not found");
+    let sources = sources();
+    for row in rows {
+        let quoted: Vec<_> = row.split('`').skip(1).step_by(2).collect();
+        let file = format!("src/{}", quoted[1]);
+        for (index, name) in quoted.iter().enumerate() {
+            let Some((owner, function)) = name.split_once("::") else {
+                assert_ne!(index, 0, "expected `Type::function`: {row}");
+                continue;
+            };
+            // Only the step's own function comes with a file.
+            let mut places = sources.iter().filter(|it| index > 0 || it.path == file);
+            assert!(
+                places.any(|source| defines(source, owner, function)),
+                "ARCHITECTURE.md names `{name}`, which was renamed or moved: {row}"
+            );
+        }
+    }
+}
+
 /// The pure parts: the lock machine, the leader, the core of each engine, and the inspection of
 /// locks.
 const PURE: [&str; 5] = [
@@ -346,14 +383,15 @@ fn first_word(text: &str) -> &str {
 }
 
 #[test]
-fn the_role_machine_does_not_know_its_shell() {
+fn the_core_of_the_pair_does_not_know_its_shell() {
     forbid(
         &["src/engine/pair/core"],
         &[
             "driver::",
-            "forward::",
+            "forwarder::",
             "inbox::",
             "peer::",
+            "peer_service::",
             "probe::",
             "relay::",
             "crate::transport",
@@ -414,7 +452,7 @@ fn no_error_of_the_client_library_names_an_option_of_lockc() {
 }
 
 #[test]
-fn only_the_driver_moves_the_role_machine() {
+fn only_a_driver_owns_a_core() {
     let mut owners = sources();
     owners.retain(|source| {
         let outside = source.path.starts_with("src/") && !source.path.contains("/core");
