@@ -138,7 +138,7 @@ impl<T> Core<T> {
         match input {
             Input::Wake => self.wake(now, effects),
             Input::Request { to, via, request } => {
-                self.route_request(now, to, via, request, effects)
+                self.route_request(now, to, via, request, effects);
             }
             Input::Probe { stream, prober } => self.answer_probe(now, stream, prober, effects),
             Input::Frame { stream, frame } => {
