@@ -27,7 +27,6 @@ mod plan;
 mod polls;
 mod quotas;
 mod reads;
-mod request;
 mod retentions;
 mod sessions;
 #[cfg(test)]
@@ -46,15 +45,14 @@ pub(crate) use self::polls::Poll;
 use self::polls::Polls;
 pub use self::quotas::{QuotaTable, Usage};
 pub(crate) use self::reads::poll_answer;
-pub(crate) use self::request::PendingRequest;
 use self::retentions::{Retentions, grant};
 #[cfg(test)]
 pub(crate) use self::tests::Moments;
 use self::watches::{Hold, Watches};
-use super::Now;
+use super::{Now, Via};
 use crate::config::Limits;
 use crate::machine::{Command, Machine, Outcome};
-use crate::service::{Answer, CallId, Refusal, Resource};
+use crate::service::{Answer, CallId, Refusal, Request, Resource};
 use crate::types::{Lease, Seq, ServerId, SessionId, View};
 
 /// What a leader knows in addition to the machine. `T` is where the answer to a request goes.
@@ -71,6 +69,14 @@ pub(crate) struct Leader<T> {
     unacknowledged: Option<(Now, SessionId)>,
     /// What was last reported about limits.
     watermark: UsageWatermark,
+}
+
+/// A request that is not answered yet, how it came, and where its answer goes.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct PendingRequest<T> {
+    pub(crate) to: T,
+    pub(crate) via: Via,
+    pub(crate) request: Request,
 }
 
 /// What has expired.

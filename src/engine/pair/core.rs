@@ -36,8 +36,8 @@ mod timers;
 
 use std::time::Duration;
 
-pub use event::{Event, FailureCause, StepDownReason, Suspicion};
-pub use io::{
+pub(crate) use event::{Event, FailureCause, StepDownReason, Suspicion};
+pub(crate) use io::{
     Effect, FrameNumber, InStream, Input, OutStream, ProbeId, ProbeResult, RelayId, Reply, Settings,
 };
 
@@ -58,7 +58,7 @@ use crate::types::{ClusterId, Digest, OpNumber, UnixTime, View};
 
 /// The protocol state of one server. `T` is where the answer to a request goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Core<T> {
+pub(crate) struct Core<T> {
     /// `settings.limits` holds the smaller limits of the two servers.
     settings: Settings,
     /// This server's own limits on the size of the state.
@@ -97,8 +97,7 @@ enum Role<T> {
 
 impl<T> Core<T> {
     /// Creates the core of a server that has just started.
-    #[must_use]
-    pub fn new(settings: Settings, now: Now) -> Self {
+    pub(crate) fn new(settings: Settings, now: Now) -> Self {
         let limits = settings.limits.into();
         Self {
             limits,
@@ -120,19 +119,19 @@ impl<T> Core<T> {
     }
 
     /// Sets the wall clock, which is only shown to people. Decisions depend on `now` alone.
-    pub const fn tell_time(&mut self, clock: UnixTime) {
+    pub(crate) const fn tell_time(&mut self, clock: UnixTime) {
         self.clock = clock;
     }
 
     /// Replaces the quotas of all identities.
-    pub fn set_quotas(&mut self, quotas: QuotaTable) {
+    pub(crate) fn set_quotas(&mut self, quotas: QuotaTable) {
         self.settings.quotas = quotas;
     }
 
     /// Processes one input, and adds what the driver must do to `effects`.
     ///
     /// When no more input is ready, the driver calls [`Self::flush`].
-    pub fn step(&mut self, now: Now, input: Input<T>, effects: &mut Vec<Effect<T>>) {
+    pub(crate) fn step(&mut self, now: Now, input: Input<T>, effects: &mut Vec<Effect<T>>) {
         let before = self.progress();
         self.check_clock(now, effects);
         match input {
@@ -165,7 +164,7 @@ impl<T> Core<T> {
     }
 
     /// Ends a round of inputs: forwards the commands of the whole round in one frame.
-    pub fn flush(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
+    pub(crate) fn flush(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
         let before = self.progress();
         self.send_ready_frames(now, effects);
         self.consider_retiring(now, effects);
@@ -253,8 +252,7 @@ impl<T> Core<T> {
     }
 
     /// Returns the part of this server's status that the core knows.
-    #[must_use]
-    pub fn status(&self, now: Now) -> ServerStatus {
+    pub(crate) fn status(&self, now: Now) -> ServerStatus {
         let unconfirmed = self.is_unconfirmed(now);
         let trusted = self.has_stream()
             && !self.retiring
@@ -305,8 +303,7 @@ impl<T> Core<T> {
     }
 
     /// The state of this server, if it has any.
-    #[must_use]
-    pub const fn machine(&self) -> Option<&Machine> {
+    pub(crate) const fn machine(&self) -> Option<&Machine> {
         match &self.role {
             Role::Starting(_) | Role::Retired(_) => None,
             Role::Primary(primary) => Some(&primary.machine),
@@ -315,14 +312,12 @@ impl<T> Core<T> {
     }
 
     /// The cluster of this server; `None` while it has no state.
-    #[must_use]
-    pub fn cluster(&self) -> Option<ClusterId> {
+    pub(crate) fn cluster(&self) -> Option<ClusterId> {
         self.machine().map(Machine::cluster)
     }
 
     /// Returns this server's role, view and op number.
-    #[must_use]
-    pub fn peer_state(&self) -> PeerState {
+    pub(crate) fn peer_state(&self) -> PeerState {
         match &self.role {
             Role::Starting(_) => PeerState::Starting,
             Role::Primary(primary) => PeerState::Primary {
@@ -338,14 +333,12 @@ impl<T> Core<T> {
     }
 
     /// Why this server cannot pair with the server at the peer's address.
-    #[must_use]
-    pub const fn obstacle(&self) -> Option<Obstacle> {
+    pub(crate) const fn obstacle(&self) -> Option<Obstacle> {
         self.obstacle
     }
 
     /// See [`Settings::peer_timeout`].
-    #[must_use]
-    pub const fn peer_timeout(&self) -> Duration {
+    pub(crate) const fn peer_timeout(&self) -> Duration {
         self.settings.peer_timeout
     }
 
@@ -363,8 +356,7 @@ impl<T> Core<T> {
     }
 
     /// Where the answer to a relayed request goes.
-    #[must_use]
-    pub fn relayed_for(&self, relay: RelayId) -> Option<&T> {
+    pub(crate) fn relayed_for(&self, relay: RelayId) -> Option<&T> {
         self.relays.caller(relay)
     }
 }

@@ -17,12 +17,12 @@
 //!   sides grant different fencing tokens. When the partition heals, one server steps down, and
 //!   sessions reconcile their locks with the state that was kept.
 //!
-//! [`core`] makes every decision, as a pure function of its inputs, and the `driver` task owns it.
+//! `core` makes every decision, as a pure function of its inputs, and the `driver` task owns it.
 //! `forwarder`, `relay` and `probe` are the clients of the [`protocol`] between the servers, and
 //! `peer_service` is its server.
 
 mod clock;
-pub mod core;
+mod core;
 mod driver;
 mod forwarder;
 mod inbox;

@@ -194,7 +194,7 @@ impl Engine {
         let Plan::Park(request, lease) = self.plan(now, &request) else {
             panic!("it does not wait");
         };
-        let (to, via) = ((), crate::engine::Via::Client);
+        let (to, via) = ((), Via::Client);
         let before = self.leader.park(now, Poll { to, via, request }, lease);
         assert_eq!(before, None);
     }
@@ -244,7 +244,7 @@ fn a_long_poll_waits_for_a_minute_and_stays_long_at_the_next_leader() {
     let Plan::Park(request, lease) = engine.plan(at(1), &long) else {
         panic!("it does not wait");
     };
-    let (to, via) = ((), crate::engine::Via::Client);
+    let (to, via) = ((), Via::Client);
     engine.leader.park(at(1), Poll { to, via, request }, lease);
     assert_eq!(engine.leader.pop_due_poll(at(60)), None);
     let poll = engine.leader.pop_due_poll(at(61)).expect("it is due");

@@ -10,7 +10,7 @@ use crate::types::{Digest, OpNumber, View};
 
 /// Why the peer counts as dead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum FailureCause {
+pub(crate) enum FailureCause {
     /// Nobody listens at its address.
     Refused,
     /// It is starting, so it has lost its state.
@@ -40,7 +40,7 @@ impl fmt::Display for FailureCause {
 
 /// Why a server gives up its role and its state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum StepDownReason {
+pub(crate) enum StepDownReason {
     /// The peer has a higher view.
     HigherView(View),
     /// This server was paused, so the peer may have taken over, and the peer is dead.
@@ -49,11 +49,8 @@ pub enum StepDownReason {
     Dismissed,
     /// This server's state differs from the primary's.
     Diverged {
-        /// The last op that was applied.
         op: OpNumber,
-        /// The primary's digest.
         theirs: Digest,
-        /// This server's digest.
         ours: Digest,
     },
 }
@@ -78,99 +75,49 @@ impl fmt::Display for StepDownReason {
 
 /// An event that an operator may want to know about.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Event {
+pub(crate) enum Event {
     /// Both servers were starting; this one is primary of a new pair, with an empty lock table.
-    Formed {
-        /// The new view.
-        view: View,
-    },
+    Formed { view: View },
     /// This server was started with `--alone`, and no peer answered.
-    FormedStandalone {
-        /// The new view.
-        view: View,
-    },
+    FormedStandalone { view: View },
     /// This server became backup of the view.
-    BecameBackup {
-        /// The view.
-        view: View,
-        /// The last op of its state.
-        op: OpNumber,
-    },
+    BecameBackup { view: View, op: OpNumber },
     /// A backup became a standalone primary.
     TookOver {
-        /// The new view.
         view: View,
-        /// The last op of its state.
         op: OpNumber,
-        /// Why the primary counts as dead.
         cause: FailureCause,
     },
     /// A primary lost its backup and continues alone.
-    WentStandalone {
-        /// The new view.
-        view: View,
-        /// Why the backup counts as dead.
-        cause: FailureCause,
-    },
+    WentStandalone { view: View, cause: FailureCause },
     /// This server gave up its role and its state, and waits to be synced.
     SteppedDown {
-        /// The view that it left.
         view: View,
-        /// The reason.
         reason: StepDownReason,
         /// What is lost with its state, if it was a standalone primary.
         dropped: Option<Dropped>,
     },
     /// A split brain has ended, and the peer has dropped what it did alone.
-    PeerDropped {
-        /// What is lost.
-        dropped: Dropped,
-    },
+    PeerDropped { dropped: Dropped },
     /// This server was asked to stop, and gave up its role and its state to its peer.
-    Retired {
-        /// The view that it left, if any.
-        view: Option<View>,
-    },
+    Retired { view: Option<View> },
     /// A standalone primary starts to send a snapshot to the peer.
-    SyncBegan {
-        /// The op number of the snapshot.
-        op: OpNumber,
-    },
+    SyncBegan { op: OpNumber },
     /// The snapshot transfer failed. The primary will try again.
     SyncBroken,
     /// The peer has nearly caught up, and becomes backup of a new view.
-    BackupJoining {
-        /// The new view.
-        view: View,
-    },
+    BackupJoining { view: View },
     /// The pair is whole again.
-    BackupJoined {
-        /// The view.
-        view: View,
-    },
+    BackupJoined { view: View },
     /// The stream to the peer may be broken, so this server probes the peer.
-    Suspect {
-        /// The reason.
-        reason: Suspicion,
-    },
-    /// A frame was not acknowledged for a whole `peer_timeout`, while the peer answered probes.
-    /// That suggests an MTU black hole, so frames are small from now on.
-    FrameLost {
-        /// The size of its payload.
-        bytes: usize,
-    },
+    Suspect { reason: Suspicion },
+    /// A payload of `bytes` was not acknowledged for a whole `peer_timeout`, while the peer
+    /// answered probes. That suggests an MTU black hole, so frames are small from now on.
+    FrameLost { bytes: usize },
     /// A frame as large as the lost frame was acknowledged.
-    FramePassed {
-        /// The size of its payload.
-        bytes: usize,
-    },
+    FramePassed { bytes: usize },
     /// The backup answers probes but acknowledges nothing, so it is asked to step down.
-    Dismissing {
-        /// The view.
-        view: View,
-        /// How long replication has been stalled.
-        stalled: Duration,
-    },
+    Dismissing { view: View, stalled: Duration },
     /// The peer answered as expected, and replication continues.
     Resumed,
     /// This server was paused for so long that the peer may have replaced it.
@@ -179,10 +126,7 @@ pub enum Event {
         late: Duration,
     },
     /// This server cannot pair with the server at the peer's address. Reported once.
-    Obstructed {
-        /// The reason.
-        obstacle: Obstacle,
-    },
+    Obstructed { obstacle: Obstacle },
     /// The two servers have different limits on their state. Reported once.
     LimitsDiffer(DifferentLimits),
     /// An event of the leader logic.
@@ -191,11 +135,9 @@ pub enum Event {
 
 /// Why this server probes its peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Suspicion {
+pub(crate) enum Suspicion {
     /// Its connection ended.
     StreamClosed,
-    /// Nothing arrived for too long.
-    Silence,
     /// The connection of a relayed request failed.
     RelayFailed,
     /// The peer sent a probe that does not fit the role this server expects of it.
@@ -212,7 +154,6 @@ impl fmt::Display for Suspicion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::StreamClosed => "its connection ended",
-            Self::Silence => "no message was received",
             Self::RelayFailed => "a relayed request failed in transit",
             Self::UnexpectedProbe => "the peer's view is not the expected one",
             Self::BadFrame => "a frame was out of sequence",

@@ -26,16 +26,14 @@ impl<T> Core<T> {
         let Role::Primary(primary) = &mut self.role else {
             return;
         };
-        let Some((queue, _)) = primary.queue_and_machine() else {
+        let Some((queue, machine)) = primary.queue_and_machine() else {
             return;
         };
         // A retry adds no command, so no acknowledgement will come to release its answer. That
         // answer is safe now if the backup has acknowledged every op.
         let acked = queue.is_followed().then(|| queue.acked());
-        if let Some((queue, machine)) = primary.queue_and_machine() {
-            let heartbeat = queue.next_heartbeat(machine, interval, self.next_frame, now);
-            send(heartbeat, &mut self.next_frame, effects);
-        }
+        let heartbeat = queue.next_heartbeat(machine, interval, self.next_frame, now);
+        send(heartbeat, &mut self.next_frame, effects);
         if let Some(acked) = acked {
             primary.advance_commit(acked, None, effects);
         }

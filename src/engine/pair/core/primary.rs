@@ -137,14 +137,8 @@ impl<T> Primary<T> {
         let answer = self
             .leader
             .applied(now, &self.machine, self.view, &command, outcome);
-        match &mut self.mode {
-            ReplicationMode::Standalone { sync: None, .. } => {}
-            ReplicationMode::Standalone {
-                sync: Some(queue), ..
-            }
-            | ReplicationMode::Replicated { queue, .. } => {
-                queue.push(command, now);
-            }
+        if let Some((queue, _)) = self.queue_and_machine() {
+            queue.push(command, now);
         }
         answer
     }

@@ -331,14 +331,13 @@ impl<T> Core<T> {
     }
 
     /// Sets the protocol version of the last connection with the peer.
-    pub fn set_peer_version(&mut self, version: Option<u16>) {
+    pub(crate) fn set_peer_version(&mut self, version: Option<u16>) {
         let server = Outdated::Server(self.settings.me.peer());
         self.settings.peer_version = version.map(|version| PeerVersion { server, version });
     }
 
     /// The protocol version that a peer needs to keep this server's state.
-    #[must_use]
-    pub fn required_version(&self) -> Option<u16> {
+    pub(crate) fn required_version(&self) -> Option<u16> {
         self.machine()?.required_version()
     }
 

@@ -55,12 +55,8 @@ impl<T> Core<T> {
             queue: ReplicationQueue::new(base),
             waiting: PendingAnswers::new(),
         };
-        self.enter(
-            now,
-            Role::Primary(Box::new(primary)),
-            Event::Formed { view },
-            effects,
-        );
+        let event = Event::Formed { view };
+        self.enter(now, Role::Primary(Box::new(primary)), event, effects);
         self.open_stream(now, StreamPurpose::Form { base, cluster }, effects);
         self.execute_relays(now, effects);
     }
@@ -69,12 +65,8 @@ impl<T> Core<T> {
         let view = View::first(self.settings.me);
         let machine = self.empty_machine(self.base(now));
         let primary = Primary::standalone(view, machine, &self.settings, now);
-        self.enter(
-            now,
-            Role::Primary(Box::new(primary)),
-            Event::FormedStandalone { view },
-            effects,
-        );
+        let event = Event::FormedStandalone { view };
+        self.enter(now, Role::Primary(Box::new(primary)), event, effects);
         self.execute_relays(now, effects);
     }
 
@@ -300,8 +292,7 @@ impl<T> Core<T> {
 // and a peer in a lower view knows that its own state is stale.
 impl<T> Core<T> {
     /// Whether this server was asked to stop, has given up its role, and may end.
-    #[must_use]
-    pub const fn has_handed_over(&self) -> bool {
+    pub(crate) const fn has_handed_over(&self) -> bool {
         matches!(&self.role, Role::Retired(retired) if retired.may_end)
     }
 

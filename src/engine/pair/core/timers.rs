@@ -138,29 +138,20 @@ impl<T> Core<T> {
     }
 
     /// When [`Input::Wake`](super::Input::Wake) is due, if no other input comes first.
-    #[must_use]
-    pub fn next_wake(&self) -> Now {
-        let heartbeat = match &self.role {
-            Role::Primary(primary) => primary
-                .queue()
-                .and_then(|queue| queue.heartbeat_due(self.detector.heartbeat_interval())),
-            Role::Starting(_) | Role::Backup(_) | Role::Retired(_) => None,
-        };
-        let leader = match &self.role {
-            Role::Primary(primary) => Some(primary.leader.next_wake()),
-            Role::Starting(_) | Role::Backup(_) | Role::Retired(_) => None,
-        };
+    pub(crate) fn next_wake(&self) -> Now {
         let due = self.detector.tick_due().min(self.next_timeout());
-        [heartbeat, leader]
-            .into_iter()
-            .flatten()
-            .fold(due, Now::min)
+        let Role::Primary(primary) = &self.role else {
+            return due;
+        };
+        let due = due.min(primary.leader.next_wake());
+        let interval = self.detector.heartbeat_interval();
+        let heartbeat = primary.queue().and_then(|it| it.heartbeat_due(interval));
+        heartbeat.map_or(due, |heartbeat| heartbeat.min(due))
     }
 
     /// When the peer or a session may time out. The driver must read all pending input before such
     /// a wake. An earlier wake only checks the clock or sends a heartbeat.
-    #[must_use]
-    pub fn next_timeout(&self) -> Now {
+    pub(crate) fn next_timeout(&self) -> Now {
         let detector = &self.detector;
         match &self.role {
             Role::Starting(starting) if starting.is_receiving() => detector.silence_deadline(),

@@ -19,7 +19,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 struct Failing {
     dial: Errno,
     resolver: Resolver,
-    dialled: AtomicBool,
+    dialed: AtomicBool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -31,7 +31,7 @@ enum Resolver {
 
 impl Network for Failing {
     fn connect<'a>(&'a self, _: &'a Addr) -> BoxFuture<'a, io::Result<Stream>> {
-        self.dialled.store(true, Ordering::Relaxed);
+        self.dialed.store(true, Ordering::Relaxed);
         ready(Err(self.dial.into())).boxed()
     }
 
@@ -67,7 +67,7 @@ fn peer_in(state: PeerState) -> PeerInfo {
     }
 }
 
-/// The result of a probe, when it came, and whether the peer was dialled.
+/// The result of a probe, when it came, and whether the peer was dialed.
 async fn probed(
     prober: PeerInfo,
     resolver: Resolver,
@@ -76,7 +76,7 @@ async fn probed(
     let network = Arc::new(Failing {
         dial,
         resolver,
-        dialled: AtomicBool::new(false),
+        dialed: AtomicBool::new(false),
     });
     let servers = Servers::default();
     let peer = Peer {
@@ -93,17 +93,17 @@ async fn probed(
     };
     let start = Instant::now();
     let result = timeout(PEER_TIMEOUT * 100, ask(&peer, ProbeRequest::Probe(prober))).await;
-    let dialled = network.dialled.load(Ordering::Relaxed);
-    (result.ok(), start.elapsed(), dialled)
+    let dialed = network.dialed.load(Ordering::Relaxed);
+    (result.ok(), start.elapsed(), dialed)
 }
 
 #[tokio::test(start_paused = true)]
 async fn no_timeout_runs_against_a_peer_without_a_known_address() {
     for resolver in [Resolver::Hangs, Resolver::Fails] {
-        let (result, after, dialled) = probed(backup(), resolver, Errno::CONNREFUSED).await;
+        let (result, after, dialed) = probed(backup(), resolver, Errno::CONNREFUSED).await;
         assert_eq!(result, Some(ProbeResult::Broken), "{resolver:?}");
         assert!(after < PEER_TIMEOUT / 2, "{resolver:?}: {after:?}");
-        assert!(!dialled, "{resolver:?}");
+        assert!(!dialed, "{resolver:?}");
     }
 }
 

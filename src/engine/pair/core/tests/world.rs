@@ -83,7 +83,7 @@ pub(super) struct Envelope {
 
 #[derive(Debug, Clone)]
 struct Conn {
-    /// The server that dialled, as primary.
+    /// The server that dialed, as primary.
     from: ServerId,
     out: OutStream,
     accepted: InStream,
@@ -424,7 +424,7 @@ impl World {
             .position(|conn| conn.from == me && conn.out == out)
     }
 
-    /// The dialler's number of the stream, if its current process dialled it.
+    /// The dialer's number of the stream, if its current process dialed it.
     fn out_stream(&self, me: ServerId, conn: usize) -> Option<OutStream> {
         let base = u64::from(self.hosts[me.index()].life) * 1_000_000;
         let conn = &self.conns[conn];

@@ -94,14 +94,14 @@ impl World {
             }
         }
         for (at, conn) in self.conns.iter().enumerate() {
-            let (dialler, acceptor) = (conn.from, conn.from.peer());
+            let (dialer, acceptor) = (conn.from, conn.from.peer());
             if self.runs(acceptor) && conn.forth.is_ready() {
                 actions.push(Action::Forth(at));
                 if conn.forth.ended && !conn.forth.queue.is_empty() {
                     actions.push(Action::LoseForth(at));
                 }
             }
-            if self.runs(dialler) && conn.back.is_ready() {
+            if self.runs(dialer) && conn.back.is_ready() {
                 actions.push(Action::Back(at));
                 if conn.back.ended && !conn.back.queue.is_empty() {
                     actions.push(Action::LoseBack(at));

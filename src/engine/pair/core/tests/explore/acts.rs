@@ -179,21 +179,21 @@ impl World {
 
     pub(super) fn back(&mut self, at: usize, context: &mut Context) -> Outcome {
         let conn = &mut self.conns[at];
-        let dialler = conn.from;
+        let dialer = conn.from;
         let stream = OutStream(0);
         let Some((frame, answer)) = conn.back.queue.pop_front() else {
-            conn.close_by_dialler();
-            return self.input(dialler, Input::OutStreamClosed { stream }, None, context);
+            conn.close_by_dialer();
+            return self.input(dialer, Input::OutStreamClosed { stream }, None, context);
         };
         if let FrameAnswer::HigherView { view } = answer {
-            self.remember_announcement(dialler, view);
+            self.remember_announcement(dialer, view);
         }
         let input = Input::FrameAnswered {
             stream,
             frame,
             answer,
         };
-        self.input(dialler, input, None, context)
+        self.input(dialer, input, None, context)
     }
 
     pub(super) fn remember_announcement(&mut self, to: ServerId, view: View) {
@@ -287,7 +287,7 @@ impl World {
         };
         for conn in &mut self.conns {
             if conn.from == server {
-                conn.close_by_dialler();
+                conn.close_by_dialer();
             } else {
                 conn.close_by_acceptor();
             }

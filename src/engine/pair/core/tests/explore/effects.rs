@@ -127,7 +127,7 @@ impl World {
             NamedEffect::CloseOutStream => {
                 self.out_stream(me)
                     .into_iter()
-                    .for_each(Conn::close_by_dialler);
+                    .for_each(Conn::close_by_dialer);
             }
             NamedEffect::CloseInStream(stream) => {
                 let conns = self.conns.iter_mut();
@@ -192,7 +192,7 @@ impl World {
     pub(super) fn open(&mut self, me: ServerId, number: FrameNumber, frame: &Rc<Frame>) {
         self.out_stream(me)
             .into_iter()
-            .for_each(Conn::close_by_dialler);
+            .for_each(Conn::close_by_dialer);
         let accepted = self.next_accepted_stream(me.peer());
         let mut conn = Conn::new(me, accepted);
         if self.is_halted(me.peer()) {

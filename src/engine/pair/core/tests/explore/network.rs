@@ -55,7 +55,7 @@ impl<M> Pipe<M> {
     }
 }
 
-/// A stream that a primary dialled.
+/// A stream that a primary dialed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Conn {
     pub(super) from: ServerId,
@@ -75,8 +75,8 @@ impl Conn {
         }
     }
 
-    /// The server that dialled closes it; its messages can still be read.
-    pub(super) fn close_by_dialler(&mut self) {
+    /// The server that dialed closes it; its messages can still be read.
+    pub(super) fn close_by_dialer(&mut self) {
         // Its messages may arrive late, or never.
         self.forth.stuck = false;
         self.forth.ended = true;
