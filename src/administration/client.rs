@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{AdministrationClient, AdministrationRequest, AdministrationResponse, Description};
 use crate::config::CALLS_PER_CONNECTION;
-use crate::rpc::{Checked, DialError, Purpose, dial, unhurried};
+use crate::rpc::{Checked, DialError, Purpose, dial, without_deadline};
 use crate::transport::{Addr, Network};
 use crate::types::MemberId;
 
@@ -53,7 +53,7 @@ pub(crate) async fn describe(
     deadline: Instant,
 ) -> Result<(Client, Description), ReachError> {
     let client = timeout_at(deadline, connect(network, address)).await??;
-    let description = timeout_at(deadline, client.describe(unhurried())).await??;
+    let description = timeout_at(deadline, client.describe(without_deadline())).await??;
     Ok((client, description))
 }
 

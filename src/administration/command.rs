@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use super::client::describe;
 use super::search::{Leader, PAUSE, Search};
 use super::{Client, MemberInfo, Refused};
-use crate::rpc::{Rejection, unhurried};
+use crate::rpc::{Rejection, without_deadline};
 use crate::transport::{Addr, Network};
 use crate::types::MemberId;
 
@@ -108,7 +108,7 @@ impl Command {
         let others = leader.members.iter().filter(|it| it.address != *address);
         let others: Vec<_> = others.map(|it| it.member).collect();
         let catches_up = |it: &MemberInfo| it.answers && !it.votes && !others.contains(&it.member);
-        let add = async |client: &Client| client.add(unhurried(), address.clone()).await;
+        let add = async |client: &Client| client.add(without_deadline(), address.clone()).await;
         let added = self.repeat(leader, add, catches_up).await;
         added.map_err(|error| self.in_doubt(error))
     }
@@ -121,7 +121,7 @@ impl Command {
     pub async fn remove(mut self, member: MemberId) -> Result<(), CommandError> {
         let leader = self.search.leader(self.deadline).await?;
         let was_member = leader.members.iter().any(|it| it.member == member);
-        let remove = async |client: &Client| client.remove(unhurried(), member).await;
+        let remove = async |client: &Client| client.remove(without_deadline(), member).await;
         match self.repeat(leader, remove, |_| false).await {
             Err(CommandError::Refused(Refused::Unknown(_))) if was_member => Ok(()),
             removed => removed.map_err(|error| self.in_doubt(error)),
@@ -135,7 +135,7 @@ impl Command {
     /// [`CommandError`].
     pub async fn transfer(mut self, member: MemberId) -> Result<(), CommandError> {
         let leader = self.search.leader(self.deadline).await?;
-        let transfer = async |client: &Client| client.transfer(unhurried(), member).await;
+        let transfer = async |client: &Client| client.transfer(without_deadline(), member).await;
         match self.repeat(leader, transfer, |_| false).await {
             // A transfer is not in the log: it ends with the term of the leader that began it.
             refused @ Err(CommandError::Refused(_)) => refused,
@@ -155,7 +155,7 @@ impl Command {
                 .members
                 .iter()
                 .map(|it| (it.member, it.address.clone()));
-            let _ = timeout_at(deadline, client.meet(unhurried(), members.collect())).await;
+            let _ = timeout_at(deadline, client.meet(without_deadline(), members.collect())).await;
         }
     }
 

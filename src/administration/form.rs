@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use super::client::{Client, ReachError, check_advertised, describe};
 use super::{BootstrapConfig, Description, Refused};
-use crate::rpc::{DialError, Rejection, unhurried};
+use crate::rpc::{DialError, Rejection, without_deadline};
 use crate::transport::{Addr, Network};
 use crate::types::{ClusterId, MemberId};
 
@@ -169,11 +169,11 @@ impl Survey {
         };
         let members = self.servers.iter().filter(|(_, it)| it.cluster.is_some());
         let met =
-            members.map(|(client, it)| self.call(it, client.meet(unhurried(), self.addresses())));
+            members.map(|(client, it)| self.call(it, client.meet(without_deadline(), self.addresses())));
         try_join_all(met.collect::<Vec<_>>()).await?;
         let is_initial = |it: &Description| config.members.contains_key(&it.member);
         if let Some((client, it)) = self.servers.iter().find(|(_, it)| is_initial(it)) {
-            self.call(it, client.begin(unhurried())).await??;
+            self.call(it, client.begin(without_deadline())).await??;
         }
         Ok(config.cluster)
     }
@@ -181,7 +181,7 @@ impl Survey {
     async fn refresh(&mut self) -> Result<(), FormError> {
         for index in 0..self.servers.len() {
             let (client, it) = &self.servers[index];
-            self.servers[index].1 = self.call(it, client.describe(unhurried())).await?;
+            self.servers[index].1 = self.call(it, client.describe(without_deadline())).await?;
         }
         Ok(())
     }
@@ -196,7 +196,7 @@ impl Survey {
             .collect();
         new.sort_by_key(|(_, it)| it.member);
         for (client, it) in new {
-            self.call(it, client.found(unhurried(), config.clone()))
+            self.call(it, client.found(without_deadline(), config.clone()))
                 .await??;
         }
         Ok(config)

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::client::{Client, ReachError, connect};
 use super::{CommandError, Description, MemberInfo, Refused};
 use crate::config::DIAL_TIMEOUT;
-use crate::rpc::{DialError, Rejection, unhurried};
+use crate::rpc::{DialError, Rejection, without_deadline};
 use crate::transport::{Addr, Network};
 use crate::types::ClusterId;
 
@@ -113,7 +113,7 @@ impl Search {
         let (address, limit) = (server.address.clone(), server.attempt_timeout);
         let asked = async move {
             let client = connect(&network, &address).await?;
-            let asked = try_join(client.describe(unhurried()), client.members(unhurried()));
+            let asked = try_join(client.describe(without_deadline()), client.members(without_deadline()));
             let (description, members) = asked.await?;
             Ok((client, description, members))
         };

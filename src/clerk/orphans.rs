@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use crate::config::CALL_TIMEOUT;
-use crate::rpc::{Batcher, Reply, unhurried};
+use crate::rpc::{Batcher, Reply, without_deadline};
 use crate::service::{Answer, LockServiceRequest, Request};
 use crate::types::ClientId;
 
@@ -31,7 +31,7 @@ pub(super) async fn open_session(
         if let Ok(Ok(Answer::Opened(opened))) = late.await {
             let session = opened.session;
             let close = Request::CloseSession { client, session };
-            let _ = batcher.ask(close, unhurried).await;
+            let _ = batcher.ask(close, without_deadline).await;
         }
     };
     on_cancel(asked, closed).await

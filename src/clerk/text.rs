@@ -47,7 +47,7 @@ mod tests {
     use tarpc::ClientMessage;
 
     use super::*;
-    use crate::rpc::unhurried;
+    use crate::rpc::without_deadline;
     use crate::service::{CallId, LockServiceRequest, Request};
     use crate::types::{ClientId, Seq, SessionId, Token};
 
@@ -76,7 +76,7 @@ mod tests {
             token: Token::new(u64::MAX),
             address: None,
         };
-        let mut context = unhurried();
+        let mut context = without_deadline();
         context.trace_context.trace_id = u128::MAX.into();
         context.trace_context.span_id = u64::MAX.into();
         let message = ClientMessage::Request(tarpc::Request {

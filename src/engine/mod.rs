@@ -1,8 +1,8 @@
-//! Engines: submit a request, get its answer once it is safe.
+//! The replication engines: the server submits a request, and gets the answer once it is safe.
 //!
-//! An engine gives commands their one order, applies them to the [lock machine](crate::machine),
-//! and answers when no single failure can take the answer back. There are two: the [`pair`], and
-//! the quorum engine for three or five servers. The server knows `Engine` alone.
+//! An engine puts commands in one order, applies them to the [lock machine](crate::machine), and
+//! answers when no single failure can undo the result. There are two engines: the [`pair`], and the
+//! Raft engine in `quorum` for three or five servers. The server knows only `Engine`.
 
 mod admission;
 mod budget;
@@ -16,7 +16,6 @@ pub mod pair;
 mod quorum;
 mod report;
 mod requests;
-mod status;
 mod trace;
 
 use std::sync::Arc;
@@ -39,12 +38,13 @@ pub use self::quorum::simulated;
 #[cfg(feature = "quorum")]
 pub(crate) use self::quorum::{MemberConfig, QuorumHandle, Storage};
 pub(crate) use self::requests::Requests;
-pub use self::status::EngineStatus;
 pub(crate) use self::trace::RequestTrace;
 use crate::config::{Limits, Timing};
 use crate::metrics::Metrics;
 use crate::rpc::{Purpose, Rejection, RunId};
-use crate::service::{Answer, Answers, MemberTiming, PeerStatus, Refusal, Request, sole_answer};
+use crate::service::{
+    Answer, Answers, MemberTiming, PeerStatus, Refusal, Request, ServerStatus, sole_answer,
+};
 use crate::throttle::Warnings;
 use crate::transport::{Addr, Network, Servers, Stream};
 use crate::types::{ClusterId, IdentityHash, ServerId};
@@ -191,8 +191,8 @@ impl Engine {
         self.requests().usage(identities).await
     }
 
-    /// Returns the server's status. A stopping server reports that it is starting.
-    pub(crate) async fn status(&self) -> EngineStatus {
+    /// Returns the engine's part of the status. A stopping server reports that it is starting.
+    pub(crate) async fn status(&self) -> ServerStatus {
         match self {
             Self::Pair(pair) => pair.requests().status().await,
             #[cfg(feature = "quorum")]
@@ -265,7 +265,7 @@ impl Engine {
     }
 
     /// The address of the primary or leader that `status` names.
-    pub(crate) fn leader(&self, status: &EngineStatus) -> Option<Addr> {
+    pub(crate) fn leader(&self, status: &ServerStatus) -> Option<Addr> {
         match self {
             Self::Pair(_) => self.servers().get(status.view?.primary.index()).cloned(),
             #[cfg(feature = "quorum")]

@@ -1,4 +1,4 @@
-//! Follows a request on its way through the servers.
+//! Carries the trace context of a request through the servers, and measures its time in the queue.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -9,7 +9,7 @@ use tarpc::trace::{self, TraceId};
 use tracing::Span;
 use tracing::instrument::Instrument as _;
 
-use crate::rpc::{Batcher, Failure, unhurried};
+use crate::rpc::{Batcher, Failure, without_deadline};
 use crate::service::{Answer, Envelope, Outdated, Refusal, Request};
 
 /// The trace that a request is part of, and where its time goes. Empty if nobody wants to know.
@@ -76,13 +76,13 @@ impl RequestTrace {
             self.taken();
             followed.is_relayed.store(true, Ordering::Relaxed);
             if !followed.context.trace_id.is_none() {
-                let mut context = unhurried();
+                let mut context = without_deadline();
                 context.trace_context = followed.context;
                 let relayed = to.ask_alone(request, context).boxed();
                 return relayed.instrument(followed.span.clone()).await;
             }
         }
-        to.ask(request, unhurried).await
+        to.ask(request, without_deadline).await
     }
 
     /// Where the time of the request has gone until now.

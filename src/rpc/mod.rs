@@ -23,4 +23,4 @@ pub use preface::{
     DialError, GreetError, Purpose, Rejection, RunId, accept, dial, dial_as_client, dial_for_relay,
     greet, reject, welcome,
 };
-pub use stub::{Checked, Failure, unhurried};
+pub use stub::{Checked, Failure, without_deadline};

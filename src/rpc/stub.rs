@@ -108,7 +108,7 @@ impl From<RpcError> for Failure {
 
 /// The context of a call whose caller decides what is late. tarpc wants a deadline.
 #[must_use]
-pub fn unhurried() -> Context {
+pub fn without_deadline() -> Context {
     // tarpc looks the trace up again when it sends, and that is costly.
     static UNTRACED: LazyLock<Context> = LazyLock::new(|| {
         let mut context = tarpc::context::current();

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use lockservice::administration::{self, Client, Refused};
-use lockservice::rpc::unhurried;
+use lockservice::rpc::without_deadline;
 use lockservice::server::MemberOptions;
 use lockservice::server::simulated::{Fault, Names, SimulatedDisk};
 use lockservice::transport::Servers;
@@ -260,7 +260,7 @@ impl Episode {
             Event::CutOff => self.cut_off().await,
             Event::Promoted => {
                 let id = self.members.slots.borrow()[server.index()].id;
-                let transfer = async |client: Client| client.transfer(unhurried(), id).await;
+                let transfer = async |client: Client| client.transfer(without_deadline(), id).await;
                 // Another member may be about to lead.
                 let _ = timeout(ANSWER_TIMEOUT, ask_leader(&self.context, transfer)).await;
             }
@@ -447,7 +447,7 @@ impl Episode {
         self.lose_power(server).await;
         let new = Slot::new(members.conditions, &mut members.rng.borrow_mut());
         let old = std::mem::replace(&mut members.slots.borrow_mut()[server.index()], new);
-        let remove = async |client: Client| match client.remove(unhurried(), old.id).await {
+        let remove = async |client: Client| match client.remove(without_deadline(), old.id).await {
             Ok(Err(Refused::Unknown(_))) => Ok(Ok(())),
             removed => removed,
         };
@@ -455,7 +455,7 @@ impl Episode {
         self.context.log(format_args!("{server} is removed"));
         self.start_later().await;
         let address = self.context.servers().address(server).clone();
-        let add = async |client: Client| client.add(unhurried(), address.clone()).await;
+        let add = async |client: Client| client.add(without_deadline(), address.clone()).await;
         ask_leader(&self.context, add).await?;
         self.context.log(format_args!("{server} is a member again"));
         Ok(())

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join;
 use lockservice::config::MAX_FRAME_BYTES;
-use lockservice::rpc::{Purpose, client_transport, dial, unhurried};
+use lockservice::rpc::{Purpose, client_transport, dial, without_deadline};
 use lockservice::service::{
     AcquireOptions, CallId, LockMode, LockServiceClient, RoleName, SessionTerms,
 };
@@ -139,7 +139,7 @@ async fn retain_late_once(context: &Context, owners: &Owners, rng: &mut Rng) -> 
     let server = LockServiceClient::new(tarpc::client::Config::default(), transport).spawn();
     let client = ClientId::from_u128(rng.within(1..u64::MAX).into());
     let terms = SessionTerms::nameless(Lease::new(owners.lease)?);
-    let opened = server.open_session(unhurried(), client, Some(terms));
+    let opened = server.open_session(without_deadline(), client, Some(terms));
     let session = opened.await??.session;
     let id = |seq| CallId {
         client,
@@ -152,12 +152,12 @@ async fn retain_late_once(context: &Context, owners: &Owners, rng: &mut Rng) -> 
         waits: false,
     };
     let name = format!("late-{session}");
-    server.acquire(unhurried(), id(0), name, options).await??;
+    server.acquire(without_deadline(), id(0), name, options).await??;
     let closes = !rng.one_in(4);
     let time = rng.millis(1..owners.lease_millis()) + owners.lease * u32::from(!closes);
     context.expiry().retains(session, time);
     let retention = Retention::new(time)?;
-    let retain = |seq| server.retain(unhurried(), id(seq), Seq(0), retention);
+    let retain = |seq| server.retain(without_deadline(), id(seq), Seq(0), retention);
     retain(1).await??;
     if !closes {
         pass(owners.lease.saturating_sub(Duration::from_millis(40))).await;
@@ -166,7 +166,7 @@ async fn retain_late_once(context: &Context, owners: &Owners, rng: &mut Rng) -> 
     let close = async {
         if closes {
             pass(close_delay).await;
-            let _ = server.close_session(unhurried(), client, session).await;
+            let _ = server.close_session(without_deadline(), client, session).await;
         }
     };
     let again = async {

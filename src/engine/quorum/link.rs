@@ -19,7 +19,7 @@ use super::metadata::{MetadataStore, TooOld};
 use super::protocol::{Candidacy, ConsensusClient, ConsensusRequest};
 use super::raft_state::Addresses;
 use crate::config::RETRY_DELAY_MIN;
-use crate::rpc::{Batcher, DialError, Purpose, dial_for_relay, unhurried};
+use crate::rpc::{Batcher, DialError, Purpose, dial_for_relay, without_deadline};
 use crate::transport::{Addr, Network, Stream};
 use crate::types::{ClusterId, MemberId};
 
@@ -294,7 +294,7 @@ impl Peer {
         let mut round_trips = Latency::default();
         loop {
             let sent = Instant::now();
-            if let Ok(Ok(ballot)) = client.pre_vote(unhurried(), probe).await {
+            if let Ok(Ok(ballot)) = client.pre_vote(without_deadline(), probe).await {
                 round_trips.record(sent.elapsed());
                 self.health(|health| {
                     health.replied_at = Some(Instant::now());

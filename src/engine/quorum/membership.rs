@@ -18,7 +18,7 @@ use super::Shared;
 use super::raft_state::{RaftRole, RaftState};
 use crate::administration::{self, ReachError, Refused, Roster};
 use crate::engine::EngineFailure;
-use crate::rpc::{DialError, Rejection, unhurried};
+use crate::rpc::{DialError, Rejection, without_deadline};
 use crate::transport::Addr;
 
 /// How often a member checks its own membership.
@@ -127,7 +127,7 @@ impl Shared {
             administration::connect(&self.network, address),
         )
         .await??;
-        let theirs = timeout(self.timeouts.reach, client.roster(unhurried())).await??;
+        let theirs = timeout(self.timeouts.reach, client.roster(without_deadline())).await??;
         let own = self.roster();
         if theirs.cluster == own.cluster && theirs.entry > own.entry {
             self.provisional.add(theirs.members);
@@ -169,7 +169,7 @@ impl Shared {
         let connecting = administration::connect(&self.network, address);
         let client = timeout(self.timeouts.reach, connecting).await.ok()?.ok()?;
         // The leader first looks for a copy of this member at its old address.
-        let located = client.locate(unhurried(), self.me, self.address.clone());
+        let located = client.locate(without_deadline(), self.me, self.address.clone());
         timeout(2 * self.timeouts.reach, located).await.ok()?.ok()
     }
 

@@ -13,14 +13,13 @@ use super::disk::SnapshotFile;
 use super::raft::{Consensus, Progress};
 use super::raft_state::{RaftRole, RaftState};
 use super::{QuorumHandle, Shared};
-use crate::engine::EngineStatus;
-use crate::service::{MemberStatus, MemberTiming, Obstacle, PeerStatus, RoleName};
+use crate::service::{MemberStatus, MemberTiming, Obstacle, PeerStatus, RoleName, ServerStatus};
 use crate::transport::Addr;
 use crate::types::{MemberId, Term};
 
 impl QuorumHandle {
     /// The address of the leader that `status` names.
-    pub(crate) fn leader(&self, status: &EngineStatus) -> Option<Addr> {
+    pub(crate) fn leader(&self, status: &ServerStatus) -> Option<Addr> {
         self.0.addresses.of(status.member?.leader?)
     }
 
@@ -37,7 +36,7 @@ impl QuorumHandle {
     }
 
     /// Returns the status. A stopping member reports that it is starting.
-    pub(crate) async fn status(&self) -> EngineStatus {
+    pub(crate) async fn status(&self) -> ServerStatus {
         let state = self.0.requests.status().await;
         let raft_state = self.0.raft_state.borrow().clone();
         let consensus = self.0.consensus.get();
@@ -55,7 +54,7 @@ impl QuorumHandle {
         } else {
             diagnosis.is_caught_up
         };
-        EngineStatus {
+        ServerStatus {
             cluster: *self.0.cluster.borrow(),
             role,
             in_sync,

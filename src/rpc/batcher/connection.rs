@@ -20,7 +20,7 @@ use tracing::Span;
 use super::{Reply, checked, client_span};
 use crate::config::MAX_REQUEST_BYTES;
 use crate::rpc::pipeline::Pipeline;
-use crate::rpc::{Failure, unhurried};
+use crate::rpc::{Failure, without_deadline};
 use crate::service::{Envelope, Fits, MAX_BATCH_REQUESTS, Request};
 use crate::transport::Stream;
 
@@ -199,7 +199,7 @@ impl<E: Envelope<Response: DeserializeOwned> + Serialize> Connection<E> {
             let (requests, callers): (Vec<_>, _) = batch.unzip();
             let lone = <[_; 1]>::try_from(requests);
             let message = lone.map_or_else(E::batch, |[lone]| E::single(lone));
-            let mut context = unhurried();
+            let mut context = without_deadline();
             let callers = Callers::Batch(callers, client_span(&mut context, &message));
             self.unsent.push_back((context, message, callers));
         }

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::config::{MAX_FRAME_BYTES, MAX_REQUEST_BYTES};
-use crate::rpc::{ServerTransport, server_transport, unhurried};
+use crate::rpc::{ServerTransport, server_transport, without_deadline};
 use crate::service::{Answers, MAX_BATCH_REQUESTS};
 use crate::service::{Detailed, Kind as _, LockServiceRequest, LockServiceResponse, exchanges};
 use crate::types::LockName;
@@ -28,7 +28,7 @@ impl Link {
 
     fn ask(&self, request: Request) -> JoinHandle<Reply> {
         let client = self.client.clone();
-        tokio::spawn(async move { client.ask(request, unhurried).await })
+        tokio::spawn(async move { client.ask(request, without_deadline).await })
     }
 
     async fn message(&mut self) -> (u64, LockServiceRequest) {
@@ -106,7 +106,7 @@ async fn batches_fit_the_limits_of_a_server() {
         let mut link = Link::new(BATCHES_SINCE);
         let (client, request) = (link.client.clone(), lock(&"x".repeat(bytes)));
         let mut calls: Vec<_> = (0..=length)
-            .map(|_| client.ask(request.clone(), unhurried).boxed())
+            .map(|_| client.ask(request.clone(), without_deadline).boxed())
             .collect();
         assert!(calls.iter_mut().all(|call| call.now_or_never().is_none()));
         assert_eq!(link.batch().await.1.len(), length);
@@ -118,7 +118,7 @@ async fn batches_fit_the_limits_of_a_server() {
 async fn a_caller_that_gives_up_affects_no_other() {
     let mut link = Link::new(BATCHES_SINCE);
     assert_eq!(
-        link.client.ask(lock("queued"), unhurried).now_or_never(),
+        link.client.ask(lock("queued"), without_deadline).now_or_never(),
         None
     );
     let (gone, stays) = (link.ask(lock("gone")), link.ask(lock("stays")));

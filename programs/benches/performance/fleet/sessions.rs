@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures::TryFutureExt as _;
 use futures::future::join_all;
 use lockservice::config::{MAX_FRAME_BYTES, RENEWALS_IN_LEASE};
-use lockservice::rpc::{Purpose, client_transport, dial, unhurried};
+use lockservice::rpc::{Purpose, client_transport, dial, without_deadline};
 use lockservice::service::{
     AcquireOptions, Acquired, Answer, CallId, HoldingState, LockMode, LockServiceClient, Refusal,
     Request, Revision, SessionTerms,
@@ -95,7 +95,7 @@ struct Session {
 impl Session {
     async fn open(server: LockServiceClient, terms: Arc<SessionTerms>, number: usize) -> Self {
         let client = ClientId::from_u128(fastrand::u128(..));
-        let opened = retry(|| server.open_session(unhurried(), client, Some(terms.clone()))).await;
+        let opened = retry(|| server.open_session(without_deadline(), client, Some(terms.clone()))).await;
         let opened = opened.expect("a session");
         let id = opened.session;
         let call = CallId {
@@ -109,7 +109,7 @@ impl Session {
                 mode: LockMode::Exclusive,
                 waits: false,
             };
-            server.acquire(unhurried(), call, format!("fleet/{number}"), options)
+            server.acquire(without_deadline(), call, format!("fleet/{number}"), options)
         });
         assert!(matches!(acquired.await, Some(Acquired::Granted(_))));
         let lease = terms.lease.duration();
@@ -120,8 +120,8 @@ impl Session {
 
     /// Returns `None` if the lock is lost.
     async fn resume(self, server: LockServiceClient) -> Option<()> {
-        retry(|| server.keep_alive(unhurried(), self.client, self.id)).await?;
-        let found = retry(|| server.holdings(unhurried(), self.client, self.id, Seq(0))).await?;
+        retry(|| server.keep_alive(without_deadline(), self.client, self.id)).await?;
+        let found = retry(|| server.holdings(without_deadline(), self.client, self.id, Seq(0))).await?;
         tokio::spawn(self.run(server, found.answer.through, found.view));
         let lock = found.answer.holdings.first()?;
         matches!(lock.state, HoldingState::Held { .. }).then_some(())
@@ -136,7 +136,7 @@ impl Session {
     }
 
     async fn renew(self, server: &LockServiceClient) {
-        let keep_alive = || server.keep_alive(unhurried(), self.client, self.id);
+        let keep_alive = || server.keep_alive(without_deadline(), self.client, self.id);
         loop {
             sleep(self.lease / RENEWALS_IN_LEASE).await;
             if retry(keep_alive).await.is_none() {
@@ -155,7 +155,7 @@ impl Session {
                     since,
                     view,
                 };
-                let answers = server.batch(unhurried(), vec![request]);
+                let answers = server.batch(without_deadline(), vec![request]);
                 answers.map_ok(|mut answers| answers.0.remove(0))
             };
             let Some(Answer::Notifications(news)) = retry(poll).await else {

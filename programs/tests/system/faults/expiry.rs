@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lockservice::config::MAX_FRAME_BYTES;
-use lockservice::rpc::{Purpose, client_transport, dial, unhurried};
+use lockservice::rpc::{Purpose, client_transport, dial, without_deadline};
 use lockservice::service::{
     AcquireOptions, Acquired, CallId, LockMode, LockServiceClient, Request, SessionTerms,
 };
@@ -42,7 +42,7 @@ async fn connect(group: &Group, server: usize) -> LockServiceClient {
 async fn open(server: &LockServiceClient, lease: Duration) -> Option<CallId> {
     let client = ClientId::random();
     let terms = SessionTerms::nameless(Lease::new(lease).expect("a lease"));
-    let opened = server.open_session(unhurried(), client, Some(terms)).await;
+    let opened = server.open_session(without_deadline(), client, Some(terms)).await;
     Some(CallId {
         client,
         session: opened.ok()?.ok()?.session,
@@ -58,7 +58,7 @@ async fn hold(server: &LockServiceClient, lease: Duration) -> CallId {
         mode: LockMode::Exclusive,
         waits: false,
     };
-    let acquired = server.acquire(unhurried(), id, "job".to_owned(), options);
+    let acquired = server.acquire(without_deadline(), id, "job".to_owned(), options);
     let acquired = acquired.await.expect("a reply");
     assert!(matches!(acquired, Ok(Acquired::Granted(_))), "{acquired:?}");
     id
@@ -110,7 +110,7 @@ async fn a_retention_ends_although_it_is_renewed_while_its_session_closes() {
         let (client, session) = (first.client, first.session);
         let close = Request::CloseSession { client, session };
         for batch in [vec![retain(Seq(1))], vec![close, retain(Seq(2))]] {
-            let answers = server.batch(unhurried(), batch).await.expect("a reply").0;
+            let answers = server.batch(without_deadline(), batch).await.expect("a reply").0;
             assert!(answers[0].is_ok(), "{answers:?}");
         }
         wait_until("the lock is free", TIMEOUT, async || is_free(&clerk).await).await;

@@ -2,7 +2,7 @@
 
 use futures::future::join_all;
 use lockservice::config::{MAX_BROKEN, MAX_FRAME_BYTES};
-use lockservice::rpc::{Purpose, client_transport, dial, unhurried};
+use lockservice::rpc::{Purpose, client_transport, dial, without_deadline};
 use lockservice::service::{AcquireOptions, CallId, LockMode, LockServiceClient};
 use lockservice::transport::SystemNetwork;
 use lockservice::types::{ClientId, Seq, ServerId, SessionId, Token};
@@ -39,7 +39,7 @@ async fn a_request_that_times_out_late_does_not_free_a_reported_grant() {
             api.acquire(0, &holder, &form).await;
             let (mode, waits) = (LockMode::Exclusive, true);
             let options = AcquireOptions { mode, waits };
-            let queued = late.acquire(unhurried(), id(0), reporter.into(), options);
+            let queued = late.acquire(without_deadline(), id(0), reporter.into(), options);
             queued.await.expect("it answers").expect("it is queued");
             api.release(0, &holder, &form).await;
             let token = match reporter {
@@ -47,7 +47,7 @@ async fn a_request_that_times_out_late_does_not_free_a_reported_grant() {
                 _ => tokens(&api, &secret).await[0].as_u64().expect("a token"),
             };
 
-            let left = late.release(unhurried(), id(1), Seq(0)).await;
+            let left = late.release(without_deadline(), id(1), Seq(0)).await;
             assert_eq!(left.expect("it answers"), Ok(false));
             assert_eq!(api.try_acquire(0, &holder, &form).await.0, 409);
             assert_eq!(tokens(&api, &secret).await, json!([token]));

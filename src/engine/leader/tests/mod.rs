@@ -25,11 +25,16 @@ pub(crate) trait Moments {
 
 /// For exploration, which simulates the passing of time by moving times back.
 impl<T> Leader<T> {
-    pub(crate) fn name(&mut self, retention: Duration, poll: Duration, moments: &mut impl Moments) {
-        self.last_seen.name(moments);
-        self.leases.name(moments);
-        self.retentions.name(retention, moments);
-        self.polls.name(poll, moments);
+    pub(crate) fn canonicalize(
+        &mut self,
+        retention: Duration,
+        poll: Duration,
+        moments: &mut impl Moments,
+    ) {
+        self.last_seen.canonicalize(moments);
+        self.leases.canonicalize(moments);
+        self.retentions.canonicalize(retention, moments);
+        self.polls.canonicalize(poll, moments);
     }
 
     pub(crate) fn end_lease(&mut self, session: SessionId, now: Now) {
@@ -108,7 +113,7 @@ impl Engine {
     }
 
     fn plan(&mut self, now: Now, request: &Request) -> Plan {
-        let basis = Basis {
+        let context = PlanContext {
             now,
             machine: &self.machine,
             view: view(),
@@ -116,7 +121,7 @@ impl Engine {
             quotas: &self.quotas,
             oldest: None,
         };
-        self.leader.plan(basis, request)
+        self.leader.plan(context, request)
     }
 
     fn propose(&mut self, now: Now, request: &Request) -> Command {
@@ -189,7 +194,7 @@ impl Engine {
         let Plan::Park(request, lease) = self.plan(now, &request) else {
             panic!("it does not wait");
         };
-        let (to, via) = ((), crate::engine::Via::Client);
+        let (to, via) = ((), Via::Client);
         let before = self.leader.park(now, Poll { to, via, request }, lease);
         assert_eq!(before, None);
     }
@@ -239,7 +244,7 @@ fn a_long_poll_waits_for_a_minute_and_stays_long_at_the_next_leader() {
     let Plan::Park(request, lease) = engine.plan(at(1), &long) else {
         panic!("it does not wait");
     };
-    let (to, via) = ((), crate::engine::Via::Client);
+    let (to, via) = ((), Via::Client);
     engine.leader.park(at(1), Poll { to, via, request }, lease);
     assert_eq!(engine.leader.pop_due_poll(at(60)), None);
     let poll = engine.leader.pop_due_poll(at(61)).expect("it is due");

@@ -19,7 +19,7 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 struct Failing {
     dial: Errno,
     resolver: Resolver,
-    dialled: AtomicBool,
+    dialed: AtomicBool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -31,7 +31,7 @@ enum Resolver {
 
 impl Network for Failing {
     fn connect<'a>(&'a self, _: &'a Addr) -> BoxFuture<'a, io::Result<Stream>> {
-        self.dialled.store(true, Ordering::Relaxed);
+        self.dialed.store(true, Ordering::Relaxed);
         ready(Err(self.dial.into())).boxed()
     }
 
@@ -48,17 +48,17 @@ impl Network for Failing {
     }
 }
 
-fn backup() -> Introduction {
+fn backup() -> PeerInfo {
     let view = View {
         number: 1,
         primary: ServerId::A,
     };
     let op = OpNumber(1);
-    introduced(PeerState::Backup { view, op })
+    peer_in(PeerState::Backup { view, op })
 }
 
-fn introduced(state: PeerState) -> Introduction {
-    Introduction {
+fn peer_in(state: PeerState) -> PeerInfo {
+    PeerInfo {
         state,
         peer_timeout: PEER_TIMEOUT,
         highest: OpNumber(1),
@@ -67,16 +67,16 @@ fn introduced(state: PeerState) -> Introduction {
     }
 }
 
-/// The result of a probe, when it came, and whether the peer was dialled.
+/// The result of a probe, when it came, and whether the peer was dialed.
 async fn probed(
-    prober: Introduction,
+    prober: PeerInfo,
     resolver: Resolver,
     dial: Errno,
 ) -> (Option<ProbeResult>, Duration, bool) {
     let network = Arc::new(Failing {
         dial,
         resolver,
-        dialled: AtomicBool::new(false),
+        dialed: AtomicBool::new(false),
     });
     let servers = Servers::default();
     let peer = Peer {
@@ -93,28 +93,24 @@ async fn probed(
     };
     let start = Instant::now();
     let result = timeout(PEER_TIMEOUT * 100, ask(&peer, ProbeRequest::Probe(prober))).await;
-    let dialled = network.dialled.load(Ordering::Relaxed);
-    (result.ok(), start.elapsed(), dialled)
+    let dialed = network.dialed.load(Ordering::Relaxed);
+    (result.ok(), start.elapsed(), dialed)
 }
 
 #[tokio::test(start_paused = true)]
 async fn no_timeout_runs_against_a_peer_without_a_known_address() {
     for resolver in [Resolver::Hangs, Resolver::Fails] {
-        let (result, after, dialled) = probed(backup(), resolver, Errno::CONNREFUSED).await;
+        let (result, after, dialed) = probed(backup(), resolver, Errno::CONNREFUSED).await;
         assert_eq!(result, Some(ProbeResult::Broken), "{resolver:?}");
         assert!(after < PEER_TIMEOUT / 2, "{resolver:?}: {after:?}");
-        assert!(!dialled, "{resolver:?}");
+        assert!(!dialed, "{resolver:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_server_without_state_counts_a_peer_that_cannot_be_found_as_silent() {
     for resolver in [Resolver::Hangs, Resolver::Fails] {
-        let probing = probed(
-            introduced(PeerState::Starting),
-            resolver,
-            Errno::CONNREFUSED,
-        );
+        let probing = probed(peer_in(PeerState::Starting), resolver, Errno::CONNREFUSED);
         assert_eq!(probing.await.0, None, "{resolver:?}");
     }
 }
@@ -129,7 +125,7 @@ async fn an_error_from_the_network_path_counts_as_silence() {
         Errno::PERM,
         Errno::INVAL,
     ] {
-        for prober in [backup(), introduced(PeerState::Starting)] {
+        for prober in [backup(), peer_in(PeerState::Starting)] {
             let (result, ..) = probed(prober, Resolver::Knows, errno).await;
             assert_eq!(result, None, "{errno}");
         }
@@ -139,7 +135,7 @@ async fn an_error_from_the_network_path_counts_as_silence() {
 #[tokio::test(start_paused = true)]
 async fn a_local_error_is_inconclusive_and_a_refusal_is_conclusive() {
     for errno in [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::CONNRESET] {
-        for prober in [backup(), introduced(PeerState::Starting)] {
+        for prober in [backup(), peer_in(PeerState::Starting)] {
             let (result, ..) = probed(prober, Resolver::Knows, errno).await;
             assert_eq!(result, Some(ProbeResult::Broken), "{errno}");
         }

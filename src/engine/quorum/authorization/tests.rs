@@ -7,7 +7,7 @@ use crate::administration::{connect, form};
 use crate::engine::quorum::protocol::{
     Append, Candidacy, ConsensusClient, SnapshotMeta, SnapshotPart, Transfer, Unanswered, Vote,
 };
-use crate::rpc::{Checked, Purpose, dial, unhurried};
+use crate::rpc::{Checked, Purpose, dial, without_deadline};
 use crate::server::simulated::SimulatedDisk;
 use crate::server::{MemberOptions, Server};
 use crate::transport::{Addr, MemoryNetwork, Network};
@@ -23,7 +23,7 @@ async fn a_member_cannot_lead_or_stand_in_the_name_of_another() {
     tokio::spawn(server.unwrap().run(pending()));
     let cluster = form(&network, &addresses).await.unwrap();
     let administrator = connect(&network, &addresses[0]).await.unwrap();
-    let to = administrator.describe(unhurried()).await.unwrap().member;
+    let to = administrator.describe(without_deadline()).await.unwrap().member;
 
     let from = MemberId(2);
     let stream = dial(
@@ -70,11 +70,11 @@ async fn a_member_cannot_lead_or_stand_in_the_name_of_another() {
             is_last: false,
         };
         let errors = [
-            client.append(unhurried(), append).await.unwrap().err(),
-            client.vote(unhurried(), candidacy).await.unwrap().err(),
-            client.pre_vote(unhurried(), candidacy).await.unwrap().err(),
-            client.transfer(unhurried(), transfer).await.unwrap().err(),
-            client.install(unhurried(), part).await.unwrap().err(),
+            client.append(without_deadline(), append).await.unwrap().err(),
+            client.vote(without_deadline(), candidacy).await.unwrap().err(),
+            client.pre_vote(without_deadline(), candidacy).await.unwrap().err(),
+            client.transfer(without_deadline(), transfer).await.unwrap().err(),
+            client.install(without_deadline(), part).await.unwrap().err(),
         ];
         assert_eq!(errors, [expected; 5]);
     }

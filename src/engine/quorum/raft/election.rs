@@ -21,7 +21,7 @@ use crate::engine::quorum::core::{ElectionTimer, LeaderLink, Timeouts};
 use crate::engine::quorum::entry::Membership;
 use crate::engine::quorum::link::Links;
 use crate::engine::quorum::protocol::{Ballot, Candidacy, Position, Unanswered, Vote};
-use crate::rpc::unhurried;
+use crate::rpc::without_deadline;
 use crate::transport::Addr;
 use crate::types::{MemberId, Term};
 
@@ -220,7 +220,7 @@ impl Consensus {
         let round_trip = self.links.health(member)?.round_trip.unwrap_or_default();
         let asked = async {
             let client = link.client().await.ok()?;
-            client.pre_vote(unhurried(), candidacy).await.ok()?.ok()
+            client.pre_vote(without_deadline(), candidacy).await.ok()?.ok()
         };
         timeout(2 * (round_trip + self.timeouts.heartbeat), asked)
             .await

@@ -21,7 +21,7 @@ use super::types::Types;
 use super::{Consensus, Stopped};
 use crate::engine::quorum::entry::Membership;
 use crate::engine::quorum::protocol::{Append, Appended, Vote};
-use crate::rpc::unhurried;
+use crate::rpc::without_deadline;
 use crate::transport::Addr;
 use crate::types::{MemberId, Term};
 
@@ -167,7 +167,7 @@ impl Consensus {
         let Ok(client) = link.client().await else {
             return false;
         };
-        let answered = timeout(self.timeouts.reply, client.append(unhurried(), heartbeat)).await;
+        let answered = timeout(self.timeouts.reply, client.append(without_deadline(), heartbeat)).await;
         matches!(answered, Ok(Ok(Ok(Appended::Done))))
     }
 }

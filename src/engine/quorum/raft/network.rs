@@ -29,7 +29,7 @@ use crate::engine::quorum::link::{Client, Link, Links};
 use crate::engine::quorum::protocol::{
     Append, Appended, Candidacy, Position, Transfer, Transferred, Unanswered, Vote,
 };
-use crate::rpc::unhurried;
+use crate::rpc::without_deadline;
 use crate::transport::Addr;
 use crate::types::MemberId;
 
@@ -163,7 +163,7 @@ async fn append(
 ) -> Result<(Appended, Option<Position>), RaftError> {
     let parts = cut(&request);
     let asked = parts.iter().map(async |part| {
-        let answer = client.append(unhurried(), part.clone()).await;
+        let answer = client.append(without_deadline(), part.clone()).await;
         if matches!(answer, Ok(Ok(_))) {
             link.note_reply();
         }
@@ -250,7 +250,7 @@ impl NetVote<Types> for Member {
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RaftError> {
         let request = candidacy(&request);
-        let ballot = self.ask(|client| async move { client.vote(unhurried(), request).await });
+        let ballot = self.ask(|client| async move { client.vote(without_deadline(), request).await });
         ballot.await.map(Into::into)
     }
 }
@@ -267,7 +267,7 @@ impl NetTransferLeader<Types> for Member {
             to: *request.to_node_id(),
             last: request.last_log_id().copied().map(Into::into),
         };
-        let answer = self.ask(|client| async move { client.transfer(unhurried(), transfer).await });
+        let answer = self.ask(|client| async move { client.transfer(without_deadline(), transfer).await });
         Ok(match answer.await? {
             Transferred::Accepted => Ok(()),
             Transferred::OtherLeader(vote) => Err(TransferLeaderError::VoteChanged {

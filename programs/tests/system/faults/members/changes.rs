@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lockservice::config::MAX_FRAME_BYTES;
-use lockservice::rpc::{Purpose, client_transport, dial, unhurried};
+use lockservice::rpc::{Purpose, client_transport, dial, without_deadline};
 use lockservice::service::LockServiceClient;
 use lockservice::testkit::{Direction, Proxy, wait_until};
 use lockservice::{GuardState, SystemNetwork};
@@ -35,7 +35,7 @@ async fn serves(cluster: &Cluster, member: usize) -> bool {
     let client = LockServiceClient::new(tarpc::client::Config::default(), transport);
     tokio::spawn(client.dispatch);
     let name = "a".parse().expect("a name");
-    let shown = client.client.show(unhurried(), name).await;
+    let shown = client.client.show(without_deadline(), name).await;
     shown.expect("it replies").is_ok()
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::{join_all, select_all};
 use lockservice::config::MAX_FRAME_BYTES;
-use lockservice::rpc::{DialError, Purpose, client_transport, dial, unhurried};
+use lockservice::rpc::{DialError, Purpose, client_transport, dial, without_deadline};
 use lockservice::service::{
     AcquireOptions, Answer, CallId, LockMode, LockServiceClient, Refusal, Request, Scope,
     SessionTerms, WatchRequest,
@@ -120,7 +120,7 @@ impl Holders {
         let native = patiently(async || native(api, server).await.ok()).await;
         let lease = Lease::new(Duration::from_hours(1)).expect("a lease");
         let (client, terms) = (ClientId::random(), Some(SessionTerms::nameless(lease)));
-        let open_session = || native.open_session(unhurried(), client, terms.clone());
+        let open_session = || native.open_session(without_deadline(), client, terms.clone());
         let opened = patiently(async || open_session().await.ok()?.ok()).await;
         let acquired = CallId {
             client,
@@ -130,7 +130,7 @@ impl Holders {
         };
         let (mode, waits) = (LockMode::Exclusive, false);
         let options = AcquireOptions { mode, waits };
-        let acquire = || native.acquire(unhurried(), acquired, name.to_owned(), options);
+        let acquire = || native.acquire(without_deadline(), acquired, name.to_owned(), options);
         patiently(async || acquire().await.ok()?.ok()).await;
         let (session, form) = (open(api, server).await, format!("name=http/{name}"));
         let token = post(api, server, "locks/acquire", &session, &form).await["token"].take();
@@ -158,12 +158,12 @@ impl Holders {
         send("DELETE /v1/sessions", "", 204).await;
 
         let (native, mut id) = (&self.native, self.acquired);
-        let renewed = native.keep_alive(unhurried(), id.client, id.session).await;
+        let renewed = native.keep_alive(without_deadline(), id.client, id.session).await;
         assert_eq!(renewed.expect("it answers"), Ok(()));
         id.seq = Seq(1);
-        let released = native.release(unhurried(), id, Seq(0)).await;
+        let released = native.release(without_deadline(), id, Seq(0)).await;
         assert_eq!(released.expect("it answers"), Ok(true));
-        let closed = native.close_session(unhurried(), id.client, id.session);
+        let closed = native.close_session(without_deadline(), id.client, id.session);
         assert_eq!(closed.await.expect("it answers"), Ok(()));
     }
 }
@@ -347,7 +347,7 @@ async fn flood(
             tasks.spawn(async move {
                 let (mut last, mut pace) = (None, interval(Duration::from_millis(100)));
                 while let Ok(mut answers) =
-                    client.batch(unhurried(), vec![next(last.clone())]).await
+                    client.batch(without_deadline(), vec![next(last.clone())]).await
                 {
                     match answers.0.pop() {
                         Some(Ok(answer)) if last.replace(answer.clone()).is_none() => {
@@ -574,7 +574,7 @@ async fn a_message_beyond_the_limit_of_its_connection_is_counted() {
         hold,
     }));
     let is_counted = async || {
-        let watches = (0..CROWD).map(|_| client.batch(unhurried(), vec![watch.clone()]));
+        let watches = (0..CROWD).map(|_| client.batch(without_deadline(), vec![watch.clone()]));
         join_all(watches).await;
         metric(&api, 0, &["lockd_requests_throttled_total"]).await > 0
     };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use lockservice::administration::{self, Description};
-use lockservice::rpc::{DialError, Purpose, Rejection, RunId, dial, unhurried};
+use lockservice::rpc::{DialError, Purpose, Rejection, RunId, dial, without_deadline};
 use lockservice::testkit::{Process, wait_until};
 use lockservice::transport::Stream;
 use lockservice::types::MemberId;
@@ -123,7 +123,7 @@ impl Guarded {
         let client = administration::connect(&network(&self.ops), &address).await;
         client
             .expect("it is admitted")
-            .describe(unhurried())
+            .describe(without_deadline())
             .await
             .expect("it replies")
     }

@@ -1,4 +1,4 @@
-//! Two role machines and the network between them, moved by hand. A message stays in the network
+//! Two cores and the network between them, moved by hand. A message stays in the network
 //! until the test delivers it, so a test decides which of two racing messages arrives first.
 
 mod clients;
@@ -10,14 +10,15 @@ use std::time::Duration;
 pub(super) use self::clients::{Client, name};
 
 use crate::config::{Limits, Timing};
-use crate::engine::EngineStatus;
 use crate::engine::pair::core::{
     Core, Effect, Event, FrameNumber, InStream, Input, Now, OutStream, ProbeId, ProbeResult,
     RelayId, Reply, Settings, Via,
 };
-use crate::engine::pair::protocol::{Frame, FrameAnswer, Introduction, PeerState};
+use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo, PeerState};
 use crate::machine::Machine;
-use crate::service::{Answer, CallId, Refusal, Request, RoleName, SessionTerms, Verb};
+use crate::service::{
+    Answer, CallId, Refusal, Request, RoleName, ServerStatus, SessionTerms, Verb,
+};
 use crate::types::{ClientId, Lease, LockName, OpNumber, Seq, ServerId, SessionId, UnixTime, View};
 
 pub(super) const PEER_TIMEOUT: Duration = Duration::from_millis(800);
@@ -48,7 +49,7 @@ pub(super) enum Message {
     },
     Probe {
         probe: ProbeId,
-        prober: Introduction,
+        prober: PeerInfo,
     },
     Dismiss {
         probe: ProbeId,
@@ -82,7 +83,7 @@ pub(super) struct Envelope {
 
 #[derive(Debug, Clone)]
 struct Conn {
-    /// The server that dialled, as primary.
+    /// The server that dialed, as primary.
     from: ServerId,
     out: OutStream,
     accepted: InStream,
@@ -150,9 +151,9 @@ impl World {
         self
     }
 
-    /// The introduction of a server with the usual timeout.
-    pub(super) fn says(state: PeerState) -> Introduction {
-        Introduction {
+    /// What a server reports that has the usual timeout.
+    pub(super) fn says(state: PeerState) -> PeerInfo {
+        PeerInfo {
             state,
             peer_timeout: PEER_TIMEOUT,
             highest: OpNumber(0),
@@ -216,7 +217,7 @@ impl World {
         core.tell_time(UnixTime(seconds));
     }
 
-    pub(super) fn status(&self, server: ServerId) -> EngineStatus {
+    pub(super) fn status(&self, server: ServerId) -> ServerStatus {
         self.core(server).status(Now(self.now))
     }
 
@@ -258,7 +259,7 @@ impl World {
         let now = Now(self.now);
         let host = &mut self.hosts[server.index()];
         let Some(core) = &mut host.core else { return };
-        let only_ticks = matches!(input, Input::Wake) && now < core.next_verdict();
+        let only_ticks = matches!(input, Input::Wake) && now < core.next_timeout();
         let mut effects = Vec::new();
         core.step(now, input, &mut effects);
         assert!(
@@ -292,7 +293,7 @@ impl World {
                     },
                 );
             }
-            Effect::Introduction(peer) => {
+            Effect::ProbeAnswer(peer) => {
                 let pending = pending.map(|pending| &pending.message);
                 let Some(Message::Probe { probe, .. } | Message::Dismiss { probe, .. }) = pending
                 else {
@@ -372,7 +373,7 @@ impl World {
         let core = self.hosts[server.index()].core.as_mut().expect("it runs");
         let mut effects = Vec::new();
         core.step(now, Input::Dismissed { stream, view }, &mut effects);
-        effects.retain(|effect| !matches!(effect, Effect::Introduction(_)));
+        effects.retain(|effect| !matches!(effect, Effect::ProbeAnswer(_)));
         for effect in effects {
             self.perform(server, effect, None);
         }
@@ -423,7 +424,7 @@ impl World {
             .position(|conn| conn.from == me && conn.out == out)
     }
 
-    /// The dialler's number of the stream, if its current process dialled it.
+    /// The dialer's number of the stream, if its current process dialed it.
     fn out_stream(&self, me: ServerId, conn: usize) -> Option<OutStream> {
         let base = u64::from(self.hosts[me.index()].life) * 1_000_000;
         let conn = &self.conns[conn];
@@ -516,7 +517,7 @@ impl World {
         };
         let now = Now(self.now);
         let core = self.hosts[to.index()].core.as_mut().expect("it runs");
-        let only_ticks = matches!(input, Input::Wake) && now < core.next_verdict();
+        let only_ticks = matches!(input, Input::Wake) && now < core.next_timeout();
         let mut effects = Vec::new();
         core.step(now, input, &mut effects);
         assert!(

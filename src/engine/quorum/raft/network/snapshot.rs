@@ -12,7 +12,7 @@ use super::{RaftError, unreachable};
 use crate::engine::quorum::disk::{DiskError, SnapshotFile};
 use crate::engine::quorum::link::Link;
 use crate::engine::quorum::protocol::{Installed, SnapshotMeta, SnapshotPart, Vote};
-use crate::rpc::unhurried;
+use crate::rpc::without_deadline;
 
 /// The most parts in flight: 6 MiB, the largest TCP window of Linux by default.
 const WINDOW: usize = 128;
@@ -68,7 +68,7 @@ async fn send_parts(
     let replies = parts.map(|part| {
         unconstrained(async move {
             let reply = client
-                .install(unhurried(), part.map_err(unreachable)?)
+                .install(without_deadline(), part.map_err(unreachable)?)
                 .await;
             reply.map_err(unreachable)?.map_err(unreachable)
         })

@@ -112,9 +112,9 @@ impl World {
                     self.conns[at].back.send((number, *answer));
                 }
             }
-            NamedEffect::Introduction(introduction) => {
+            NamedEffect::ProbeAnswer(info) => {
                 if let Some(Answered::Who { awaited: true }) = pending {
-                    let answered = ProbeResult::Answered(*introduction);
+                    let answered = ProbeResult::Answered(*info);
                     self.send(peer, Message::Probed(answered));
                 }
             }
@@ -127,7 +127,7 @@ impl World {
             NamedEffect::CloseOutStream => {
                 self.out_stream(me)
                     .into_iter()
-                    .for_each(Conn::close_by_dialler);
+                    .for_each(Conn::close_by_dialer);
             }
             NamedEffect::CloseInStream(stream) => {
                 let conns = self.conns.iter_mut();
@@ -157,7 +157,7 @@ impl World {
             me.peer(),
             Message::Probe {
                 asks,
-                link: stream,
+                stream,
                 awaited,
             },
         );
@@ -192,7 +192,7 @@ impl World {
     pub(super) fn open(&mut self, me: ServerId, number: FrameNumber, frame: &Rc<Frame>) {
         self.out_stream(me)
             .into_iter()
-            .for_each(Conn::close_by_dialler);
+            .for_each(Conn::close_by_dialer);
         let accepted = self.next_accepted_stream(me.peer());
         let mut conn = Conn::new(me, accepted);
         if self.is_halted(me.peer()) {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use super::cores::{Attempt, Caller};
 use crate::engine::pair::core::{FrameNumber, InStream, ProbeResult};
-use crate::engine::pair::protocol::{Frame, FrameAnswer, Introduction};
+use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo};
 use crate::service::{Answer, Refusal, Request};
 use crate::types::{ServerId, View};
 
@@ -55,7 +55,7 @@ impl<M> Pipe<M> {
     }
 }
 
-/// A stream that a primary dialled.
+/// A stream that a primary dialed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Conn {
     pub(super) from: ServerId,
@@ -75,8 +75,8 @@ impl Conn {
         }
     }
 
-    /// The server that dialled closes it; its messages can still be read.
-    pub(super) fn close_by_dialler(&mut self) {
+    /// The server that dialed closes it; its messages can still be read.
+    pub(super) fn close_by_dialer(&mut self) {
         // Its messages may arrive late, or never.
         self.forth.stuck = false;
         self.forth.ended = true;
@@ -105,7 +105,7 @@ impl Conn {
 /// The request of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum PeerRequest {
-    Who(Introduction),
+    Who(PeerInfo),
     StepDown(View),
 }
 
@@ -115,7 +115,7 @@ pub(super) enum Message {
     /// A probe, on its own connection. If nobody awaits it, its sender has begun another one.
     Probe {
         asks: PeerRequest,
-        link: InStream,
+        stream: InStream,
         awaited: bool,
     },
     /// The result of the receiver's probe.

@@ -1,6 +1,8 @@
-//! The forwarder: a task for each replication stream that this server dials.
+//! The forwarder: the task that carries a primary's frames to the backup.
 //!
-//! It sends the core's frames in order and returns the answers. All decisions are the core's.
+//! Each replication stream has its own forwarder, which sends the core's frames in order as
+//! `Replication::append` calls, and returns the acknowledgements to the driver. The forwarder never
+//! retries or times out: the core decides that.
 
 use std::future::poll_fn;
 use std::io;
@@ -14,9 +16,9 @@ use super::core::{FrameNumber, OutStream};
 use super::inbox::{FromPeer, PeerInbox};
 use super::peer::Peer;
 use crate::engine::pair::protocol::{Frame, ReplicationRequest, ReplicationResponse};
-use crate::rpc::{Pipeline, unhurried};
+use crate::rpc::{Pipeline, without_deadline};
 
-/// At most one frame with a payload and one heartbeat are in flight, so there is always room.
+/// The core has at most one payload and one heartbeat in flight, so this queue always has room.
 const FRAMES_IN_FLIGHT: usize = 4;
 
 /// The driver's handle to a stream. Dropping it closes the stream.
@@ -62,7 +64,7 @@ async fn run(
             // The core limits the frames in flight, and so the size of the write buffer.
             while let Poll::Ready(Some((number, frame))) = queue.poll_recv(cx) {
                 let append = ReplicationRequest::Append { frame };
-                let sent = pipeline.send(unhurried(), append, (number, Instant::now()));
+                let sent = pipeline.send(without_deadline(), append, (number, Instant::now()));
                 sent.map_err(|(_, error)| io::Error::other(error))?;
             }
             let _ = pipeline.poll_flush(cx)?;
