@@ -168,8 +168,8 @@ impl Survey {
             stored => stored?,
         };
         let members = self.servers.iter().filter(|(_, it)| it.cluster.is_some());
-        let met =
-            members.map(|(client, it)| self.call(it, client.meet(without_deadline(), self.addresses())));
+        let met = members
+            .map(|(client, it)| self.call(it, client.meet(without_deadline(), self.addresses())));
         try_join_all(met.collect::<Vec<_>>()).await?;
         let is_initial = |it: &Description| config.members.contains_key(&it.member);
         if let Some((client, it)) = self.servers.iter().find(|(_, it)| is_initial(it)) {

@@ -113,7 +113,10 @@ impl Search {
         let (address, limit) = (server.address.clone(), server.attempt_timeout);
         let asked = async move {
             let client = connect(&network, &address).await?;
-            let asked = try_join(client.describe(without_deadline()), client.members(without_deadline()));
+            let asked = try_join(
+                client.describe(without_deadline()),
+                client.members(without_deadline()),
+            );
             let (description, members) = asked.await?;
             Ok((client, description, members))
         };

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::footprint;
-use crate::service::{AcquireOptions, Acquired, CallId, AcquireAttributes, Refusal, SessionTerms, Verb};
+use crate::service::{
+    AcquireAttributes, AcquireOptions, Acquired, CallId, Refusal, SessionTerms, Verb,
+};
 use crate::types::{
     ClientId, LockName, LockValue, OpNumber, Retention, Seq, SessionId, Token, UnixTime,
 };

@@ -34,7 +34,7 @@ mod values;
 
 use std::fmt;
 
-use crate::service::{CallId, AcquireAttributes, Refusal, Revision, SessionTerms, Verb};
+use crate::service::{AcquireAttributes, CallId, Refusal, Revision, SessionTerms, Verb};
 use crate::types::{
     ClusterId, Digest, IdentityHash, LockName, OpNumber, Retention, ServerId, SessionId, Token,
     UnixTime,

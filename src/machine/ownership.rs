@@ -10,8 +10,8 @@ use super::session::SessionInfo;
 use super::session_index::EntryRef;
 use super::{DuplicateLookup, Machine, Step};
 use crate::service::{
-    AcquireOptions, Acquired, CallId, Change, AcquireAttributes, FoundEntry, Holding, HoldingState, Holdings,
-    Notifications, Refusal, Resource, Revision, SessionEntry, Verb,
+    AcquireAttributes, AcquireOptions, Acquired, CallId, Change, FoundEntry, Holding, HoldingState,
+    Holdings, Notifications, Refusal, Resource, Revision, SessionEntry, Verb,
 };
 use crate::types::{
     ClientId, LockName, LockValue, OpNumber, Retention, Seq, ServerId, SessionId, Token,

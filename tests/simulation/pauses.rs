@@ -152,7 +152,9 @@ async fn retain_late_once(context: &Context, owners: &Owners, rng: &mut Rng) -> 
         waits: false,
     };
     let name = format!("late-{session}");
-    server.acquire(without_deadline(), id(0), name, options).await??;
+    server
+        .acquire(without_deadline(), id(0), name, options)
+        .await??;
     let closes = !rng.one_in(4);
     let time = rng.millis(1..owners.lease_millis()) + owners.lease * u32::from(!closes);
     context.expiry().retains(session, time);
@@ -166,7 +168,9 @@ async fn retain_late_once(context: &Context, owners: &Owners, rng: &mut Rng) -> 
     let close = async {
         if closes {
             pass(close_delay).await;
-            let _ = server.close_session(without_deadline(), client, session).await;
+            let _ = server
+                .close_session(without_deadline(), client, session)
+                .await;
         }
     };
     let again = async {

@@ -103,7 +103,9 @@ pub(super) async fn ask(peer: &Peer, request: ProbeRequest) -> ProbeResult {
         let ask = async {
             match request {
                 ProbeRequest::Probe(prober) => client.probe(without_deadline(), prober).await,
-                ProbeRequest::StepDown { view, .. } => client.dismiss(without_deadline(), view).await,
+                ProbeRequest::StepDown { view, .. } => {
+                    client.dismiss(without_deadline(), view).await
+                }
             }
         };
         let answer = tokio::select! {

@@ -28,7 +28,7 @@ use crate::config::{CALLS_PER_CONNECTION, LONGEST_WAIT, MAX_FRAME_BYTES};
 use crate::engine::Dialer;
 use crate::rpc::serve::{AdmissionControl, Cost, Idle, answer_requests};
 use crate::rpc::{
-    DialError, Purpose, Rejection, dial_for_relay, server_transport, without_deadline, welcome,
+    DialError, Purpose, Rejection, dial_for_relay, server_transport, welcome, without_deadline,
 };
 use crate::transport::{Addr, Stream};
 use crate::types::{ClusterId, MemberId, OpNumber};
@@ -326,10 +326,17 @@ impl Administrator {
         self.check_version(it.member, address)?;
         let joined = async {
             administration::check_advertised(network, address, &it, deadline()).await?;
-            let joined =
-                timeout(self.0.timeouts.change, client.join(without_deadline(), cluster)).await??;
+            let joined = timeout(
+                self.0.timeouts.change,
+                client.join(without_deadline(), cluster),
+            )
+            .await??;
             if joined.is_ok() {
-                timeout(self.0.timeouts.reach, client.meet(without_deadline(), members)).await??;
+                timeout(
+                    self.0.timeouts.reach,
+                    client.meet(without_deadline(), members),
+                )
+                .await??;
             }
             Ok(joined)
         };

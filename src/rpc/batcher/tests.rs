@@ -118,7 +118,9 @@ async fn batches_fit_the_limits_of_a_server() {
 async fn a_caller_that_gives_up_affects_no_other() {
     let mut link = Link::new(BATCHES_SINCE);
     assert_eq!(
-        link.client.ask(lock("queued"), without_deadline).now_or_never(),
+        link.client
+            .ask(lock("queued"), without_deadline)
+            .now_or_never(),
         None
     );
     let (gone, stays) = (link.ask(lock("gone")), link.ask(lock("stays")));

@@ -95,7 +95,8 @@ struct Session {
 impl Session {
     async fn open(server: LockServiceClient, terms: Arc<SessionTerms>, number: usize) -> Self {
         let client = ClientId::from_u128(fastrand::u128(..));
-        let opened = retry(|| server.open_session(without_deadline(), client, Some(terms.clone()))).await;
+        let opened =
+            retry(|| server.open_session(without_deadline(), client, Some(terms.clone()))).await;
         let opened = opened.expect("a session");
         let id = opened.session;
         let call = CallId {
@@ -121,7 +122,8 @@ impl Session {
     /// Returns `None` if the lock is lost.
     async fn resume(self, server: LockServiceClient) -> Option<()> {
         retry(|| server.keep_alive(without_deadline(), self.client, self.id)).await?;
-        let found = retry(|| server.holdings(without_deadline(), self.client, self.id, Seq(0))).await?;
+        let found =
+            retry(|| server.holdings(without_deadline(), self.client, self.id, Seq(0))).await?;
         tokio::spawn(self.run(server, found.answer.through, found.view));
         let lock = found.answer.holdings.first()?;
         matches!(lock.state, HoldingState::Held { .. }).then_some(())

@@ -42,7 +42,9 @@ async fn connect(group: &Group, server: usize) -> LockServiceClient {
 async fn open(server: &LockServiceClient, lease: Duration) -> Option<CallId> {
     let client = ClientId::random();
     let terms = SessionTerms::nameless(Lease::new(lease).expect("a lease"));
-    let opened = server.open_session(without_deadline(), client, Some(terms)).await;
+    let opened = server
+        .open_session(without_deadline(), client, Some(terms))
+        .await;
     Some(CallId {
         client,
         session: opened.ok()?.ok()?.session,
@@ -110,7 +112,11 @@ async fn a_retention_ends_although_it_is_renewed_while_its_session_closes() {
         let (client, session) = (first.client, first.session);
         let close = Request::CloseSession { client, session };
         for batch in [vec![retain(Seq(1))], vec![close, retain(Seq(2))]] {
-            let answers = server.batch(without_deadline(), batch).await.expect("a reply").0;
+            let answers = server
+                .batch(without_deadline(), batch)
+                .await
+                .expect("a reply")
+                .0;
             assert!(answers[0].is_ok(), "{answers:?}");
         }
         wait_until("the lock is free", TIMEOUT, async || is_free(&clerk).await).await;

@@ -23,7 +23,11 @@ async fn a_member_cannot_lead_or_stand_in_the_name_of_another() {
     tokio::spawn(server.unwrap().run(pending()));
     let cluster = form(&network, &addresses).await.unwrap();
     let administrator = connect(&network, &addresses[0]).await.unwrap();
-    let to = administrator.describe(without_deadline()).await.unwrap().member;
+    let to = administrator
+        .describe(without_deadline())
+        .await
+        .unwrap()
+        .member;
 
     let from = MemberId(2);
     let stream = dial(
@@ -70,11 +74,31 @@ async fn a_member_cannot_lead_or_stand_in_the_name_of_another() {
             is_last: false,
         };
         let errors = [
-            client.append(without_deadline(), append).await.unwrap().err(),
-            client.vote(without_deadline(), candidacy).await.unwrap().err(),
-            client.pre_vote(without_deadline(), candidacy).await.unwrap().err(),
-            client.transfer(without_deadline(), transfer).await.unwrap().err(),
-            client.install(without_deadline(), part).await.unwrap().err(),
+            client
+                .append(without_deadline(), append)
+                .await
+                .unwrap()
+                .err(),
+            client
+                .vote(without_deadline(), candidacy)
+                .await
+                .unwrap()
+                .err(),
+            client
+                .pre_vote(without_deadline(), candidacy)
+                .await
+                .unwrap()
+                .err(),
+            client
+                .transfer(without_deadline(), transfer)
+                .await
+                .unwrap()
+                .err(),
+            client
+                .install(without_deadline(), part)
+                .await
+                .unwrap()
+                .err(),
         ];
         assert_eq!(errors, [expected; 5]);
     }

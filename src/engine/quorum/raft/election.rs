@@ -220,7 +220,11 @@ impl Consensus {
         let round_trip = self.links.health(member)?.round_trip.unwrap_or_default();
         let asked = async {
             let client = link.client().await.ok()?;
-            client.pre_vote(without_deadline(), candidacy).await.ok()?.ok()
+            client
+                .pre_vote(without_deadline(), candidacy)
+                .await
+                .ok()?
+                .ok()
         };
         timeout(2 * (round_trip + self.timeouts.heartbeat), asked)
             .await

@@ -167,7 +167,11 @@ impl Consensus {
         let Ok(client) = link.client().await else {
             return false;
         };
-        let answered = timeout(self.timeouts.reply, client.append(without_deadline(), heartbeat)).await;
+        let answered = timeout(
+            self.timeouts.reply,
+            client.append(without_deadline(), heartbeat),
+        )
+        .await;
         matches!(answered, Ok(Ok(Ok(Appended::Done))))
     }
 }

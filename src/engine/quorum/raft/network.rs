@@ -250,7 +250,8 @@ impl NetVote<Types> for Member {
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RaftError> {
         let request = candidacy(&request);
-        let ballot = self.ask(|client| async move { client.vote(without_deadline(), request).await });
+        let ballot =
+            self.ask(|client| async move { client.vote(without_deadline(), request).await });
         ballot.await.map(Into::into)
     }
 }
@@ -267,7 +268,8 @@ impl NetTransferLeader<Types> for Member {
             to: *request.to_node_id(),
             last: request.last_log_id().copied().map(Into::into),
         };
-        let answer = self.ask(|client| async move { client.transfer(without_deadline(), transfer).await });
+        let answer =
+            self.ask(|client| async move { client.transfer(without_deadline(), transfer).await });
         Ok(match answer.await? {
             Transferred::Accepted => Ok(()),
             Transferred::OtherLeader(vote) => Err(TransferLeaderError::VoteChanged {

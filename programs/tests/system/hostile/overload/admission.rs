@@ -158,7 +158,9 @@ impl Holders {
         send("DELETE /v1/sessions", "", 204).await;
 
         let (native, mut id) = (&self.native, self.acquired);
-        let renewed = native.keep_alive(without_deadline(), id.client, id.session).await;
+        let renewed = native
+            .keep_alive(without_deadline(), id.client, id.session)
+            .await;
         assert_eq!(renewed.expect("it answers"), Ok(()));
         id.seq = Seq(1);
         let released = native.release(without_deadline(), id, Seq(0)).await;
@@ -346,8 +348,9 @@ async fn flood(
         for (client, answered) in vec![(client, answered.clone()); 4] {
             tasks.spawn(async move {
                 let (mut last, mut pace) = (None, interval(Duration::from_millis(100)));
-                while let Ok(mut answers) =
-                    client.batch(without_deadline(), vec![next(last.clone())]).await
+                while let Ok(mut answers) = client
+                    .batch(without_deadline(), vec![next(last.clone())])
+                    .await
                 {
                     match answers.0.pop() {
                         Some(Ok(answer)) if last.replace(answer.clone()).is_none() => {

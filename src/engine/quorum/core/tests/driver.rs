@@ -118,11 +118,11 @@ fn an_unseen_member_is_reported_as_outdated_only_after_four_seconds() {
         world.stop_for(Duration::from_millis(millis));
         let now = world.now();
         world.core(A).set_unseen_members(now, unseen);
-        let claim = Claim {
+        let attributes = AcquireAttributes {
             value: LockValue::new("v").ok(),
-            ..Claim::default()
+            ..AcquireAttributes::default()
         };
-        let acquire = Request::acquire(id(session, seq), name("x"), exclusive(), claim);
+        let acquire = Request::acquire(id(session, seq), name("x"), exclusive(), attributes);
         let with_value = world.request(A, acquire);
         world.settle();
         assert_eq!(world.answer(with_value), Some(Err(refusal)), "at {now:?}");
