@@ -2,6 +2,7 @@
 
 use std::mem::take;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use tokio::sync::mpsc::error::TrySendError;
@@ -17,6 +18,10 @@ use crate::types::IdentityHash;
 /// The capacity of each of the driver's inboxes: a few rounds of its work. Senders wait when it is
 /// full.
 pub(super) const INBOX: usize = 1_024;
+
+/// How long a driver waits for more input before it replicates a waiter that [only joins a
+/// queue](FromClient::only_joins_queue). 1 ms: the resolution of Tokio's timers.
+pub(super) const LINGER: Duration = Duration::from_millis(1);
 
 /// Where the answer to a request goes. Dropping it answers [`Refusal::Interrupted`].
 #[derive(Debug)]
@@ -114,6 +119,21 @@ impl FromClient {
             Self::Requests(submitted) => submitted.batch.len().max(1),
             _ => 1,
         }
+    }
+
+    /// Whether this is one request for a lock that others already wait for.
+    ///
+    /// No grant depends on such a request until somebody releases the lock. So the request can
+    /// share the replication of that release, and a handover takes one round trip instead of two.
+    pub(super) fn only_joins_queue(&self, machine: &Machine) -> bool {
+        let Self::Requests(Submitted { batch, .. }) = self else {
+            return false;
+        };
+        matches!(
+            &batch[..],
+            [Ok(Request::Acquire { name, options, .. } | Request::AcquireWith { name, options, .. })]
+                if options.waits && machine.has_waiters(name)
+        )
     }
 }
 

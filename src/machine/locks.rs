@@ -132,6 +132,10 @@ impl Locks {
         self.owned(name).is_some_and(Owned::is_owned)
     }
 
+    pub(super) fn has_waiters(&self, name: &LockName) -> bool {
+        self.owned(name).is_some_and(|owned| owned.waiters() > 0)
+    }
+
     /// Whether a new request would be granted at once.
     pub(super) fn admits(&self, name: &LockName, request: &AcquireRequest) -> bool {
         match self.entry(name) {

@@ -285,6 +285,12 @@ impl Machine {
         self.locks.is_owned(name)
     }
 
+    /// Whether anybody waits for the lock.
+    #[must_use]
+    pub fn has_waiters(&self, name: &LockName) -> bool {
+        self.locks.has_waiters(name)
+    }
+
     /// The number of holders and waiters of all locks.
     #[must_use]
     pub fn queue_entries(&self) -> u64 {

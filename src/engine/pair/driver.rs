@@ -10,12 +10,12 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, yield_now};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, Sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::clock::Clock;
@@ -31,7 +31,7 @@ use super::report::Reporter;
 use crate::engine::Now;
 use crate::engine::busy_poll::busy_poll;
 use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo};
-use crate::engine::requests::{FromClient, ReplyTo};
+use crate::engine::requests::{FromClient, LINGER, ReplyTo};
 use crate::rpc::without_deadline;
 use crate::service::Request;
 use crate::types::{ClusterId, View};
@@ -109,16 +109,13 @@ impl Driver {
         let mut timer = pin!(sleep_until(self.wake_at()));
         let slack = self.core.peer_timeout() / 64;
         loop {
-            tokio::select! {
-                biased;
-                Some(message) = self.peers.recv() => self.take_from_peer(message),
-                Some(message) = self.clients.recv() => self.arrived = Some(message),
-                () = &mut timer => {}
-                never = busy_poll(poll_window) => match never {},
-            }
-            self.clock.notice_suspension();
-            self.core.tell_time(SystemTime::now().into());
+            self.receive(timer.as_mut(), poll_window).await;
+            let lingers = self.may_linger();
             self.take_what_is_ready();
+            if lingers {
+                let _ = timeout(LINGER, self.receive(timer.as_mut(), poll_window)).await;
+                self.take_what_is_ready();
+            }
             // Under load there is always a message, so the timer never wins.
             if self.now() >= self.core.next_wake() {
                 self.wake().await;
@@ -137,6 +134,27 @@ impl Driver {
                 timer.as_mut().reset(wake_at);
             }
         }
+    }
+
+    /// Waits for a message or the timer.
+    async fn receive(&mut self, timer: Pin<&mut Sleep>, poll_window: Duration) {
+        tokio::select! {
+            biased;
+            Some(message) = self.peers.recv() => self.take_from_peer(message),
+            Some(message) = self.clients.recv() => self.arrived = Some(message),
+            () = timer => {}
+            never = busy_poll(poll_window) => match never {},
+        }
+        self.clock.notice_suspension();
+        self.core.tell_time(SystemTime::now().into());
+    }
+
+    /// Whether the only input is a request that can wait for the next frame.
+    fn may_linger(&self) -> bool {
+        let arrived = self.arrived.as_ref().zip(self.core.machine());
+        arrived.is_some_and(|(message, machine)| message.only_joins_queue(machine))
+            && self.clients.is_empty()
+            && self.peers.is_empty()
     }
 
     fn wake_at(&self) -> Instant {
@@ -388,7 +406,7 @@ impl Driver {
     fn announce_view(&self, view: View) {
         let peer = self.peer.clone();
         let time_limit = self.core.peer_timeout();
-        tokio::spawn(tokio::time::timeout(time_limit, async move {
+        tokio::spawn(timeout(time_limit, async move {
             // A lost announcement does no harm: the next probe discovers the same.
             let connection = peer.connect("a view announcement", 1).await.ok()?;
             tokio::select! {

@@ -22,7 +22,7 @@ use crate::engine::Now;
 use crate::engine::busy_poll::busy_poll;
 use crate::engine::leader::limit_usage;
 use crate::engine::report::report_leader;
-use crate::engine::requests::{FromClient, ReplyTo};
+use crate::engine::requests::{FromClient, LINGER, ReplyTo};
 use crate::metrics::Metrics;
 use crate::service::ServerStatus;
 use crate::types::Term;
@@ -114,19 +114,15 @@ impl Driver {
         if let Some(moment) = wake_at.filter(|it| *it != timer.deadline()) {
             timer.as_mut().reset(moment);
         }
-        tokio::select! {
-            biased;
-            Some(message) = self.sources.log.recv() => self.take_from_log(message)?,
-            Ok(()) = self.sources.raft_state.changed() => self.take_raft_state()?,
-            Ok(()) = self.sources.versions.changed() => self.take_versions(),
-            Some(input) = self.told.recv() => self.step(input)?,
-            Some(done) = self.sources.checkpoints.recv() => self.checkpoint(done)?,
-            Some(message) = self.sources.requests.recv() => self.arrived = Some(message),
-            () = timer, if wake_at.is_some() => {}
-            never = busy_poll(self.poll_window) => match never {},
-        }
-        self.core.set_wall_clock(SystemTime::now().into());
+        let has_timer = wake_at.is_some();
+        self.receive(timer.as_mut(), has_timer).await?;
+        let lingers = self.may_linger();
         self.take_what_is_ready()?;
+        if lingers {
+            let received = timeout(LINGER, self.receive(timer, has_timer)).await;
+            received.unwrap_or(Ok(()))?;
+            self.take_what_is_ready()?;
+        }
         if self.core.next_wake().is_some_and(|due| due <= self.now()) {
             for _ in 0..HOPS {
                 yield_now().await;
@@ -148,6 +144,35 @@ impl Driver {
             .take_if(is_over)
             .map(|(_, to)| to.send(()));
         Ok(())
+    }
+
+    /// Waits for a message or the timer.
+    async fn receive(
+        &mut self,
+        timer: Pin<&mut Sleep>,
+        has_timer: bool,
+    ) -> Result<(), DriverError> {
+        tokio::select! {
+            biased;
+            Some(message) = self.sources.log.recv() => self.take_from_log(message)?,
+            Ok(()) = self.sources.raft_state.changed() => self.take_raft_state()?,
+            Ok(()) = self.sources.versions.changed() => self.take_versions(),
+            Some(input) = self.told.recv() => self.step(input)?,
+            Some(done) = self.sources.checkpoints.recv() => self.checkpoint(done)?,
+            Some(message) = self.sources.requests.recv() => self.arrived = Some(message),
+            () = timer, if has_timer => {}
+            never = busy_poll(self.poll_window) => match never {},
+        }
+        self.core.set_wall_clock(SystemTime::now().into());
+        Ok(())
+    }
+
+    /// Whether the only input is a request that can wait for the next entry of the log.
+    fn may_linger(&self) -> bool {
+        let arrived = self.arrived.as_ref();
+        arrived.is_some_and(|message| message.only_joins_queue(self.core.machine()))
+            && self.sources.requests.is_empty()
+            && self.sources.log.is_empty()
     }
 
     fn now(&self) -> Now {
