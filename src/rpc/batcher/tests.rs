@@ -1,9 +1,11 @@
+use std::time::Duration;
+
 use futures::future::join_all;
 use futures::{SinkExt as _, StreamExt as _};
 use tarpc::{ClientMessage, Response};
 use tokio::io::duplex;
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::*;
 use crate::config::{MAX_FRAME_BYTES, MAX_REQUEST_BYTES};
@@ -19,8 +21,12 @@ struct Link {
 
 impl Link {
     fn new(version: u16) -> Self {
+        Self::with_limit(version, 1_024)
+    }
+
+    fn with_limit(version: u16, max_in_flight: usize) -> Self {
         let (near, far) = duplex(MAX_FRAME_BYTES);
-        let (client, running) = Batcher::over(Stream::new(near), version, 1_024);
+        let (client, running) = Batcher::over(Stream::new(near), version, max_in_flight);
         tokio::spawn(running);
         let server = server_transport(Stream::new(far), MAX_REQUEST_BYTES);
         Self { client, server }
@@ -38,6 +44,13 @@ impl Link {
         }
     }
 
+    async fn cancelled(&mut self) -> u64 {
+        match self.server.next().await {
+            Some(Ok(ClientMessage::Cancel { request_id, .. })) => request_id,
+            other => panic!("{other:?}"),
+        }
+    }
+
     async fn batch(&mut self) -> (u64, Vec<Request>) {
         match self.message().await {
             (id, LockServiceRequest::Batch { requests }) => (id, requests),
@@ -46,7 +59,12 @@ impl Link {
     }
 
     async fn answer(&mut self, request_id: u64, answers: Answers) {
-        let message = Ok(LockServiceResponse::Batch(Detailed(answers)));
+        let response = LockServiceResponse::Batch(Detailed(answers));
+        self.respond(request_id, response).await;
+    }
+
+    async fn respond(&mut self, request_id: u64, response: LockServiceResponse) {
+        let message = Ok(response);
         let response = Response {
             request_id,
             message,
@@ -63,6 +81,7 @@ fn lock(name: &str) -> Request {
         .expect("a call")
 }
 
+const SECOND: Duration = Duration::from_secs(1);
 const LOCKED: Result<Answer, Refusal> = Ok(Answer::Call(true));
 
 #[tokio::test]
@@ -132,13 +151,65 @@ async fn a_caller_that_gives_up_affects_no_other() {
     assert_eq!(stays.await.expect("no panic"), Ok(LOCKED));
 
     let last = link.ask(lock("last"));
-    link.message().await;
+    let (id, _) = link.message().await;
     last.abort();
-    let next = link.server.next().await;
-    assert!(
-        matches!(next, Some(Ok(ClientMessage::Cancel { .. }))),
-        "{next:?}"
-    );
+    assert_eq!(link.cancelled().await, id);
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_beyond_the_limit_wait_for_a_response_or_a_cancellation() {
+    let mut link = Link::with_limit(BATCHES_SINCE, 1);
+    let mut calls = Vec::new();
+    for name in ["answered", "cancelled", "never sent", "last"] {
+        calls.push(link.ask(lock(name)));
+        sleep(SECOND).await;
+    }
+    let (id, _) = link.message().await;
+    assert!(timeout(SECOND, link.server.next()).await.is_err());
+    link.respond(id, LockServiceResponse::Lock(Ok(true))).await;
+    let (id, _) = link.message().await;
+    calls[2].abort();
+    calls[1].abort();
+    assert_eq!(link.cancelled().await, id);
+    // A response that crosses the cancellation reaches nobody else.
+    link.respond(id, LockServiceResponse::Lock(Ok(false))).await;
+    let (id, last) = link.message().await;
+    assert!(matches!(last, LockServiceRequest::Lock { name, .. } if name == "last"));
+    link.respond(id, LockServiceResponse::Lock(Ok(true))).await;
+    assert_eq!(calls.remove(3).await.expect("no panic"), Ok(LOCKED));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_is_cancelled_at_its_deadline() {
+    let mut link = Link::new(BATCHES_SINCE);
+    let (mut context, begun) = (without_deadline(), Instant::now());
+    context.deadline = std::time::Instant::now() + 60 * SECOND;
+    let reply = link.client.ask_alone(lock("a"), context).await;
+    assert_eq!(reply, Err(Failure::Late));
+    assert!(begun.elapsed() < 61 * SECOND);
+    let (id, _) = link.message().await;
+    assert_eq!(link.cancelled().await, id);
+}
+
+/// Otherwise a server would hold the poll of a clerk that is gone.
+#[tokio::test]
+async fn the_last_client_cancels_what_is_in_flight_and_closes_the_connection() {
+    let mut link = Link::new(BATCHES_SINCE);
+    let reply = link.client.enqueue(&lock("a")).expect("there is room");
+    let (id, _) = link.message().await;
+    link.client = Link::new(BATCHES_SINCE).client;
+    assert_eq!(link.cancelled().await, id);
+    assert!(link.server.next().await.is_none());
+    assert_eq!(reply.await, Err(Failure::Disconnected));
+}
+
+#[tokio::test]
+async fn a_response_of_another_method_is_a_failure() {
+    let mut link = Link::new(BATCHES_SINCE);
+    let call = link.ask(lock("a"));
+    let (id, _) = link.message().await;
+    link.respond(id, LockServiceResponse::Unlock(Ok(true))).await;
+    assert_eq!(call.await.expect("no panic"), Err(Failure::Disconnected));
 }
 
 #[tokio::test]
