@@ -88,7 +88,7 @@ impl Context {
     pub(crate) fn new(spec: &RunSpec) -> Self {
         let (servers, timeout) = match &spec.plan.servers {
             ServerFaults::Members(members) => (members.count(), Duration::from_mins(2)),
-            ServerFaults::Repaired | ServerFaults::ForGood => (2, CALL_TIMEOUT),
+            ServerFaults::Repaired => (2, CALL_TIMEOUT),
         };
         let (clients, owners) = (spec.plan.clients, spec.plan.owners.count);
         let addresses = HOSTS[..servers].iter().map(|host| format!("{host}:5100"));

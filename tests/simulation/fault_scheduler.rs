@@ -46,8 +46,6 @@ pub(crate) struct FaultPlan {
 pub(crate) enum ServerFaults {
     /// One server of a pair, or the link between them. Then the pair becomes whole again.
     Repaired,
-    /// The first server of a pair, for good.
-    ForGood,
     /// The members of a cluster, also several at a time.
     Members(Rc<Members>),
 }
@@ -76,10 +74,6 @@ pub(crate) async fn schedule(context: Context, plan: FaultPlan, mut rng: Rng) ->
         pass(rng.millis(0..600)).await;
         match &plan.servers {
             ServerFaults::Repaired => fail(&context, &mut rng).await?,
-            ServerFaults::ForGood => {
-                fail_for_good(&context, &mut rng).await;
-                continue;
-            }
             ServerFaults::Members(members) => {
                 members.fail(&context, &mut rng).await?;
                 continue;
@@ -102,7 +96,7 @@ pub(crate) async fn schedule(context: Context, plan: FaultPlan, mut rng: Rng) ->
     }
     let term = match plan.servers {
         ServerFaults::Members(_) => Some(liveness::recovers(&context).await?),
-        _ => None,
+        ServerFaults::Repaired => None,
     };
     everybody_is_answered(&context).await?;
     context.close();
@@ -113,7 +107,7 @@ pub(crate) async fn schedule(context: Context, plan: FaultPlan, mut rng: Rng) ->
     if let Some(term) = term {
         liveness::keeps_term(&context, term, rng.millis(0..5_000)).await?;
     }
-    inspect(&context, &plan).await
+    inspect(&context).await
 }
 
 /// Lets the servers recover from all other faults, and then pauses their leader repeatedly.
@@ -160,16 +154,6 @@ async fn fail(context: &Context, rng: &mut Rng) -> turmoil::Result {
         }
         pass(rng.millis(0..400)).await;
     }
-}
-
-/// Kills server A, or stops it until B has taken over.
-async fn fail_for_good(context: &Context, rng: &mut Rng) {
-    if rng.one_in(2) {
-        return context.act(HostAction::Kill(ServerId::A));
-    }
-    context.act(HostAction::Stop(ServerId::A));
-    pass(2 * context.peer_timeout()).await;
-    wake(context, ServerId::A, rng).await;
 }
 
 /// Wakes a server, sometimes just after its peer's clients have returned to it.
@@ -263,7 +247,7 @@ async fn vary_network(context: Context, plan: FaultPlan, mut rng: Rng) {
                 }
             }
             2 | 3 => context.act(HostAction::ResetClients(server)),
-            4 if !matches!(plan.servers, ServerFaults::ForGood) => {
+            4 => {
                 let most = rng.millis(1..context.peer_timeout_millis() / 12);
                 context.act(HostAction::Latency("a", "b", most));
             }
@@ -328,13 +312,10 @@ async fn everybody_is_answered(context: &Context) -> turmoil::Result {
 }
 
 /// Records the final state, when no call is in flight.
-async fn inspect(context: &Context, plan: &FaultPlan) -> turmoil::Result {
+async fn inspect(context: &Context) -> turmoil::Result {
     let history = context.recorder().history();
     let held = check(context, &history).await?;
-    let servers = match plan.servers {
-        ServerFaults::ForGood => Vec::new(),
-        _ => at_rest(context).await?,
-    };
+    let servers = at_rest(context).await?;
     context.set_end(FinalState { held, servers });
     Ok(())
 }

@@ -5,13 +5,11 @@
 //! seeds. `docs/verification.md` says how to run thousands, and how to repeat one.
 
 mod breaks;
-mod checker;
 mod clients;
 mod context;
 mod distance;
 mod expiry;
 mod fault_scheduler;
-mod faulty_reference;
 mod fleet;
 mod http;
 mod liveness;
@@ -35,7 +33,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use lockservice::server::{Access, Credential, Identity, Policy};
-use lockservice::service::Right;
+use lockservice::service::{Right, Verb};
 use lockservice::{Server, ServerConfig};
 use rustix::process::geteuid;
 
@@ -279,6 +277,21 @@ fn no_seed_breaks_a_promise_of_a_pair() {
 #[test]
 fn no_seed_breaks_a_promise_of_a_cluster() {
     simulate(seeds(CLUSTER_SEEDS), cluster);
+}
+
+/// A simulation that did not check its history would pass every seed.
+#[test]
+fn a_forged_reply_fails_a_run() {
+    let mut spec = real(0);
+    let software = spec.software.clone();
+    spec.software = std::rc::Rc::new(move |context, network, me, stop| {
+        let name = "never locked".parse().expect("a name");
+        let call = context.recorder().invoke(u32::MAX, Verb::Unlock, &name);
+        call.returned(true);
+        software(context, network, me, stop)
+    });
+    let error = run(0, &spec).expect_err("a free lock cannot be unlocked");
+    assert!(error.contains("is broken for \"never locked\""), "{error}");
 }
 
 /// In this seed, an owner sets a value before the first leader has seen all five members.
