@@ -50,10 +50,6 @@ simulate FROM="0" TO="20000":
 simulate-clusters FROM="0" TO="20000":
     RUSTFLAGS="--cfg tokio_unstable" SIM_SEEDS={{ FROM }}..{{ TO }} cargo test --locked --release --test simulation promise_of_a_cluster -- --nocapture
 
-# Explore SCHEDULES interleavings of handlers, drivers and forwarders
-interleave SCHEDULES="100000":
-    SCHEDULES={{ SCHEDULES }} cargo test --locked --release --package lockservice --lib interleavings
-
 # Run the tests on real processes with the large numbers of rounds
 breaking *FILTER:
     LONG_TESTS=1 cargo test --locked --release --test system -- {{ if FILTER == "" { "locks::torture faults::breaking cli::run tls:: admin::" } else { FILTER } }}
@@ -133,7 +129,7 @@ mutants-pure SHARD="0/1":
 explore +SCOPES:
     EXPLORE="{{ SCOPES }}" cargo test --locked --release --package lockservice --lib explore -- --include-ignored --nocapture
 
-# Remove the rules of the pair protocol one by one, and check that exploration notices
+# Apply the patches in tests/mutants one by one, and check that exploration or simulation fails
 refute *NAMES:
     tests/mutants/refute {{ NAMES }}
 

@@ -5,27 +5,28 @@
 mod example;
 
 use std::collections::BTreeMap;
-use std::env;
 use std::process::Stdio;
 use std::time::Duration;
+use std::{env, fs, io};
 
 use lockservice::testkit::{Cluster, Pair, PairOptions, wait_until};
 use lockservice::{Clerk, ServerId, Servers};
+use tempfile::NamedTempFile;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
-use tokio::time::sleep;
 
 const REPLICA: &str = "replica";
 
 /// Longer than any step takes, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// How long the servers stay down after the leases have ended: beyond the example's timeout.
-const OUTAGE: Duration = Duration::from_secs(5);
+/// What a replica logs when its campaign, and its observation of the leader, have timed out.
+const TIMEOUTS: [&str; 2] = ["still campaigning", "cannot observe the leader"];
 
 fn main() {
     if env::args().next().as_deref() == Some(REPLICA) {
+        tracing_subscriber::fmt().with_writer(io::stderr).init();
         example::main().expect("a replica runs until it is killed");
     } else {
         test_both_engines();
@@ -76,7 +77,7 @@ async fn survives<G>(
     })
     .await;
     let (term, _) = service.last_id;
-    sleep(OUTAGE).await;
+    service.wait_for_timeouts().await;
     assert_eq!(service.ask_all().await, 0, "nobody leads without servers");
     servers.ids().for_each(|server| run(&mut group, server));
     service.serves().await;
@@ -85,8 +86,8 @@ async fn survives<G>(
 
 struct Service {
     clerk: Clerk,
-    /// By address.
-    replicas: BTreeMap<String, Child>,
+    /// The process and the log of each replica, by address.
+    replicas: BTreeMap<String, (Child, NamedTempFile)>,
     last_id: (u64, u64),
 }
 
@@ -95,16 +96,18 @@ impl Service {
     async fn start(servers: &Servers) -> Self {
         let mut replicas = BTreeMap::new();
         for _ in 0..4 {
+            let log = NamedTempFile::new().expect("a file");
             let mut replica = Command::new(env::current_exe().expect("a path"))
                 .arg0(REPLICA)
                 .args([&servers.to_string(), "127.0.0.1:0"])
                 .stdout(Stdio::piped())
+                .stderr(log.reopen().expect("a file"))
                 .kill_on_drop(true)
                 .spawn()
                 .expect("it starts");
             let mut lines = BufReader::new(replica.stdout.take().expect("a pipe")).lines();
             let line = lines.next_line().await.expect("text").expect("it listens");
-            replicas.insert(line.replace("listening at ", ""), replica);
+            replicas.insert(line.replace("listening at ", ""), (replica, log));
         }
         let clerk = Clerk::connect(servers.clone()).await.expect("an answer");
         Self {
@@ -142,6 +145,20 @@ impl Service {
         .await;
     }
 
+    /// Waits until the outage has outlasted the timeout of every replica's calls.
+    async fn wait_for_timeouts(&self) {
+        let read = |log| fs::read_to_string(log).expect("text");
+        let logs = self
+            .replicas
+            .values()
+            .map(|(_, log)| (log, read(log).len()));
+        for (log, start) in logs.collect::<Vec<_>>() {
+            for text in TIMEOUTS {
+                wait_until(text, TIMEOUT, async || read(log)[start..].contains(text)).await;
+            }
+        }
+    }
+
     /// Kills the replica whose address is published, and waits for its successor.
     async fn kill_leader(&mut self) {
         let mut leader = None;
@@ -152,7 +169,8 @@ impl Service {
         })
         .await;
         let leader = leader.and_then(|address| self.replicas.remove(address.as_str()));
-        leader.expect("a replica").kill().await.expect("it runs");
+        let (mut leader, _) = leader.expect("a replica");
+        leader.kill().await.expect("it runs");
         let (term, _) = self.last_id;
         self.serves().await;
         assert!(self.last_id.0 > term);

@@ -22,8 +22,6 @@ mod request_timer;
 mod rpc;
 mod scheduler;
 mod tenant;
-#[cfg(test)]
-mod tests;
 mod trust;
 
 use std::fmt;
