@@ -3,12 +3,10 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
-use lockservice::testkit::{Process, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 
-const TIMEOUT: Duration = Duration::from_mins(1);
+use crate::launch::{Launch, TIMEOUT, wait_for_log};
 
 fn servers_in(directory: &Path) -> String {
     format!("--servers=unix:{0}/a,unix:{0}/b", directory.display())
@@ -18,14 +16,10 @@ fn servers_in(directory: &Path) -> String {
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn first_process() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (lockd, servers) = (env!("CARGO_BIN_EXE_lockd"), servers_in(directory.path()));
-    let args = ["--pid", "--fork", "--kill-child", lockd, "dev", &servers];
-    let log = directory.path().join("log");
-    let mut container = Process::start("lockd", "unshare".as_ref(), args, log).expect("it starts");
-    wait_until("it listens", TIMEOUT, async || {
-        container.log().contains("listens")
-    })
-    .await;
+    let lockd = Launch::lockd(["dev", &servers_in(directory.path())]);
+    let lockd = lockd.under(["unshare", "--pid", "--fork", "--kill-child"]);
+    let mut container = lockd.spawn(directory.path());
+    wait_for_log(&container, "listens").await;
     let first = fs::read_to_string(format!("/proc/{0}/task/{0}/children", container.id()));
     let first = first.expect("Linux").trim().parse().ok();
     let first = first.and_then(Pid::from_raw).expect("one child");
@@ -60,22 +54,12 @@ pub(crate) fn without_proc() {
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn both_protocols() {
     let directory = tempfile::tempdir().expect("a directory");
-    let script = r#"ip link set lo up && echo 1 >/proc/sys/net/ipv6/bindv6only
-        exec "$0" member --listen '[::]:5100' --advertise 127.0.0.1:5100 \
-            --data-dir "$1" --tls off"#;
-    let data = directory.path().join("data").display().to_string();
-    let args = [
-        "--net",
-        "sh",
-        "-c",
-        script,
-        env!("CARGO_BIN_EXE_lockd"),
-        &data,
-    ];
-    let log = directory.path().join("log");
-    let container = Process::start("lockd", "unshare".as_ref(), args, log).expect("it starts");
-    let listens = async || container.log().contains("listens");
-    wait_until("it listens", TIMEOUT, listens).await;
+    let line = "member --listen [::]:5100 --advertise 127.0.0.1:5100 --data-dir data --tls off";
+    let container = Launch::lockd(line.split(' '))
+        .under(["unshare", "--net"])
+        .after("ip link set lo up && echo 1 >/proc/sys/net/ipv6/bindv6only")
+        .spawn(directory.path());
+    wait_for_log(&container, "listens").await;
     let output = Command::new("nsenter")
         .arg(format!("--net=/proc/{}/ns/net", container.id()))
         .args([env!("CARGO_BIN_EXE_lockc"), "health", "127.0.0.1:5100"])

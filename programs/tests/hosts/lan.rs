@@ -19,6 +19,8 @@ use lockservice::types::ServerId;
 use tempfile::TempDir;
 use tokio::runtime::Builder;
 
+use crate::launch::Launch;
+
 /// The longest wait, for a busy machine.
 pub(crate) const LONG: Duration = Duration::from_secs(90);
 
@@ -275,11 +277,10 @@ impl Lan {
             "--tls",
             "off",
         ];
-        let lockd = env!("CARGO_BIN_EXE_lockd");
-        let (ip, args) = self.command(host, lockd, &[&args[..], more].concat());
-        let log = self.file(host, "log");
-        let process = Process::start(format!("server {}", host.name()), ip.as_ref(), args, log);
-        self.running.push((host, process.expect("it starts")));
+        let (ip, wrapper) = self.command(host, "env", &[]);
+        let lockd = Launch::lockd(args).args(more).under([ip]).under(wrapper);
+        self.running
+            .push((host, lockd.spawn(self.directory.path())));
     }
 
     /// Starts both servers and waits until the pair is whole.

@@ -7,6 +7,9 @@ mod containers;
 mod cuts;
 mod lan;
 mod large;
+#[expect(dead_code, reason = "the system tests use the rest")]
+#[path = "../system/support/launch.rs"]
+mod launch;
 mod names;
 mod vanished;
 
@@ -59,7 +62,7 @@ const SCENARIOS: [Scenario; 16] = [
         cuts::between_the_servers,
     ),
     (
-        "case_25_a_firewall_that_rejects_connections_makes_a_running_server_look_dead",
+        "a_firewall_that_rejects_connections_makes_a_running_server_look_dead",
         cuts::rejected,
     ),
     (

@@ -8,8 +8,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use tokio::process::Command;
-
 /// A control group, removed when dropped. Its processes must have ended by then.
 #[derive(Debug)]
 pub(crate) struct Group(PathBuf);
@@ -43,12 +41,9 @@ impl Group {
         fs::write(self.0.join(file), bytes.to_string())
     }
 
-    /// Returns the command that runs `program` in this group.
-    pub(crate) fn command(&self, program: &str) -> Command {
-        let mut command = Command::new("sh");
-        let join = "echo $$ > \"$0\"/cgroup.procs && exec \"$@\"";
-        command.args(["-c", join]).arg(&self.0).arg(program);
-        command
+    /// Returns the shell command that moves its shell into this group.
+    pub(crate) fn join(&self) -> String {
+        format!("echo $$ > '{}/cgroup.procs'", self.0.display())
     }
 }
 

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use lockservice::clerk::{AcquireError, CallError, Unavailable};
 use lockservice::service::Resource;
-use lockservice::{Clerk, LockGuard, ServerId};
+use lockservice::{Clerk, LockGuard};
 
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, STATUS_TIMEOUT};
 
 const MEMORY: u64 = 64 * 1024 * 1024;
 
@@ -21,7 +21,7 @@ fn name(task: u32, number: u32) -> String {
 
 pub(crate) async fn a_client_that_locks_for_ever_is_refused_and_costs_no_server()
 -> Result<(), String> {
-    let mut fixture = Fixture::new(MEMORY, &[]).await?;
+    let mut fixture = Fixture::new(MEMORY).await?;
     let honest = fixture.clerk().await;
     assert_eq!(honest.lock("plain").await.ok(), Some(true));
     let owned = honest.acquire("owned").await.expect("it is free");
@@ -39,7 +39,7 @@ pub(crate) async fn a_client_that_locks_for_ever_is_refused_and_costs_no_server(
     let unlocked = fixture.clerk().await.unlock("plain").await;
     assert_eq!(unlocked.ok(), Some(true));
     fixture.until_whole().await;
-    for server in fixture.status().await {
+    for server in fixture.reports(STATUS_TIMEOUT).await {
         let status = server.status.expect("it answers");
         assert_eq!(status.memory_limit, Some(MEMORY), "{status:?}");
         // Clients may take a little more than locks.
@@ -109,7 +109,7 @@ async fn acquire(greedy: &Clerk, task: u32) -> Vec<LockGuard> {
 }
 
 fn assert_told_once(fixture: &Fixture) {
-    let logs = ServerId::BOTH.map(|server| fixture.log(server)).concat();
+    let logs = [0, 1].map(|server| fixture.log(server)).concat();
     for text in [
         "80 % of the limit of memory",
         "refusing requests: the limit of memory",

@@ -1,12 +1,12 @@
 //! A snapshot transfer with little memory left.
 
 use futures::future::join_all;
+use lockservice::Clerk;
 use lockservice::clerk::{CallError, Unavailable};
 use lockservice::service::Resource;
-use lockservice::{Clerk, ServerId};
 use tokio_util::sync::CancellationToken;
 
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, STATUS_TIMEOUT};
 
 /// Small, so that short names, which cost most to copy, soon fill it.
 const MEMORY: u64 = 40 * 1024 * 1024;
@@ -15,9 +15,9 @@ const TASKS: u32 = 128;
 
 pub(crate) async fn a_lone_primary_near_its_limit_survives_the_return_of_its_backup()
 -> Result<(), String> {
-    let mut fixture = Fixture::new(MEMORY, &[]).await?;
-    fixture.kill(ServerId::B).await;
-    fixture.until_alone(ServerId::A).await;
+    let mut fixture = Fixture::new(MEMORY).await?;
+    fixture.kill(1);
+    fixture.until_alone(0).await;
     let clerk = fixture.clerk().await;
     let taken = join_all((0..TASKS).map(|task| fill(&clerk, task))).await;
     let held = taken.iter().map(|count| u64::from(*count)).sum::<u64>();
@@ -29,12 +29,12 @@ pub(crate) async fn a_lone_primary_near_its_limit_survives_the_return_of_its_bac
         async move { churn(&clerk, task, count, &stop).await }
     }));
     let churning = tokio::spawn(churning);
-    fixture.start(ServerId::B);
+    fixture.start(1);
     fixture.until_whole().await;
     stop.cancel();
     churning.await.expect("every answer is right");
     fixture.until_whole().await;
-    for server in fixture.status().await {
+    for server in fixture.reports(STATUS_TIMEOUT).await {
         let status = server.status.expect("it answers");
         assert_eq!(status.locks, held, "{status:?}");
     }

@@ -29,7 +29,7 @@ fn expected(method: &str) -> Option<Right> {
 }
 
 #[test]
-fn case_35_each_request_needs_its_right_to_its_lock() {
+fn each_request_needs_its_right_to_its_lock() {
     for (pattern, lock, includes) in [
         ("app/*", "app/a", true),
         ("app/*", "app2/a", false),
@@ -85,7 +85,7 @@ fn other_forms_of_a_request_need_the_same_right() {
 }
 
 #[test]
-fn case_40_a_listing_has_only_what_its_client_may_look_at() {
+fn a_listing_has_only_what_its_client_may_look_at() {
     let restricted = |identity: Identity| {
         let mut requests = exchanges(&name("x"))
             .into_iter()
@@ -107,7 +107,7 @@ fn case_40_a_listing_has_only_what_its_client_may_look_at() {
 }
 
 #[test]
-fn case_42_a_client_that_fits_two_identities_has_none() {
+fn a_client_that_matches_two_identities_is_not_identified() {
     let client = |name: &str| (identity(name, &[]), vec![Credential::name(name)]);
     let policy = Policy::new([client("a"), client("b")]).expect("a policy");
     let known = |names: &[&str]| {
@@ -124,7 +124,7 @@ fn case_42_a_client_that_fits_two_identities_has_none() {
 }
 
 #[test]
-fn cases_42_and_43_credentials_that_say_nothing_are_refused() {
+fn a_policy_with_an_ambiguous_or_the_nobody_user_is_refused() {
     let client = |name: &str, uid| (identity(name, &[]), vec![Credential::User(uid)]);
     assert_eq!(
         Policy::new([client("a", 7), client("b", 7)]).expect_err("ambiguous"),

@@ -149,7 +149,7 @@ async fn the_metrics_move_with_what_happens() {
     assert!(rise("lockd_op") > 0.0 && rise("lockd_sessions") > 0.0);
     assert!(rise("lockd_replication_ack_seconds_count") > 0.0);
 
-    pair.server(1).kill();
+    pair.kill(1);
     // An idle primary hears from its backup several times a second.
     wait_until_above(&pair, 0, "lockd_peer_last_contact_seconds", 2.0).await;
     let lost = r#"lockd_role_changes_total{reason="lost_backup"}"#;
@@ -211,7 +211,7 @@ async fn load_strangers_and_a_failover_show_in_the_metrics() {
     );
     let of_servers = r#"lockd_connections{purpose="server"}"#;
     assert!(backup[of_servers] > 0.0, "{backup:?}");
-    pair.server(0).kill();
+    pair.kill(0);
     wait_until_above(&pair, 1, r#"lockd_role{role="primary"}"#, 0.0).await;
     wait_until_above(&pair, 1, "lockd_view", backup["lockd_view"]).await;
     let is_gone = async || scrape(&pair, 1).await[of_servers] < 1.0;
@@ -226,16 +226,16 @@ async fn a_server_that_was_stopped_is_not_ready_until_it_is_confirmed() {
     pair.start_all().await;
     for server in [1, 0] {
         assert_eq!(pair.get(server, "/readyz").await.status, 200);
-        pair.server(server).stop();
+        pair.process(server).stop();
     }
     let client = Clerk::builder(pair.servers()).timeout(Duration::from_secs(3));
     assert!(client.connect().await.is_err(), "nobody answers");
-    pair.server(0).wake();
+    pair.process(0).wake();
     let ready = pair.get(0, "/readyz").await;
     assert_eq!(ready.status, 503, "{ready:?}");
     assert!(ready.body.contains("unconfirmed"), "{ready:?}");
     assert!(scrape(&pair, 0).await["lockd_unconfirmed"] > 0.0);
-    pair.server(1).wake();
+    pair.process(1).wake();
     let is_ready = async || pair.get(0, "/readyz").await.status == 200;
     wait_until("the backup has confirmed it", TIMEOUT, is_ready).await;
     assert!(scrape(&pair, 0).await["lockd_unconfirmed"] < 1.0);
@@ -300,7 +300,7 @@ async fn what_is_wrong_with_files_is_counted() {
     fs::write(&access, "").expect("it writes");
     let tls = pair.path().join("tls").display().to_string();
     for args in [&["init", &tls][..], &["server", &tls, "localhost"]] {
-        pair.lockc().arg("cert").args(args).assert().success();
+        pair.lockc(&["cert"]).args(args).assert().success();
     }
     let options = [
         format!("--access={}", access.display()),
@@ -442,7 +442,7 @@ async fn the_number_of_series_does_not_depend_on_what_clients_do() {
     // It need not grow: the system may reclaim some at any time.
     let is_right = async || {
         let told = scrape(&pair, 0).await["process_resident_memory_bytes"] / 1024.0;
-        let used = pair.memory(0) as f64;
+        let used = crate::support::memory(pair.process(0), "VmRSS") as f64;
         (told - used).abs() < used / 10.0
     };
     wait_until("the memory is as the system says", TIMEOUT, is_right).await;

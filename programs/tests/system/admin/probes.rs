@@ -32,7 +32,7 @@ async fn health_checks_tell_a_server_that_waits_from_one_that_serves() {
         wait_until("both are ready, and the pair is whole", TIMEOUT, is_whole).await;
     }
 
-    pair.server(0).kill();
+    pair.kill(0);
     let is_alone = async || statuses(&pair, 1).await == [200, 200, 503];
     wait_until("the backup has taken over, alone", TIMEOUT, is_alone).await;
     let whole = pair.get(1, "/whole").await.body;
@@ -44,11 +44,11 @@ async fn health_checks_tell_a_server_that_waits_from_one_that_serves() {
 async fn a_server_that_hangs_makes_the_others_not_whole() {
     let mut cluster = Group::cluster();
     cluster.start_all().await;
-    cluster.server(2).stop();
+    cluster.process(2).stop();
     let is_degraded = async || cluster.get(0, "/whole").await.status == 503;
     wait_until("the other members notice", TIMEOUT, is_degraded).await;
     assert_eq!(cluster.get(0, "/readyz").await.status, 200);
-    cluster.server(2).wake();
+    cluster.process(2).wake();
     let is_whole = async || cluster.get(0, "/whole").await.status == 200;
     wait_until("the cluster is whole again", TIMEOUT, is_whole).await;
 }
@@ -68,13 +68,13 @@ async fn a_leader_that_no_majority_answers_is_not_ready() {
     let others = (0..3).filter(|server| *server != leader);
     others
         .clone()
-        .for_each(|other| cluster.server(other).stop());
+        .for_each(|other| cluster.process(other).stop());
     let is_unconfirmed = async || {
         let ready = cluster.get(leader, "/readyz").await;
         ready.status == 503 && ready.body.contains("unconfirmed")
     };
     wait_until("the leader notices", TIMEOUT, is_unconfirmed).await;
-    others.for_each(|other| cluster.server(other).wake());
+    others.for_each(|other| cluster.process(other).wake());
     let is_ready = async || cluster.get(leader, "/readyz").await.status == 200;
     wait_until("it is ready again", TIMEOUT, is_ready).await;
 }
@@ -84,7 +84,7 @@ type Rows = Vec<(&'static str, Vec<String>)>;
 
 /// What `lockc status --json` says.
 fn rows_of_status(group: &Group) -> Rows {
-    let status = group.lockc().args(["status", "--json"]).output();
+    let status = group.lockc(&["status", "--json"]).output();
     let status = status.expect("lockc runs").stdout;
     let status: Value = serde_json::from_slice(&status).expect("JSON");
     let text = |value: &Value| {
@@ -157,7 +157,7 @@ async fn the_api_top_and_status_say_the_same() {
             status
         };
         let lockc = |args: &[&str]| -> Value {
-            let output = group.lockc().args(args).output().expect("lockc runs");
+            let output = group.lockc(args).output().expect("lockc runs");
             serde_json::from_slice(&output.stdout).expect("JSON")
         };
         let last = group.size() - 1;

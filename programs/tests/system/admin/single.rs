@@ -1,38 +1,28 @@
 //! One server, which waits for its peer: who gets answers over TCP, and that it says if it hangs.
 
 use std::os::unix::net::UnixDatagram;
-use std::path::Path;
 
-use lockservice::testkit::{Process, wait_until};
-use tempfile::TempDir;
+use lockservice::testkit::wait_until;
 use tokio::net::TcpStream;
 
 use crate::support::group::{Answer, TIMEOUT, exchange};
+use crate::support::testbed::Testbed;
 
 struct Single {
-    _dir: TempDir,
+    _testbed: Testbed,
     /// Where its admin listener is.
     address: String,
-    _process: Process,
 }
 
 impl Single {
-    /// Starts the server in `dir`, with the socket `manager` there as that of its service manager.
-    async fn start(dir: TempDir) -> Self {
-        let path = dir.path().display();
-        let args = [
-            format!("NOTIFY_SOCKET={path}/manager"),
-            env!("CARGO_BIN_EXE_lockd").to_owned(),
-            format!("--servers=unix:{path}/a,unix:{path}/b"),
-            "--admin=127.0.0.1:0".to_owned(),
-            "primary".to_owned(),
-        ];
-        let log = dir.path().join("log");
-        let env = Path::new("/usr/bin/env");
-        let process = Process::start("lockd", env, args, log).expect("lockd starts");
+    /// Starts the server, with the socket `manager` as that of its service manager.
+    async fn start(mut testbed: Testbed) -> Self {
+        let manager = testbed.path().join("manager");
+        let lockd = testbed.lockd(0).args(["--admin=127.0.0.1:0"]);
+        testbed.spawn(0, lockd.env("NOTIFY_SOCKET", manager.display()));
         let mut address = None;
         let listens = async || {
-            let log = process.log();
+            let log = testbed.log(0);
             let found = log.split_once("the status page are at ");
             let line = found.and_then(|(_, rest)| rest.split_once('\n'));
             address = line.map(|(line, _)| line.to_owned());
@@ -40,9 +30,8 @@ impl Single {
         };
         wait_until("the admin listener is there", TIMEOUT, listens).await;
         Self {
-            _dir: dir,
+            _testbed: testbed,
             address: address.expect("that was waited for"),
-            _process: process,
         }
     }
 
@@ -57,7 +46,7 @@ impl Single {
 /// Otherwise a page on the web could read the answers, by a name of its own that leads here.
 #[tokio::test]
 async fn only_requests_that_name_this_machine_get_answers() {
-    let server = Single::start(tempfile::tempdir().expect("a directory")).await;
+    let server = Single::start(Testbed::on_sockets(&["a", "b"])).await;
     for (host, status) in [
         ("rebound.example", 421),
         ("localhost.example:80", 421),
@@ -75,8 +64,8 @@ async fn only_requests_that_name_this_machine_get_answers() {
 /// last thing before the server runs.
 #[tokio::test]
 async fn a_server_that_hangs_answers_that_it_does() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let socket = dir.path().join("manager");
+    let testbed = Testbed::on_sockets(&["a", "b"]);
+    let socket = testbed.path().join("manager");
     let manager = UnixDatagram::bind(&socket).expect("a socket");
     manager.set_nonblocking(true).expect("a setting");
     // Each sender may have only so much on its way, so each message has its own.
@@ -87,7 +76,7 @@ async fn a_server_that_hangs_answers_that_it_does() {
     };
     while send().is_ok() {}
 
-    let server = Single::start(dir).await;
+    let server = Single::start(testbed).await;
     let answers = async || {
         let live = server.get("/livez", "localhost").await.status;
         let metrics = server.get("/metrics", "localhost").await.body;

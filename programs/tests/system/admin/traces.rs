@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use lockservice::testkit::{Process, wait_until};
+use lockservice::testkit::wait_until;
 use lockservice::transport::Addr;
 
+use crate::support::testbed::Testbed;
 use crate::support::traced;
 
 /// Far longer than anything here takes, even on a busy machine.
@@ -89,28 +89,17 @@ fn a_collector_that_cannot_be_used_is_refused_at_the_start() {
 async fn a_relayed_request_stays_in_the_trace_of_its_client() {
     let received = Received::default();
     let collector = collect(received.clone());
-    let dir = tempfile::tempdir().expect("a directory");
-    let path = dir.path().display();
-    let start = |name: &str| {
-        let endpoint = match name {
-            "primary" => format!("OTEL_EXPORTER_OTLP_ENDPOINT={collector}/{name}/"),
-            _ => format!("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT={collector}/{name}/v1/traces"),
-        };
-        let args = [
-            endpoint,
-            "OTEL_BSP_SCHEDULE_DELAY=50".to_owned(),
-            env!("CARGO_BIN_EXE_lockd").to_owned(),
-            format!("--servers=unix:{path}/primary,unix:{path}/backup"),
-            name.to_owned(),
-        ];
-        let log = dir.path().join(format!("{name}.log"));
-        Process::start(name, Path::new("/usr/bin/env"), args, log).expect("it starts")
-    };
-    let (_primary, backup) = (start("primary"), start("backup"));
-    let follows = async || backup.log().contains("backup of view");
-    wait_until("the backup follows", TIMEOUT, follows).await;
+    let mut pair = Testbed::on_sockets(&["primary", "backup"]);
+    for (server, variable, path) in [
+        (0, "OTEL_EXPORTER_OTLP_ENDPOINT", "primary/"),
+        (1, "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "backup/v1/traces"),
+    ] {
+        let lockd = pair.lockd(server).env("OTEL_BSP_SCHEDULE_DELAY", 50);
+        pair.spawn(server, lockd.env(variable, format!("{collector}/{path}")));
+    }
+    pair.logs(1, "backup of view").await;
 
-    let address: Addr = format!("unix:{path}/backup").parse().expect("an address");
+    let address: Addr = pair.addresses[1].parse().expect("an address");
     traced::open_session(&address).await;
 
     let is_continued = async || {

@@ -1,21 +1,16 @@
 //! A server whose clients use all the descriptors that they can get still takes over, and still
 //! hears its peer.
 
-use std::net::TcpListener;
 use std::process::Command;
-use std::sync::Arc;
 use std::time::Duration;
 
-use lockservice::clerk::{Clerk, is_whole, status};
 use lockservice::rpc::{Purpose, dial};
-use lockservice::testkit::{Process, wait_until};
+use lockservice::testkit::Reserved;
 use lockservice::transport::Stream;
 use lockservice::{Network, Servers, SystemNetwork};
-use tempfile::TempDir;
 use tokio::time::timeout;
 
-/// Longer than any step takes, even on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(30);
+use crate::support::testbed::Testbed;
 
 /// How long to wait for a server's welcome.
 const HELLO: Duration = Duration::from_millis(200);
@@ -23,30 +18,10 @@ const HELLO: Duration = Duration::from_millis(200);
 /// How many descriptors a server may have.
 const DESCRIPTORS: usize = 64;
 
-fn servers() -> Servers {
-    let port = || {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        listener.local_addr().expect("an address")
-    };
-    let (a, b) = (port().to_string(), port().to_string());
-    Servers::new(&*a, &*b).expect("two addresses")
-}
-
-/// A server that may have `DESCRIPTORS` descriptors.
-fn start(role: &str, servers: &Servers, place: &TempDir) -> Process {
-    let script = format!("ulimit -n {DESCRIPTORS}; exec \"$0\" \"$@\"");
-    let (lockd, servers) = (env!("CARGO_BIN_EXE_lockd"), servers.to_string());
-    let args = ["-c", &script, lockd, role, "--servers", &servers];
-    let log = place.path().join(role);
-    Process::start(role, "sh".as_ref(), args, log).expect("there is a shell")
-}
-
-async fn wait_until_whole(servers: &Servers) {
-    let network: Arc<dyn Network> = Arc::new(SystemNetwork::default());
-    wait_until("the pair is whole", TIMEOUT, async || {
-        is_whole(&status(&network, servers, TIMEOUT).await)
-    })
-    .await;
+/// Starts a server that may have `DESCRIPTORS` descriptors.
+fn start(pair: &mut Testbed, server: usize) {
+    let lockd = pair.lockd(server).after(format!("ulimit -n {DESCRIPTORS}"));
+    pair.spawn(server, lockd);
 }
 
 /// Opens more connections to the second server than it has descriptors: as clients, and without a
@@ -71,24 +46,22 @@ async fn exhaust(servers: &Servers) -> (Vec<Stream>, Vec<Stream>) {
 
 #[tokio::test]
 async fn a_backup_without_a_descriptor_to_spare_takes_over_and_is_joined() {
-    let (servers, place) = (servers(), tempfile::tempdir().expect("a directory"));
-    let mut primary = start("primary", &servers, &place);
-    let backup = start("backup", &servers, &place);
-    wait_until_whole(&servers).await;
-    let clerk = Clerk::connect(servers.clone()).await.expect("a server");
+    let ports = [(); 2].map(|()| Reserved::tcp().expect("a free port"));
+    let [a, b] = ports.each_ref().map(|port| port.addr().to_string());
+    let mut pair = Testbed::at(&[&a, &b]);
+    start(&mut pair, 0);
+    start(&mut pair, 1);
+    pair.wait_until_whole();
+    let clerk = pair.clerk().await;
     assert!(clerk.lock("x").await.expect("an answer"));
-    let used_up = exhaust(&servers).await;
+    let used_up = exhaust(&pair.servers()).await;
 
     // A primary that is killed frees the backup's descriptors of its connections. One that hangs
     // does not.
-    primary.stop();
-    let says = async |what: &str| {
-        wait_until(what, TIMEOUT, async || backup.log().contains(what)).await;
-    };
-    says("took over as primary").await;
-    primary.kill();
-    let _primary = start("primary", &servers, &place);
-    says("the peer is backup of view").await;
+    pair.process(0).stop();
+    pair.logs(1, "took over as primary").await;
+    start(&mut pair, 0);
+    pair.logs(1, "the peer is backup of view").await;
     drop(used_up);
     let again = clerk.lock("x").await.expect("an answer");
     assert!(!again, "the lock is gone");

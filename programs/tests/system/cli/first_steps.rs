@@ -1,12 +1,13 @@
 //! The commands that a new user tries first: `lockd demo` and `lockd dev`.
 
-use lockservice::testkit::{Process, wait_until};
-use lockservice::{Clerk, Servers};
+use lockservice::Clerk;
 use rustix::io::Errno;
 use rustix::process::{Signal, test_kill_process_group};
 use tokio::process::Command;
 
+use crate::support::launch::Launch;
 use crate::support::program::{Program, TIMEOUT};
+use crate::support::testbed::Testbed;
 
 const LOCKD: &str = env!("CARGO_BIN_EXE_lockd");
 
@@ -59,20 +60,18 @@ async fn an_interrupted_demo_leaves_no_server_behind() {
 #[tokio::test]
 async fn dev_starts_without_a_warning_under_a_usual_descriptor_limit() {
     for (names, options, ready) in [
-        ("ab", "--peer-timeout 1m", "listens"),
-        ("abc", "--quorum 3", "form cluster"),
+        (&["a", "b"][..], "--peer-timeout=1m", "listens"),
+        (&["a", "b", "c"], "--quorum=3", "form cluster"),
     ] {
-        let directory = tempfile::tempdir().expect("a directory");
-        let path = directory.path().display();
-        let addresses = names.chars().map(|name| format!("unix:{path}/{name}"));
-        let list = addresses.collect::<Vec<_>>().join(",");
-        let script = format!("cd {path}; ulimit -n 1024; exec \"$0\" dev --servers $1 {options}");
-        let (args, log) = (["-c", &script, LOCKD, &list], directory.path().join("log"));
-        let dev = Process::start("lockd dev", "sh".as_ref(), args, log).expect("it starts");
-        wait_until("it is ready", TIMEOUT, async || dev.log().contains(ready)).await;
-        let servers: Servers = list.parse().expect("a list");
-        let clerk = Clerk::builder(servers).timeout(TIMEOUT).connect().await;
+        let mut dev = Testbed::on_sockets(names);
+        let lockd = Launch::lockd(["dev", "--servers", &dev.list(), options]);
+        dev.spawn(0, lockd.after("ulimit -n 1024"));
+        dev.logs(0, ready).await;
+        let clerk = Clerk::builder(dev.servers())
+            .timeout(TIMEOUT)
+            .connect()
+            .await;
         assert_eq!(clerk.expect("it serves").lock("x").await.ok(), Some(true));
-        assert!(!dev.log().contains("WARN"), "{}", dev.log());
+        assert!(!dev.log(0).contains("WARN"), "{}", dev.log(0));
     }
 }

@@ -4,155 +4,75 @@ use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use assert_cmd::Command;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::Value;
-use tempfile::TempDir;
-use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::net::UnixDatagram;
-use tokio::process::{Child, ChildStderr};
 use tokio::time::timeout;
+
+use crate::support::program::{Program, next_line};
+use crate::support::testbed::{Testbed, layer};
 
 /// Longer than any step takes, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A directory for the sockets of a pair.
-pub(crate) struct TestDir(TempDir);
+/// A pair whose servers run as [`Program`]s, so that a test reads their stderr line by line.
+struct TestDir {
+    testbed: Testbed,
+}
+
+layer!(TestDir);
 
 impl TestDir {
-    pub(crate) fn new() -> Self {
-        Self(tempfile::tempdir().expect("a directory for sockets"))
+    fn new() -> Self {
+        let testbed = Testbed::on_sockets(&["a", "b"]);
+        Self { testbed }
     }
 
-    fn path(&self) -> &Path {
-        self.0.path()
-    }
-
-    pub(crate) fn servers(&self) -> String {
-        let path = self.path().display();
-        format!("unix:{path}/a,unix:{path}/b")
-    }
-
-    fn lockc(&self, args: &[&str]) -> Command {
-        let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));
-        lockc.timeout(TIMEOUT).env_clear();
-        lockc.args(["--servers", &self.servers()]).args(args);
-        lockc
-    }
-
-    async fn lockd(&self, args: &[&str]) -> Lockd {
+    async fn listening(&self, args: &[&str]) -> Program {
         let mut lockd = self.start(args);
         lockd.line_with("listens on").await;
         lockd
     }
 
-    fn start(&self, args: &[&str]) -> Lockd {
+    fn start(&self, args: &[&str]) -> Program {
         self.start_with(args, None)
     }
 
-    fn start_with(&self, args: &[&str], variable: Option<(&str, &Path)>) -> Lockd {
+    fn start_with(&self, args: &[&str], variable: Option<(&str, &Path)>) -> Program {
         let mut lockd = tokio::process::Command::new(env!("CARGO_BIN_EXE_lockd"));
-        self.spawn(lockd.env_clear().envs(variable).args(args))
-    }
-
-    fn spawn(&self, command: &mut tokio::process::Command) -> Lockd {
-        let mut child = command
-            .env("LOCK_SERVERS", self.servers())
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .expect("lockd starts");
-        let stderr = child.stderr.take().expect("stderr is a pipe");
-        Lockd {
-            child,
-            log: BufReader::new(stderr).lines(),
-        }
-    }
-
-    fn wait_until_whole(&self) {
-        self.wait_until("the pair is whole", |status| status["whole"] == true);
-    }
-
-    /// Polls the status until `condition` holds.
-    fn wait_until(&self, what: &str, condition: impl Fn(&Value) -> bool) {
-        let started = Instant::now();
-        loop {
-            let status = self.status();
-            if condition(&status) {
-                return;
-            }
-            assert!(
-                started.elapsed() < TIMEOUT,
-                "waiting until {what}: {status}"
-            );
-        }
-    }
-
-    fn status(&self) -> Value {
-        let output = self
-            .lockc(&["--timeout", "200ms", "status", "--json"])
-            .output();
-        serde_json::from_slice(&output.expect("lockc runs").stdout).expect("it prints JSON")
+        lockd.env_clear().env("LOCK_SERVERS", self.list());
+        lockd.envs(variable).args(args);
+        Program::start(lockd)
     }
 }
 
-/// A server process, killed when dropped.
-struct Lockd {
-    child: Child,
-    log: Lines<BufReader<ChildStderr>>,
-}
-
-impl Lockd {
-    /// Reads the log up to a line that contains `text`.
+impl Program {
+    /// Reads stderr up to a line that contains `text`.
     async fn line_with(&mut self, text: &str) -> String {
         let find = async {
-            while let Some(line) = self.log.next_line().await.expect("the log is text") {
+            loop {
+                let line = next_line(&mut self.stderr).await;
                 if line.contains(text) {
                     return line;
                 }
             }
-            panic!("the log ended without `{text}`");
         };
-        timeout(TIMEOUT, find)
-            .await
-            .expect("the line comes in time")
-    }
-
-    fn send(&self, signal: Signal) {
-        let id = self.child.id().expect("it runs");
-        let pid = Pid::from_raw(id.try_into().expect("a process id")).expect("not zero");
-        kill_process(pid, signal).expect("it can be signalled");
-    }
-
-    /// Reads the log to its end.
-    async fn rest(&mut self) -> String {
-        let read = async {
-            let mut rest = String::new();
-            while let Some(line) = self.log.next_line().await.expect("the log is text") {
-                rest += &line;
-                rest.push('\n');
-            }
-            rest
-        };
-        timeout(TIMEOUT, read).await.expect("it ends in time")
+        timeout(TIMEOUT, find).await.expect(text)
     }
 
     async fn exit_code(mut self) -> Option<i32> {
-        let status = timeout(TIMEOUT, self.child.wait())
-            .await
-            .expect("it ends in time");
-        status.expect("it can be waited for").code()
+        let status = timeout(TIMEOUT, self.exited()).await;
+        status.expect("it ends in time").code()
     }
 }
 
 #[tokio::test]
 async fn lock_and_unlock_print_their_answer_and_exit_with_it() {
     let place = TestDir::new();
-    let _dev = place.lockd(&["dev"]).await;
+    let _dev = place.listening(&["dev"]).await;
     for (verb, answer, code) in [
         ("unlock", "false\n", 1),
         ("lock", "true\n", 0),
@@ -167,7 +87,7 @@ async fn lock_and_unlock_print_their_answer_and_exit_with_it() {
 #[tokio::test]
 async fn the_shell_answers_every_line_in_order() {
     let place = TestDir::new();
-    let _dev = place.lockd(&["dev"]).await;
+    let _dev = place.listening(&["dev"]).await;
     place
         .lockc(&["shell"])
         .write_stdin("lock a\nlock a\nlock b c\n\nsteal a\nunlock a\nunlock b c\nunlock x")
@@ -183,7 +103,7 @@ async fn the_shell_answers_every_line_in_order() {
 #[tokio::test]
 async fn status_shows_a_whole_pair() {
     let place = TestDir::new();
-    let _dev = place.lockd(&["dev"]).await;
+    let _dev = place.listening(&["dev"]).await;
     place.lockc(&["lock", "x"]).assert().code(0);
     place.wait_until_whole();
     let status = place.status();
@@ -203,20 +123,15 @@ async fn status_shows_a_whole_pair() {
 #[tokio::test]
 async fn health_tells_a_server_that_waits_from_one_that_serves() {
     let place = TestDir::new();
-    let address = place
-        .servers()
-        .split(',')
-        .next()
-        .expect("an address")
-        .to_owned();
+    let address = place.addresses[0].clone();
     let health = |code, answer: &str| {
         let assert = place.lockc(&["health", &address]).assert();
         assert.code(code).stdout(answer.to_owned());
     };
     health(69, "");
-    let _primary = place.lockd(&["primary"]).await;
+    let _primary = place.listening(&["primary"]).await;
     health(1, "starting\n");
-    let _backup = place.lockd(&["backup"]).await;
+    let _backup = place.listening(&["backup"]).await;
     place.wait_until_whole();
     health(0, "primary\n");
 }
@@ -224,10 +139,10 @@ async fn health_tells_a_server_that_waits_from_one_that_serves() {
 #[tokio::test]
 async fn top_shows_the_busiest_locks_again_and_again_until_its_reader_has_gone() {
     let place = TestDir::new();
-    let _dev = place.lockd(&["dev"]).await;
+    let _dev = place.listening(&["dev"]).await;
     place.lockc(&["lock", "jobs/nightly"]).assert().code(0);
     let mut top = std::process::Command::new(env!("CARGO_BIN_EXE_lockc"))
-        .args(["--servers", &place.servers(), "top", "--every", "10ms"])
+        .args(["--servers", &place.list(), "top", "--every", "10ms"])
         .stdout(Stdio::piped())
         .spawn()
         .expect("lockc starts");
@@ -254,7 +169,7 @@ fn without_a_server_lockc_says_in_one_line_what_it_tried_and_for_how_long() {
         assert_eq!(stderr.lines().count(), 1, "{stderr}");
         assert!(stderr.contains("200ms"), "{stderr}");
         assert!(stderr.contains("try `lockd dev`"), "{stderr}");
-        for server in place.servers().split(',') {
+        for server in place.list().split(',') {
             assert!(stderr.contains(server), "{stderr}");
         }
     }
@@ -378,7 +293,7 @@ fn usage_names_what_is_missing_and_not_what_the_environment_has_set() {
         (&[], "subcommands: run, lock"),
     ] {
         let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));
-        lockc.env_clear().env("LOCK_SERVERS", place.servers());
+        lockc.env_clear().env("LOCK_SERVERS", place.list());
         let output = lockc.args(args).output().expect("it runs");
         let said = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{said}");
@@ -389,7 +304,7 @@ fn usage_names_what_is_missing_and_not_what_the_environment_has_set() {
 #[tokio::test]
 async fn a_server_that_cannot_bind_says_why_and_exits_with_69() {
     let place = TestDir::new();
-    let _first = place.lockd(&["primary"]).await;
+    let _first = place.listening(&["primary"]).await;
     for listen in [
         format!("unix:{}/a", place.path().display()),
         "unix:/no/such/place".to_owned(),
@@ -419,8 +334,8 @@ async fn a_server_of_a_pair_that_is_listed_with_other_than_two_says_so_and_exits
 #[tokio::test]
 async fn the_locks_survive_when_the_primary_is_killed_and_the_pair_becomes_whole_again() {
     let place = TestDir::new();
-    let primary = place.lockd(&["primary"]).await;
-    let _backup = place.lockd(&["backup"]).await;
+    let primary = place.listening(&["primary"]).await;
+    let _backup = place.listening(&["backup"]).await;
     place.lockc(&["lock", "x"]).assert().code(0);
 
     primary.send(Signal::KILL);
@@ -436,7 +351,7 @@ async fn the_locks_survive_when_the_primary_is_killed_and_the_pair_becomes_whole
         .code(0)
         .stdout("true\n");
 
-    let _primary = place.lockd(&["primary"]).await;
+    let _primary = place.listening(&["primary"]).await;
     place.wait_until_whole();
     assert_eq!(place.status()["servers"][1]["role"], "primary");
     place.lockc(&["lock", "x"]).assert().code(1);
@@ -445,13 +360,13 @@ async fn the_locks_survive_when_the_primary_is_killed_and_the_pair_becomes_whole
 #[tokio::test]
 async fn servers_with_different_peer_timeouts_serve_nobody_until_that_is_corrected() {
     let place = TestDir::new();
-    let mut primary = place.lockd(&["primary"]).await;
-    let mut backup = place.lockd(&["backup", "--peer-timeout", "2s"]).await;
+    let mut primary = place.listening(&["primary"]).await;
+    let mut backup = place.listening(&["backup", "--peer-timeout", "2s"]).await;
     for lockd in [&mut primary, &mut backup] {
         let line = lockd.line_with("cannot pair").await;
         assert!(line.contains("the peer timeouts differ"), "{line}");
     }
-    place.wait_until("both say why", |status| {
+    place.wait_for_status("both say why", |status| {
         let reason = |server: usize| status["servers"][server]["obstacle"].as_str();
         let says = |server| reason(server).is_some_and(|why| why.contains("--peer-timeout"));
         says(0) && says(1)
@@ -467,15 +382,15 @@ async fn servers_with_different_peer_timeouts_serve_nobody_until_that_is_correct
 
     backup.send(Signal::TERM);
     assert_eq!(backup.exit_code().await, Some(0));
-    let _backup = place.lockd(&["backup"]).await;
+    let _backup = place.listening(&["backup"]).await;
     place.wait_until_whole();
 }
 
 #[tokio::test]
 async fn the_smaller_limits_of_two_servers_apply_and_both_say_so() {
     let place = TestDir::new();
-    let mut primary = place.lockd(&["primary"]).await;
-    let mut backup = place.lockd(&["backup", "--max-locks", "2"]).await;
+    let mut primary = place.listening(&["primary"]).await;
+    let mut backup = place.listening(&["backup", "--max-locks", "2"]).await;
     for (lockd, differ) in [
         (&mut primary, "--max-locks is 4000000 here and 2 there"),
         (&mut backup, "--max-locks is 2 here and 4000000 there"),
@@ -500,8 +415,8 @@ async fn a_list_of_servers_of_two_pairs_is_refused_by_name_and_grants_nothing() 
     let places = [TestDir::new(), TestDir::new()];
     let mut running = Vec::new();
     for place in &places {
-        running.push(place.lockd(&["primary"]).await);
-        running.push(place.lockd(&["backup"]).await);
+        running.push(place.listening(&["primary"]).await);
+        running.push(place.listening(&["backup"]).await);
         place.wait_until_whole();
     }
     let [one, other] = places.each_ref().map(|place| place.path().display());
@@ -557,9 +472,9 @@ async fn two_servers_started_as_the_same_one_both_say_so_once() {
         ("backup", "primary", "b", "a"),
     ] {
         let place = TestDir::new();
-        let mut first = place.lockd(&[command]).await;
+        let mut first = place.listening(&[command]).await;
         let listen = format!("unix:{}/{peer}", place.path().display());
-        let mut second = place.lockd(&[command, "--listen", &listen]).await;
+        let mut second = place.listening(&[command, "--listen", &listen]).await;
         let told = format!(
             "started as `{command}`, which --servers lists at unix:{}/{own}; \
              cannot pair with the `{other}` at unix:{}/{peer}",
@@ -574,13 +489,13 @@ async fn two_servers_started_as_the_same_one_both_say_so_once() {
             assert!(line.contains(&told) && line.contains(reason), "{line}");
         }
         second.send(Signal::TERM);
-        let rest = second.rest().await;
+        let (_, rest) = second.rest().await;
         assert!(!rest.contains("cannot pair"), "{rest}");
 
-        let _second = place.lockd(&[other]).await;
+        let _second = place.listening(&[other]).await;
         place.wait_until_whole();
         first.send(Signal::TERM);
-        let rest = first.rest().await;
+        let (_, rest) = first.rest().await;
         assert!(!rest.contains("cannot pair"), "{rest}");
     }
 }
@@ -589,8 +504,8 @@ async fn two_servers_started_as_the_same_one_both_say_so_once() {
 async fn a_signal_stops_a_server_with_0_and_its_peer_goes_on() {
     for signal in [Signal::TERM, Signal::INT] {
         let place = TestDir::new();
-        let primary = place.lockd(&["primary"]).await;
-        let _backup = place.lockd(&["backup"]).await;
+        let primary = place.listening(&["primary"]).await;
+        let _backup = place.listening(&["backup"]).await;
         place.lockc(&["lock", "x"]).assert().code(0);
         primary.send(signal);
         assert_eq!(primary.exit_code().await, Some(0));
@@ -602,19 +517,19 @@ async fn a_signal_stops_a_server_with_0_and_its_peer_goes_on() {
 async fn a_second_signal_stops_a_server_that_waits_for_its_peer() {
     let place = TestDir::new();
     let slow = ["--peer-timeout", "60s"];
-    let mut primary = place.lockd(&[&["primary"], &slow[..]].concat()).await;
-    let backup = place.lockd(&[&["backup"], &slow[..]].concat()).await;
+    let mut primary = place.listening(&[&["primary"], &slow[..]].concat()).await;
+    let backup = place.listening(&[&["backup"], &slow[..]].concat()).await;
     place.lockc(&["lock", "x"]).assert().code(0);
     backup.send(Signal::STOP);
     // Its answer needs the backup, so it stays in flight.
     let _waiting = tokio::process::Command::new(env!("CARGO_BIN_EXE_lockc"))
-        .args(["--servers", &place.servers(), "lock", "y"])
+        .args(["--servers", &place.list(), "lock", "y"])
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .kill_on_drop(true)
         .spawn()
         .expect("lockc starts");
-    place.wait_until("a call is in flight", |status| {
+    place.wait_for_status("a call is in flight", |status| {
         let primary = &status["servers"][0];
         primary["op"].as_u64() > primary["acked"].as_u64()
     });
@@ -634,7 +549,9 @@ async fn a_server_that_waits_for_its_peer_says_where_and_why() {
     let address = format!("the `backup` at unix:{}/b: ", place.path().display());
     assert!(line.contains(&address), "{line}");
     assert!(line.contains("nobody listens there"), "{line}");
-    let _backup = place.lockd(&["backup", "--peer-timeout", "100ms"]).await;
+    let _backup = place
+        .listening(&["backup", "--peer-timeout", "100ms"])
+        .await;
     primary.line_with("primary of view 1A").await;
 }
 
@@ -652,7 +569,7 @@ async fn a_service_manager_learns_that_a_server_is_ready_before_its_peer_is_ther
     let primary = place.start_with(&["primary"], Some(("NOTIFY_SOCKET", &socket)));
     assert_eq!(notified().await, "READY=1\n");
     assert_eq!(notified().await, "STATUS=starting\n");
-    let _backup = place.lockd(&["backup"]).await;
+    let _backup = place.listening(&["backup"]).await;
     assert_eq!(notified().await, "STATUS=primary\n");
     primary.send(Signal::TERM);
     assert_eq!(notified().await, "STOPPING=1\n");
@@ -662,7 +579,7 @@ async fn a_service_manager_learns_that_a_server_is_ready_before_its_peer_is_ther
 #[tokio::test]
 async fn probes_of_the_port_are_not_logged_and_strangers_once_a_minute() {
     let place = TestDir::new();
-    let mut dev = place.lockd(&["dev"]).await;
+    let mut dev = place.listening(&["dev"]).await;
     place.wait_until_whole();
     for _ in 0..20 {
         drop(UnixStream::connect(place.path().join("a")).expect("it listens"));
@@ -676,12 +593,9 @@ async fn probes_of_the_port_are_not_logged_and_strangers_once_a_minute() {
         assert!(answer.starts_with("This is a lock server"), "{answer}");
     }
     dev.send(Signal::TERM);
-    let mut refused = Vec::new();
-    while let Some(line) = dev.log.next_line().await.expect("the log is text") {
-        if line.contains("refused a connection") {
-            refused.push(line);
-        }
-    }
+    let (_, log) = dev.rest().await;
+    let is_refusal = |line: &&str| line.contains("refused a connection");
+    let refused: Vec<_> = log.lines().filter(is_refusal).collect();
     assert_eq!(refused.len(), 1, "{refused:?}");
     assert!(refused[0].contains("unrecognized protocol"), "{refused:?}");
 }
@@ -729,7 +643,7 @@ async fn bench_measures_the_handovers_of_one_lock() {
 
 async fn bench(options: &[&str]) -> Value {
     let place = TestDir::new();
-    let _pair = place.lockd(&["dev"]).await;
+    let _pair = place.listening(&["dev"]).await;
     place.wait_until_whole();
     // A busy machine may answer few calls in a short time, so it measures again for longer.
     let durations = ["50ms", "500ms", "5s", "50s"];

@@ -1,33 +1,31 @@
 //! This build's servers, on a release's configuration, policy and data.
 
 use std::fs;
-use std::path::Path;
 
-use lockservice::testkit::{Process, wait_until};
+use lockservice::testkit::wait_until;
 use rustix::process::getuid;
 use serde_json::Value;
-use tempfile::TempDir;
 use tokio::net::UnixStream;
 
 use super::release::Release;
 use crate::support::group::{Answer, TIMEOUT, exchange};
+use crate::support::launch::Launch;
+use crate::support::testbed::Testbed;
 
 /// A working directory with the release's files, whose paths and addresses are all relative.
 pub(super) struct Site {
-    servers: Vec<Process>,
-    dir: TempDir,
+    testbed: Testbed,
 }
 
 impl Site {
     pub(super) fn new(release: Release) -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
+        let testbed = Testbed::at(&["unix:a", "unix:b"]);
         for name in ["pair.toml", "member.toml", "access.toml"] {
             let text = release.fixture(name);
             let text = text.replace("[1001]", &format!("[{}]", getuid().as_raw()));
-            fs::write(dir.path().join(name), text).expect("a file");
+            fs::write(testbed.path().join(name), text).expect("a file");
         }
-        let servers = Vec::new();
-        let site = Self { servers, dir };
+        let site = Self { testbed };
         // Recorded certificates would expire.
         site.lockc("--servers localhost:1,localhost:2 cert init tls")
             .assert()
@@ -47,36 +45,26 @@ impl Site {
         let mut site = Self::new(release);
         let mut tar = assert_cmd::Command::new("tar");
         tar.arg("-xzf").arg(release.path("data.tar.gz"));
-        tar.current_dir(&site.dir).assert().success();
+        tar.current_dir(site.testbed.path()).assert().success();
         site.restart(&["--config member.toml"]).await;
         site
     }
 
     /// Kills the servers, starts one for each command line, and waits until they serve.
     pub(super) async fn restart(&mut self, lines: &[&str]) {
-        self.servers.clear();
-        let dir = self.dir.path().to_str().expect("UTF-8");
-        for (index, line) in lines.iter().enumerate() {
-            let script = format!(r#"cd "$0" && exec env -i "$1" {line}"#);
-            let args = ["-c", &script, dir, env!("CARGO_BIN_EXE_lockd")];
-            let log = self.dir.path().join(format!("{index}.log"));
-            let server = Process::start(*line, Path::new("sh"), args, log);
-            self.servers.push(server.expect("lockd starts"));
+        self.testbed.kill_all();
+        for (server, line) in lines.iter().enumerate() {
+            self.testbed.spawn(server, Launch::lockd(line.split(' ')));
         }
         let serves = async || {
-            assert_eq!(self.servers[0].status(), None, "lockd has exited");
+            self.testbed.assert_alive();
             self.lockc("ls").ok().is_ok()
         };
         wait_until("the servers serve", TIMEOUT, serves).await;
     }
 
     pub(super) fn lockc(&self, line: &str) -> assert_cmd::Command {
-        let mut lockc = assert_cmd::Command::new(env!("CARGO_BIN_EXE_lockc"));
-        lockc.current_dir(&self.dir).timeout(TIMEOUT).env_clear();
-        lockc
-            .env("LOCK_SERVERS", "unix:a,unix:b")
-            .args(line.split(' '));
-        lockc
+        self.testbed.lockc(&line.split(' ').collect::<Vec<_>>())
     }
 
     /// Sends a request to the socket `admin` or `http` of the first server.
@@ -86,7 +74,7 @@ impl Site {
              Lock-Session: {session}\r\nContent-Length: {}\r\n\r\n{form}",
             form.len()
         );
-        let stream = UnixStream::connect(self.dir.path().join(socket)).await;
+        let stream = UnixStream::connect(self.testbed.path().join(socket)).await;
         let answer = exchange(stream.expect("it listens"), &request).await;
         answer.expect("it replies")
     }

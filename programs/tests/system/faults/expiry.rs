@@ -25,7 +25,7 @@ async fn start(mut group: Group) -> (Group, usize) {
 }
 
 fn statuses(group: &Group) -> Vec<Value> {
-    let output = group.lockc().args(["status", "--json"]).output();
+    let output = group.lockc(&["status", "--json"]).output();
     let status: Value =
         serde_json::from_slice(&output.expect("lockc runs").stdout).expect("it prints JSON");
     status["servers"].as_array().expect("a list").clone()
@@ -78,16 +78,16 @@ async fn retained_for(clerk: &Clerk) -> Duration {
 async fn only_a_dead_holder_loses_its_lock_while_the_leader_is_paused_again_and_again() {
     const PAUSE: Duration = Duration::from_millis(500);
     for group in [Group::pair(), Group::cluster()] {
-        let (mut group, leader) = start(group).await;
+        let (group, leader) = start(group).await;
         let (clerk, server) = (group.clerk().await, connect(&group, leader).await);
         let alive = clerk.acquire("other").await.expect("it is free");
         hold(&server, 4 * PAUSE).await;
         wait_until("the dead holder's lock is free", TIMEOUT, async || {
             // As on a busy server, some timer is due during the pause.
             open(&server, PAUSE / 5).await;
-            group.server(leader).stop();
+            group.process(leader).stop();
             sleep(PAUSE).await;
-            group.server(leader).wake();
+            group.process(leader).wake();
             sleep(PAUSE).await;
             is_free(&clerk).await
         })
@@ -134,8 +134,7 @@ async fn assert_retention_continues(group: Group, hand_over: impl AsyncFnOnce(&m
 }
 
 async fn terminate(group: &mut Group, leader: usize) {
-    group.server(leader).terminate();
-    assert!(group.server(leader).wait(TIMEOUT).await.success());
+    group.terminate(leader).await;
 }
 
 #[tokio::test]
@@ -153,7 +152,7 @@ async fn a_transfer_of_leadership_hands_over_the_remaining_time_of_a_retention()
     assert_retention_continues(Group::cluster(), async |group, leader| {
         let next = &statuses(group)[(leader + 1) % 3]["member"]["id"];
         let transfer = ["members", "transfer", next.as_str().expect("an id")];
-        group.lockc().args(transfer).assert().code(0);
+        group.lockc(&transfer).assert().code(0);
     })
     .await;
 }

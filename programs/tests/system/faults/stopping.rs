@@ -2,7 +2,7 @@
 
 use lockservice::{Clerk, Servers};
 
-use crate::support::group::{Group, TIMEOUT};
+use crate::support::group::Group;
 
 #[tokio::test]
 async fn a_server_stops_without_waiting_for_the_polls_of_its_holders() {
@@ -21,8 +21,7 @@ async fn a_server_stops_without_waiting_for_the_polls_of_its_holders() {
         let mut reports = group.clerk().await.status().await;
         reports.sort_by_key(|it| it.status.as_ref().expect("it runs").role.leads());
         for server in reports.iter().map(|it| it.server.index()) {
-            group.server(server).terminate();
-            assert!(group.server(server).wait(TIMEOUT).await.success());
+            group.terminate(server).await;
             let log = group.log(server);
             assert!(!log.contains("stopped with calls unanswered"), "{log}");
         }

@@ -2,7 +2,6 @@
 //! why they are refused, and an honest clerk is served throughout.
 
 use std::future::Future;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -12,7 +11,7 @@ use lockservice::rpc::{DialError, Purpose, Rejection, RunId, client_transport, d
 use lockservice::service::{
     CallId, LockServiceClient, LockServiceRequest, Refusal, Resource, Versions,
 };
-use lockservice::testkit::{Direction, Pair, PairOptions, Process, Reserved, wait_until};
+use lockservice::testkit::{Direction, Pair, PairOptions, Reserved, wait_until};
 use lockservice::transport::{Addr, Fingerprint, Servers, Stream, SystemNetwork};
 use lockservice::types::{ClientId, NameError, Seq, ServerId};
 use tarpc::context::{self, Context};
@@ -20,6 +19,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::support::launch::{Launch, wait_for_log};
 use crate::support::memory;
 
 const A: ServerId = ServerId::A;
@@ -223,19 +223,10 @@ async fn a_server_that_is_told_to_be_its_own_peer_says_so_and_answers_nobody() {
     let [own, other] = [(); 2].map(|()| Reserved::tcp().expect("a port"));
     let servers = Servers::new(own.addr().clone(), other.addr().clone()).expect("two addresses");
     let (list, own) = (servers.to_string(), own.addr().to_string());
-    let args = [
-        "primary",
-        "--servers",
-        &list,
-        "--peer-addr",
-        &own,
-        "--alone",
-    ];
-    let log = directory.path().join("log");
-    let lockd = Process::start("lockd", Path::new(env!("CARGO_BIN_EXE_lockd")), args, log)
-        .expect("lockd starts");
-    let says = "the server connected to itself";
-    wait_until(says, TIMEOUT, async || lockd.log().contains(says)).await;
+    let args = ["primary", "--alone", "--servers", &list];
+    let lockd = Launch::lockd(args).args(["--peer-addr", &own]);
+    let lockd = lockd.spawn(directory.path());
+    wait_for_log(&lockd, "the server connected to itself").await;
     let clerk = Clerk::builder(servers).timeout(Duration::from_millis(500));
     clerk.connect().await.expect_err("it has not met its peer");
 }
@@ -474,10 +465,7 @@ async fn a_client_that_never_reads_does_not_grow_the_server_without_bound() {
     let [own, other] = [(); 2].map(|()| Reserved::tcp().expect("a port"));
     let servers = Servers::new(own.addr().clone(), other.addr().clone()).expect("two addresses");
     let list = servers.to_string();
-    let log = directory.path().join("log");
-    let args = ["primary", "--alone", "--servers", &list];
-    let lockd = Process::start("lockd", Path::new(env!("CARGO_BIN_EXE_lockd")), args, log)
-        .expect("lockd starts");
+    let lockd = Launch::lockd(["primary", "--alone", "--servers", &list]).spawn(directory.path());
     let clerk = Clerk::connect(servers).await.expect("it serves");
     assert!(clerk.lock("before").await.expect("an answer"));
     let before = memory(&lockd, "VmRSS");

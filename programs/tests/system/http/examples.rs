@@ -242,7 +242,7 @@ async fn a_broken_lock_stops_the_work() {
         let mut job = Job::start(&api.urls(), name, script);
         let token = job.token().await.to_string();
         let args = ["break", name, "--token", &token, "--reason=test"];
-        api.group.lockc().args(args).assert().success();
+        api.group.lockc(&args).assert().success();
         job.program.exited().await;
         let (code, out, err) = job.finish().await;
         assert_eq!((code, &*out), (status, ""), "{script}: {err}");

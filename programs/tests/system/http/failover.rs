@@ -19,7 +19,7 @@ async fn a_session_continues_at_another_server_with_its_lock_and_token() {
         let holders = &refused["lock"]["holders"];
         assert_eq!(holders[0]["session_name"], "holder", "{refused}");
 
-        api.group.server(0).kill();
+        api.group.kill(0);
         let (status, renewed) = api.ask(1, "POST /v1/sessions/renew", &holder, "").await;
         assert_eq!((status, &renewed["tokens"][0]), (200, &token.into()));
         assert_eq!(api.acquire(1, &holder, "name=job").await, token);

@@ -1,31 +1,25 @@
 //! A pair or a cluster whose servers speak HTTP, and requests to them.
 
 use std::io;
-use std::path::Path;
-use std::time::Duration;
 
-use assert_cmd::Command;
-use lockservice::testkit::{Process, wait_until};
-use lockservice::{Clerk, Servers};
-use rustix::process::{Pid, Signal, kill_process};
+use lockservice::testkit::wait_until;
 use serde_json::Value;
-use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
-use super::memory;
+pub(crate) use super::launch::TIMEOUT;
+use super::testbed::{Testbed, layer};
 
-/// Far longer than anything here takes, even on a busy machine.
-pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
-
-/// A pair or a cluster on Unix sockets. Each server is a process.
+/// A pair or a cluster on Unix sockets. Each server has an admin listener.
 pub(crate) struct Group {
-    dir: TempDir,
+    testbed: Testbed,
     names: &'static [&'static str],
     /// What each server is given on top.
     options: Vec<String>,
-    processes: Vec<Process>,
+    started: usize,
 }
+
+layer!(Group);
 
 /// The answer to an HTTP request.
 #[derive(Debug)]
@@ -48,10 +42,10 @@ impl Group {
 
     fn new(names: &'static [&'static str]) -> Self {
         Self {
-            dir: tempfile::tempdir().expect("a directory for sockets"),
+            testbed: Testbed::on_sockets(names),
             names,
             options: Vec::new(),
-            processes: Vec::new(),
+            started: 0,
         }
     }
 
@@ -61,89 +55,27 @@ impl Group {
         self
     }
 
-    pub(crate) fn path(&self) -> &Path {
-        self.dir.path()
-    }
-
-    pub(crate) fn servers(&self) -> Servers {
-        let path = self.path().display();
-        let addresses = self.names.iter().map(|name| format!("unix:{path}/{name}"));
-        Servers::of(addresses).expect("a list")
-    }
-
-    pub(crate) fn lockc(&self) -> Command {
-        let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));
-        lockc.timeout(TIMEOUT).env_clear();
-        lockc.env("LOCK_SERVERS", self.servers().to_string());
-        lockc
-    }
-
     /// Starts the next server, and returns when its admin listener is there.
     pub(crate) async fn start_next(&mut self) {
-        let (name, path) = (self.names[self.processes.len()], self.path());
-        let place = |file: &str| path.join(file).display().to_string();
-        let admin = format!("--admin=unix:{}", place(&format!("admin-{name}")));
-        let args = if self.names.len() == 2 {
-            vec![format!("--servers={}", self.servers()), name.to_owned()]
-        } else {
-            let data = format!("--data-dir={}", place(&format!("data-{name}")));
-            vec![
-                "member".to_owned(),
-                data,
-                format!("--listen=unix:{}", place(name)),
-            ]
-        };
-        let args = args.into_iter().chain([admin]);
+        let (server, name) = (self.started, self.names[self.started]);
+        let admin = self.socket(&format!("admin-{name}"));
         let options = self.options.iter().map(|option| option.replace("{}", name));
-        let args = args.chain(options);
-        let lockd = Path::new(env!("CARGO_BIN_EXE_lockd"));
-        let log = path.join(format!("{name}.log"));
-        let process = Process::start(name, lockd, args, log).expect("lockd starts");
-        let listens = async || process.log().contains("health checks");
-        wait_until("the admin listener is there", TIMEOUT, listens).await;
-        self.processes.push(process);
+        let lockd = self.lockd(server).args(["--admin", &admin]).args(options);
+        self.spawn(server, lockd);
+        self.logs(server, "health checks").await;
+        self.started += 1;
     }
 
     /// Starts all servers, and waits until they are whole.
     pub(crate) async fn start_all(&mut self) {
-        while self.processes.len() < self.names.len() {
+        while self.started < self.size() {
             self.start_next().await;
         }
-        if self.names.len() > 2 {
-            let begun = self.lockc().args(["members", "init"]).output();
-            assert!(begun.expect("lockc runs").status.success());
+        if self.size() > 2 {
+            self.lockc(&["members", "init"]).assert().success();
         }
         let is_whole = async || self.get(0, "/whole").await.status == 200;
         wait_until("all are in sync", TIMEOUT, is_whole).await;
-    }
-
-    pub(crate) async fn clerk(&self) -> Clerk {
-        Clerk::connect(self.servers())
-            .await
-            .expect("a server answers")
-    }
-
-    pub(crate) fn log(&self, server: usize) -> String {
-        self.processes[server].log()
-    }
-
-    pub(crate) fn server(&mut self, server: usize) -> &mut Process {
-        &mut self.processes[server]
-    }
-
-    pub(crate) fn signal(&self, server: usize, signal: Signal) {
-        let pid = Pid::from_raw(self.processes[server].id().cast_signed());
-        kill_process(pid.expect("not zero"), signal).expect("it runs");
-    }
-
-    /// Returns the memory that a server uses, in KiB.
-    pub(crate) fn memory(&self, server: usize) -> u64 {
-        memory(&self.processes[server], "VmRSS")
-    }
-
-    /// How many servers there are.
-    pub(crate) const fn size(&self) -> usize {
-        self.names.len()
     }
 
     pub(crate) async fn get(&self, server: usize, path: &str) -> Answer {

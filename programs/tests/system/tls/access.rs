@@ -101,7 +101,7 @@ fn assert_answered(pair: &Pair, client: &Identity, args: &[&str], code: i32) -> 
 }
 
 #[tokio::test]
-async fn cases_35_36_and_37_clients_do_what_the_policy_allows_at_every_server() {
+async fn clients_do_what_the_policy_allows_at_every_server() {
     let (mut pair, clients) = start(POLICY).await;
     let Clients {
         billing,
@@ -169,7 +169,7 @@ async fn load_is_refused_like_other_calls() {
 
 /// What is denied never depends on the state of the servers.
 #[tokio::test]
-async fn case_41_a_server_that_is_starting_alone_or_full_denies_the_same() {
+async fn a_server_denies_the_same_requests_when_starting_standalone_or_full() {
     let mut pair = Pair::new();
     let (_, access) = write(&pair, POLICY);
     let identity = pair.ca.server(HOSTS[0]);
@@ -196,13 +196,13 @@ async fn case_41_a_server_that_is_starting_alone_or_full_denies_the_same() {
 }
 
 #[tokio::test]
-async fn case_40_nobody_sees_a_lock_that_is_not_for_them() {
+async fn a_listing_hides_locks_without_the_look_right_at_both_servers() {
     let (mut pair, clients) = start(POLICY).await;
     assert_answered(&pair, &clients.billing, &["lock", "billing/a"], 0);
     assert_answered(&pair, &clients.billing, &["lock", "secret"], 0);
     let nobody = Reserved::tcp().expect("a port");
     for reached in pair.addresses.clone() {
-        pair.addresses = [reached, nobody.addr().to_string()];
+        pair.addresses = vec![reached, nobody.addr().to_string()];
         let seen = assert_answered(&pair, &clients.billing, &["ls"], 0);
         assert!(
             seen.contains("billing/a") && !seen.contains("secret"),
@@ -217,7 +217,7 @@ async fn case_40_nobody_sees_a_lock_that_is_not_for_them() {
 }
 
 #[tokio::test]
-async fn cases_29_30_and_33_a_policy_is_replaced_while_clients_are_connected() {
+async fn a_policy_is_replaced_while_clients_are_connected() {
     let (pair, clients) = start(POLICY).await;
     let clerk = Clerk::builder(pair.addresses.join(",").parse().expect("a pair"))
         .tls(clients.billing.tls())
@@ -257,7 +257,7 @@ async fn cases_29_30_and_33_a_policy_is_replaced_while_clients_are_connected() {
 
 /// The connection breaks, and the next one shows another certificate.
 #[tokio::test]
-async fn case_39_a_session_belongs_to_the_identity_that_opened_it() {
+async fn a_session_belongs_to_the_identity_that_opened_it() {
     let mut pair = Pair::new();
     let both = r#"
 [[identity]]
@@ -299,7 +299,7 @@ roles = ["all"]
 }
 
 #[tokio::test]
-async fn case_46_servers_with_different_policies_are_told() {
+async fn status_reports_that_the_access_policies_differ() {
     let (pair, clients) = start(POLICY).await;
     let differ = "The access policies of the servers differ";
     let status = assert_answered(&pair, &clients.ops, &["status"], 0);
@@ -321,7 +321,7 @@ async fn a_policy_needs_tls_or_a_unix_socket() {
     assert!(said.contains("--access needs --tls require"), "{said}");
 
     let here = pair.path().display().to_string();
-    pair.addresses = ["a", "b"].map(|name| format!("unix:{here}/{name}"));
+    pair.addresses = ["a", "b"].map(|name| format!("unix:{here}/{name}")).into();
     let me = rustix::process::geteuid().as_raw();
     for (uid, code) in [(me, 0), (me + 1, 77)] {
         let policy = format!(
@@ -374,7 +374,7 @@ fn audited(path: &Path, text: &str) -> Vec<Value> {
 }
 
 #[tokio::test]
-async fn cases_47_and_49_the_audit_log_has_each_denial_and_each_broken_lock_once() {
+async fn the_audit_log_has_each_denial_and_each_broken_lock_once() {
     let mut pair = Pair::new();
     let (_, access) = write(&pair, &POLICY.replace("\"*\" = [", "\"*\" = [\"lock\", "));
     let path = pair.path().join("audit.log");
@@ -434,7 +434,7 @@ async fn cases_47_and_49_the_audit_log_has_each_denial_and_each_broken_lock_once
 
 /// `/dev/full` is a disk without room.
 #[tokio::test]
-async fn case_48_an_audit_log_that_cannot_be_written_holds_nobody_up() {
+async fn an_unwritable_audit_log_blocks_no_request() {
     let mut pair = Pair::new();
     let (_, access) = write(&pair, POLICY);
     let identity = pair.ca.server(HOSTS[0]);

@@ -67,7 +67,7 @@ async fn only_administrators_get_in_from_other_machines() {
     let mut lockc = pair.lockc(&["status"]);
     lockc.args(ops.options()).output().expect("it runs");
     assert!(handshakes().await > before);
-    let log = pair.server(0).log();
+    let log = pair.log(0);
     assert!(!log.contains("panicked"), "{log}");
 }
 

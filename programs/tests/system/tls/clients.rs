@@ -41,7 +41,7 @@ async fn served_by(change: impl FnOnce(&mut CertificateParams)) -> (Pair, Identi
 }
 
 #[tokio::test]
-async fn case_01_a_client_without_a_certificate_is_refused() {
+async fn a_client_without_a_certificate_is_refused() {
     let pair = Pair::alone().await;
     let odd = client(&pair.ca.client("app"), Oddity::NoCertificate);
     let refused = greet(&odd, &pair.addresses[0]).await;
@@ -50,7 +50,7 @@ async fn case_01_a_client_without_a_certificate_is_refused() {
 }
 
 #[tokio::test]
-async fn case_02_certificates_of_another_ca_are_refused_on_both_sides() {
+async fn certificates_of_another_ca_are_refused_on_both_sides() {
     let pair = Pair::alone().await;
     let other = Ca::new(pair.path(), "other");
     let stranger = other.client("stranger");
@@ -60,7 +60,7 @@ async fn case_02_certificates_of_another_ca_are_refused_on_both_sides() {
 }
 
 #[tokio::test]
-async fn cases_03_and_04_a_certificate_is_refused_after_its_time_and_before() {
+async fn an_expired_or_not_yet_valid_certificate_is_refused() {
     let pair = Pair::alone().await;
     let now = OffsetDateTime::now_utc();
     let old = pair
@@ -78,7 +78,7 @@ async fn cases_03_and_04_a_certificate_is_refused_after_its_time_and_before() {
 }
 
 #[tokio::test]
-async fn case_05_a_revoked_certificate_is_refused() {
+async fn a_revoked_certificate_is_refused() {
     let mut pair = Pair::new();
     let crl = format!("--tls-crl={}", pair.ca.revoke(7).display());
     let server = pair.ca.server(HOSTS[0]);
@@ -92,7 +92,7 @@ async fn case_05_a_revoked_certificate_is_refused() {
 }
 
 #[tokio::test]
-async fn case_06_a_certificate_that_is_only_for_servers_is_no_clients() {
+async fn a_client_certificate_without_client_auth_usage_is_refused() {
     let pair = Pair::alone().await;
     let server = |it: &mut CertificateParams| it.extended_key_usages = vec![ServerAuth];
     let why = "web.pem: see the peer's log";
@@ -105,21 +105,22 @@ async fn case_06_a_certificate_that_is_only_for_servers_is_no_clients() {
 }
 
 #[tokio::test]
-async fn case_07_a_common_name_is_not_the_name_of_a_server() {
-    let mut pair = Pair::new();
+async fn a_common_name_does_not_replace_a_subject_alternative_name() {
+    let pair = Pair::new();
     let unnamed = pair.ca.issue("unnamed", |it| {
         it.distinguished_name
             .push(rcgen::DnType::CommonName, HOSTS[1]);
         it.subject_alt_names = vec![];
     });
-    let (code, said) = pair.try_start(1, &unnamed).await;
+    let lockd = pair.lockd(1).args(unnamed.options());
+    let (code, said) = lockd.run(pair.path()).await;
     assert_eq!(code, Some(2), "{said}");
     assert!(said.contains("unnamed.pem is not for 127.0.0.2"), "{said}");
 }
 
-/// Everything else here uses certificates for IP addresses: case 8.
+/// Everything else here uses certificates for IP addresses.
 #[tokio::test]
-async fn case_09_a_wildcard_is_for_the_names_right_below_it() {
+async fn a_wildcard_certificate_matches_exactly_one_label() {
     let (pair, client) = served_by(|it| {
         let wildcard = "*.locks.test".try_into().expect("a name");
         it.subject_alt_names.push(SanType::DnsName(wildcard));
@@ -167,14 +168,14 @@ impl Network for AllHere {
 }
 
 #[tokio::test]
-async fn case_10_a_certificate_needs_no_subject() {
+async fn a_certificate_needs_no_subject() {
     let (pair, _) = served_by(|it| it.distinguished_name = DistinguishedName::new()).await;
     let nameless = |it: &mut CertificateParams| it.distinguished_name = DistinguishedName::new();
     assert_served(&pair, &pair.ca.issue("nameless", nameless), "x");
 }
 
 #[tokio::test]
-async fn cases_11_and_12_old_versions_and_other_protocols_are_refused() {
+async fn old_tls_versions_and_other_alpn_protocols_are_refused() {
     let pair = Pair::alone().await;
     let identity = pair.ca.client("app");
     for (oddity, why) in [
@@ -188,7 +189,7 @@ async fn cases_11_and_12_old_versions_and_other_protocols_are_refused() {
 }
 
 #[tokio::test]
-async fn case_13_who_mixes_tls_and_plaintext_is_told_so_by_name() {
+async fn the_error_names_a_mismatch_of_tls_and_plaintext() {
     let mut pair = Pair::alone().await;
     let plain = ["--timeout", "500ms", "lock", "x"];
     let output = pair.lockc(&plain).output().expect("lockc runs");
@@ -201,7 +202,7 @@ async fn case_13_who_mixes_tls_and_plaintext_is_told_so_by_name() {
 }
 
 #[tokio::test]
-async fn case_14_a_handshake_that_stalls_is_ended_and_holds_nobody_up() {
+async fn a_stalled_handshake_times_out_and_blocks_no_other_client() {
     let pair = Pair::alone().await;
     let mut stalled = TcpStream::connect(&pair.addresses[0]).await.expect("open");
     stalled.write_all(&[0x16, 3, 1]).await.expect("it is read");
@@ -211,7 +212,7 @@ async fn case_14_a_handshake_that_stalls_is_ended_and_holds_nobody_up() {
 }
 
 #[tokio::test]
-async fn case_16_no_session_is_resumed() {
+async fn tls_sessions_are_never_resumed() {
     let pair = Pair::alone().await;
     let client = client(&pair.ca.client("app"), Oddity::Resumes);
     for _ in 0..3 {
@@ -222,7 +223,7 @@ async fn case_16_no_session_is_resumed() {
 }
 
 #[tokio::test]
-async fn case_17_a_key_that_others_can_read_is_refused() {
+async fn a_key_that_others_can_read_is_refused() {
     let pair = Pair::alone().await;
     let open = pair.ca.client("open");
     fs::set_permissions(&open.key, Permissions::from_mode(0o640)).expect("it is ours");

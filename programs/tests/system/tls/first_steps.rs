@@ -4,12 +4,13 @@ use std::fs;
 use std::path::Path;
 
 use assert_cmd::Command;
-use lockservice::testkit::{Process, Reserved, wait_until};
+use lockservice::testkit::{Reserved, wait_until};
 use tempfile::TempDir;
 
 use super::certificates::Identity;
 use super::pair::{HOSTS, Pair, TIMEOUT};
 use super::reload::RELOADED;
+use crate::support::launch::Launch;
 
 /// A directory with the policy that the page shows.
 fn place() -> TempDir {
@@ -29,19 +30,8 @@ async fn try_with(options: &[&str], servers: usize) {
         .collect();
     let addresses: Vec<_> = ports.iter().map(|port| port.addr().to_string()).collect();
     let addresses = format!("--servers={}", addresses.join(","));
-    let here = place.path().display().to_string();
-    let there = [r#"cd "$1"; shift; exec "$@""#, "sh", &here];
-    let dev = [
-        env!("CARGO_BIN_EXE_lockd"),
-        "dev",
-        "--tls",
-        "--access",
-        "access.toml",
-        &addresses,
-    ];
-    let args = [&["-c"], &there[..], &dev, options].concat();
-    let log = place.path().join("log");
-    let process = Process::start("lockd", Path::new("sh"), args, log).expect("a shell");
+    let dev = Launch::lockd(["dev", "--tls", "--access", "access.toml", &addresses]);
+    let process = dev.args(options).spawn(place.path());
     let listens = async || process.log().matches("listens on").count() == servers;
     wait_until("the servers listen", TIMEOUT, listens).await;
     let ignored = fs::read_to_string(place.path().join("lockd-tls/.gitignore"));

@@ -20,7 +20,7 @@ use crate::support::edition;
 const AT_ONCE: usize = 256;
 
 #[tokio::test]
-async fn case_15_thousands_of_handshakes_cause_no_failover() {
+async fn thousands_of_handshakes_cause_no_failover() {
     let pair = Pair::whole().await;
     let client = pair.ca.client("app");
     let view = || pair.status(Some(&client))["servers"][0]["view"].clone();

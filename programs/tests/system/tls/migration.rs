@@ -22,7 +22,7 @@ async fn change_to(
 }
 
 #[tokio::test]
-async fn case_24_a_pair_changes_to_tls_under_torture() {
+async fn a_pair_changes_to_tls_under_torture() {
     let mut pair = Pair::new();
     let identities = HOSTS.map(|host| pair.ca.server(host));
     let client = pair.ca.client("app");

@@ -1,47 +1,29 @@
 //! A pair whose servers have certificates of their own.
 
-use std::path::Path;
-use std::time::Duration;
-
-use assert_cmd::Command;
-use lockservice::testkit::{Process, Reserved, wait_until};
-use rustix::process::{Pid, Signal, kill_process};
+use lockservice::testkit::wait_until;
+use rustix::process::Signal;
 use serde_json::Value;
-use tempfile::TempDir;
 
 use super::certificates::{Ca, Identity};
-
-/// Far longer than anything here takes, even on a busy machine.
-pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
+pub(crate) use crate::support::launch::TIMEOUT;
+use crate::support::testbed::{Testbed, layer};
 
 /// Each server has a host of its own.
 pub(crate) const HOSTS: [&str; 2] = ["127.0.0.1", "127.0.0.2"];
 
 pub(crate) struct Pair {
-    place: TempDir,
+    testbed: Testbed,
     pub(crate) ca: Ca,
-    pub(crate) addresses: [String; 2],
-    servers: [Option<Process>; 2],
-    started: usize,
-    _port: Reserved,
 }
+
+layer!(Pair);
 
 impl Pair {
     /// None of them runs yet.
     pub(crate) fn new() -> Self {
-        let place = tempfile::tempdir().expect("a directory");
-        let ca = Ca::new(place.path(), "ca");
-        let port = Reserved::tcp().expect("a free port");
-        let first = port.addr().to_string();
-        let second = first.replace(HOSTS[0], HOSTS[1]);
-        Self {
-            place,
-            ca,
-            addresses: [first, second],
-            servers: [None, None],
-            started: 0,
-            _port: port,
-        }
+        let testbed = Testbed::on_hosts(&HOSTS);
+        let ca = Ca::new(testbed.path(), "ca");
+        Self { testbed, ca }
     }
 
     /// The primary runs without its backup.
@@ -64,93 +46,29 @@ impl Pair {
         pair
     }
 
-    pub(crate) fn path(&self) -> &Path {
-        self.place.path()
-    }
-
     /// Starts a server again, with a certificate.
     pub(crate) async fn start(&mut self, server: usize, identity: &Identity, options: &[&str]) {
-        let identity = identity.options();
-        let identity: Vec<_> = identity.iter().map(String::as_str).collect();
-        self.start_with(server, &[&identity, options].concat())
-            .await;
+        let lockd = self.lockd(server).args(identity.options()).args(options);
+        self.serve(server, lockd).await;
     }
 
     /// Starts a server again, with these options alone.
     pub(crate) async fn start_with(&mut self, server: usize, options: &[&str]) {
-        self.servers[server] = None;
-        let process = self.run(server, options);
-        let listens = async || process.log().contains("listens on");
-        wait_until("the server listens", TIMEOUT, listens).await;
-        self.servers[server] = Some(process);
+        let lockd = self.lockd(server).args(options);
+        self.serve(server, lockd).await;
     }
 
-    pub(crate) const fn is_running(&self, server: usize) -> bool {
-        self.servers[server].is_some()
-    }
-
-    /// Stops a server, which hands over to the other.
-    pub(crate) async fn terminate(&mut self, server: usize) {
-        let mut process = self.servers[server].take().expect("it runs");
-        process.terminate();
-        let status = process.wait(TIMEOUT).await;
-        assert!(status.success(), "{status}");
-    }
-
-    /// Starts a server that ends by itself. Returns its exit code and what it says.
-    pub(crate) async fn try_start(
-        &mut self,
-        server: usize,
-        identity: &Identity,
-    ) -> (Option<i32>, String) {
-        let options = identity.options();
-        let options: Vec<_> = options.iter().map(String::as_str).collect();
-        self.ends(server, &options).await
-    }
-
-    /// The same, with these options alone.
-    pub(crate) async fn ends(&mut self, server: usize, options: &[&str]) -> (Option<i32>, String) {
-        let mut process = self.run(server, options);
-        let status = process.wait(TIMEOUT).await;
-        (status.code(), process.log())
-    }
-
-    fn run(&mut self, server: usize, options: &[&str]) -> Process {
-        self.started += 1;
-        let log = self.path().join(format!("{}.log", self.started));
-        let role = ["primary", "backup"][server];
-        let servers = self.addresses.join(",");
-        let args = [&["--servers", &servers, role], options].concat();
-        let lockd = Path::new(env!("CARGO_BIN_EXE_lockd"));
-        Process::start(role, lockd, args, log).expect("lockd starts")
-    }
-
-    pub(crate) fn server(&self, server: usize) -> &Process {
-        self.servers[server].as_ref().expect("it runs")
-    }
-
-    /// Waits until a server has logged `text`.
-    pub(crate) async fn logs(&self, server: usize, text: &str) {
-        let has_logged = async || self.server(server).log().contains(text);
-        wait_until(&format!("a log of `{text}`"), TIMEOUT, has_logged).await;
+    /// Runs a server that exits by itself. Returns its exit code and its log.
+    pub(crate) async fn ends(&self, server: usize, options: &[&str]) -> (Option<i32>, String) {
+        self.lockd(server).args(options).run(self.path()).await
     }
 
     /// Has a server read its files again, and waits until it has said `result` once more.
     pub(crate) async fn reload(&self, server: usize, result: &str) {
-        let process = self.server(server);
-        let count = || process.log().matches(result).count();
+        let count = || self.log(server).matches(result).count();
         let before = count();
-        let pid = Pid::from_raw(process.id().try_into().expect("a process id"));
-        kill_process(pid.expect("not zero"), Signal::HUP).expect("it runs");
+        self.signal(server, Signal::HUP);
         wait_until(result, TIMEOUT, async || count() > before).await;
-    }
-
-    pub(crate) fn lockc(&self, args: &[&str]) -> Command {
-        let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));
-        lockc.timeout(TIMEOUT).env_clear();
-        lockc.args(["--servers", &self.addresses.join(",")]);
-        lockc.args(args);
-        lockc
     }
 
     /// Locks `name` as a client with this certificate. Returns the exit code and what it says.

@@ -43,7 +43,7 @@ async fn assert_no_pair(mut pair: Pair, wrong: Identity, clients: Option<&Ca>) {
 }
 
 #[tokio::test]
-async fn case_18_a_clients_certificate_makes_no_server() {
+async fn a_peer_with_a_client_certificate_is_refused() {
     let pair = Pair::new();
     let client = pair.ca.issue("client", |it| {
         it.subject_alt_names = vec![san(HOSTS[1])];
@@ -53,14 +53,14 @@ async fn case_18_a_clients_certificate_makes_no_server() {
 }
 
 #[tokio::test]
-async fn case_19_one_server_is_not_the_other() {
+async fn a_peer_with_the_certificate_of_another_host_is_refused() {
     let pair = Pair::new();
     let first = pair.ca.server(HOSTS[0]);
     assert_no_pair(pair, first, None).await;
 }
 
 #[tokio::test]
-async fn case_20_a_server_of_the_clients_ca_is_only_a_client() {
+async fn a_peer_with_a_certificate_from_the_client_ca_is_refused() {
     let pair = Pair::new();
     let clients = Ca::new(pair.path(), "clients");
     let stranger = clients.server(HOSTS[1]).trusting(&pair.ca);
@@ -68,7 +68,7 @@ async fn case_20_a_server_of_the_clients_ca_is_only_a_client() {
 }
 
 #[tokio::test]
-async fn case_21_a_server_is_a_client_too() {
+async fn a_server_certificate_also_authenticates_a_client() {
     let pair = Pair::whole().await;
     let server = pair.ca.server(HOSTS[1]);
     assert_eq!(pair.lock(&server, "x"), (Some(0), String::new()));

@@ -64,7 +64,7 @@ fn exceeded(result: Result<bool, CallError>) -> Option<Quota> {
 }
 
 #[tokio::test]
-async fn case_44_quotas_hold_across_a_failover() {
+async fn quotas_hold_across_a_failover() {
     let (mut pair, [noisy, quiet]) = start("locks = 2\nsessions = 3").await;
     // The second has two sessions: one of them owns locks.
     let clerks = [clerk(&pair, &noisy).await, clerk(&pair, &noisy).await];

@@ -21,7 +21,7 @@ fn is_served(pair: &Pair, client: &Identity, lock: &str) -> bool {
 
 /// As Kubernetes does it: one link leads to all files, and is replaced at once.
 #[tokio::test]
-async fn cases_26_and_32_a_certificate_is_replaced_behind_a_link() {
+async fn a_certificate_is_reloaded_through_a_symlink() {
     let mut pair = Pair::new();
     let next = Ca::new(pair.path(), "next");
     let current = pair.path().join("current");
@@ -46,7 +46,7 @@ async fn cases_26_and_32_a_certificate_is_replaced_behind_a_link() {
 }
 
 #[tokio::test]
-async fn cases_27_28_and_33_a_ca_is_added_and_a_certificate_revoked() {
+async fn a_ca_is_added_and_a_certificate_revoked() {
     let mut pair = Pair::new();
     let next = Ca::new(pair.path(), "next");
     let server = pair.ca.server(HOSTS[0]);
@@ -76,7 +76,7 @@ async fn cases_27_28_and_33_a_ca_is_added_and_a_certificate_revoked() {
 }
 
 #[tokio::test]
-async fn cases_30_and_31_half_of_a_change_changes_nothing() {
+async fn an_incomplete_rotation_keeps_the_old_certificate() {
     let mut pair = Pair::new();
     let server = pair.ca.server(HOSTS[0]);
     pair.start(0, &server, &["--alone"]).await;
@@ -98,7 +98,7 @@ async fn cases_30_and_31_half_of_a_change_changes_nothing() {
 /// The certificate of the second server becomes one that the first does not accept, as when it
 /// expires.
 #[tokio::test]
-async fn cases_22_23_and_34_a_bad_certificate_costs_new_connections_and_makes_no_primary() {
+async fn a_bad_certificate_blocks_new_connections_and_causes_no_failover() {
     let mut pair = Pair::new();
     let client = pair.ca.client("app");
     let other = Ca::new(pair.path(), "other");

@@ -2,38 +2,16 @@
 
 use std::fs;
 use std::os::unix::process::ExitStatusExt as _;
-use std::path::Path;
 
 use assert_cmd::Command;
-use lockservice::testkit::{Process, wait_until};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
-use super::certificates::{Identity, text};
+use super::certificates::text;
 use super::pair::{HOSTS, Pair, TIMEOUT};
 
-/// Starts a server where a core dump would be made, which logs everything.
-async fn start(pair: &Pair, identity: &Identity, policy: &Path) -> Process {
-    let log = pair.path().join("everything.log");
-    let audit = pair.path().join("audit.log");
-    let script = r#"ulimit -c unlimited; cd "$1"; shift; exec "$@""#;
-    let mut args = vec!["-c".to_owned(), script.to_owned(), "sh".to_owned()];
-    args.extend([pair.path().display().to_string()]);
-    let lockd = [env!("CARGO_BIN_EXE_lockd"), "primary", "--alone"];
-    args.extend(lockd.map(str::to_owned));
-    args.push(format!("--servers={}", pair.addresses.join(",")));
-    args.push("--log-filter=trace".to_owned());
-    args.push(format!("--access={}", policy.display()));
-    args.push(format!("--audit={}", audit.display()));
-    args.extend(identity.options());
-    let process = Process::start("lockd", Path::new("sh"), args, log).expect("a shell");
-    let listens = async || process.log().contains("listens on");
-    wait_until("the server listens", TIMEOUT, listens).await;
-    process
-}
-
 #[tokio::test]
-async fn case_50_no_secret_is_in_arguments_logs_or_core_dumps() {
-    let pair = Pair::new();
+async fn no_secret_is_in_arguments_logs_or_core_dumps() {
+    let mut pair = Pair::new();
     let identity = pair.ca.server(HOSTS[0]);
     let client = pair.ca.client("app");
     let policy = pair.path().join("access.toml");
@@ -42,7 +20,14 @@ async fn case_50_no_secret_is_in_arguments_logs_or_core_dumps() {
     let hash = String::from_utf8(hash.expect("lockc runs").stdout).expect("text");
     let text = format!("[[identity]]\nname = 'ci'\n{hash}roles = ['ci']\n[role.ci]\nci = ['lock']");
     fs::write(&policy, text).expect("a file");
-    let mut server = start(&pair, &identity, &policy).await;
+    // A server that logs everything, where a crash would dump its core.
+    let server = pair
+        .lockd(0)
+        .args(identity.options())
+        .args(["--alone", "--access=access.toml"])
+        .args(["--log-filter=trace", "--audit=audit.log"])
+        .after("ulimit -c $(ulimit -Hc)");
+    pair.serve(0, server).await;
 
     let with_token = |lock: &str| {
         let mut lockc = pair.lockc(&["lock", lock, "--access-token"]);
@@ -53,15 +38,14 @@ async fn case_50_no_secret_is_in_arguments_logs_or_core_dumps() {
     assert_eq!(with_token("other").status.code(), Some(77));
     assert_eq!(pair.lock(&client, "ci").0, Some(77));
 
-    let arguments = fs::read(format!("/proc/{}/cmdline", server.id())).expect("it runs");
-    let pid = Pid::from_raw(server.id().try_into().expect("a process id")).expect("not zero");
-    kill_process(pid, Signal::ABORT).expect("it runs");
-    let status = server.wait(TIMEOUT).await;
+    let arguments = fs::read(format!("/proc/{}/cmdline", pair.process(0).id())).expect("it runs");
+    pair.signal(0, Signal::ABORT);
+    let status = pair.process_mut(0).wait(TIMEOUT).await;
     assert!(!status.core_dumped(), "{status}");
 
     let audit = fs::read_to_string(pair.path().join("audit.log")).expect("text");
     let told = [
-        server.log(),
+        pair.log(0),
         audit,
         String::from_utf8_lossy(&arguments).into_owned(),
     ]

@@ -50,7 +50,7 @@ async fn a_client_is_known_by_its_access_token() {
         .assert()
         .code(77);
 
-    let log = pair.server(0).log();
+    let log = pair.log(0);
     let secret = fs::read_to_string(pair.path().join("known")).expect("a token");
     assert!(!log.contains(secret.trim()), "{log}");
     fs::write(&path, policy.replace(&known, &unknown)).expect("a file");

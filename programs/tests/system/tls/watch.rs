@@ -4,12 +4,13 @@ use std::fs;
 
 use lockservice::Clerk;
 use lockservice::clerk::{InspectError, Unavailable, Watch};
-use lockservice::testkit::{Process, wait_until};
-use rustix::process::{Pid, Signal, kill_process};
+use lockservice::testkit::wait_until;
+use rustix::process::Signal;
 
 use super::certificates::Identity;
 use super::cluster::Cluster;
 use super::pair::{HOSTS, Pair, TIMEOUT};
+use crate::support::testbed::Testbed;
 
 fn policy(visible: &str) -> String {
     format!(
@@ -25,13 +26,8 @@ async fn changes(watch: &mut Watch) -> Vec<String> {
         .collect()
 }
 
-async fn reports_only_what_happened(
-    address: &str,
-    server: &Process,
-    app: &Identity,
-    withdraw: impl Fn(),
-) {
-    let builder = Clerk::builder(address.parse().expect("an address"));
+async fn reports_only_what_happened(testbed: &Testbed, app: &Identity, withdraw: impl Fn()) {
+    let builder = Clerk::builder(testbed.addresses[0].parse().expect("an address"));
     let builder = builder.discovery(false).timeout(TIMEOUT).tls(app.tls());
     let clerk = builder.connect().await.expect("it is let in");
     for name in ["hidden/a", "kept/a", "kept/b"] {
@@ -42,8 +38,7 @@ async fn reports_only_what_happened(
     assert_eq!(changes(&mut watch).await.len(), 4);
     assert_eq!(clerk.unlock("kept/a").await, Ok(true));
     withdraw();
-    let pid = Pid::from_raw(server.id().cast_signed()).expect("not zero");
-    kill_process(pid, Signal::HUP).expect("it runs");
+    testbed.signal(0, Signal::HUP);
     let is_denied = async || {
         let shown = clerk.show("hidden/a").await;
         matches!(
@@ -67,18 +62,18 @@ async fn a_lock_that_a_pair_hides_is_not_reported_as_free() {
     let access = format!("--access={}", path.display());
     let (server, app) = (pair.ca.server(HOSTS[0]), pair.ca.client("app"));
     pair.start(0, &server, &["--alone", &access]).await;
-    reports_only_what_happened(&pair.addresses[0], pair.server(0), &app, || write("other")).await;
+    reports_only_what_happened(&pair, &app, || write("other")).await;
 }
 
 #[tokio::test]
 async fn a_lock_that_a_cluster_hides_is_not_reported_as_free() {
-    let cluster = Cluster::new();
+    let mut cluster = Cluster::new();
     let [access] = cluster.write_policy(&policy("hidden"));
-    let servers = format!("--servers={}", cluster.addresses[..3].join(","));
+    let servers = format!("--servers={}", cluster.list());
     let options = [access, servers, "--bootstrap".to_owned()];
-    let members = cluster.start_three(&options).await;
+    cluster.start_three(&options).await;
     let app = cluster.ca.client("app");
     cluster.wait_until_whole(Some(&app)).await;
     let withdraw = || drop(cluster.write_policy(&policy("other")));
-    reports_only_what_happened(&cluster.addresses[0], &members[0], &app, withdraw).await;
+    reports_only_what_happened(&cluster, &app, withdraw).await;
 }

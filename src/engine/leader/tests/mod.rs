@@ -247,7 +247,7 @@ fn a_long_poll_waits_for_a_minute_and_stays_long_at_the_next_leader() {
 }
 
 #[test]
-fn case_38_nobody_else_uses_a_session_or_keeps_it_alive() {
+fn another_identity_can_neither_use_nor_renew_a_session() {
     let thieves = [client().seen_as(Some("thief")), ClientId::from_u128(7)];
     for thief in thieves {
         for (mut request, _) in exchanges(&"job".parse().expect("a good name")) {

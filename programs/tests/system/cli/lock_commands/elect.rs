@@ -260,6 +260,6 @@ async fn a_permanent_error_ends_a_candidate_and_an_observer() {
     std::fs::write(&policy, text).expect("a file");
     let mut group = group.with(&[format!("--access={}", policy.display())]);
     group.start_all().await;
-    group.lockc().args(["elect", "a"]).assert().code(77);
-    group.lockc().args(["observe", "b"]).assert().code(77);
+    group.lockc(&["elect", "a"]).assert().code(77);
+    group.lockc(&["observe", "b"]).assert().code(77);
 }

@@ -37,7 +37,7 @@ async fn each_state_is_a_line_from_before_the_servers_start_until_after_a_failov
         let guard = request.acquire().await.expect("it is free");
         let token = guard.token().get();
         expect_state(&mut observer, last, json!([[token, "one"]])).await;
-        group.server(0).kill();
+        group.kill(0);
         guard.set_value("two").await.expect("it is held");
         expect_state(&mut observer, last, json!([[token, "two"]])).await;
         guard.release().await.expect("it is held");

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lockservice::testkit::{Cluster, Pair, PairOptions, Process, wait_until};
+use lockservice::testkit::{Cluster, Pair, PairOptions, wait_until};
 use lockservice::transport::{BoxFuture, Resolve, SystemNetwork};
 use lockservice::{Clerk, ServerId, Servers};
 use serde_json::Value;
@@ -15,6 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::fixture::lockc;
 use crate::support::program::TIMEOUT;
+use crate::support::testbed::Testbed;
 
 fn addresses(servers: &Servers) -> Vec<String> {
     servers
@@ -106,21 +107,10 @@ async fn a_name_is_enough_although_the_server_of_its_first_record_hangs() {
 /// The holder's own server goes last, and without notice. No poll ends by itself meanwhile.
 #[tokio::test]
 async fn a_holder_keeps_its_lock_while_every_member_is_killed_and_replaced() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let path = directory.path().display();
-    let all: Vec<_> = (0..6).map(|it| format!("unix:{path}/{it}")).collect();
-    let mut processes = Vec::new();
+    let mut cluster = Testbed::on_sockets(&["0", "1", "2", "3", "4", "5"]);
+    let all = cluster.addresses.clone();
     for (index, address) in all.iter().enumerate() {
-        let args = [
-            "member",
-            "--listen",
-            address,
-            "--data-dir",
-            &format!("{path}/data{index}"),
-        ];
-        let log = directory.path().join(format!("{index}.log"));
-        let process = Process::start("member", env!("CARGO_BIN_EXE_lockd").as_ref(), args, log);
-        processes.push(process.expect("lockd starts"));
+        cluster.spawn(index, cluster.lockd(index));
         let listens = async || lockc(address, &["health", address]).ended().await.code == Some(1);
         wait_until("it listens", TIMEOUT, listens).await;
     }
@@ -140,7 +130,7 @@ async fn a_holder_keeps_its_lock_while_every_member_is_killed_and_replaced() {
         .await
         .expect("it is free");
     for ((index, server), new) in old.into_iter().zip(3..) {
-        processes[index].kill();
+        cluster.kill(index);
         let id = server["member"]["id"].as_str().expect("an id");
         members(&all[..new], &["remove", id]).await;
         members(&all[..new], &["add", &all[new]]).await;

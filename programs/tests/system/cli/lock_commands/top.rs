@@ -42,8 +42,8 @@ async fn ls_and_top_mark_a_finished_job_whose_lock_is_retained() {
     for mut group in [Group::pair(), Group::cluster()] {
         group.start_all().await;
         let job = ["run", "--at-least", "1h", "job", "--", "/bin/sh", "-c", ":"];
-        group.lockc().args(job).assert().code(0);
-        let listed = group.lockc().arg("ls").output().expect("lockc runs");
+        group.lockc(&job).assert().code(0);
+        let listed = group.lockc(&["ls"]).output().expect("lockc runs");
         let listed = String::from_utf8_lossy(&listed.stdout);
         assert!(listed.contains("RETAINED"), "{listed}");
         assert!(listed.contains(" minutes left"), "{listed}");

@@ -2,32 +2,29 @@
 
 use std::io::Read as _;
 use std::process::Stdio;
-use std::sync::Arc;
 
-use lockservice::Servers;
-use lockservice::clerk::{Clerk, is_whole, status};
+use lockservice::clerk::{Clerk, is_whole};
 use lockservice::testkit::wait_until;
-use lockservice::{Network, SystemNetwork};
 use rustix::process::Signal;
 
 use super::fault::{Fault, Faulty, TIMEOUT, Which};
-use crate::cli::programs::TestDir;
+use crate::support::testbed::Testbed;
 
 struct Pair {
-    place: TestDir,
+    place: Testbed,
     primary: Faulty,
     backup: Faulty,
 }
 
 impl Pair {
     async fn start(fault: Fault, options: &[&str]) -> Self {
-        let place = TestDir::new();
+        let place = Testbed::on_sockets(&["a", "b"]);
         let start = |role| {
             let args = [&[role], options].concat();
             Faulty::start(
                 env!("CARGO_BIN_EXE_lockd"),
                 &args,
-                &place.servers(),
+                &place.list(),
                 (Which::Stderr, fault),
                 Stdio::null(),
             )
@@ -42,20 +39,15 @@ impl Pair {
         pair
     }
 
-    fn servers(&self) -> Servers {
-        self.place.servers().parse().expect("two addresses")
-    }
-
     async fn wait_until_whole(&self) {
-        let network: Arc<dyn Network> = Arc::new(SystemNetwork::default());
         wait_until("the pair is whole", TIMEOUT, async || {
-            is_whole(&status(&network, &self.servers(), TIMEOUT).await)
+            is_whole(&self.place.reports(TIMEOUT).await)
         })
         .await;
     }
 
     async fn clerk(&self) -> Clerk {
-        let clerk = Clerk::connect(self.servers()).await;
+        let clerk = Clerk::connect(self.place.servers()).await;
         clerk.expect("a server answers")
     }
 }

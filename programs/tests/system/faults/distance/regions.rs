@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::process::Output;
 use std::time::Duration;
 
-use lockservice::testkit::{Process, Reserved, wait_until};
+use lockservice::testkit::{Process, Reserved};
 use lockservice::transport::{Tls, TlsFiles};
 use lockservice::{Clerk, Servers};
 use serde_json::Value;
@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::support::group::TIMEOUT;
+use crate::support::launch::{Launch, TIMEOUT, wait_for_log};
 
 pub(super) struct Regions {
     pub(super) members: Vec<Member>,
@@ -67,35 +67,21 @@ impl Regions {
 
     /// Returns its advertised address.
     pub(super) async fn start_member(&mut self, round_trip: Duration, options: &[&str]) -> String {
-        let (number, dir) = (self.members.len(), self.dir.path().display());
+        let (number, dir) = (self.members.len(), self.dir.path());
         let port = Reserved::tcp().expect("a port");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let advertised = listener.local_addr().expect("it is bound").to_string();
-        let args = [
-            format!("LD_PRELOAD={dir}/slow_sync.so"),
-            format!("SYNC_TIME={dir}/sync-time"),
-            env!("CARGO_BIN_EXE_lockd").to_owned(),
-            "member".to_owned(),
-            format!("--data-dir={dir}/{number}"),
-            format!("--listen={}", port.addr()),
-            format!("--advertise={advertised}"),
-        ];
-        let args = args
-            .into_iter()
-            .chain(self.tls())
-            .chain(options.iter().map(|&it| it.to_owned()));
-        let log = self.dir.path().join(format!("{number}.log"));
-        let process = Process::start(
-            format!("member {number}"),
-            "/usr/bin/env".as_ref(),
-            args,
-            log,
-        );
-        let process = process.expect("lockd starts");
-        let listens = async || process.log().contains(&port.addr().to_string());
-        wait_until("it listens", TIMEOUT, listens).await;
-        let (upstream, firewall) = (port.addr().to_string(), CancellationToken::new());
-        let upstream = upstream.parse().expect("a socket address");
+        let listen = port.addr().to_string();
+        let process = Launch::lockd(["member", "--listen", &listen, "--advertise", &advertised])
+            .args(["--data-dir", &number.to_string()])
+            .args(self.tls())
+            .args(options)
+            .env("LD_PRELOAD", dir.join("slow_sync.so").display())
+            .env("SYNC_TIME", dir.join("sync-time").display())
+            .spawn(dir);
+        wait_for_log(&process, &listen).await;
+        let firewall = CancellationToken::new();
+        let upstream = listen.parse().expect("a socket address");
         tokio::spawn(proxy(listener, upstream, round_trip / 2, firewall.clone()));
         self.members.push(Member {
             process,
@@ -173,12 +159,9 @@ impl Regions {
     }
 
     pub(super) async fn wait_until_all_log(&self, text: &str) {
-        let have = async || {
-            self.members
-                .iter()
-                .all(|it| it.process.log().contains(text))
-        };
-        wait_until(text, TIMEOUT, have).await;
+        for member in &self.members {
+            wait_for_log(&member.process, text).await;
+        }
     }
 }
 

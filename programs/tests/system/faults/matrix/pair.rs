@@ -26,7 +26,7 @@ const PRIMARY_DOWN: Told = Told {
 const REJOINED: &[(Who, &str)] = &[(Follower, "the pair is whole"), (Leader, "backup of view")];
 
 async fn crash_holder(site: &mut Site) {
-    let holder = site.spawn_lockc("elect boss --lease=2s", "holder");
+    let holder = site.spawn_lockc("elect boss --lease=2s");
     let holds = async || site.lockc("show boss").await.status.success();
     wait_until("it is elected", TIMEOUT, holds).await;
     drop(holder);

@@ -7,17 +7,18 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Output;
 
 use lockservice::testkit::{Process, Proxy, wait_until};
 use serde_json::Value;
-use tempfile::TempDir;
 use tokio::net::UnixStream;
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::support::group::{TIMEOUT, exchange};
+use crate::support::launch::Launch;
+use crate::support::testbed::Testbed;
 
 /// The socket of each server, and then those to which they move.
 const SOCKETS: [&str; 6] = ["a", "b", "c", "x", "y", "z"];
@@ -43,9 +44,8 @@ pub(super) enum Setup {
     ClusterWithFaultyDisks,
 }
 
+#[derive(Default, Clone)]
 struct Server {
-    process: Option<Process>,
-    socket: &'static str,
     is_hung: bool,
     /// Its id before the fault, if it is a member.
     id: String,
@@ -53,31 +53,25 @@ struct Server {
 
 pub(super) struct Site {
     setup: Setup,
+    testbed: Testbed,
     servers: Vec<Server>,
     /// The number of the leader.
     leader: usize,
     /// By who dials, and whom.
     proxies: BTreeMap<(usize, usize), Proxy>,
-    dir: TempDir,
 }
 
 impl Site {
     /// Starts all servers, and waits until they are whole.
     pub(super) async fn start(setup: Setup) -> Self {
         let is_pair = matches!(setup, Setup::Pair | Setup::PairWithProxies);
-        let server = |&socket| Server {
-            process: None,
-            socket,
-            is_hung: false,
-            id: String::new(),
-        };
-        let sockets = &SOCKETS[..if is_pair { 2 } else { 3 }];
+        let addresses = &["unix:a", "unix:b", "unix:c"][..if is_pair { 2 } else { 3 }];
         let mut site = Self {
             setup,
-            servers: sockets.iter().map(server).collect(),
+            testbed: Testbed::at(addresses),
+            servers: vec![Server::default(); addresses.len()],
             leader: 0,
             proxies: BTreeMap::new(),
-            dir: tempfile::tempdir().expect("a directory"),
         };
         site.wire().await;
         if setup == Setup::ClusterWithFaultyDisks {
@@ -121,7 +115,7 @@ impl Site {
     }
 
     pub(super) fn path(&self, name: impl Display) -> PathBuf {
-        self.dir.path().join(name.to_string())
+        self.testbed.path().join(name.to_string())
     }
 
     pub(super) fn everyone(&self) -> &'static [Who] {
@@ -139,17 +133,20 @@ impl Site {
     }
 
     pub(super) fn process(&mut self, who: Who) -> &mut Process {
-        self.server(who).process.as_mut().expect("it was started")
+        self.testbed.process_mut(self.number(who))
     }
 
     pub(super) fn address(&self, who: Who) -> String {
-        format!("unix:{}", self.servers[self.number(who)].socket)
+        self.testbed.addresses[self.number(who)].clone()
+    }
+
+    fn socket(&self, who: Who) -> &str {
+        &self.testbed.addresses[self.number(who)]["unix:".len()..]
     }
 
     /// The value of `--servers`.
     pub(super) fn list(&self) -> String {
-        let addresses = self.servers.iter().map(|it| format!("unix:{}", it.socket));
-        addresses.collect::<Vec<_>>().join(",")
+        self.testbed.list()
     }
 
     pub(super) fn data(&self, who: Who) -> PathBuf {
@@ -162,48 +159,36 @@ impl Site {
         fs::read_to_string(log).unwrap_or_default()
     }
 
-    /// Starts a command in the directory of that number.
-    fn spawn(&self, home: usize, command: &[String], log: PathBuf) -> Process {
-        let home = self.path(home).display().to_string();
-        let args = ["-i", "-C", &home].map(str::to_owned);
-        let (name, args) = (log.display().to_string(), args.iter().chain(command));
-        Process::start(name, Path::new("/usr/bin/env"), args, log).expect("it starts")
-    }
-
     /// Starts a server, which may exit at once.
     pub(super) fn launch(&mut self, who: Who) {
-        let process = self.lockd(who, self.servers[self.number(who)].socket, "");
-        self.server(who).process = Some(process);
+        let lockd = self.lockd(who, self.socket(who), "");
+        self.testbed.spawn(self.number(who), lockd);
     }
 
     /// Runs a second process on a copy of the data of a server, until it exits.
     pub(super) async fn run_copy(&self, who: Who) {
         self.copy_data(who, "data", "data2").await;
-        let mut copy = self.lockd(who, SOCKETS[3], "2");
-        assert!(!copy.wait(TIMEOUT).await.success());
+        let copy = self.lockd(who, SOCKETS[3], "2");
+        assert_ne!(copy.run(self.testbed.path()).await.0, Some(0));
     }
 
     /// `suffix` ends the names of its data directory and its admin socket.
-    fn lockd(&self, who: Who, socket: &str, suffix: &str) -> Process {
+    fn lockd(&self, who: Who, socket: &str, suffix: &str) -> Launch {
         let number = self.number(who);
-        let mut command = Vec::new();
-        if self.setup == Setup::ClusterWithFaultyDisks {
-            command.push(format!("LD_PRELOAD={}", self.path("disk.so").display()));
-        }
-        command.push(env!("CARGO_BIN_EXE_lockd").to_owned());
-        let role = if self.servers.len() == 2 {
-            format!(
-                "{} --servers={}",
-                ["primary", "backup"][number],
-                self.list()
-            )
+        let mut lockd = if self.servers.len() == 2 {
+            self.testbed.lockd(number)
         } else {
-            format!("member --data-dir=data{suffix} --advertise=unix:{socket}")
+            let line = format!("member --data-dir=data{suffix} --advertise=unix:{socket}");
+            Launch::lockd(line.split(' '))
         };
-        command.extend(role.split(' ').map(str::to_owned));
-        command.push(format!("--admin=unix:admin{suffix}"));
-        command.push(format!("--listen=unix:{}", self.path(socket).display()));
-        self.spawn(number, &command, self.path(number).join("log"))
+        if self.setup == Setup::ClusterWithFaultyDisks {
+            lockd = lockd.env("LD_PRELOAD", self.path("disk.so").display());
+        }
+        lockd
+            .args(["--admin", &format!("unix:admin{suffix}")])
+            .args(["--listen", &self.testbed.socket(socket)])
+            .after(format!("cd {number}"))
+            .log_to(self.path(number).join("log"))
     }
 
     pub(super) async fn restart(&mut self, who: Who) {
@@ -222,19 +207,12 @@ impl Site {
         self.process(who).kill();
     }
 
-    /// Kills all at once: none sees another one go.
     pub(super) fn kill_all(&mut self) {
-        for &who in self.everyone() {
-            self.process(who).stop();
-        }
-        for &who in self.everyone() {
-            self.kill(who);
-        }
+        self.testbed.kill_all();
     }
 
     pub(super) async fn terminate(&mut self, who: Who) {
-        self.process(who).terminate();
-        assert!(self.process(who).wait(TIMEOUT).await.success());
+        self.testbed.terminate(self.number(who)).await;
     }
 
     /// Waits until a server has exited with an error.
@@ -251,7 +229,8 @@ impl Site {
 
     /// Gives a server that does not run another address.
     pub(super) fn relocate(&mut self, who: Who) {
-        self.server(who).socket = SOCKETS[3 + self.number(who)];
+        let number = self.number(who);
+        self.testbed.addresses[number] = format!("unix:{}", SOCKETS[3 + number]);
     }
 
     /// The proxies on the paths to a server.
@@ -268,7 +247,7 @@ impl Site {
 
     /// Lets clients reach a server, or no longer.
     pub(super) fn set_client_path(&self, who: Who, is_open: bool) {
-        let socket = self.servers[self.number(who)].socket;
+        let socket = self.socket(who);
         let link = self.path(CLIENT).join(socket);
         let changed = if is_open {
             symlink(self.path(socket), link)
@@ -308,9 +287,7 @@ impl Site {
 
     /// Starts a server with an empty data directory.
     pub(super) async fn wipe(&mut self, who: Who) {
-        if self.process(who).status().is_none() {
-            self.kill(who);
-        }
+        self.kill(who);
         fs::remove_dir_all(self.data(who)).expect("it is removed");
         self.restart(who).await;
     }
@@ -340,18 +317,15 @@ impl Site {
         assert!(output.status.success(), "{output:?}");
     }
 
-    /// Starts `lockc` with these words, and its output in the file `log`.
-    pub(super) fn spawn_lockc(&self, args: &str, log: &str) -> Process {
-        let list = self.list();
-        let words = [env!("CARGO_BIN_EXE_lockc"), "--servers", &list].into_iter();
-        let command: Vec<_> = words.chain(args.split(' ')).map(str::to_owned).collect();
-        self.spawn(CLIENT, &command, self.path(log))
+    /// Starts `lockc` with these words.
+    pub(super) fn spawn_lockc(&self, args: &str) -> Process {
+        let lockc = Launch::lockc(["--servers", &self.list()]).args(args.split(' '));
+        lockc.spawn(&self.path(CLIENT))
     }
 
     /// Runs `lockc` with these words.
     pub(super) async fn lockc(&self, args: &str) -> Output {
-        let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));
-        lockc.env_clear().env("LOCK_SERVERS", self.list());
+        let mut lockc = Command::from(self.testbed.lockc_command(&[]));
         lockc.current_dir(self.path(CLIENT)).kill_on_drop(true);
         let output = timeout(TIMEOUT, lockc.args(args.split(' ')).output()).await;
         output.expect("it ends in time").expect("it runs")

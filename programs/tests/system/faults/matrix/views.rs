@@ -48,7 +48,7 @@ const TOP: &str = "--timeout=1h top --every=400ms";
 
 impl Operator {
     pub(super) async fn watch(site: &Site) -> Self {
-        let top = site.spawn_lockc(TOP, "top");
+        let top = site.spawn_lockc(TOP);
         wait_until("top shows", TIMEOUT, async || top.log().contains("NAME")).await;
         Self {
             top,
@@ -67,7 +67,7 @@ impl Operator {
     /// Waits until all views tell this, and then calls as a client.
     pub(super) async fn expect(&mut self, site: &Site, told: &Told) {
         if self.list != site.list() {
-            (self.top, self.list) = (site.spawn_lockc(TOP, "top-moved"), site.list());
+            (self.top, self.list) = (site.spawn_lockc(TOP), site.list());
         }
         let begun = Instant::now();
         loop {

@@ -6,20 +6,17 @@ use std::sync::Arc;
 use assert_cmd::Command;
 use futures::future::join_all;
 use lockservice::administration::Survey;
-use lockservice::testkit::{Process, Proxy, Reserved, wait_until};
+use lockservice::testkit::{Proxy, Reserved, wait_until};
 use lockservice::{Network, Servers, SystemNetwork};
 
 use super::cluster::{Cluster, TIMEOUT};
+use crate::support::launch::{Launch, wait_for_log};
 
 async fn bootstrap(cluster: &mut Cluster, member: usize, servers: &[usize]) {
     let servers = cluster.servers_of(servers);
     cluster
         .start_as(member, &["--bootstrap", "--servers", &servers])
         .await;
-}
-
-async fn logs(cluster: &Cluster, member: usize, text: &str) {
-    wait_until(text, TIMEOUT, async || cluster.log(member).contains(text)).await;
 }
 
 #[tokio::test]
@@ -35,7 +32,7 @@ async fn bootstrap_needs_all_servers_and_wiped_ones_form_no_second_cluster() {
     };
     for member in [0, 1] {
         bootstrap(&mut cluster, member, &[0, 1, 2]).await;
-        logs(&cluster, member, "waiting to bootstrap").await;
+        cluster.logs(member, "waiting to bootstrap").await;
     }
     assert_two_are_new(&cluster);
     bootstrap(&mut cluster, 2, &[2, 1, 0]).await;
@@ -46,11 +43,11 @@ async fn bootstrap_needs_all_servers_and_wiped_ones_form_no_second_cluster() {
     for member in [0, 1] {
         cluster.remove_data(member);
         bootstrap(&mut cluster, member, &[0, 1, 2]).await;
-        logs(&cluster, member, "waiting to bootstrap").await;
+        cluster.logs(member, "waiting to bootstrap").await;
     }
     bootstrap(&mut cluster, 2, &[0, 1, 2]).await;
     for member in [0, 1] {
-        logs(&cluster, member, "already belongs to cluster").await;
+        cluster.logs(member, "already belongs to cluster").await;
     }
     assert_two_are_new(&cluster);
 }
@@ -80,7 +77,7 @@ async fn concurrent_inits_with_differently_ordered_lists_form_one_cluster() {
 async fn a_cluster_of_one_serves_and_grows_to_three() {
     let mut cluster = Cluster::new();
     bootstrap(&mut cluster, 0, &[0]).await;
-    logs(&cluster, 0, "tolerates no failure").await;
+    cluster.logs(0, "tolerates no failure").await;
     let only = cluster.address(0);
     cluster
         .lockc(&["--servers", &only, "lock", "a"])
@@ -99,7 +96,7 @@ async fn a_cluster_of_one_serves_and_grows_to_three() {
     for member in [1, 2] {
         // The same command line starts no second cluster on another machine.
         bootstrap(&mut cluster, member, &[0]).await;
-        logs(&cluster, member, "does not list this server").await;
+        cluster.logs(member, "does not list this server").await;
         let add = [
             "--servers",
             &only,
@@ -109,12 +106,12 @@ async fn a_cluster_of_one_serves_and_grows_to_three() {
         ];
         cluster.lockc(&add).assert().code(0);
     }
-    logs(&cluster, 0, "more members than --servers lists").await;
+    cluster.logs(0, "more members than --servers lists").await;
     cluster.wait_until_whole();
     cluster.kill(0);
     cluster.remove_data(0);
     bootstrap(&mut cluster, 0, &[0]).await;
-    logs(&cluster, 0, "has a member at this address").await;
+    cluster.logs(0, "has a member at this address").await;
     cluster.lockc(&["lock", "a"]).assert().code(1);
 }
 
@@ -138,7 +135,7 @@ async fn a_cluster_of_one_is_not_initialized_through_a_load_balancer() {
 async fn the_removed_first_server_of_a_grown_cluster_forms_no_second_cluster() {
     let mut cluster = Cluster::new();
     bootstrap(&mut cluster, 0, &[0]).await;
-    logs(&cluster, 0, "tolerates no failure").await;
+    cluster.logs(0, "tolerates no failure").await;
     let add = |cluster: &Cluster, member| {
         let add = ["members", "add", &cluster.address(member)];
         cluster.lockc(&add).assert().code(0);
@@ -207,10 +204,8 @@ async fn a_member_that_listens_outside_its_bootstrap_list_says_so() {
             .args(&args)
             .assert();
         let checked = String::from_utf8_lossy(&check.get_output().stdout);
-        let member = Process::start("lockd", lockd.as_ref(), args, data.with_extension("log"));
-        let member = member.expect("lockd starts");
-        let listens = async || member.log().contains("with its data in");
-        wait_until("it listens", TIMEOUT, listens).await;
+        let member = Launch::lockd(args).spawn(place.path());
+        wait_for_log(&member, "with its data in").await;
         let warning = format!("listens on {own}, which --servers does not list");
         for said in [&*checked, &member.log()] {
             assert_eq!(said.contains(&warning), is_warned, "{number}: {said}");

@@ -18,7 +18,7 @@ async fn a_member_that_was_started_at_another_address_is_found_there() {
     assert_eq!(clerk.lock("a").await, Ok(true));
     let leader = cluster.leader();
     let (moved, other) = ((leader + 1) % 3, (leader + 2) % 3);
-    cluster.end(moved).await;
+    cluster.terminate(moved).await;
     let address = cluster.address(3);
     cluster.start_at(moved, &address).await;
     cluster.wait_until_listed(&address, true);
@@ -41,7 +41,7 @@ async fn serves(cluster: &Cluster, member: usize) -> bool {
 
 #[tokio::test]
 async fn a_removed_member_says_so_and_relays_no_more() {
-    let mut cluster = Cluster::begun().await;
+    let cluster = Cluster::begun().await;
     let removed = (cluster.leader() + 1) % 3;
     let id = cluster.member_at(removed);
     wait_until("it relays", TIMEOUT, async || {
@@ -50,9 +50,7 @@ async fn a_removed_member_says_so_and_relays_no_more() {
     .await;
     cluster.lockc(&["members", "remove", &id]).assert().code(0);
     assert!(!serves(&cluster, removed).await);
-    let process = cluster.process(removed);
-    let told = async || process.log().contains("removed from its cluster");
-    wait_until("it says that it was removed", TIMEOUT, told).await;
+    cluster.logs(removed, "removed from its cluster").await;
     let status = cluster.lockc(&["status"]).output().expect("lockc runs");
     let told = String::from_utf8_lossy(&status.stdout).into_owned();
     assert!(told.contains("`lockc members add`"), "{told}");
@@ -96,7 +94,7 @@ async fn a_server_that_others_cannot_reach_where_it_says_is_not_added() {
     let add = ["members", "add", &address];
     cluster.refused(&add, 1, "--advertise");
     // It belongs to no cluster yet, and can be added once it says where it is.
-    cluster.end(3).await;
+    cluster.terminate(3).await;
     cluster.start(3).await;
     cluster.lockc(&add).assert().code(0);
 }
@@ -109,7 +107,7 @@ async fn a_server_of_a_pair_becomes_no_member() {
     }
     cluster.start_primary(2).await;
     cluster.refused(&["members", "init"], 69, "it is a server of another kind");
-    cluster.end(2).await;
+    cluster.terminate(2).await;
     cluster.start(2).await;
     cluster.lockc(&["members", "init"]).assert().code(0);
 }
@@ -214,7 +212,7 @@ async fn members_that_have_all_moved_go_on_when_they_are_told_where_the_others_a
 /// A leader that hands over takes no locks any more. Clients that read must not keep it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_that_fails_costs_a_moment_and_one_to_the_leader_nothing() {
-    let mut cluster = Cluster::begun().await;
+    let cluster = Cluster::begun().await;
     let clerk = cluster.clerk().await;
     let leader = cluster.leader();
     let id = cluster.member_at(leader);

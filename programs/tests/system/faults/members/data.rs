@@ -143,9 +143,7 @@ async fn a_server_with_an_older_copy_of_its_data_is_noticed_and_harms_no_other()
     cluster.kill(follower);
     copy(&backup, &own);
     cluster.start(follower).await;
-    let process = cluster.process(leader);
-    let told = async || process.log().contains("has lost what it had on disk");
-    wait_until("the leader has noticed", TIMEOUT, told).await;
+    cluster.logs(leader, "has lost what it had on disk").await;
     assert_eq!(clerk.unlock("a").await, Ok(true));
     assert_eq!(cluster.leader(), leader);
 }
@@ -193,13 +191,13 @@ async fn a_server_whose_disk_is_full_ends_and_says_so_while_the_others_go_on() {
     // Each name is a KiB, so the log soon needs another file.
     let clerk = cluster.clerk().await;
     let mut batch = 0;
-    while cluster.process(2).status().is_none() {
+    while cluster.is_running(2) {
         let names = (0..64).map(|number| format!("{batch}/{number:01000}"));
         let locked = join_all(names.map(|name| clerk.lock(name))).await;
         assert_eq!(locked, vec![Ok(true); 64]);
         batch += 1;
     }
-    let told = cluster.process(2).log();
+    let told = cluster.log(2);
     assert!(told.contains("free some space"), "{told}");
     cluster.resize_disk(10 * FIRST_FILES);
     cluster.start(2).await;

@@ -42,7 +42,7 @@ async fn a_leader_whose_process_has_ended_is_replaced_at_once() {
     let leader = cluster.leader();
     cluster.kill(leader);
     let next = cluster.leader();
-    let log = cluster.process(next).log();
+    let log = cluster.log(next);
     assert!(log.contains("stands for election"), "{log}");
 }
 
@@ -77,7 +77,7 @@ async fn a_server_without_a_majority_answers_nobody_and_goes_on_with_one() {
 
 #[tokio::test]
 async fn a_leader_that_hangs_is_replaced_and_never_answers_from_its_old_state() {
-    let mut cluster = Cluster::begun().await;
+    let cluster = Cluster::begun().await;
     let clerk = cluster.clerk().await;
     assert_eq!(clerk.lock("a").await, Ok(true));
     let leader = cluster.leader();
@@ -134,7 +134,7 @@ async fn a_rolling_restart_fails_no_call() {
         longest
     });
     for member in 0..3 {
-        cluster.end(member).await;
+        cluster.terminate(member).await;
         cluster.start(member).await;
         cluster.wait_until_whole();
     }

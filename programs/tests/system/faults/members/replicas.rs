@@ -2,12 +2,11 @@
 //! Compose service do. Each has its own `/etc/hosts`, in a mount namespace.
 
 use std::fs;
-use std::path::Path;
 
 use assert_cmd::Command;
 use lockservice::testkit::{Process, Reserved, wait_until};
 
-use super::cluster::TIMEOUT;
+use crate::support::launch::{Launch, TIMEOUT};
 
 const HOSTS: [&str; 3] = ["127.0.48.1", "127.0.48.2", "127.0.48.3"];
 
@@ -34,15 +33,15 @@ impl Service {
         let (place, port) = (self.place.path(), &self.port);
         let lines: Vec<_> = hosts.iter().map(|host| format!("{host} locks\n")).collect();
         fs::write(place.join(format!("{listen}.hosts")), lines.concat()).expect("a file");
-        let script = format!(
-            "cd \"$1\" && mount --bind {listen}.hosts /etc/hosts && RESOLV_MULTI=on exec \"$0\" \
-             member --data-dir {listen} --listen {listen}:{port} --advertise locks:{port} \
+        let line = format!(
+            "member --data-dir {listen} --listen {listen}:{port} --advertise locks:{port} \
              --servers locks:{port} --bootstrap {options}"
         );
-        let (lockd, directory) = (env!("CARGO_BIN_EXE_lockd"), place.display().to_string());
-        let args = ["--mount", "sh", "-c", &script, lockd, &directory];
-        let log = place.join(format!("{listen}.log"));
-        Process::start(listen, Path::new("unshare"), args, log).expect("unshare runs")
+        Launch::lockd(line.split_whitespace())
+            .under(["unshare", "--mount"])
+            .after(format!("mount --bind {listen}.hosts /etc/hosts"))
+            .env("RESOLV_MULTI", "on")
+            .spawn(place)
     }
 
     /// Starts three replicas, each of which finds its own address first.

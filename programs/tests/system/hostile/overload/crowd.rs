@@ -48,7 +48,7 @@ async fn the_status_of_full_servers_is_reported_as_unknown() {
         let mut guards = Vec::new();
         let output = loop {
             guards.push(hold(&group, guards.len()).await);
-            let output = group.lockc().arg("status").output().expect("lockc runs");
+            let output = group.lockc(&["status"]).output().expect("lockc runs");
             if !output.status.success() {
                 break output;
             }
@@ -59,8 +59,8 @@ async fn the_status_of_full_servers_is_reported_as_unknown() {
         assert!(err.contains("has room for another connection"), "{err}");
         assert!(out.contains("The state of the servers is unknown"), "{out}");
 
-        group.server(1).kill();
-        let output = group.lockc().arg("status").output().expect("lockc runs");
+        group.kill(1);
+        let output = group.lockc(&["status"]).output().expect("lockc runs");
         let err = String::from_utf8_lossy(&output.stderr);
         assert!(err.contains("has room for another connection"), "{err}");
     }

@@ -194,7 +194,7 @@ async fn a_server_with_few_descriptors_keeps_some_for_itself_and_recovers() {
     let ended = ended.expect("it is closed in time");
     assert!(matches!(ended, Ok(0) | Err(_)), "{ended:?}");
     overload.honest.advance().await;
-    assert!(!overload.target.log(A).contains("cannot accept"));
+    assert!(!overload.target.log(A.index()).contains("cannot accept"));
     drop(streams);
     overload.ends().await;
 }

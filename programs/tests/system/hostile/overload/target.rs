@@ -1,21 +1,20 @@
 //! Two real servers under attack, and an honest client whose calls are counted.
 
 use std::fs;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lockservice::clerk::{CallError, Clerk, ServerReport, Unavailable, is_whole, status};
+use lockservice::clerk::{CallError, Clerk, Unavailable, is_whole};
 use lockservice::service::{Resource, RoleName, ServerStatus};
-use lockservice::testkit::{Process, wait_until};
-use lockservice::transport::{Addr, Network, Servers, SystemNetwork};
+use lockservice::testkit::wait_until;
+use lockservice::transport::{Addr, Servers};
 use lockservice::types::ServerId;
-use tempfile::TempDir;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::support::memory;
+use crate::support::testbed::{Testbed, layer};
 
 /// Longer than any step takes, even on a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -23,6 +22,9 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 /// For servers that must not fail over. A debug build on a busy machine can work on the requests of
 /// its clients for longer than the default timeout, before it answers its peer.
 pub(crate) const UNHURRIED: &[&str] = &["--peer-timeout", "10s"];
+
+/// How long a server may take to report its status.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The most memory that a server may ever use, in KiB.
 const MOST_MEMORY: u64 = 256 * 1024;
@@ -33,31 +35,24 @@ const KEPT_MEMORY: u64 = 24 * 1024;
 /// The servers, as processes on Unix sockets, whose closed connections occupy no ports.
 pub(crate) struct Target {
     pub(crate) servers: Servers,
-    processes: [Process; 2],
-    _directory: TempDir,
+    testbed: Testbed,
 }
+
+layer!(Target);
 
 impl Target {
     /// Starts both servers with `args`, and with a limit of descriptors if there is one.
     pub(crate) async fn start(args: &[&str], descriptors: Option<u32>) -> Self {
-        let directory = tempfile::tempdir().expect("a directory");
-        let path = |name: &str| directory.path().join(name);
-        let socket = |name| Addr::Unix(path(name));
-        let servers = Servers::new(socket("a"), socket("b")).expect("two addresses");
-        let list = servers.to_string();
-        let run = |place: &str| {
-            let limit = descriptors.map(|most| format!("ulimit -n {most} && "));
-            let script = limit.unwrap_or_default() + r#"exec "$0" "$@""#;
-            let lockd = env!("CARGO_BIN_EXE_lockd");
-            let own = ["-c", &script, lockd, place, "--servers", &list];
-            let args = own.iter().chain(args);
-            Process::start(place, Path::new("sh"), args, path(place)).expect("lockd starts")
-        };
-        let target = Self {
-            processes: [run("primary"), run("backup")],
-            servers,
-            _directory: directory,
-        };
+        let mut testbed = Testbed::on_sockets(&["a", "b"]);
+        for server in 0..2 {
+            let mut lockd = testbed.lockd(server).args(args);
+            if let Some(limit) = descriptors {
+                lockd = lockd.after(format!("ulimit -n {limit}"));
+            }
+            testbed.spawn(server, lockd);
+        }
+        let servers = testbed.servers();
+        let target = Self { servers, testbed };
         target.wait_whole().await;
         target
     }
@@ -66,19 +61,14 @@ impl Target {
         self.servers.address(server)
     }
 
-    async fn reports(&self) -> Vec<ServerReport> {
-        let network: Arc<dyn Network> = Arc::new(SystemNetwork::default());
-        status(&network, &self.servers, Duration::from_secs(1)).await
-    }
-
     pub(crate) async fn statuses(&self) -> Vec<Option<ServerStatus>> {
-        let reports = self.reports().await.into_iter();
+        let reports = self.reports(STATUS_TIMEOUT).await.into_iter();
         reports.map(|report| report.status.ok()).collect()
     }
 
     pub(crate) async fn wait_whole(&self) {
         wait_until("a whole pair", TIMEOUT, async || {
-            is_whole(&self.reports().await)
+            is_whole(&self.reports(STATUS_TIMEOUT).await)
         })
         .await;
     }
@@ -90,11 +80,6 @@ impl Target {
         primaries.next().and_then(|status| status.server)
     }
 
-    pub(crate) async fn clerk(&self) -> Clerk {
-        let clerk = Clerk::connect(self.servers.clone()).await;
-        clerk.expect("a server takes it on")
-    }
-
     /// Checks that the pair is whole and serves calls, and that no server has ended or panicked.
     pub(crate) async fn is_used_as_if_nothing_had_happened(&mut self) {
         self.wait_whole().await;
@@ -103,35 +88,22 @@ impl Target {
         assert!(!clerk.lock("afterwards").await.expect("an answer"));
         assert!(clerk.unlock("afterwards").await.expect("an answer"));
         clerk.close().await;
-        for server in &mut self.processes {
-            assert_eq!(server.status(), None, "it runs");
-            let log = server.log();
-            assert!(!log.contains("panicked"), "{log}");
-        }
-    }
-
-    /// Returns the log of a server.
-    pub(crate) fn log(&self, server: ServerId) -> String {
-        self.process(server).log()
+        self.assert_alive();
     }
 
     /// Returns the process ids of the servers.
     pub(crate) fn ids(&self) -> [u32; 2] {
-        ServerId::BOTH.map(|server| self.process(server).id())
-    }
-
-    fn process(&self, server: ServerId) -> &Process {
-        &self.processes[server.index()]
+        [0, 1].map(|server| self.process(server).id())
     }
 
     /// Returns the memory that the primary uses, in KiB.
     pub(crate) fn memory(&self) -> u64 {
-        memory(&self.processes[0], "VmRSS")
+        memory(self.process(0), "VmRSS")
     }
 
     /// Returns how many descriptors the primary has open.
     pub(crate) fn descriptors(&self) -> usize {
-        let open = fs::read_dir(format!("/proc/{}/fd", self.processes[0].id()));
+        let open = fs::read_dir(format!("/proc/{}/fd", self.process(0).id()));
         open.expect("the process runs").count()
     }
 
@@ -146,7 +118,7 @@ impl Target {
     /// Checks the primary's peak memory. With jemalloc, also waits until it uses little more than
     /// `before`, in KiB.
     pub(crate) async fn has_its_memory_back(&self, before: u64) {
-        let most = memory(&self.processes[0], "VmHWM");
+        let most = memory(self.process(0), "VmHWM");
         println!("memory: {before} KiB before, {most} at most");
         assert!(most < MOST_MEMORY, "at most {most} KiB");
         // The system's allocator may keep freed memory for the next peak.

@@ -109,7 +109,7 @@ async fn a_holder_that_has_lost_its_lock_unawares_never_shows_a_record() {
         assert_eq!(watch.changes_now().await.expect("an answer"), []);
         let job = due(clerk.once("job", "key")).await;
         let words = format!("break job --reason test --token {}", job.token());
-        group.lockc().args(words.split(' ')).assert().success();
+        group.lockc(&[]).args(words.split(' ')).assert().success();
         let lost = OnceError::Lost(LossReason::Broken);
         assert_eq!(job.succeed().await, Err(lost));
         drop(due(clerk.once("job", "key")).await);

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use lockservice::administration::{self, Description};
 use lockservice::rpc::{DialError, Purpose, Rejection, RunId, dial, unhurried};
-use lockservice::testkit::{Process, wait_until};
 use lockservice::transport::Stream;
 use lockservice::types::MemberId;
 use lockservice::{Network, ServerId, Servers, SystemNetwork};
@@ -54,7 +53,6 @@ async fn open(identity: &Identity, address: &str, purpose: Purpose) -> Result<St
 
 /// A cluster that has bootstrapped itself, and holds the lock `x`.
 struct Guarded {
-    members: [Option<Process>; HOSTS.len()],
     cluster: Cluster,
     ops: Identity,
     access: Vec<String>,
@@ -66,18 +64,17 @@ impl Guarded {
     }
 
     async fn with_policy(policy: Option<&str>) -> Self {
-        let cluster = Cluster::new();
+        let mut cluster = Cluster::new();
         let access: Vec<_> = policy
             .iter()
             .flat_map(|it| cluster.write_policy(it))
             .collect();
-        let servers = format!("--servers={}", cluster.addresses[..3].join(","));
+        let servers = format!("--servers={}", cluster.list());
         let options = [access.clone(), vec![servers, "--bootstrap".to_owned()]].concat();
-        let mut members = cluster.start_three(&options).await.into_iter();
+        cluster.start_three(&options).await;
         let ops = cluster.ca.client("ops");
         cluster.wait_until_whole(Some(&ops)).await;
         let this = Self {
-            members: HOSTS.map(|_| members.next()),
             cluster,
             ops,
             access,
@@ -87,12 +84,7 @@ impl Guarded {
     }
 
     async fn run(&mut self, member: usize) {
-        let identity = self.cluster.ca.server(HOSTS[member]);
-        self.members[member] = Some(
-            self.cluster
-                .start_with(member, &identity, &self.access)
-                .await,
-        );
+        self.cluster.start(member, &self.access).await;
     }
 
     async fn add(&mut self, member: usize) {
@@ -111,7 +103,7 @@ impl Guarded {
             .iter()
             .map(|it| &*self.cluster.addresses[*it])
             .collect();
-        let mut lockc = self.cluster.lockc(&self.ops, args);
+        let mut lockc = self.cluster.lockc_as(&self.ops, args);
         lockc
             .env("LOCK_SERVERS", servers.join(","))
             .env("LOCK_TIMEOUT", "40s");
@@ -140,11 +132,6 @@ impl Guarded {
             to: first.member,
             cluster: first.cluster.expect("it has one"),
         }
-    }
-
-    async fn logs(&self, member: usize, text: &str) {
-        let process = self.members[member].as_ref().expect("it runs");
-        wait_until(text, TIMEOUT, async || process.log().contains(text)).await;
     }
 }
 
@@ -206,15 +193,13 @@ async fn a_cluster_admits_only_the_certificates_of_its_members_hosts() {
 
 #[tokio::test]
 async fn a_new_server_admits_only_the_hosts_of_its_list() {
-    let cluster = Cluster::new();
+    let mut cluster = Cluster::new();
     let [access] = cluster.write_policy(POLICY);
     let options = [
         access,
         "--servers=a.lock.example:1,b.lock.example:1".to_owned(),
     ];
-    let _new = cluster
-        .start_with(0, &cluster.ca.server(HOSTS[0]), &options)
-        .await;
+    cluster.start(0, &options).await;
     let covering = cluster.ca.issue("covering", |it| {
         it.subject_alt_names = vec![san("*.lock.example")];
     });
@@ -252,19 +237,19 @@ async fn removal_ends_the_connections_and_the_rights_of_a_member() {
         );
         assert!(open(&removed, first, purpose).await.is_err(), "{purpose:?}");
     }
-    it.logs(2, "removed from its cluster").await;
+    it.cluster.logs(2, "removed from its cluster").await;
     it.expect(&[0, 1], &["members", "add", &it.cluster.addresses[2]], 0);
 }
 
 #[tokio::test]
 async fn a_member_that_slept_votes_for_one_that_joined_meanwhile() {
     let mut it = Guarded::start().await;
-    it.members[2] = None;
+    it.cluster.kill(2);
     it.add(3).await;
     it.add(4).await;
-    it.members[1] = None;
+    it.cluster.kill(1);
     it.expect(&[0, 3], &["lock", "y"], 0);
-    it.members.fill_with(|| None);
+    it.cluster.kill_all();
     // Of these, only the new member has the log to be elected, and it needs both other votes.
     for member in [1, 2, 3] {
         it.run(member).await;
@@ -275,10 +260,11 @@ async fn a_member_that_slept_votes_for_one_that_joined_meanwhile() {
 /// A majority runs: a member that slept, and one that it has never heard of.
 async fn strangers(policy: Option<&str>) -> Guarded {
     let mut it = Guarded::with_policy(policy).await;
-    it.members[2] = None;
+    it.cluster.kill(2);
     it.add(3).await;
     it.expect(&[1, 3], &["members", "remove", &it.id(0).await], 0);
-    it.members[..2].fill_with(|| None);
+    it.cluster.kill(0);
+    it.cluster.kill(1);
     it.run(2).await;
     it
 }
@@ -291,7 +277,8 @@ async fn without_a_policy_a_member_that_knows_no_running_one_rejoins_by_itself()
 #[tokio::test]
 async fn under_a_policy_a_member_that_knows_no_running_one_needs_an_introduction() {
     let it = strangers(Some(POLICY)).await;
-    it.logs(2, "`lockc members init` with the members that are running")
+    it.cluster
+        .logs(2, "`lockc members init` with the members that are running")
         .await;
     it.expect(&[2, 3], &["members", "init"], 0);
     it.expect(&[2, 3], &["lock", "x"], 1);
@@ -300,16 +287,17 @@ async fn under_a_policy_a_member_that_knows_no_running_one_needs_an_introduction
 #[tokio::test]
 async fn a_member_moves_to_another_host_once_an_administrator_names_it() {
     let mut it = Guarded::start().await;
-    it.members[2] = None;
-    std::fs::rename(it.cluster.path("data2"), it.cluster.path("data3")).expect("it moves");
+    it.cluster.kill(2);
+    std::fs::rename(it.cluster.data_dir(2), it.cluster.data_dir(3)).expect("it moves");
     it.run(3).await;
-    it.logs(3, "its new host is not trusted").await;
+    it.cluster.logs(3, "its new host is not trusted").await;
     it.expect(&[0, 1, 3], &["members", "init"], 0);
-    it.logs(
-        1,
-        &format!("{} at {}", it.id(3).await, it.cluster.addresses[3]),
-    )
-    .await;
-    it.members[0] = None;
+    it.cluster
+        .logs(
+            1,
+            &format!("{} at {}", it.id(3).await, it.cluster.addresses[3]),
+        )
+        .await;
+    it.cluster.kill(0);
     it.expect(&[1, 3], &["lock", "x"], 1);
 }
