@@ -95,7 +95,7 @@ async fn a_cluster_serves_and_elects_with_certificates() {
     // Two cannot go on when one of them is an impostor.
     cluster.kill(1);
     let stranger = Ca::new(cluster.path(), "other").server(HOSTS[1]);
-    let impostor = stranger.trusting(&cluster.ca);
+    let impostor = stranger.also_trusting(&cluster.ca);
     cluster.start_as(1, &impostor, &[]).await;
     let tries = ["--timeout", "3s", "lock", "y"];
     cluster.lockc_as(&client, &tries).assert().code(69);

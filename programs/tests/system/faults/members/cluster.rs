@@ -19,10 +19,10 @@ pub(super) struct Cluster {
 layer!(Cluster);
 
 impl Cluster {
-    /// Prepares three members and two spare servers. None runs yet.
+    /// Prepares three members. None runs yet, and others can be started beside them.
     pub(super) fn new() -> Self {
         Self {
-            testbed: Testbed::on_sockets(&["0", "1", "2", "3", "4"]),
+            testbed: Testbed::on_sockets(&["0", "1", "2"]),
             small_disk: None,
         }
     }
@@ -37,7 +37,7 @@ impl Cluster {
     }
 
     pub(super) fn address(&self, member: usize) -> String {
-        self.addresses[member].clone()
+        self.socket(&member.to_string())
     }
 
     pub(super) fn servers_of(&self, members: &[usize]) -> String {
