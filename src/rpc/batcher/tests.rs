@@ -208,7 +208,8 @@ async fn a_response_of_another_method_is_a_failure() {
     let mut link = Link::new(BATCHES_SINCE);
     let call = link.ask(lock("a"));
     let (id, _) = link.message().await;
-    link.respond(id, LockServiceResponse::Unlock(Ok(true))).await;
+    link.respond(id, LockServiceResponse::Unlock(Ok(true)))
+        .await;
     assert_eq!(call.await.expect("no panic"), Err(Failure::Disconnected));
 }
 
