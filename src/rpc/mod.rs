@@ -1,7 +1,7 @@
 //! The protocol of a connection: its preface, and how messages are framed and encoded.
 //!
 //! The [`preface`] names the purpose of a stream, [`framing`] turns it into a transport for tarpc,
-//! [`Batcher`] sends requests on it, and `serve` answers them.
+//! [`Batcher`] sends requests through a `pipeline` on it, and `serve` answers them.
 
 mod batcher;
 mod codec;

@@ -9,3 +9,4 @@ mod output;
 mod programs;
 mod run;
 mod run_portable;
+mod tutorial;

@@ -6,6 +6,7 @@ mod blocked;
 mod cut;
 mod fixture;
 mod inspect;
+mod linger;
 mod long_texts;
 mod observe;
 mod once;
