@@ -121,7 +121,7 @@ mutants BASE="origin/main":
     git diff "{{ BASE }}" -- 'src/*.rs' > "$diff"
     cargo mutants --no-config --in-diff "$diff" -- --locked
 
-# Mutate SHARD of the two pure machines, as `.cargo/mutants.toml` says
+# Mutate SHARD of the lock machine and the pure cores, as `.cargo/mutants.toml` says
 mutants-pure SHARD="0/1":
     cargo mutants --shard {{ SHARD }}
 

@@ -91,8 +91,9 @@ pub trait LockService {
         name: String,
         options: AcquireOptions,
     ) -> Result<Acquired, Refusal>;
-    /// Releases the lock of the call `acquired`, or leaves that lock's queue. Returns true if the
-    /// lock was held. If the call `acquired` has not arrived yet, it will never acquire.
+    /// Releases the lock that the `acquire` with the sequence number `acquired` asked for, or
+    /// leaves that lock's queue. Returns true if the lock was held. If that `acquire` has not
+    /// arrived yet, it will never be granted.
     async fn release(id: CallId, acquired: Seq) -> Result<bool, Refusal>;
     /// Takes the lock `name` from the holder with `token`, and notifies the holder's session.
     /// Returns true if there was such a holder. The server logs `reason`.

@@ -156,7 +156,7 @@ impl Shared {
         {
             return Ok(done);
         }
-        // Driven, or a queued call could be handed a permit while its caller has stopped polling.
+        // A task polls too. Otherwise a call could get a permit after its caller stopped polling.
         let shared = self.clone();
         Driven::call(async move {
             loop {

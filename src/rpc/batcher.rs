@@ -6,7 +6,7 @@
 //! and several as `batch`.
 //!
 //! A caller that gives up affects no other. Its request is left out if it is still queued, and a
-//! batch is cancelled when its last caller has gone.
+//! batch is cancelled after its last caller has gone.
 
 mod connection;
 #[cfg(test)]

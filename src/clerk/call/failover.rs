@@ -81,7 +81,7 @@ impl<'a> Failover<'a> {
 
     /// Continues the first attempt, which the fast path has sent.
     pub(super) fn adopt_first_attempt(&mut self, route: &Route, reply: Reply<'a>) {
-        let index = self.track(&route.server).expect("more ids than servers");
+        let index = self.track(&route.server).expect("every server has an id");
         self.tracks[index].report.attempts += 1;
         self.await_reply(index, route.live.clone(), reply, self.limit.now);
     }
@@ -287,7 +287,7 @@ impl<'a> Failover<'a> {
         if retry_policy::asks_for_members(&error, report.attempts) {
             self.servers.learn_from(server);
         }
-        let is_old = matches!(error, AttemptError::Outdated(_));
+        let is_outdated = matches!(error, AttemptError::Outdated(_));
         self.record_failure(index, error, retry.same_server);
         // An outdated server fails the request for good only if no other server may support it.
         let may_answer = |track: &Track| {
@@ -301,7 +301,7 @@ impl<'a> Failover<'a> {
                 _ => true,
             }
         };
-        let permanent = permanent.filter(|_| !is_old || !self.tracks.iter().any(may_answer));
+        let permanent = permanent.filter(|_| !is_outdated || !self.tracks.iter().any(may_answer));
         // TLS errors before any successful connection mean a misconfiguration: fail early.
         let is_new =
             !self.outcome_matters() && !self.tracks.iter().any(|it| it.server.was_connected());

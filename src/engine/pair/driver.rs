@@ -145,8 +145,6 @@ impl Driver {
             () = timer => {}
             never = busy_poll(poll_window) => match never {},
         }
-        self.clock.notice_suspension();
-        self.core.tell_time(SystemTime::now().into());
     }
 
     /// Whether the only input is a request that can wait for the next frame.
@@ -174,6 +172,8 @@ impl Driver {
     }
 
     fn take_what_is_ready(&mut self) {
+        self.clock.notice_suspension();
+        self.core.tell_time(SystemTime::now().into());
         for _ in 0..MAX_ROUND {
             let Ok(message) = self.peers.try_recv() else {
                 break;

@@ -118,7 +118,7 @@ impl Driver {
         self.receive(timer.as_mut(), has_timer).await?;
         let lingers = self.may_linger();
         self.take_what_is_ready()?;
-        if lingers {
+        if lingers && self.effects.is_empty() {
             let received = timeout(LINGER, self.receive(timer, has_timer)).await;
             received.unwrap_or(Ok(()))?;
             self.take_what_is_ready()?;

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{self, Poll};
 
 use futures::task::AtomicWaker;
@@ -27,6 +27,10 @@ use crate::transport::Stream;
 /// The maximum size of the requests of a batch, in bytes. The rest of the frame is for tarpc.
 const MAX_BATCH_BYTES: usize = MAX_REQUEST_BYTES - 128;
 
+/// A sweep visits every message, so it waits until one caller in this many has given up. Otherwise
+/// a relay of thousands of polls would take quadratic time while their clients leave.
+const SWEEP_RATIO: usize = 16;
+
 type Response<E> = Result<<E as Envelope>::Response, RpcError>;
 
 /// What a caller has queued, and where the reply goes.
@@ -38,22 +42,23 @@ pub(super) enum Queued<E: Envelope> {
     Alone(Box<(Context, E)>, oneshot::Sender<Response<E>>),
 }
 
-/// Tells the task that some caller has given up.
+/// Counts the callers that have given up since the task last swept its messages for them.
 #[derive(Debug, Default)]
 pub(super) struct Abandoned {
-    has_happened: AtomicBool,
+    callers: AtomicUsize,
     task: AtomicWaker,
 }
 
 impl Abandoned {
     pub(super) fn notify(&self) {
-        self.has_happened.store(true, Ordering::Release);
+        self.callers.fetch_add(1, Ordering::Release);
         self.task.wake();
     }
 
-    fn take(&self, cx: &task::Context<'_>) -> bool {
+    /// Resets the count and returns true, if at least `least` callers have given up.
+    fn take(&self, least: usize, cx: &task::Context<'_>) -> bool {
         self.task.register(cx.waker());
-        self.has_happened.swap(false, Ordering::Acquire)
+        self.callers.load(Ordering::Relaxed) >= least && self.callers.swap(0, Ordering::Acquire) > 0
     }
 }
 
@@ -162,10 +167,7 @@ impl<E: Envelope<Response: DeserializeOwned> + Serialize> Connection<E> {
                 }
             }
         }
-        if self.abandoned.take(cx) {
-            self.unsent.retain(|(.., callers)| !callers.have_gone());
-            self.pipeline.cancel(Callers::have_gone)?;
-        }
+        self.sweep(cx)?;
         while let Poll::Ready(response) = self.pipeline.poll_response(cx)? {
             match response {
                 Some(response) => self.answered.push_back(response),
@@ -185,6 +187,21 @@ impl<E: Envelope<Response: DeserializeOwned> + Serialize> Connection<E> {
             cx.waker().wake_by_ref();
         }
         Poll::Pending
+    }
+
+    /// Drops or cancels the messages whose callers have gone.
+    fn sweep(&mut self, cx: &task::Context<'_>) -> io::Result<()> {
+        let messages = self.pipeline.in_flight() + self.unsent.len();
+        let least = if messages + self.small.len() < self.max_in_flight {
+            messages / SWEEP_RATIO
+        } else {
+            1 // the room is needed
+        };
+        if self.abandoned.take(least.max(1), cx) {
+            self.unsent.retain(|(.., callers)| !callers.have_gone());
+            self.pipeline.cancel(Callers::have_gone)?;
+        }
+        Ok(())
     }
 
     fn make_batches(&mut self) {
@@ -211,7 +228,9 @@ impl<E: Envelope<Response: DeserializeOwned> + Serialize> Connection<E> {
             && self.pipeline.poll_ready(cx)?.is_ready()
             && let Some((context, message, callers)) = self.unsent.pop_front()
         {
-            if let Err((callers, error)) = self.pipeline.send(context, message, callers) {
+            if !callers.have_gone()
+                && let Err((callers, error)) = self.pipeline.send(context, message, callers)
+            {
                 callers.reply(Err(error));
             }
         }

@@ -180,6 +180,24 @@ async fn messages_beyond_the_limit_wait_for_a_response_or_a_cancellation() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn among_many_messages_cancellations_wait_for_a_sixteenth_unless_room_is_needed() {
+    for (limit, is_full) in [(33, false), (32, true)] {
+        let mut link = Link::with_limit(BATCHES_SINCE, limit);
+        let mut calls = Vec::new();
+        for _ in 0..32 {
+            calls.push((link.ask(lock("a")), link.message().await.0));
+        }
+        calls[0].0.abort();
+        let cancelled = timeout(SECOND, link.cancelled()).await;
+        assert_eq!(cancelled.ok(), is_full.then_some(calls[0].1));
+        calls[1].0.abort();
+        for (_, id) in &calls[usize::from(is_full)..2] {
+            assert_eq!(link.cancelled().await, *id);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_message_is_cancelled_at_its_deadline() {
     let mut link = Link::new(BATCHES_SINCE);
     let (mut context, begun) = (without_deadline(), Instant::now());

@@ -82,13 +82,13 @@ impl MinimumStream {
     }
 
     /// Whether `stream` is newer than all that were opened or closed.
-    pub(super) fn is_below(&self, stream: InStream) -> bool {
+    pub(super) fn admits(&self, stream: InStream) -> bool {
         Some(stream) > self.last_closed
     }
 
     /// Returns whether `stream` may open. If so, no older connection may open a stream afterwards.
     fn admit(&mut self, stream: InStream) -> bool {
-        let newer = self.is_below(stream);
+        let newer = self.admits(stream);
         if newer {
             self.last_closed = Some(stream);
         }

@@ -1,7 +1,8 @@
 //! Forwarding: the primary sends its commands to the backup, and processes the acknowledgements.
 //!
-//! [`Core::forward`] sends the queued commands as one frame, and [`Core::frame_answered`] releases
-//! the answers that the acknowledgement makes safe. `backup.rs` is the other end of the stream.
+//! [`Core::forward`] makes one frame of the queued commands, which the task in `../forwarder.rs`
+//! sends. `backup.rs` is the other end of the stream. [`Core::frame_answered`] releases the answers
+//! that the acknowledgement makes safe. Marks such as `[M7]` are the rules of `docs/protocol.md`.
 //!
 //! A state transfer (*sync*) uses the same stream: first a snapshot, then the commands since, and
 //! last the join that makes the receiver a backup.
@@ -29,8 +30,8 @@ impl<T> Core<T> {
         let Some((queue, machine)) = primary.queue_and_machine() else {
             return;
         };
-        // A retry adds no command, so no acknowledgement will come to release its answer. That
-        // answer is safe now if the backup has acknowledged every op.
+        // A client's duplicate call adds no command, so no acknowledgement will come to release its
+        // answer. That answer is safe now if the backup has acknowledged every op.
         let acked = queue.is_followed().then(|| queue.acked());
         let heartbeat = queue.next_heartbeat(machine, interval, self.next_frame, now);
         send(heartbeat, &mut self.next_frame, effects);
@@ -45,10 +46,10 @@ impl<T> Core<T> {
         let Role::Primary(primary) = &mut self.role else {
             return;
         };
-        let wanted = primary.waits_for_frame();
-        let limit = primary.black_hole.limit();
+        let read_waits = primary.waits_for_frame();
+        let max_bytes = primary.black_hole.limit();
         if let Some((queue, machine)) = primary.queue_and_machine() {
-            let payload = queue.next_payload(machine, wanted, limit, self.next_frame, now);
+            let payload = queue.next_payload(machine, read_waits, max_bytes, self.next_frame, now);
             send(payload, &mut self.next_frame, effects);
         }
     }

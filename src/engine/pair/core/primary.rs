@@ -88,11 +88,11 @@ impl<T> Primary<T> {
         };
         match self.leader.plan(context, &pending.request) {
             Plan::Propose(command) => {
-                let breaks = LeaderEvent::of_break(&pending.request, &self.machine);
+                let broken = LeaderEvent::of_break(&pending.request, &self.machine);
                 let result = self.propose(now, command);
-                let breaks = breaks.filter(|_| result == Ok(Answer::Call(true)));
+                let broken = broken.filter(|_| result == Ok(Answer::Call(true)));
                 self.note_usage(settings, None, effects);
-                effects.extend(breaks.map(Event::from).map(Effect::Event));
+                effects.extend(broken.map(Event::from).map(Effect::Event));
                 self.answer(None, pending, result, effects);
                 self.answer_notified_polls(effects);
                 self.answer_woken_watches(effects);

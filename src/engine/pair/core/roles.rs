@@ -273,7 +273,7 @@ impl<T> Core<T> {
     ) {
         if let Role::Backup(backup) = &self.role
             && backup.view == view
-            && self.minimum_stream.is_below(stream)
+            && self.minimum_stream.admits(stream)
         {
             let current = backup.stream;
             self.minimum_stream.raise(stream, current);

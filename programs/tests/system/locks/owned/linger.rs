@@ -5,6 +5,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join;
 use lockservice::administration::form;
 use lockservice::protocol::{AcquireOptions, Acquired, CallId, SessionTerms, connect};
 use lockservice::rpc::without_deadline;
@@ -62,7 +63,7 @@ async fn only_a_second_waiter_lingers(network: &dyn Network, leader: &Addr) {
         let released = server.release(without_deadline(), id(5), Seq(0));
         released.await.expect("a reply")
     };
-    let both = timed(async { tokio::join!(acquire(4, true), release) }).await;
+    let both = timed(Box::pin(join(acquire(4, true), release))).await;
     assert_eq!(both, ((Acquired::Queued, Ok(true)), Duration::ZERO));
 }
 
