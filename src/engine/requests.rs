@@ -129,11 +129,15 @@ impl FromClient {
         let Self::Requests(Submitted { batch, .. }) = self else {
             return false;
         };
-        matches!(
-            &batch[..],
-            [Ok(Request::Acquire { name, options, .. } | Request::AcquireWith { name, options, .. })]
-                if options.waits && machine.has_waiters(name)
-        )
+        let [Ok(request)] = &batch[..] else {
+            return false;
+        };
+        let (Request::Acquire { name, options, .. } | Request::AcquireWith { name, options, .. }) =
+            request
+        else {
+            return false;
+        };
+        options.waits && machine.has_waiters(name)
     }
 }
 

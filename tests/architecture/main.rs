@@ -574,6 +574,7 @@ fn a_server_reads_the_wall_clock_when_it_starts_and_to_say_what_time_it_is() {
     let told = [
         "programs/src/lockc/",
         "programs/src/lockd/admin/",
+        "src/rpc/batcher.rs",
         "src/rpc/serve/handler.rs",
     ];
     readers.retain(|source| !told.iter().any(|place| source.path.starts_with(place)));

@@ -30,8 +30,8 @@ pub(super) struct TuningOptions {
     peer_timeout: Duration,
     /// How long to poll for the next message before the thread parks, such as 500us; 0 for never
     ///
-    /// Polling saves a wake-up for each message, but keeps a core busy. It can pay if the server has
-    /// a core to itself, and few calls are in flight.
+    /// Polling saves a wake-up for each message, but keeps a core busy. It can pay if the server
+    /// has a core to itself, and few calls are in flight.
     #[arg(
         long,
         value_name = "DURATION",

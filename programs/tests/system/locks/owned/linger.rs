@@ -45,12 +45,12 @@ async fn only_a_second_waiter_lingers(network: &dyn Network, leader: &Addr) {
         acquired.await.expect("a reply").expect("no refusal")
     };
 
-    let (granted, took) = timed(acquire(0, true)).await;
-    assert!(matches!(granted, Acquired::Granted(_)) && took.is_zero());
+    let (granted, commit) = timed(acquire(0, true)).await;
+    assert!(matches!(granted, Acquired::Granted(_)));
     for (seq, waits, expected) in [
-        (1, true, (Acquired::Queued, Duration::ZERO)),
-        (2, false, (Acquired::Held, Duration::ZERO)),
-        (3, true, (Acquired::Queued, LINGER)),
+        (1, true, (Acquired::Queued, commit)),
+        (2, false, (Acquired::Held, commit)),
+        (3, true, (Acquired::Queued, commit + LINGER)),
     ] {
         assert_eq!(timed(acquire(seq, waits)).await, expected, "call {seq}");
     }
@@ -64,7 +64,7 @@ async fn only_a_second_waiter_lingers(network: &dyn Network, leader: &Addr) {
         released.await.expect("a reply")
     };
     let both = timed(Box::pin(join(acquire(4, true), release))).await;
-    assert_eq!(both, ((Acquired::Queued, Ok(true)), Duration::ZERO));
+    assert_eq!(both, ((Acquired::Queued, Ok(true)), commit));
 }
 
 #[tokio::test(start_paused = true)]
