@@ -37,7 +37,7 @@ where
     /// Creates a client on a stream whose preface is done. Calls beyond `max_in_flight` wait.
     ///
     /// The future transfers the bytes. It ends with the connection, or with the last client.
-    pub(crate) fn over(
+    pub fn over(
         stream: Stream,
         max_in_flight: usize,
     ) -> (Self, RequestDispatch<Req, Resp, ClientTransport<Req, Resp>>) {
