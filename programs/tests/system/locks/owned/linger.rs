@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep};
 const LINGER: Duration = Duration::from_millis(1);
 
 async fn timed<T>(call: impl Future<Output = T>) -> (T, Duration) {
+    sleep(7 * LINGER).await; // so that the servers are idle
     let begun = Instant::now();
     (call.await, begun.elapsed())
 }
@@ -45,12 +46,12 @@ async fn only_a_second_waiter_lingers(network: &dyn Network, leader: &Addr) {
         acquired.await.expect("a reply").expect("no refusal")
     };
 
-    let (granted, commit) = timed(acquire(0, true)).await;
-    assert!(matches!(granted, Acquired::Granted(_)));
+    let (granted, took) = timed(acquire(0, true)).await;
+    assert!(matches!(granted, Acquired::Granted(_)) && took.is_zero());
     for (seq, waits, expected) in [
-        (1, true, (Acquired::Queued, commit)),
-        (2, false, (Acquired::Held, commit)),
-        (3, true, (Acquired::Queued, commit + LINGER)),
+        (1, true, (Acquired::Queued, Duration::ZERO)),
+        (2, false, (Acquired::Held, Duration::ZERO)),
+        (3, true, (Acquired::Queued, LINGER)),
     ] {
         assert_eq!(timed(acquire(seq, waits)).await, expected, "call {seq}");
     }
@@ -64,7 +65,7 @@ async fn only_a_second_waiter_lingers(network: &dyn Network, leader: &Addr) {
         released.await.expect("a reply")
     };
     let both = timed(Box::pin(join(acquire(4, true), release))).await;
-    assert_eq!(both, ((Acquired::Queued, Ok(true)), commit));
+    assert_eq!(both, ((Acquired::Queued, Ok(true)), Duration::ZERO));
 }
 
 #[tokio::test(start_paused = true)]
