@@ -382,7 +382,7 @@ impl Live {
 
 /// The context of a request that its caller drops at `end`.
 ///
-/// tarpc gives the request up a little later, by the system's clock. That clock goes on while a
+/// The deadline is a little later, because it is by the system's clock. That clock goes on while a
 /// test or a simulation, on a busy machine, does not.
 fn until(end: Instant) -> context::Context {
     let remaining = end.saturating_duration_since(Instant::now()) + DEADLINE_SLACK;

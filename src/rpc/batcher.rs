@@ -1,9 +1,9 @@
 //! Sends the requests that are ready as one tarpc request.
 //!
-//! Most of the cost of a call is per message: tarpc's bookkeeping, wake-ups and system calls. So
-//! callers queue their requests, and the connection's task sends whatever it finds. It never waits
-//! for more, nor for an earlier batch. A lone request travels as its own method, such as `lock`,
-//! and several as `batch`.
+//! Most of the cost of a call is per message: encoding, wake-ups and system calls. So callers queue
+//! their requests, and the connection's task sends whatever it finds. It never waits for more, nor
+//! for an earlier batch. A lone request travels as its own method, such as `lock`, and several as
+//! `batch`.
 //!
 //! A caller that gives up affects no other. Its request is left out if it is still queued, and a
 //! batch is cancelled after its last caller has gone.

@@ -109,7 +109,7 @@ impl From<RpcError> for Failure {
 /// The context of a call whose caller decides what is late. tarpc wants a deadline.
 #[must_use]
 pub fn without_deadline() -> Context {
-    // tarpc looks the trace up again when it sends, and that is costly.
+    // Looking the trace up is costly, and the sender of a message does that anyway.
     static UNTRACED: LazyLock<Context> = LazyLock::new(|| {
         let mut context = tarpc::context::current();
         context.trace_context = tarpc::trace::Context::default();
