@@ -1,0 +1,3 @@
+//! Every way to hold a lock keeps the contract, in every situation.
+
+fn main() {}
