@@ -1,0 +1,45 @@
+/** The client's timers, in milliseconds. */
+
+/** How long a cancelled request, or a process that exits, waits for the servers to free locks. */
+export const CLEANUP_MS = 1000;
+
+/**
+ * The longest time between renewals, whatever the lease. A renewal is how a holder learns of a
+ * break, and a waiter of a hung server.
+ */
+export const MAX_RENEWAL_INTERVAL_MS = 2500;
+
+export interface Timing {
+  lease: number;
+  /** How long a call waits for the servers. */
+  timeout: number;
+  /** A holder's share of the lease. The rest is for clock drift and late timers. */
+  safeFor: number;
+  renewalInterval: number;
+  /** How long a server may be silent before the next one is asked too. */
+  hedgeDelay: number;
+  /** How long a server may be silent before its connections are replaced. */
+  attemptTimeout: number;
+  /** The `wait` of a request in the queue: the longest that the API accepts. */
+  queueWait: number;
+  /** The `wait` of a blocking read. A hung server is noticed only after it. */
+  observeWait: number;
+}
+
+export function timing(lease: number, timeout: number): Timing {
+  return {
+    lease,
+    timeout,
+    safeFor: (lease * 15) / 16,
+    renewalInterval: Math.min(lease / 4, MAX_RENEWAL_INTERVAL_MS),
+    hedgeDelay: Math.min(lease / 10, timeout / 4, 1000),
+    attemptTimeout: 3000,
+    queueWait: 3_600_000,
+    observeWait: 5000,
+  };
+}
+
+/** Reads a monotonic clock that all threads of the process share. */
+export function now(): number {
+  return Number(process.hrtime.bigint()) / 1e6;
+}

@@ -1,0 +1,100 @@
+/** A driver of the contract's table, which holds a lock by `request` or by `await using`. */
+
+import { existsSync, writeSync } from "node:fs";
+import { createInterface } from "node:readline";
+
+import { Client, type Lock, LockError, type LockOptions } from "lockservice";
+
+const { CONTRACT_LEASE, CONTRACT_NAMES, CONTRACT_UNBLOCK, LOCK_TIMEOUT } = process.env;
+const name = String(CONTRACT_NAMES);
+const client = new Client({
+  leaseMs: Number(CONTRACT_LEASE) * 1000,
+  timeoutMs: LOCK_TIMEOUT === undefined ? undefined : Number(LOCK_TIMEOUT) * 1000,
+});
+
+interface Attempt {
+  cancel: AbortController;
+  /** Set while the work runs. */
+  work?: { lock: Lock; finish: () => void } | undefined;
+}
+
+let current: Attempt | undefined;
+
+function say(line: string): void {
+  writeSync(1, `${line}\n`);
+}
+
+function block(): void {
+  say("blocked");
+  const never = new Int32Array(new SharedArrayBuffer(4));
+  while (!existsSync(String(CONTRACT_UNBLOCK))) Atomics.wait(never, 0, 0, 100);
+}
+
+async function holding(options: LockOptions, work: (lock: Lock | null) => Promise<string>) {
+  if (process.argv[2] === "request") return client.request(name, options, work);
+  await using lock = await client.acquire(name, options);
+  return await work(lock);
+}
+
+/** Ends without an error at a loss, which the package has to report. */
+async function work(attempt: Attempt, lock: Lock | null): Promise<string> {
+  if (lock === null) return "busy";
+  await new Promise<void>((finish) => {
+    attempt.work = { lock, finish };
+    lock.signal.onabort = () => {
+      finish();
+    };
+    say(`held ${lock.token}`);
+  });
+  attempt.work = undefined;
+  attempt.cancel.signal.throwIfAborted();
+  return "released";
+}
+
+function describe(error: unknown): string {
+  if (error instanceof DOMException && error.name === "TimeoutError") return "busy";
+  if (!(error instanceof LockError)) return `failed ${String(error)}`;
+  if (error.code === "lost") return "lost";
+  return `${error.code === "unavailable" ? error.code : "failed"} ${error.message}`;
+}
+
+async function acquire(limit: number | undefined): Promise<void> {
+  const attempt: Attempt = { cancel: new AbortController() };
+  current = attempt;
+  const signal = limit ? AbortSignal.timeout(limit) : attempt.cancel.signal;
+  const options = { signal, ifAvailable: limit === 0 };
+  const report = await holding(options, (lock) => work(attempt, lock)).catch(describe);
+  if (current !== attempt) return;
+  current = undefined;
+  say(report);
+}
+
+/** Abandons the attempt. Its promises run before `then` does, but no other event. */
+function cancel(then: () => void): void {
+  current?.cancel.abort();
+  current?.work?.finish();
+  current = undefined;
+  setImmediate(then);
+}
+
+process.on("warning", ({ message }) => {
+  if (message.includes("waits for itself")) say("warned");
+});
+await client
+  .observe(name, { signal: AbortSignal.timeout(5000) })
+  .next()
+  .catch(() => undefined);
+say("ready");
+for await (const line of createInterface(process.stdin)) {
+  const [order, limit] = line.split(" ");
+  if (order === "acquire") void acquire(limit === undefined ? undefined : Number(limit));
+  else if (order === "release") current?.work?.finish();
+  else if (order === "check")
+    say(current?.work?.lock.signal.aborted === false ? "working" : "idle");
+  else if (order === "cancel") cancel(say.bind(null, "cancelled"));
+  else if (order === "cancel-block") cancel(block);
+  else if (order === "block") block();
+  else if (order === "again") void client.acquire(name);
+  else throw new Error(`unknown order: ${line}`);
+}
+process.exit();

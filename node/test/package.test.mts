@@ -1,0 +1,145 @@
+/** The tarball in an empty project, against `lockd dev --http`, with the code of the manual. */
+
+import assert from "node:assert/strict";
+import { copyFileSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { get } from "node:http";
+import { join } from "node:path";
+import { test, type TestContext } from "node:test";
+
+import { buildSync } from "esbuild";
+
+import { PACKAGE, PATIENCE, Program, until } from "./support/programs.mjs";
+import { freeAddresses, LOCKD, Servers } from "./support/servers.mjs";
+
+const ACQUIRED = /^acquired, with fencing token \d+$/;
+
+/** The block of JavaScript in a page that has `text`. */
+function documented(page: string, text: string): string {
+  const blocks = readFileSync(join(PACKAGE, page), "utf8").matchAll(/^```js\n(.*?)^```/gms);
+  const block = Array.from(blocks, ([, code]) => code).find((code) => code?.includes(text));
+  return block ?? assert.fail(`${page} has no block with ${text}`);
+}
+
+test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
+  const servers = new Servers(t);
+  const cwd = servers.directory;
+  const [http = ""] = await freeAddresses(1);
+  servers.urls.push(`http://${http}`);
+  servers.env.LOCK_SERVERS = `unix:${cwd}/a,unix:${cwd}/b`;
+  new Program(t, LOCKD, ["dev", "--http", http, "--peer-timeout=20s"], { env: servers.env });
+
+  const run = (t: TestContext, ...args: string[]) =>
+    new Program(t, process.execPath, args, { cwd, env: { LOCK_URLS: `http://${http}` } });
+  const write = (name: string, source: string) => {
+    writeFileSync(join(cwd, name), source);
+    return join(cwd, name);
+  };
+  // Without the scripts, which would rebuild what other tests are using.
+  const pack = ["pack", "--ignore-scripts", "--silent", PACKAGE];
+  const tarball = await new Program(t, "npm", pack, { cwd }).finish();
+  write("package.json", "{}");
+  await new Program(t, "npm", ["install", "--offline", `./${tarball}`], { cwd }).finish();
+  for (const tool of ["express", "@types"]) {
+    symlinkSync(join(PACKAGE, "node_modules", tool), join(cwd, "node_modules", tool));
+  }
+  copyFileSync(join(PACKAGE, "examples/hello.mjs"), join(cwd, "hello.mjs"));
+  const commonJs = write(
+    "hello.cjs",
+    `new (require("lockservice").Client)()
+      .request("a", (lock) => console.log("acquired, with fencing token " + lock.token));`,
+  );
+  await servers.client().request("started", () => undefined);
+
+  const CASES: Record<string, (t: TestContext) => Promise<void>> = {
+    async "works with import and require"(t) {
+      assert.match(await run(t, "hello.mjs").finish(), ACQUIRED);
+      assert.match(await run(t, commonJs).finish(), ACQUIRED);
+    },
+
+    async "works in a bundle, away from node_modules"(t) {
+      for (const [entry, format] of [
+        [commonJs, "cjs"],
+        [join(cwd, "hello.mjs"), "esm"],
+      ] as const) {
+        const outfile = join(cwd, "..", format === "cjs" ? "bundle.cjs" : "bundle.mjs");
+        const options = { bundle: true, minify: true, keepNames: true, platform: "node" } as const;
+        buildSync({ ...options, entryPoints: [entry], format, outfile });
+        assert.match(await run(t, outfile).finish(), ACQUIRED);
+      }
+    },
+
+    async "works in a cluster worker and in a worker thread, which then end"(t) {
+      const source = `import cluster from "node:cluster";
+        import { Worker } from "node:worker_threads";
+        if (cluster.isPrimary) cluster.fork().on("exit", () => new Worker("./hello.mjs"));
+        else await import("./hello.mjs").then(() => cluster.worker.disconnect());`;
+      const lines = (await run(t, write("cluster.mjs", source)).finish()).split("\n");
+      assert.equal(lines.filter((line) => ACQUIRED.test(line)).length, 2);
+    },
+
+    async "has types for both kinds of module"(t) {
+      const source = `import { Client, type Lock } from "lockservice";
+        export async function token(locks: Client): Promise<bigint> {
+          await using lock: Lock = await locks.acquire("a", { mode: "shared" });
+          // @ts-expect-error: it may be null
+          await locks.request("b", { ifAvailable: true }, (lock) => lock.token);
+          return locks.request("c", async ({ token }) => token + lock.token);
+        }`;
+      const options = ["--strict", "--noEmit", "--module", "node16", "--lib", "es2022"];
+      const tsc = join(PACKAGE, "node_modules/typescript/bin/tsc");
+      const files = [write("typed.mts", source), write("typed.cts", source)];
+      await run(t, tsc, ...options, "--skipLibCheck", "--types", "node", ...files).finish();
+    },
+
+    async "runs the first example of each page"(t) {
+      for (const page of ["../docs/node.md", "README.md"]) {
+        const program = run(t, write("first.mjs", documented(page, "jobs/nightly")));
+        assert.match(await program.finish(), ACQUIRED);
+      }
+    },
+
+    async "runs the election of the manual"(t) {
+      const source = `import { Client } from "lockservice"; const locks = new Client();
+        const follow = (value) => { console.log(value); process.exit(); };
+        ${documented("../docs/node.md", "observe(")}`;
+      const [entry, outfile] = [write("election.mjs", source), join(cwd, "lowered.mjs")];
+      buildSync({ entryPoints: [entry], target: "node20", outfile });
+      assert.equal(await run(t, outfile).finish(), "db-1.example:7000");
+      await until(() => servers.isFree("db/leader"));
+    },
+
+    async "runs the Express handler of the manual, also broken and killed"(t) {
+      const socketPath = join(cwd, "express");
+      const source = `${documented("../docs/node.md", "express")}
+        async function book(account, { token, signal }) {
+          console.log(account);
+          if (account !== "quick") await new Promise((resolve) => (signal.onabort = resolve));
+          return { token: String(token) };
+        }
+        app.listen(${JSON.stringify(socketPath)}, () => console.log("listening"));`;
+      const app = run(t, write("app.mjs", source));
+      assert.equal(await app.line(), "listening");
+      const settle = (account: string) =>
+        new Promise((resolve) => {
+          const options = { socketPath, method: "POST", path: `/accounts/${account}/settle` };
+          get(options, (response) => {
+            resolve(response.resume().statusCode);
+          }).on("error", resolve);
+        });
+      assert.deepEqual([await settle("quick"), await app.line()], [200, "quick"]);
+
+      const broken = settle("slow");
+      assert.equal(await app.line(), "slow");
+      assert.equal(await settle("slow"), 409);
+      const [holder] = (await servers.client().observe("account/slow").next()).value ?? [];
+      await servers.break({ name: "account/slow", token: holder?.token ?? 0n });
+      assert.equal(await broken, 500);
+
+      void settle("slow");
+      assert.equal(await app.line(), "slow");
+      app.child.kill("SIGKILL");
+      await until(() => servers.isFree("account/slow"));
+    },
+  };
+  await Promise.all(Object.entries(CASES).map(([fact, body]) => t.test(fact, body)));
+});

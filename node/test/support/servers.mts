@@ -1,0 +1,128 @@
+/** Real servers, a process for each. */
+
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { once } from "node:events";
+import { type AddressInfo, createServer } from "node:net";
+import { dirname, join } from "node:path";
+import type { TestContext } from "node:test";
+import { promisify } from "node:util";
+
+import { Client, type ClientOptions } from "lockservice";
+
+import { type Env, Program, temporaryDirectory, until } from "./programs.mjs";
+
+export const ENGINES = ["pair", "cluster"] as const;
+export type Engine = (typeof ENGINES)[number];
+
+export const LOCKD = process.env.LOCKD ?? assert.fail("LOCKD must be set: use node/run-tests");
+
+/** Longer than any test waits, so that a test fails if only the end of the lease frees a lock. */
+export const LONG_LEASE_MS = 600_000;
+
+interface Entry {
+  session: number;
+  session_name?: string;
+}
+
+interface Status {
+  whole?: boolean;
+  servers?: { role?: string }[];
+}
+
+export class Servers {
+  readonly directory: string;
+  /** For `lockc`. */
+  readonly env: Env = {};
+  readonly urls: string[] = [];
+  readonly programs: Program[] = [];
+  readonly #t: TestContext;
+
+  constructor(t: TestContext) {
+    this.#t = t;
+    this.directory = temporaryDirectory();
+  }
+
+  /** Starts servers on Unix sockets. */
+  static async start(t: TestContext, engine: Engine): Promise<Servers> {
+    const servers = new Servers(t);
+    const socket = (name: string) => `unix:${join(servers.directory, name)}`;
+    const ids = engine === "pair" ? ["a", "b"] : ["a", "b", "c"];
+    servers.urls.push(...ids.map((id) => socket(`${id}.http`)));
+    servers.env.LOCK_SERVERS = ids.map(socket).join();
+    await servers.run(engine);
+    return servers;
+  }
+
+  /** Runs the servers of `urls` and `env`, and waits until they are in sync. */
+  async run(engine: Engine, env: Env = {}): Promise<void> {
+    for (const [index, address] of String(this.env.LOCK_SERVERS).split(",").entries()) {
+      const data = join(this.directory, `data-${index}`);
+      // A busy machine must not cause a takeover. A killed server is noticed at once.
+      const role =
+        engine === "pair"
+          ? [index === 0 ? "primary" : "backup", "--peer-timeout=8s"]
+          : ["member", "--bootstrap", `--listen=${address}`, `--data-dir=${data}`];
+      const http = `--http=${String(this.urls[index]).replace("https://", "")}`;
+      const options = { env: { ...this.env, ...env } };
+      this.programs.push(new Program(this.#t, LOCKD, [...role, http], options));
+    }
+    await until(async () => (await this.#status()).whole);
+  }
+
+  client(options: ClientOptions = {}): Client {
+    return new Client({ urls: this.urls, leaseMs: LONG_LEASE_MS, timeoutMs: 60_000, ...options });
+  }
+
+  async lockc(...args: string[]): Promise<string> {
+    const lockc = join(dirname(LOCKD), "lockc");
+    return (await promisify(execFile)(lockc, args, { env: this.env })).stdout;
+  }
+
+  async show(name: string): Promise<{ holders: Entry[]; queue: Entry[] }> {
+    return (await this.#json("show", name)) as { holders: Entry[]; queue: Entry[] };
+  }
+
+  /** Waits until the lock has `count` waiters, and returns them. */
+  async queued(name: string, count: number): Promise<Entry[]> {
+    return until(async () => {
+      const { queue } = await this.show(name);
+      return queue.length === count && queue;
+    });
+  }
+
+  async isFree(name: string): Promise<boolean> {
+    return (await this.show(name)).holders.length === 0;
+  }
+
+  async break(lock: { name: string; token: bigint }): Promise<void> {
+    await this.lockc("break", lock.name, `--token=${lock.token}`, "--reason=test");
+  }
+
+  /** Returns the index of the primary or leader. */
+  async leader(): Promise<number> {
+    const { servers = [] } = await this.#status();
+    return servers.findIndex(({ role }) => role === "primary" || role === "leader");
+  }
+
+  async #status(): Promise<Status> {
+    for (const program of this.programs) assert.equal(program.child.exitCode, null, program.stderr);
+    return (await this.#json("status")) as Status;
+  }
+
+  /** `lockc` exits with an error if a lock is free, or a server is missing. */
+  async #json(...args: string[]): Promise<unknown> {
+    const json = await this.lockc(...args, "--json").catch(
+      (error: unknown) => (error as { stdout: string }).stdout,
+    );
+    return JSON.parse(json || "{}") as unknown;
+  }
+}
+
+export async function freeAddresses(count: number): Promise<string[]> {
+  const listeners = Array.from({ length: count }, () => createServer().listen(0, "127.0.0.1"));
+  await Promise.all(listeners.map((it) => once(it, "listening")));
+  const addresses = listeners.map((it) => `127.0.0.1:${(it.address() as AddressInfo).port}`);
+  await Promise.all(listeners.map((it) => once(it.close(), "close")));
+  return addresses;
+}

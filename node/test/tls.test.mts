@@ -1,0 +1,84 @@
+import assert from "node:assert/strict";
+import { copyFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { test } from "node:test";
+
+import { Client } from "lockservice";
+
+import { PATIENCE, Program, until } from "./support/programs.mjs";
+import { ENGINES, freeAddresses, Servers } from "./support/servers.mjs";
+
+for (const engine of ENGINES) {
+  test(`TLS at a ${engine}`, { ...PATIENCE, concurrency: true }, async (t) => {
+    const servers = new Servers(t);
+    const file = (name: string) => join(servers.directory, name);
+    const files = (name: string) => ({
+      ca: file("tls/ca.pem"),
+      cert: file(`tls/${name}.pem`),
+      key: file(`tls/${name}-key.pem`),
+    });
+    const variables = (name: string) => {
+      const { ca, cert, key } = files(name);
+      return { LOCK_TLS_CA: ca, LOCK_TLS_CERT: cert, LOCK_TLS_KEY: key };
+    };
+    const count = engine === "pair" ? 2 : 3;
+    const addresses = await freeAddresses(2 * count);
+    servers.env.LOCK_SERVERS = addresses.slice(0, count).join();
+    servers.urls.push(...addresses.slice(count).map((address) => `https://${address}`));
+    await servers.lockc("cert", "init", file("tls"));
+    await servers.lockc("cert", "init", file("foreign"));
+    for (const name of ["old", "new"]) await servers.lockc("cert", "client", file("tls"), name);
+    const token = await servers.lockc("access", "token", file("token"));
+    const identity = (name: string, proof: string) =>
+      `[[identity]]\nname = "${name}"\n${proof}\nroles = ["${name}"]\n` +
+      `[role.${name}]\n"${name}/*" = ["lock"]\n`;
+    const certified = ["client", "old", "new"].map((name) => identity(name, `san = ["${name}"]`));
+    writeFileSync(file("access.toml"), certified.join("") + identity("ci", token));
+    Object.assign(servers.env, variables("client"));
+    await servers.run(engine, { ...variables("127.0.0.1"), LOCK_ACCESS: file("access.toml") });
+
+    await Promise.all([
+      t.test("the variables name the certificates", async (t) => {
+        const env = { LOCK_URLS: servers.urls.join(), ...variables("client") };
+        const source = `new (require("lockservice").Client)({ timeoutMs: 60_000 })
+          .request("client/a", (lock) => console.log(lock.name))`;
+        const program = new Program(t, process.execPath, ["--eval", source], { env });
+        assert.equal(await program.finish(), "client/a");
+      }),
+
+      t.test("an access token has the rights of its identity", async () => {
+        const ca = file("tls/ca.pem");
+        const locks = servers.client({ tls: { ca }, accessTokenFile: file("token") });
+        await locks.request("ci/a", () => undefined);
+        await assert.rejects(locks.acquire("new/a"), { code: "denied", mayHaveHappened: false });
+      }),
+
+      t.test("a server of another CA is refused", async () => {
+        const tls = { ...files("client"), ca: file("foreign/ca.pem") };
+        const locks = new Client({ urls: servers.urls, tls, timeoutMs: 5000 });
+        await assert.rejects(locks.acquire("client/a"), {
+          code: "unavailable",
+          message: /certificate/,
+        });
+      }),
+
+      t.test("a new connection has the rotated certificate, once its key matches", async () => {
+        const tls = files("old");
+        const locks = servers.client({ tls });
+        // Requests at the same time need more connections than are open.
+        let connections = 0;
+        const isAllowed = async (name: string) => {
+          const tries = Array.from({ length: (connections += 2) }, () =>
+            locks.request(name, { mode: "shared" }, () => true),
+          );
+          return (await Promise.allSettled(tries)).map(({ status }) => status === "fulfilled");
+        };
+        assert.ok((await isAllowed("old/a")).every(Boolean));
+        copyFileSync(files("new").cert, tls.cert);
+        assert.ok((await isAllowed("old/a")).every(Boolean));
+        copyFileSync(files("new").key, tls.key);
+        await until(async () => connections < 20 && (await isAllowed("new/a")).some(Boolean));
+      }),
+    ]);
+  });
+}
