@@ -60,6 +60,18 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     assert.equal(server.ports[server.steps.indexOf("renew")], server.ports[0]);
   },
 
+  async "a release during a renewal does not drop its connection"(t) {
+    const server = await mock(t, {
+      async renew(count) {
+        if (count === 1) await until(() => server.count("close"));
+        return RENEWED;
+      },
+    });
+    await client(server.url).request("a", () => until(() => server.count("renew")));
+    await until(() => server.answered.length + server.dropped.length === server.steps.length);
+    assert.deepEqual(server.dropped, []);
+  },
+
   async "a grant whose response was lost is asked for again"(t) {
     const server = await mock(t, { try: () => HELD, wait: (n) => (n === 1 ? undefined : GRANTED) });
     assert.equal(await client(server.url).request("a", ({ token }) => token), TOKEN);

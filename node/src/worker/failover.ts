@@ -18,7 +18,7 @@ export interface Call extends Request {
   first?: Server | undefined;
   /** Asks on after a denial, as one server may not have reloaded its access policy yet. */
   retriesDenied?: boolean;
-  /** Gets the replies that come after the call has ended. Without it, attempts are dropped. */
+  /** Gets the replies that come after the call has ended. */
   onLate?: (reply: Reply) => void;
 }
 
@@ -32,6 +32,7 @@ export interface Reply {
 /** The pause after all servers have failed once. It doubles, up to the hedge delay. */
 const FIRST_BACKOFF_MS = 25;
 
+/** The servers of a client. */
 export class Servers {
   readonly timing: Timing;
   readonly #all: Server[];
@@ -46,8 +47,19 @@ export class Servers {
     this.#all = urls.map((url) => new Server(url, credentials, timing));
   }
 
-  after(server: Server): Server {
-    return this.#all[this.#all.indexOf(server) + 1] ?? this.#all[0] ?? server;
+  /** Rejects with a `LockError`. That is `unavailable` at the deadline, or if the signal aborts. */
+  async call(call: Call): Promise<Reply> {
+    const first = call.first ?? this.#last;
+    const order = first === undefined ? [...this.#all] : this.from(first);
+    const reply = await new Failover(this, order, call).run();
+    this.#last = reply.server;
+    return reply;
+  }
+
+  /** All servers in turn, beginning with `server`. */
+  from(server: Server): Server[] {
+    const start = this.#all.indexOf(server);
+    return [...this.#all.slice(start), ...this.#all.slice(0, start)];
   }
 
   /** The pause after `failures` failed attempts, with jitter. None until all servers had one. */
@@ -56,67 +68,78 @@ export class Servers {
     const longest = Math.min(FIRST_BACKOFF_MS * 2 ** (rounds - 1), this.timing.hedgeDelay);
     return rounds === 0 ? 0 : longest * (0.5 + Math.random() / 2);
   }
+}
 
-  /** Rejects with a `LockError`. That is `unavailable` at the deadline, or if the signal aborts. */
-  call(call: Call): Promise<Reply> {
-    const open = new Map<Server, AbortController>();
-    const causes = new Map<Server, string>();
-    let last = call.first ?? this.#last;
-    let failures = 0;
-    let isOver = false;
-    let timer: NodeJS.Timeout | undefined;
+/** The attempts of one call: at most one at a time for each server. */
+class Failover {
+  readonly #servers: Servers;
+  readonly #call: Call;
+  /** The servers without an open attempt, in the order in which to ask them. */
+  readonly #idle: Server[];
+  readonly #causes = new Map<Server, string>();
+  readonly #dropping = new AbortController();
+  /** Unset once the call has ended. */
+  #settle: ((outcome: Reply | LockError) => void) | undefined;
+  #failures = 0;
+  #next: NodeJS.Timeout | undefined;
 
-    return new Promise((resolve, reject) => {
-      const finish = (outcome: Reply | LockError) => {
-        isOver = true;
-        clearTimeout(timer);
-        clearTimeout(deadline);
-        call.signal?.removeEventListener("abort", giveUp);
-        if (!call.onLate) for (const attempt of open.values()) attempt.abort();
-        if (outcome instanceof LockError) reject(outcome);
-        else resolve(outcome);
-      };
-      const giveUp = () => {
-        const list = Array.from(causes, ([server, cause]) => `; ${server.url}: ${cause}`);
-        finish(new LockError("unavailable", `no server took the request in time${list.join("")}`));
-      };
-      const askNextIn = (delay: number) => {
-        clearTimeout(timer);
-        timer = setTimeout(ask, delay, 1);
-      };
-      const ask = (offset: number) => {
-        const server = this.#from(last, offset).find((it) => !open.has(it));
-        if (server === undefined) return;
-        const [attempt, sentAt] = [new AbortController(), now()];
-        last = server;
-        open.set(server, attempt);
-        if (!causes.has(server)) causes.set(server, "no response");
-        askNextIn(this.timing.hedgeDelay + (call.wait ?? 0));
-        const onReply = (body: Body) => {
-          if (isOver) return call.onLate?.({ body, server, sentAt });
-          open.delete(server);
-          this.#last = server;
-          finish({ body, server, sentAt });
-        };
-        const onError = (error: unknown) => {
-          if (isOver) return;
-          open.delete(server);
-          causes.set(server, messageOf(error));
-          if (error instanceof LockError && !call.retriesDenied) finish(error);
-          else askNextIn(this.backoff(++failures));
-        };
-        server.send(call, attempt.signal).then(onReply, onError);
-      };
-      const deadline = setTimeout(giveUp, Math.max(call.deadline - now(), 0));
-      call.signal?.addEventListener("abort", giveUp);
-      if (call.signal?.aborted || now() >= call.deadline) giveUp();
-      else ask(0);
-    });
+  constructor(servers: Servers, order: Server[], call: Call) {
+    this.#servers = servers;
+    this.#idle = order;
+    this.#call = call;
   }
 
-  /** All servers in turn, beginning `offset` places after `server`. */
-  #from(server: Server | undefined, offset: number): Server[] {
-    const start = (server === undefined ? 0 : this.#all.indexOf(server)) + offset;
-    return [...this.#all.slice(start), ...this.#all.slice(0, start)];
+  async run(): Promise<Reply> {
+    const { deadline, signal, wait } = this.#call;
+    const ended = new Promise<Reply | LockError>((resolve) => (this.#settle = resolve));
+    const timer = setTimeout(this.#giveUp, Math.max(deadline - now(), 0));
+    signal?.addEventListener("abort", this.#giveUp);
+    if (signal?.aborted || now() >= deadline) this.#giveUp();
+    else this.#askNext();
+    const outcome = await ended;
+    clearTimeout(timer);
+    signal?.removeEventListener("abort", this.#giveUp);
+    // Dropping an attempt closes its connection, which the next renewal may need.
+    if (wait) this.#dropping.abort();
+    if (outcome instanceof LockError) throw outcome;
+    return outcome;
+  }
+
+  readonly #askNext = (): void => {
+    const server = this.#idle.shift();
+    if (server === undefined) return;
+    if (!this.#causes.has(server)) this.#causes.set(server, "no response");
+    this.#askNextIn(this.#servers.timing.hedgeDelay + (this.#call.wait ?? 0));
+    void this.#attempt(server);
+  };
+
+  #askNextIn(delay: number): void {
+    clearTimeout(this.#next);
+    this.#next = setTimeout(this.#askNext, delay);
+  }
+
+  async #attempt(server: Server): Promise<void> {
+    const sentAt = now();
+    try {
+      const body = await server.send(this.#call, this.#dropping.signal);
+      if (this.#settle) this.#end({ body, server, sentAt });
+      else this.#call.onLate?.({ body, server, sentAt });
+    } catch (error) {
+      this.#idle.push(server);
+      this.#causes.set(server, messageOf(error));
+      if (error instanceof LockError && !this.#call.retriesDenied) this.#end(error);
+      else if (this.#settle) this.#askNextIn(this.#servers.backoff(++this.#failures));
+    }
+  }
+
+  readonly #giveUp = (): void => {
+    const causes = Array.from(this.#causes, ([server, cause]) => `; ${server.url}: ${cause}`);
+    this.#end(new LockError("unavailable", `no server took the request in time${causes.join("")}`));
+  };
+
+  #end(outcome: Reply | LockError): void {
+    clearTimeout(this.#next);
+    this.#settle?.(outcome);
+    this.#settle = undefined;
   }
 }

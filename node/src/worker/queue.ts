@@ -32,7 +32,7 @@ export async function waitInQueue(
       if (error instanceof LockError || signal.aborted) throw error;
       const cause = `${server.url}: ${messageOf(error)}`;
       await sleep(servers.backoff(++refusals.count), undefined, { signal });
-      ({ server } = await renew(session, servers.after(server), signal));
+      ({ server } = await renew(session, servers.from(server)[1] ?? server, signal));
       // A long wait or an outage is no refusal. What is left is a limit or a quota.
       if (now() - start > MAX_RENEWAL_INTERVAL_MS) refusals = { count: 0, since: now() };
       if (now() - refusals.since > servers.timing.timeout && refusals.count > 1) {

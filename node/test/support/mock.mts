@@ -41,11 +41,13 @@ export async function mock(t: TestContext, handlers: Handlers = {}) {
   const count = (step: Step) => steps.filter((it) => it === step).length;
   /** The client's port of each step. */
   const ports: (number | undefined)[] = [];
+  const [answered, dropped]: [Step[], Step[]] = [[], []];
   const server = createServer({ keepAliveTimeout: 0 }, (request, response) => {
     void text(request).then(async (body) => {
       const step = stepOf(request, body);
       steps.push(step);
       ports.push(request.socket.remotePort);
+      response.on("close", () => (response.writableEnded ? answered : dropped).push(step));
       const answer = await (handlers[step] ?? (() => DEFAULTS[step]))(count(step));
       if (answer !== undefined) response.writeHead(answer[0]).end(answer[1]);
     });
@@ -54,7 +56,8 @@ export async function mock(t: TestContext, handlers: Handlers = {}) {
   t.after(() => {
     server.close().closeAllConnections();
   });
-  return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, steps, ports, count };
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  return { url, steps, ports, answered, dropped, count };
 }
 
 function stepOf({ method, url = "" }: IncomingMessage, body: string): Step {
