@@ -1,7 +1,11 @@
 import assert from "node:assert/strict";
-import { copyFileSync, writeFileSync } from "node:fs";
+import { once } from "node:events";
+import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
+import { createServer } from "node:https";
+import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { test } from "node:test";
+import type { TLSSocket } from "node:tls";
 
 import { Client } from "lockservice";
 
@@ -60,6 +64,33 @@ for (const engine of ENGINES) {
           code: "unavailable",
           message: /certificate/,
         });
+      }),
+
+      t.test("a proxy that resumes TLS sessions sees a rotated certificate too", async (t) => {
+        const read = (name: string) => {
+          const { ca, cert, key } = files(name);
+          return { ca: readFileSync(ca), cert: readFileSync(cert), key: readFileSync(key) };
+        };
+        const proxy = createServer(
+          { ...read("127.0.0.1"), requestCert: true },
+          (request, reply) => {
+            const message = (request.socket as TLSSocket).getPeerCertificate().subjectaltname;
+            reply.writeHead(403, { connection: "close" });
+            reply.end(JSON.stringify({ error: "denied", message }));
+          },
+        );
+        await once(proxy.listen(0, "127.0.0.1"), "listening");
+        t.after(() => proxy.close());
+        const urls = `https://127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+        const tls = files("rotated");
+        const rotateTo = (name: string) => {
+          for (const part of ["cert", "key"] as const) copyFileSync(files(name)[part], tls[part]);
+        };
+        rotateTo("client");
+        const locks = servers.client({ urls, tls });
+        await assert.rejects(locks.acquire("a"), /DNS:client/);
+        rotateTo("new");
+        await assert.rejects(locks.acquire("a"), /DNS:new/);
       }),
 
       t.test("a new connection has the rotated certificate, once its key matches", async () => {
