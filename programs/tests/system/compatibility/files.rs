@@ -9,8 +9,8 @@ use super::site::Site;
 fn includes(now: &Value, released: &Value) -> bool {
     match (now, released) {
         (_, Value::Object(fields)) => fields.iter().all(|(key, value)| match key.as_str() {
-            // It counts down from a day.
-            "retained_seconds" => now[key].as_u64() > Some(86_000),
+            // It counts down while the test runs.
+            "retained_seconds" => now[key].as_u64() > value.as_u64().map(|left| left - 400),
             _ => includes(&now[key], value),
         }),
         (Value::Array(now), Value::Array(released)) => {
@@ -38,7 +38,7 @@ async fn assert_has_released_locks(site: &Site, release: Release) -> u64 {
 }
 
 #[tokio::test]
-async fn a_released_data_directory_keeps_its_locks_sessions_and_queues() {
+async fn a_released_data_directory_keeps_its_locks_sessions_queues_tickets_and_records() {
     for release in Release::all() {
         assert_opens_whole(release).await;
     }
@@ -51,14 +51,22 @@ async fn assert_opens_whole(release: Release) {
     site.restart(&["--config member.toml"]).await;
     let highest = assert_has_released_locks(&site, release).await;
 
-    let sessions = release.fixture("sessions.txt");
-    let has_weights = release.fixture("locks.jsonl").contains("/weighted");
+    let (sessions, locks) = (
+        release.fixture("sessions.txt"),
+        release.fixture("locks.jsonl"),
+    );
+    let has_weights = locks.contains("/weighted");
     for source in ["snapshot", "log"] {
-        let [holder, waiter] = ["first", "second"].map(|who| {
+        let secret = |who| {
             let prefix = format!("{source} {who} ");
             let secret = sessions.lines().find_map(|line| line.strip_prefix(&prefix));
             secret.expect("a session")
-        });
+        };
+        if locks.contains("/ticket") {
+            assert_ticket_works(&site, source, secret("ticket"));
+            assert_job_is_remembered(&site, source);
+        }
+        let [holder, waiter] = ["first", "second"].map(secret);
         let form = format!("name={source}/exclusive");
         site.json("POST /v1/locks/release", holder, &form).await;
         let renewed = site.json("POST /v1/sessions/renew", waiter, "").await;
@@ -72,6 +80,27 @@ async fn assert_opens_whole(release: Release) {
             assert_eq!(lock["holders"][0]["weight"], 3, "{lock}");
             assert_eq!(lock["holders"][0]["value"], "second ü\n", "{lock}");
         }
+    }
+}
+
+fn assert_ticket_works(site: &Site, source: &str, ticket: &str) {
+    let rival = format!("acquire -n {source}/ticket");
+    for (line, code) in [
+        ("renew", 0),
+        (&rival, 1),
+        ("release", 0),
+        (&rival, 0),
+        ("renew", 1),
+    ] {
+        let mut lockc = site.lockc(line);
+        lockc.env("LOCK_TICKET", ticket).assert().code(code);
+    }
+}
+
+fn assert_job_is_remembered(site: &Site, source: &str) {
+    for (key, code) in [("done", 0), ("due", 1)] {
+        let line = format!("run --once {key} {source}/job -- false");
+        site.lockc(&line).assert().code(code);
     }
 }
 

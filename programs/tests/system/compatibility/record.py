@@ -6,7 +6,7 @@ FIXTURES has pair.toml, member.toml and access.toml, which the release must acce
 
     data.tar.gz    the data directory of a member that was killed, byte for byte
     locks.jsonl    what the release shows of each lock in it
-    sessions.txt   the secrets of its HTTP sessions
+    sessions.txt   the secrets of its HTTP sessions and of its tickets
     commands.txt   each command, with its options and their variables
     metrics.txt    each metric, with its type and labels
     routes.txt     each route of the HTTP API, with its parameters
@@ -39,6 +39,11 @@ def run(line: str, check: bool = True) -> str:
     return subprocess.run(
         line, shell=True, env=ENVIRONMENT, check=check, text=True, stdout=subprocess.PIPE
     ).stdout
+
+
+def run_as_example(line: str) -> str:
+    """Runs it in a namespace, so that no session is named after this machine."""
+    return run(f"unshare -ru sh -c 'hostname example && {line}'")
 
 
 def start(line: str) -> subprocess.Popen[bytes]:
@@ -130,9 +135,11 @@ def take_locks(prefix: str, http: str) -> Iterator[str]:
         run(f"lockc break {prefix}/broken --token {token} --reason fixture")
     run(f"lockc lock '{prefix}/unowned ü'")
     run(f"lockc lock {prefix}/unlocked && lockc unlock {prefix}/unlocked")
-    # In a namespace, so that the session is not named after this machine.
-    retain = f"lockc run --at-least 24h --value kept {prefix}/retained -- true"
-    run(f"unshare -ru sh -c 'hostname example && {retain}'")
+    run_as_example(f"lockc run --at-least 24h --value kept {prefix}/retained -- true")
+    run_as_example(f"lockc run --once done {prefix}/job -- true")
+    run_as_example(f"lockc run --once-per 1d {prefix}/job -- true")
+    ticket = run_as_example(f"lockc acquire --lease 1h --value deploying {prefix}/ticket")
+    yield f"{prefix} ticket {ticket.strip()}"
 
 
 def record_cluster() -> set[str]:
