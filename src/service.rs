@@ -3,6 +3,10 @@
 //! The clerk calls the service, and `server/rpc.rs` answers it. [`protocol`](crate::protocol)
 //! exports what other callers need. The services between servers belong to the engines.
 
+// A new variant of a protocol enum must fail to compile wherever it needs a decision. The modules
+// of the server that match on these enums have the same lint.
+#![warn(clippy::wildcard_enum_match_arm)]
+
 mod access;
 mod attributes;
 mod batch;
@@ -18,6 +22,7 @@ mod refusal;
 mod request;
 mod session;
 mod status;
+mod table;
 mod timing;
 mod versions;
 mod watch;
@@ -33,7 +38,7 @@ pub use self::attributes::AcquireAttributes;
 #[cfg(feature = "server")]
 pub(crate) use self::batch::relays;
 pub use self::batch::{Answers, Envelope, MAX_BATCH_REQUESTS};
-pub(crate) use self::batch::{BATCHES_SINCE, Class, Fits, sole_answer};
+pub(crate) use self::batch::{BATCHES_SINCE, sole_answer};
 pub use self::detailed::{Detailed, HasAttributes};
 #[cfg(test)]
 pub(crate) use self::dispatch::tests::exchanges;
@@ -51,6 +56,9 @@ pub use self::refusal::{Refusal, Resource};
 pub use self::request::{Answer, Request};
 pub use self::session::{Opened, SessionTerms};
 pub use self::status::{MemberStatus, PeerStatus, ServerStatus};
+#[cfg(feature = "server")]
+pub(crate) use self::table::Priority;
+pub(crate) use self::table::{Class, Fits};
 pub use self::timing::{MemberTiming, PeerTiming};
 #[cfg(test)]
 pub(crate) use self::versions::formats;

@@ -7,48 +7,10 @@
 
 use super::budget::{Budget, Permit};
 use crate::config::Limits;
-use crate::service::{Refusal, Request, Resource};
+use crate::service::{Priority, Refusal, Request, Resource};
 
 /// Requests that are answered together. A request that is already refused keeps its position.
 pub(crate) type Batch = Vec<Result<Request, Refusal>>;
-
-/// What a request counts against.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Priority {
-    /// No budget and no quota: the request is part of a renewal or a release. The limits per
-    /// connection still bound such requests, and a session has one poll at a time.
-    Exempt,
-    /// [`Limits::calls`].
-    Call,
-    /// [`Limits::watches`].
-    Watch,
-}
-
-impl Priority {
-    pub(crate) const fn of(request: &Request) -> Self {
-        match request {
-            Request::KeepAlive { .. }
-            | Request::Poll { .. }
-            | Request::LongPoll { .. }
-            | Request::Holdings { .. }
-            | Request::FindEntry { .. }
-            | Request::Release { .. }
-            | Request::CloseSession { .. } => Self::Exempt,
-            Request::Watch(watch) if !watch.hold.is_zero() => Self::Watch,
-            Request::OpenSession { .. }
-            | Request::Call { .. }
-            | Request::Acquire { .. }
-            | Request::AcquireWith { .. }
-            | Request::SetValue { .. }
-            | Request::Retain { .. }
-            | Request::Break { .. }
-            | Request::Show { .. }
-            | Request::ShowReleased { .. }
-            | Request::List { .. }
-            | Request::Watch(_) => Self::Call,
-        }
-    }
-}
 
 /// The budgets of a server. Clones share them.
 #[derive(Debug, Clone)]
@@ -82,7 +44,7 @@ impl Admission {
 }
 
 fn charge(batch: &mut Batch, priority: Priority, budget: &Budget, limit: usize) -> Option<Permit> {
-    let counts = |request: &Request| Priority::of(request) == priority;
+    let counts = |request: &Request| request.priority() == priority;
     let wanted = batch.iter().flatten().filter(|it| counts(it)).count();
     let permit = budget.take_up_to(wanted, limit);
     let admitted = permit.as_ref().map_or(0, Permit::count);

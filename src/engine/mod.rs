@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::admission::{Batch, Priority};
+pub(crate) use self::admission::Batch;
 pub(crate) use self::budget::{Budget, Permit};
 pub(crate) use self::dialer::{Dialer, Hosts};
 pub use self::leader::{QuotaTable, Usage};

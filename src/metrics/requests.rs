@@ -1,54 +1,11 @@
 //! Counts the requests of clients, by method and result.
 
+#![warn(clippy::wildcard_enum_match_arm)]
+
 use std::time::{Duration, Instant};
 
 use super::{Counters, Histogram};
-use crate::service::{Answer, Refusal, Request, Verb};
-
-/// The methods of the service, the frequent ones first.
-const METHODS: &[&str] = &[
-    "lock",
-    "unlock",
-    "acquire",
-    "release",
-    "poll",
-    "keep_alive",
-    "open_session",
-    "close_session",
-    "holdings",
-    "retain",
-    "set_value",
-    "show",
-    "list",
-    "break_lock",
-    "find_entry",
-    "watch",
-];
-
-const fn method(request: &Request) -> &'static str {
-    match request {
-        Request::Call {
-            verb: Verb::Lock, ..
-        } => "lock",
-        Request::Call {
-            verb: Verb::Unlock, ..
-        } => "unlock",
-        Request::Acquire { .. } | Request::AcquireWith { .. } => "acquire",
-        Request::SetValue { .. } => "set_value",
-        Request::Release { .. } => "release",
-        Request::Poll { .. } | Request::LongPoll { .. } => "poll",
-        Request::KeepAlive { .. } => "keep_alive",
-        Request::OpenSession { .. } => "open_session",
-        Request::CloseSession { .. } => "close_session",
-        Request::Holdings { .. } => "holdings",
-        Request::Retain { .. } => "retain",
-        Request::Show { .. } | Request::ShowReleased { .. } => "show",
-        Request::List { .. } => "list",
-        Request::Break { .. } => "break_lock",
-        Request::FindEntry { .. } => "find_entry",
-        Request::Watch(_) => "watch",
-    }
-}
+use crate::service::{Answer, Refusal, Request};
 
 /// The results of a request: `ok`, or why it was refused.
 const RESULTS: [&str; 6] = [
@@ -96,7 +53,9 @@ pub struct MethodMetrics {
 
 impl Default for RequestMetrics {
     fn default() -> Self {
-        let methods = METHODS.iter().map(|method| MethodMetrics {
+        let mut names = Request::METRICS.to_vec();
+        names.dedup();
+        let methods = names.into_iter().map(|method| MethodMetrics {
             method,
             results: Counters::new(&RESULTS),
             durations: Histogram::of_calls(),
@@ -113,10 +72,10 @@ impl RequestMetrics {
 
     /// Begins to time a request.
     pub(crate) fn begin(&self, request: &Request) -> Timer<'_> {
-        let method = method(request);
+        let method = request.metric();
         let found = self.0.iter().find(|it| it.method == method);
         Timer {
-            method: found.expect("every method is listed"),
+            method: found.expect("the table lists every method"),
             begun: Instant::now(),
         }
     }

@@ -8,6 +8,8 @@
 //! A caller that gives up affects no other. Its request is left out if it is still queued, and a
 //! batch is cancelled after its last caller has gone.
 
+#![warn(clippy::wildcard_enum_match_arm)]
+
 mod connection;
 #[cfg(test)]
 mod tests;
@@ -181,24 +183,16 @@ impl<E: Envelope> Batcher<E> {
     pub(crate) async fn ask_alone(&self, request: Request, context: Context) -> Reply {
         let fits = request.fits();
         // A method names the span in a trace, but only a batch returns all about a queue entry.
-        let message = match request {
+        let has_entries = matches!(
+            request,
             Request::Show { .. } | Request::List { .. } | Request::FindEntry { .. }
-                if self.version >= BATCHES_SINCE =>
-            {
-                E::batch(vec![request])
-            }
-            Request::LongPoll {
-                client,
-                session,
-                since,
-                view,
-            } if self.version < BATCHES_SINCE => E::single(Request::Poll {
-                client,
-                session,
-                since,
-                view,
-            }),
-            request => E::single(request),
+        );
+        let message = if self.version < BATCHES_SINCE {
+            E::single(request.before_batches())
+        } else if has_entries {
+            E::batch(vec![request])
+        } else {
+            E::single(request)
         };
         let response = self.call(context, message).await?;
         checked(fits, sole_answer(E::answers(response)))

@@ -1,5 +1,7 @@
 //! Log events that say who did something, or tried to, for an audit log.
 
+#![warn(clippy::wildcard_enum_match_arm)]
+
 use super::access::Caller;
 use crate::service::{Answer, Denial, Refusal, Request, Resource};
 use crate::types::{ClientAddress, LockName, Token};
@@ -58,21 +60,22 @@ pub(super) struct Break {
 }
 
 impl Break {
-    /// None for other requests.
+    /// Returns `None` unless `request` breaks a lock.
     pub(super) fn of(request: &Request) -> Option<Self> {
-        match request {
-            Request::Break {
-                name,
-                token,
-                reason,
-                ..
-            } => Some(Self {
-                lock: name.clone(),
-                token: *token,
-                reason: reason.clone(),
-            }),
-            _ => None,
-        }
+        let Request::Break {
+            name,
+            token,
+            reason,
+            ..
+        } = request
+        else {
+            return None;
+        };
+        Some(Self {
+            lock: name.clone(),
+            token: *token,
+            reason: reason.clone(),
+        })
     }
 
     pub(super) fn answered(

@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::config::{MAX_VISIBLE_BYTES, Quotas};
 use crate::engine::QuotaTable;
-use crate::service::{Denial, Request, Right, Scope};
+use crate::service::{Denial, Request, Right};
 use crate::types::{AccessTokenHash, Digest, IdentityHash, LockName, LockPattern, LockPatterns};
 
 /// The number that the system shows for every user without a number of its own, as in containers.
@@ -112,37 +112,10 @@ impl Identity {
         if let Some(visible) = request.visible_mut() {
             *visible = (!self.looks.is_all()).then(|| self.looks.clone());
         }
-        match needed(request) {
+        match request.right() {
             Some((right, name)) if !self.may(right, name) => Err(Denial::Lacks(right)),
             _ => Ok(()),
         }
-    }
-}
-
-/// The right that a request needs, and to which lock.
-pub(super) const fn needed(request: &Request) -> Option<(Right, &LockName)> {
-    match request {
-        Request::Call { name, .. }
-        | Request::Acquire { name, .. }
-        | Request::AcquireWith { name, .. } => Some((Right::Lock, name)),
-        Request::Break { name, .. } => Some((Right::Break, name)),
-        Request::Show { name } | Request::ShowReleased { name } => Some((Right::Look, name)),
-        Request::Watch(watch) => match &watch.scope {
-            Scope::Holders(name) => Some((Right::Look, name)),
-            Scope::Prefix { .. } => None,
-        },
-        // A listing leaves out what the client may not see. The others are about its own session.
-        Request::List { .. }
-        | Request::OpenSession { .. }
-        | Request::Release { .. }
-        | Request::Retain { .. }
-        | Request::SetValue { .. }
-        | Request::Poll { .. }
-        | Request::LongPoll { .. }
-        | Request::Holdings { .. }
-        | Request::FindEntry { .. }
-        | Request::KeepAlive { .. }
-        | Request::CloseSession { .. } => None,
     }
 }
 

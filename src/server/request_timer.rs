@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::Shared;
 use super::owned_times::{OwnedRequest, OwnedTimes};
-use super::policy::needed;
 use crate::engine::RequestTrace;
 use crate::metrics::Timer;
 use crate::service::{Answer, Refusal, Request};
@@ -39,7 +38,7 @@ impl<'a> RequestTimer<'a> {
         };
         let slow = shared.timing.slow_request.map(|limit| Slow {
             limit,
-            lock: needed(request).map(|(_, name)| name.clone()),
+            lock: request.right().map(|(_, name)| name.clone()),
             trace: trace.clone(),
         });
         // Boxed, so that a request that is not timed stays small.

@@ -1,5 +1,7 @@
 //! Answers clients' requests: authorizes them, submits them to the engine, and waits.
 
+#![warn(clippy::wildcard_enum_match_arm)]
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +11,6 @@ use tarpc::trace;
 
 use super::access::Caller;
 use super::owned_times::OwnedTimes;
-use super::policy::needed;
 use super::request_timer::RequestTimer;
 use super::{Shared, audit};
 use crate::engine::RequestTrace;
@@ -53,7 +54,7 @@ impl ClientHandler {
             self.shared.metrics.count_denial(*refusal);
             // An exceeded quota is logged with the answer, as the leader enforces some.
             if let Refusal::Denied(denial) = refusal {
-                let lock = needed(request).map(|(_, name)| name);
+                let lock = request.right().map(|(_, name)| name);
                 audit::denied(caller, &self.address, lock, *denial);
             }
         })
@@ -77,7 +78,8 @@ impl ClientHandler {
         }
     }
 
-    /// The handler for the steps of such a request.
+    /// Returns a handler for the steps of a request that [`Self::admit`] has counted: its requests
+    /// count against no quota of calls.
     #[cfg(feature = "tls")]
     pub(super) fn prepaid(&self) -> Self {
         let mut prepaid = self.clone();
@@ -87,7 +89,7 @@ impl ClientHandler {
         prepaid
     }
 
-    /// Adds who the client is, and its address to the requests that tell it to others.
+    /// Adds the caller's identity to a request, and its address where listings or logs show it.
     fn attach_caller(&self, request: &mut Request) {
         // Only a policy sets this: the leader keeps a journal for each different one.
         if self.caller.is_none()
@@ -98,12 +100,12 @@ impl ClientHandler {
         if let Some(client) = request.client_mut() {
             *client = client.seen_as(self.caller.as_deref().and_then(Caller::name));
         }
-        match request {
-            Request::OpenSession {
-                terms: Some(terms), ..
-            } => Arc::make_mut(terms).address = Some(self.address.clone()),
-            Request::Break { address, .. } => *address = Some(self.address.clone()),
-            _ => {}
+        if let Request::OpenSession { terms, .. } = request
+            && let Some(terms) = terms
+        {
+            Arc::make_mut(terms).address = Some(self.address.clone());
+        } else if let Request::Break { address, .. } = request {
+            *address = Some(self.address.clone());
         }
     }
 }

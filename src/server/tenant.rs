@@ -7,9 +7,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::config::Quotas;
-use crate::engine::{Budget, Permit, Priority};
+use crate::engine::{Budget, Permit};
 use crate::rpc::Rejection;
-use crate::service::{Quota, Request};
+use crate::service::{Priority, Quota, Request};
 use crate::throttle::Warnings;
 
 /// How many calls may come at once: those of a second.
@@ -71,7 +71,7 @@ impl Tenant {
 
     /// Counts a request, or returns the quota that it would exceed.
     pub(super) fn admit(&self, request: &Request) -> Result<(), Quota> {
-        let counts = |_: &NonZeroU32| Priority::of(request) != Priority::Exempt;
+        let counts = |_: &NonZeroU32| request.priority() != Priority::Exempt;
         let Some(quota) = self.quotas.calls_per_second.filter(counts) else {
             return Ok(());
         };

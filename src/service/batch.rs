@@ -1,4 +1,4 @@
-//! Which requests may share a batch.
+//! Batches, and the messages that carry them.
 //!
 //! A batch is answered as a whole, in one frame. So a long poll travels alone, or it would delay
 //! the other answers. So does a request whose answer may fill the frame.
@@ -14,68 +14,6 @@ pub const MAX_BATCH_REQUESTS: usize = 32;
 
 /// The result of each request of a batch, in their order.
 pub type Answers = Vec<Result<Answer, Refusal>>;
-
-/// How a server answers a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Class {
-    /// At once, in a few bytes. Only these share a batch.
-    Small,
-    /// At once, in up to a frame.
-    Large,
-    /// When something happens.
-    Held,
-}
-
-/// Whether an answer has the right type for its request.
-pub(crate) type Fits = fn(&Answer) -> bool;
-
-impl Request {
-    pub(crate) const fn class(&self) -> Class {
-        match self {
-            Self::OpenSession { .. }
-            | Self::Call { .. }
-            | Self::Acquire { .. }
-            | Self::Release { .. }
-            | Self::Retain { .. }
-            | Self::Break { .. }
-            | Self::AcquireWith { .. }
-            | Self::SetValue { .. }
-            | Self::KeepAlive { .. }
-            | Self::CloseSession { .. } => Class::Small,
-            Self::FindEntry { .. }
-            | Self::Show { .. }
-            | Self::ShowReleased { .. }
-            | Self::List { .. }
-            | Self::Holdings { .. } => Class::Large,
-            Self::Watch(watch) if watch.hold.is_zero() => Class::Large,
-            Self::Poll { .. } | Self::LongPoll { .. } | Self::Watch(_) => Class::Held,
-        }
-    }
-
-    /// The check of its answer. A faulty server must not make its client panic.
-    pub(crate) const fn fits(&self) -> Fits {
-        match self {
-            Self::OpenSession { .. } => |it| matches!(it, Answer::Opened(_)),
-            Self::Call { .. }
-            | Self::Release { .. }
-            | Self::Retain { .. }
-            | Self::SetValue { .. }
-            | Self::Break { .. } => |it| matches!(it, Answer::Call(_)),
-            Self::Acquire { .. } | Self::AcquireWith { .. } => {
-                |it| matches!(it, Answer::Acquired(_))
-            }
-            Self::Show { .. } | Self::ShowReleased { .. } => |it| matches!(it, Answer::Lock(_)),
-            Self::List { .. } => |it| matches!(it, Answer::Page(_)),
-            Self::Watch(_) => |it| matches!(it, Answer::Updates(_)),
-            Self::Poll { .. } | Self::LongPoll { .. } => {
-                |it| matches!(it, Answer::Notifications(_))
-            }
-            Self::Holdings { .. } => |it| matches!(it, Answer::Holdings(_)),
-            Self::FindEntry { .. } => |it| matches!(it, Answer::Entry(_)),
-            Self::KeepAlive { .. } | Self::CloseSession { .. } => |it| matches!(it, Answer::Done),
-        }
-    }
-}
 
 /// The message of a tarpc service that carries clients' requests.
 pub trait Envelope: tarpc::RequestName + Kind + Send + 'static {
@@ -102,10 +40,10 @@ impl Envelope for LockServiceRequest {
     }
 
     fn answers(response: LockServiceResponse) -> Answers {
-        match response {
-            LockServiceResponse::Batch(answers) => answers.0,
-            single => vec![single.into_answer()],
-        }
+        let LockServiceResponse::Batch(answers) = response else {
+            return vec![response.into_answer()];
+        };
+        answers.0
     }
 }
 

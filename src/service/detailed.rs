@@ -83,13 +83,26 @@ impl HasAttributes for LockInfo {
     }
 }
 
+/// The answers without queue entries, and those whose entries have trailers of their own.
+macro_rules! without_attributes {
+    () => {
+        Answer::Opened(_)
+            | Answer::Call(_)
+            | Answer::Acquired(_)
+            | Answer::Notifications(_)
+            | Answer::Done
+            | Answer::Holdings(_)
+            | Answer::Updates(_)
+    };
+}
+
 impl<E> HasAttributes for Result<Answer, E> {
     fn visit_attributes(&self, visit: &mut dyn FnMut(AcquireAttributes)) {
         match self {
             Ok(Answer::Lock(lock)) => lock.visit_attributes(visit),
             Ok(Answer::Page(page)) => page.locks.visit_attributes(visit),
             Ok(Answer::Entry(found)) => visit(found.answer.attributes.clone()),
-            _ => {}
+            Ok(without_attributes!()) | Err(_) => {}
         }
     }
 
@@ -98,7 +111,7 @@ impl<E> HasAttributes for Result<Answer, E> {
             Ok(Answer::Lock(lock)) => lock.restore_attributes(next),
             Ok(Answer::Page(page)) => page.locks.restore_attributes(next),
             Ok(Answer::Entry(found)) => found.answer.attributes = next(),
-            _ => {}
+            Ok(without_attributes!()) | Err(_) => {}
         }
     }
 }

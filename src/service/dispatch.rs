@@ -227,6 +227,10 @@ fn call(id: CallId, verb: Verb, name: String) -> Result<Request, Refusal> {
 }
 
 impl From<Request> for LockServiceRequest {
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the trait gets no more methods"
+    )]
     fn from(request: Request) -> Self {
         match request {
             Request::OpenSession { client, terms } => Self::OpenSession {
@@ -271,7 +275,7 @@ impl From<Request> for LockServiceRequest {
             Request::Show { name } | Request::ShowReleased { name } => Self::Show {
                 name: name.as_str().to_owned(),
             },
-            // So does it know what the client may see.
+            // That server also knows what the client may see.
             Request::List {
                 prefix,
                 from,

@@ -8,15 +8,14 @@ use serde::{Deserialize, Serialize};
 use super::LockService;
 use super::{
     AcquireAttributes, AcquireOptions, Acquired, CallId, Cursor, FoundEntry, Holdings, InView,
-    LockInfo, Notifications, Opened, Page, Revision, SessionTerms, Updates, Verb, Versions,
-    WatchRequest,
+    LockInfo, Notifications, Opened, Page, Revision, SessionTerms, Updates, Verb, WatchRequest,
 };
 use crate::types::{
     ClientAddress, ClientId, LockName, LockPatterns, LockValue, Retention, Seq, SessionId, Token,
     View,
 };
 
-/// A client's request, as it is batched and relayed.
+/// A client's request, as it is batched and relayed. `table.rs` has the properties of each.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Request {
     /// See [`LockService::open_session`].
@@ -176,9 +175,28 @@ pub enum Request {
 impl Request {
     /// What the request means if it has arrived outside a batch.
     pub(crate) fn unbatched(self) -> Self {
-        match self {
-            Self::Show { name } => Self::ShowReleased { name },
-            request => request,
+        let Self::Show { name } = self else {
+            return self;
+        };
+        Self::ShowReleased { name }
+    }
+
+    /// The form of the request for a server before version 13.
+    pub(crate) fn before_batches(self) -> Self {
+        let Self::LongPoll {
+            client,
+            session,
+            since,
+            view,
+        } = self
+        else {
+            return self;
+        };
+        Self::Poll {
+            client,
+            session,
+            since,
+            view,
         }
     }
 
@@ -198,38 +216,6 @@ impl Request {
             name,
             options,
             attributes: attributes.into(),
-        }
-    }
-
-    /// The oldest version of the protocol that can express it.
-    pub(crate) const fn since(&self) -> u16 {
-        match self {
-            Self::AcquireWith { .. } | Self::SetValue { .. } | Self::Watch(_) => 13,
-            Self::FindEntry { .. } => 12,
-            _ => Versions::OURS.oldest,
-        }
-    }
-
-    /// The client that sends it, if it matters.
-    pub const fn client_mut(&mut self) -> Option<&mut ClientId> {
-        match self {
-            Self::Call { id, .. }
-            | Self::Acquire { id, .. }
-            | Self::AcquireWith { id, .. }
-            | Self::SetValue { id, .. }
-            | Self::Release { id, .. }
-            | Self::Retain { id, .. }
-            | Self::Break { id, .. } => Some(&mut id.client),
-            Self::OpenSession { client, .. }
-            | Self::Poll { client, .. }
-            | Self::LongPoll { client, .. }
-            | Self::Holdings { client, .. }
-            | Self::FindEntry { client, .. }
-            | Self::KeepAlive { client, .. }
-            | Self::CloseSession { client, .. } => Some(client),
-            Self::Show { .. } | Self::ShowReleased { .. } | Self::List { .. } | Self::Watch(_) => {
-                None
-            }
         }
     }
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::mirror::{Mirror, Progress, Transition};
-use super::{Detailed, QueueEntryInfo, Request};
+use super::{Detailed, QueueEntryInfo};
 use crate::types::{ClusterId, LockName, LockPatterns, OpNumber, View};
 
 /// Asks for the next updates of some locks.
@@ -36,20 +36,6 @@ impl WatchRequest {
     /// The longest that a leader holds a request. 2 s: a client leaves a leader that hangs after
     /// about that time, and an idle one costs about as much as a session.
     pub const MAX_HOLD: Duration = Duration::from_secs(2);
-}
-
-impl Request {
-    /// The locks that the client may see, if the request is about many.
-    pub const fn visible_mut(&mut self) -> Option<&mut Option<LockPatterns>> {
-        match self {
-            Self::List { visible, .. } => Some(visible),
-            Self::Watch(watch) => match &mut watch.scope {
-                Scope::Prefix { visible, .. } => Some(visible),
-                Scope::Holders(_) => None,
-            },
-            _ => None,
-        }
-    }
 }
 
 /// The queue entries that a client follows.

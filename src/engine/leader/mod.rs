@@ -245,7 +245,15 @@ impl<T> Leader<T> {
                 }
             }
             Command::Retain { id, acquired, .. } => self.retentions.settled(*id, *acquired),
-            _ => {}
+            Command::OpenSession { .. }
+            | Command::Call { .. }
+            | Command::Acquire { .. }
+            | Command::AcquireWith { .. }
+            | Command::SetValue { .. }
+            | Command::Release { .. }
+            | Command::Break { .. }
+            | Command::CloseSession { .. }
+            | Command::Clock { .. } => {}
         }
     }
 

@@ -28,11 +28,11 @@ use super::connection::{log_refusal, log_rejection};
 use super::http_budgets::HttpBudgets;
 use super::observer::{Observer, SomeLocks, list};
 use super::rpc::ClientHandler;
-use crate::engine::{Permit, Priority, RequestTrace};
+use crate::engine::{Permit, RequestTrace};
 use crate::rpc::Rejection;
 use crate::service::{
-    Answer, LockInfo, Mirror, QueueEntryInfo, Refusal, Request, RequestHandler as _, Resource,
-    Scope, Updates,
+    Answer, LockInfo, Mirror, Priority, QueueEntryInfo, Refusal, Request, RequestHandler as _,
+    Resource, Scope, Updates,
 };
 use crate::transport::{AccessToken, Security, Stream};
 use crate::types::{ClientAddress, LockName};
@@ -281,7 +281,7 @@ impl GatewayClient {
         let mut permit = None;
         loop {
             let request = mirror.request(deadline.saturating_duration_since(Instant::now()));
-            if permit.is_none() && Priority::of(&request) == Priority::Watch {
+            if permit.is_none() && request.priority() == Priority::Watch {
                 let refuse = || self.refuse_to_wait(&request);
                 permit = Some(self.permit_to_wait().ok_or_else(refuse)?);
             }

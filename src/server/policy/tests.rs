@@ -80,7 +80,7 @@ fn other_forms_of_a_request_need_the_same_right() {
             }
             request => request.unbatched(),
         };
-        assert_eq!(needed(&other), needed(&request), "{other:?}");
+        assert_eq!(other.right(), request.right(), "{other:?}");
     }
 }
 

@@ -174,9 +174,10 @@ impl Table {
     /// Returns the state that the update replaces.
     fn set(&mut self, update: Update) -> EntryState {
         let key = (update.name, update.ticket);
-        let before = match update.state {
-            EntryState::Absent => self.0.remove(&key),
-            state => self.0.insert(key, state),
+        let before = if update.state == EntryState::Absent {
+            self.0.remove(&key)
+        } else {
+            self.0.insert(key, update.state)
         };
         before.unwrap_or(EntryState::Absent)
     }

@@ -1,0 +1,202 @@
+//! The table of requests: one row for each, with all that clients and servers must know about it
+//! before the leader plans it. A variant of [`Request`] does not compile without its row.
+//!
+//! | column | meaning |
+//! |---|---|
+//! | sender | where the request names its caller, and whether it is numbered: see [`Sender`] |
+//! | since | the oldest protocol version that has it; older servers are never sent it |
+//! | metric | its label `method` in metrics and logs |
+//! | priority | the limit that it counts against, or its exemption: see [`Priority`] |
+//! | class | whether it may share a batch: see [`Class`] |
+//! | answer | the variant of [`Answer`] that a client accepts |
+//! | right | what the access policy must allow; `None` for the caller's session, and listings |
+
+use self::Sender::{Anyone, Client, Numbered, Reader};
+use super::{Answer, CallId, Request, Right, Scope, Verb};
+use crate::types::{ClientId, LockName, LockPatterns};
+
+/// Generates one exhaustive `match` for each column.
+macro_rules! table {
+    ($(
+        $request:pat $(if $guard:expr)? => $sender:expr,
+        $since:literal $metric:literal $priority:ident $class:ident $answer:ident $right:expr;
+    )*) => {
+        #[expect(unused_variables, reason = "each column uses only some fields of a row")]
+        impl Request {
+            /// The metric of each row. Rows that share one are adjacent.
+            #[cfg(feature = "server")]
+            pub(crate) const METRICS: &[&str] = &[$($metric),*];
+
+            #[expect(unreachable_patterns, reason = "a guard would keep its row borrowed")]
+            const fn sender(&mut self) -> Sender<'_> {
+                match self { $($request => $sender,)* }
+            }
+
+            pub(crate) const fn since(&self) -> u16 {
+                match self { $($request $(if $guard)? => $since,)* }
+            }
+
+            #[cfg(feature = "server")]
+            pub(crate) const fn metric(&self) -> &'static str {
+                match self { $($request $(if $guard)? => $metric,)* }
+            }
+
+            #[cfg(feature = "server")]
+            pub(crate) const fn priority(&self) -> Priority {
+                match self { $($request $(if $guard)? => Priority::$priority,)* }
+            }
+
+            pub(crate) const fn class(&self) -> Class {
+                match self { $($request $(if $guard)? => Class::$class,)* }
+            }
+
+            pub(crate) const fn fits(&self) -> Fits {
+                match self {
+                    $($request $(if $guard)? => |it| matches!(it, Answer::$answer { .. }),)*
+                }
+            }
+
+            /// The right that the request needs, and to which lock.
+            #[must_use]
+            pub const fn right(&self) -> Option<(Right, &LockName)> {
+                match self { $($request $(if $guard)? => $right,)* }
+            }
+        }
+    };
+}
+
+// Frequent requests come first, because metrics are searched in this order.
+table! {
+    // request => sender,
+    //  since  metric           priority  class  answer         right
+    Self::Call { id, name, verb: Verb::Lock } => Numbered(id),
+        11     "lock"           Call      Small  Call           Some((Right::Lock, name));
+    Self::Call { id, name, verb: Verb::Unlock } => Numbered(id),
+        11     "unlock"         Call      Small  Call           Some((Right::Lock, name));
+    Self::Acquire { id, name, .. } => Numbered(id),
+        11     "acquire"        Call      Small  Acquired       Some((Right::Lock, name));
+    Self::AcquireWith { id, name, .. } => Numbered(id),
+        13     "acquire"        Call      Small  Acquired       Some((Right::Lock, name));
+    Self::Release { id, .. } => Numbered(id),
+        11     "release"        Exempt    Small  Call           None;
+    // The batcher sends `Poll` instead of `LongPoll` to a server before version 13.
+    Self::Poll { client, .. } | Self::LongPoll { client, .. } => Client(client),
+        11     "poll"           Exempt    Held   Notifications  None;
+    Self::KeepAlive { client, .. } => Client(client),
+        11     "keep_alive"     Exempt    Small  Done           None;
+    Self::OpenSession { client, .. } => Client(client),
+        11     "open_session"   Call      Small  Opened         None;
+    Self::CloseSession { client, .. } => Client(client),
+        11     "close_session"  Exempt    Small  Done           None;
+    Self::Holdings { client, .. } => Client(client),
+        11     "holdings"       Exempt    Large  Holdings       None;
+    Self::Retain { id, .. } => Numbered(id),
+        11     "retain"         Call      Small  Call           None;
+    Self::SetValue { id, .. } => Numbered(id),
+        13     "set_value"      Call      Small  Call           None;
+    Self::Show { name } | Self::ShowReleased { name } => Anyone,
+        11     "show"           Call      Large  Lock           Some((Right::Look, name));
+    Self::List { visible, .. } => Reader(visible),
+        11     "list"           Call      Large  Page           None;
+    Self::Break { id, name, .. } => Numbered(id),
+        11     "break_lock"     Call      Small  Call           Some((Right::Break, name));
+    Self::FindEntry { client, .. } => Client(client),
+        12     "find_entry"     Exempt    Large  Entry          None;
+    Self::Watch(watch) if watch.hold.is_zero() => watch.scope.sender(),
+        13     "watch"          Call      Large  Updates        watch.scope.right();
+    Self::Watch(watch) => watch.scope.sender(),
+        13     "watch"          Watch     Held   Updates        watch.scope.right();
+}
+
+/// The part of a request that depends on who sends it. The client's server overwrites it.
+enum Sender<'a> {
+    /// A numbered call of a session, which is executed at most once.
+    Numbered(&'a mut CallId),
+    /// Any other request about a session. Repeating it does no harm.
+    Client(&'a mut ClientId),
+    /// A read of many locks, restricted to those that the caller may see.
+    Reader(&'a mut Option<LockPatterns>),
+    /// A read of one lock, which needs no session.
+    Anyone,
+}
+
+/// The limit that a request counts against.
+#[cfg(feature = "server")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Priority {
+    /// No budget and no quota: the request is part of a renewal or a release. The limits per
+    /// connection still bound such requests, and a session has one poll at a time.
+    Exempt,
+    /// [`Limits::calls`](crate::config::Limits::calls).
+    Call,
+    /// [`Limits::watches`](crate::config::Limits::watches).
+    Watch,
+}
+
+/// How a server answers a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// At once, in a few bytes. Only these share a batch.
+    Small,
+    /// At once, in up to a frame.
+    Large,
+    /// When something happens.
+    Held,
+}
+
+/// Checks that an answer has the right type, so that a faulty server cannot make a client panic.
+pub(crate) type Fits = fn(&Answer) -> bool;
+
+impl Request {
+    /// The client that sends the request, if it is about a session.
+    pub const fn client_mut(&mut self) -> Option<&mut ClientId> {
+        match self.sender() {
+            Numbered(CallId { client, .. }) | Client(client) => Some(client),
+            Reader(_) | Anyone => None,
+        }
+    }
+
+    /// The locks that the client may see, if the request is about many.
+    pub const fn visible_mut(&mut self) -> Option<&mut Option<LockPatterns>> {
+        match self.sender() {
+            Reader(visible) => Some(visible),
+            Numbered(_) | Client(_) | Anyone => None,
+        }
+    }
+}
+
+impl Scope {
+    const fn sender(&mut self) -> Sender<'_> {
+        match self {
+            Self::Holders(_) => Anyone,
+            Self::Prefix { visible, .. } => Reader(visible),
+        }
+    }
+
+    const fn right(&self) -> Option<(Right, &LockName)> {
+        match self {
+            Self::Holders(name) => Some((Right::Look, name)),
+            Self::Prefix { .. } => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::service::{Request, exchanges};
+
+    /// A row with too low a version would send an old server what it cannot decode.
+    #[test]
+    fn each_request_names_the_version_that_added_its_variant() {
+        for (request, _) in exchanges(&"x".parse().expect("a name")) {
+            let oldest_form: Request = request.clone().before_batches();
+            let added_in = match postcard::to_stdvec(&oldest_form).expect("it is encoded")[0] {
+                0..=11 => 11,
+                12 => 12,
+                13..=17 => 13,
+                index => panic!("which version added variant {index}?"),
+            };
+            assert_eq!(request.since(), added_in, "{request:?}");
+        }
+    }
+}
