@@ -108,6 +108,12 @@ impl Machine {
         Some((name, holder))
     }
 
+    /// The lock that a session holds or waits for by its call `acquired`.
+    #[must_use]
+    pub fn name_of(&self, session: SessionId, acquired: Seq) -> Option<&LockName> {
+        Some(&self.sessions.find(session, acquired)?.name)
+    }
+
     /// The value of the lock that a session holds by its call `acquired`.
     #[must_use]
     pub fn value(&self, session: SessionId, acquired: Seq) -> Option<&LockValue> {

@@ -373,6 +373,7 @@ returned! {
     Box<InView<Holdings>>: Answer::Holdings(holdings) => holdings,
     Box<InView<FoundEntry>>: Answer::Entry(entry) => entry,
     Box<super::Updates>: Answer::Updates(updates) => updates,
+    Option<LockName>: Answer::Name(name) => name,
     (): Answer::Done => (),
 }
 

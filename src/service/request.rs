@@ -170,6 +170,22 @@ pub enum Request {
         /// The view in which the client learned of that revision.
         view: View,
     },
+    /// Returns true unless an exclusive try for the lock would be granted now: it is held, as an
+    /// owned, unowned or retained lock, or has waiters. Needs no session, and changes nothing.
+    IsHeld {
+        /// The name of the lock.
+        name: LockName,
+    },
+    /// Renews the lease of a session, and returns the name of the lock that one of its calls holds
+    /// or waits for; `None` if that call has no queue entry.
+    HeldName {
+        /// The client.
+        client: ClientId,
+        /// The client's session.
+        session: SessionId,
+        /// The call that acquired.
+        acquired: Seq,
+    },
 }
 
 impl Request {
@@ -225,8 +241,8 @@ impl Request {
 pub enum Answer {
     /// To `OpenSession`.
     Opened(Opened),
-    /// To `Call`: whether it locked or unlocked. To `Release`, `Retain`, `SetValue` and `Break`:
-    /// whether the lock was held.
+    /// To `Call`: whether it locked or unlocked. To `Release`, `Retain`, `SetValue`, `Break`
+    /// and `IsHeld`: whether the lock was held.
     Call(bool),
     /// To `Acquire` and `AcquireWith`.
     Acquired(Acquired),
@@ -244,4 +260,6 @@ pub enum Answer {
     Entry(Box<InView<FoundEntry>>),
     /// To `Watch`.
     Updates(Box<Updates>),
+    /// To `HeldName`.
+    Name(Option<LockName>),
 }

@@ -106,6 +106,11 @@ table! {
         13     "watch"          Call      Large  Updates        watch.scope.right();
     Self::Watch(watch) => watch.scope.sender(),
         13     "watch"          Watch     Held   Updates        watch.scope.right();
+    // A try would tell the same, so the right to lock is enough.
+    Self::IsHeld { name } => Anyone,
+        14     "is_held"        Call      Small  Call           Some((Right::Lock, name));
+    Self::HeldName { client, .. } => Client(client),
+        14     "held_name"      Exempt    Large  Name           None;
 }
 
 /// The part of a request that depends on who sends it. The client's server overwrites it.
@@ -194,6 +199,7 @@ mod tests {
                 0..=11 => 11,
                 12 => 12,
                 13..=17 => 13,
+                18..=19 => 14,
                 index => panic!("which version added variant {index}?"),
             };
             assert_eq!(request.since(), added_in, "{request:?}");

@@ -56,10 +56,11 @@ pub struct Versions {
 
 impl Versions {
     /// Those of this release. Version 12 adds the request `FindEntry`, and a preface that names a
-    /// range. Version 13 adds batches, values, weights, pushed changes and `LongPoll`.
+    /// range. Version 13 adds batches, values, weights, pushed changes and `LongPoll`. Version 14
+    /// adds the reads `IsHeld` and `HeldName`.
     pub const OURS: Self = Self {
         oldest: 11,
-        newest: 13,
+        newest: 14,
     };
 
     /// Returns the newest version that both sides speak, if there is one.

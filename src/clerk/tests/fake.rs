@@ -405,6 +405,7 @@ impl Fake {
             Request::OpenSession { terms: None, .. }
             | Request::Show { .. }
             | Request::ShowReleased { .. }
+            | Request::IsHeld { .. }
             | Request::List { .. } => script.unleased,
             Request::OpenSession { terms: Some(_), .. } => script.leased,
             // So a watch lists the locks. Real servers test the pushed one.
@@ -428,6 +429,10 @@ impl Fake {
                 ..
             }
             | Request::Holdings {
+                session: session_id,
+                ..
+            }
+            | Request::HeldName {
                 session: session_id,
                 ..
             }
@@ -578,7 +583,9 @@ fn kind_of(request: &Request) -> Option<Kind> {
             Kind::Release
         }
         Request::Poll { .. } | Request::LongPoll { .. } => Kind::Poll,
-        Request::Holdings { .. } | Request::FindEntry { .. } => Kind::Holdings,
+        Request::Holdings { .. } | Request::FindEntry { .. } | Request::HeldName { .. } => {
+            Kind::Holdings
+        }
         Request::KeepAlive {
             session: session_id,
             ..
@@ -595,6 +602,7 @@ fn kind_of(request: &Request) -> Option<Kind> {
         | Request::List { .. }
         | Request::KeepAlive { .. }
         | Request::Watch(_)
+        | Request::IsHeld { .. }
         | Request::CloseSession { .. } => return None,
     })
 }

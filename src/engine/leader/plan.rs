@@ -171,6 +171,15 @@ impl<T> Leader<T> {
                 session,
                 name,
             } => self.find_entry(context, *client, *session, name),
+            Request::HeldName {
+                client,
+                session,
+                acquired,
+            } => {
+                let name = Answer::Name(machine.name_of(*session, *acquired).cloned());
+                Plan::Read(self.renew(now, machine, *client, *session).map(|()| name))
+            }
+            Request::IsHeld { name } => Plan::Read(Ok(Answer::Call(machine.is_held(name)))),
             Request::KeepAlive { client, session } => self.keep_alive(context, *client, *session),
             Request::CloseSession { client, session } => close(machine, *client, *session),
         }

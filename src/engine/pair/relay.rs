@@ -162,13 +162,19 @@ mod tests {
 
     use super::*;
     use crate::rpc::RunId;
-    use crate::service::Refusal;
+    use crate::service::exchanges;
     use crate::transport::{MemoryNetwork, Network as _, Servers};
-    use crate::types::{ClientId, ServerId, SessionId};
+    use crate::types::ServerId;
 
     /// That server would close the connection, on which there are also the requests of others.
     #[tokio::test]
     async fn a_request_is_not_relayed_to_a_server_that_cannot_read_it() {
+        for version in [11, 12, 13] {
+            refuses_what_is_newer_than(version).await;
+        }
+    }
+
+    async fn refuses_what_is_newer_than(version: u8) {
         let network = MemoryNetwork::new();
         let servers = Servers::new("memory:a", "memory:b").expect("two addresses");
         let address = servers.address(ServerId::A).clone();
@@ -187,23 +193,25 @@ mod tests {
         };
         let (inbox, mut driver) = mpsc::channel(1);
         let relays = RelayQueue::spawn(peer, 1, Duration::from_mins(1), PeerInbox(inbox));
-        let request = Request::FindEntry {
-            client: ClientId::from_u128(1),
-            session: SessionId(1),
-            name: "x".parse().expect("a name"),
-        };
-        assert!(relays.send(RelayId(1), &request, RequestTrace::default()));
+        let all = exchanges(&"x".parse().expect("a name"));
+        let is_new = |request: &Request| request.since() > u16::from(version);
+        let mut new = all
+            .into_iter()
+            .map(|(request, _)| request)
+            .filter(is_new)
+            .peekable();
+        assert!(new.peek().is_some());
 
         let (mut primary, _) = listener.accept().await.expect("a connection");
         primary.read_u8().await.expect("a preface");
-        let welcome = b"lockserv\0\x0b\0\0\0\0\0\0\0\0\0";
-        primary.write_all(welcome).await.expect("it is read");
-        let Some(FromPeer::Relayed { result, .. }) = driver.recv().await else {
-            panic!("no answer");
-        };
-        assert_eq!(
-            result,
-            Some(Err(Refusal::Outdated(Outdated::Server(ServerId::A))))
-        );
+        let welcome = [b"lockserv\0", &[version][..], &[0; 9]].concat();
+        primary.write_all(&welcome).await.expect("it is read");
+        for request in new {
+            assert!(relays.send(RelayId(1), &request, RequestTrace::default()));
+            let Some(FromPeer::Relayed { result, .. }) = driver.recv().await else {
+                panic!("no answer");
+            };
+            assert_eq!(result, Some(Err(Outdated::Server(ServerId::A).into())));
+        }
     }
 }

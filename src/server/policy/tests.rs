@@ -18,12 +18,12 @@ fn identity(name: &str, rules: &[(&str, Right)]) -> Identity {
 /// The right that a request must need, by the method that it was sent with.
 fn expected(method: &str) -> Option<Right> {
     match method {
-        "Lock" | "Unlock" | "Acquire" => Some(Right::Lock),
+        "Lock" | "Unlock" | "Acquire" | "IsHeld" => Some(Right::Lock),
         "BreakLock" => Some(Right::Break),
         "Show" | "Observe" => Some(Right::Look),
         // A listing has only what the client may look at. The others are about its own session.
         "List" | "OpenSession" | "Release" | "Retain" | "Poll" | "Holdings" | "FindEntry"
-        | "KeepAlive" | "CloseSession" | "SetValue" => None,
+        | "KeepAlive" | "CloseSession" | "SetValue" | "HeldName" => None,
         other => panic!("who may send `{other}`?"),
     }
 }
@@ -46,6 +46,8 @@ fn each_request_needs_its_right_to_its_lock() {
                 let method = match &request {
                     Request::Watch(_) => "Observe",
                     Request::SetValue { .. } => "SetValue",
+                    Request::IsHeld { .. } => "IsHeld",
+                    Request::HeldName { .. } => "HeldName",
                     Request::LongPoll { .. } => "Poll",
                     other => LockServiceRequest::from(other.clone()).kind(),
                 };

@@ -66,6 +66,15 @@ fn value_set() -> (Request, Answer) {
     )
 }
 
+fn held_name(name: LockName) -> (Request, Answer) {
+    let request = Request::HeldName {
+        client: CLIENT,
+        session: SESSION,
+        acquired: Seq(1),
+    };
+    (request, Answer::Name(Some(name)))
+}
+
 fn watched(name: LockName) -> (Request, Answer) {
     let request = WatchRequest {
         scope: Scope::Holders(name),
@@ -213,6 +222,8 @@ pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
         found(name.clone()),
         watched(name.clone()),
         value_set(),
+        (Request::IsHeld { name: name.clone() }, Answer::Call(true)),
+        held_name(name.clone()),
         (Request::Show { name }, Answer::Lock(free("x").into())),
         (list, Answer::Page(page.into())),
         polled,

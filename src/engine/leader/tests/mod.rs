@@ -2,6 +2,7 @@
 //! exploration.
 
 mod broken;
+mod reads;
 mod reports;
 mod watches;
 
@@ -390,6 +391,11 @@ fn a_session_that_has_expired_is_not_confirmed() {
             client,
             session,
             name,
+        },
+        Request::HeldName {
+            client,
+            session,
+            acquired: Seq(0),
         },
     ] {
         match engine.plan(at(10), &request) {

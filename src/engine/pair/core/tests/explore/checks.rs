@@ -73,6 +73,7 @@ pub(super) fn deliver_answer(
             | Answer::Notifications(_)
             | Answer::Holdings(_)
             | Answer::Entry(_)
+            | Answer::Name(_)
             | Answer::Lock(_)
             | Answer::Page(_)
             | Answer::Updates(_),
