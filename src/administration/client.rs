@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use tarpc::client::RpcError;
+use tarpc::client::{Config, NewClient, RpcError};
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
 
 use super::{AdministrationClient, AdministrationRequest, AdministrationResponse, Description};
-use crate::config::CALLS_PER_CONNECTION;
-use crate::rpc::{Checked, DialError, Purpose, dial, without_deadline};
+use crate::config::MAX_FRAME_BYTES;
+use crate::rpc::{Checked, DialError, Purpose, client_transport, dial, without_deadline};
 use crate::transport::{Addr, Network};
 use crate::types::MemberId;
 
@@ -41,9 +41,10 @@ pub(crate) enum ReachError {
 /// Safe: the connection is closed.
 pub async fn connect(network: &Arc<dyn Network>, address: &Addr) -> Result<Client, DialError> {
     let stream = dial(&**network, address, Purpose::Administration).await?;
-    let (client, dispatch) = Checked::over(stream, CALLS_PER_CONNECTION);
+    let transport = client_transport(stream, MAX_FRAME_BYTES);
+    let NewClient { client, dispatch } = tarpc::client::new(Config::default(), transport);
     tokio::spawn(dispatch); // until the client is dropped
-    Ok(client.into())
+    Ok(Checked::new(client).into())
 }
 
 /// Connects to the server at `address`, and asks what it is.

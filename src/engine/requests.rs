@@ -2,26 +2,22 @@
 
 use std::mem::take;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use futures::FutureExt as _;
-use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
 use super::admission::{Admission, Batch, Permits};
+use super::inbox::ClientInbox;
 use super::{QuotaTable, RequestTrace, Usage, Via};
 use crate::config::Limits;
 use crate::machine::Machine;
+use crate::rpc::send_at_once;
 use crate::service::{Answer, Answers, Refusal, Request, ServerStatus};
 use crate::types::IdentityHash;
 
 /// The capacity of each of the driver's inboxes: a few rounds of its work. Senders wait when it is
 /// full.
 pub(super) const INBOX: usize = 1_024;
-
-/// How long a driver waits for more input before it replicates a waiter that [only joins a
-/// queue](FromClient::only_joins_queue). 1 ms: the resolution of Tokio's timers.
-pub(super) const LINGER: Duration = Duration::from_millis(1);
 
 /// Where the answer to a request goes. Dropping it answers [`Refusal::Interrupted`].
 #[derive(Debug)]
@@ -122,9 +118,6 @@ impl FromClient {
     }
 
     /// Whether this is one request for a lock that others already wait for.
-    ///
-    /// No grant depends on such a request until somebody releases the lock. So the request can
-    /// share the replication of that release, and a handover takes one round trip instead of two.
     pub(super) fn only_joins_queue(&self, machine: &Machine) -> bool {
         let Self::Requests(Submitted { batch, .. }) = self else {
             return false;
@@ -163,10 +156,10 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    pub(super) fn new(limits: &Limits) -> (Self, mpsc::Receiver<FromClient>) {
+    pub(super) fn new(limits: &Limits) -> (Self, ClientInbox) {
         let (driver, inbox) = mpsc::channel(INBOX);
         let admission = Admission::new(limits);
-        (Self { driver, admission }, inbox)
+        (Self { driver, admission }, ClientInbox::new(inbox))
     }
 
     /// Submits a batch immediately; the future waits until all its answers are safe.
@@ -189,15 +182,9 @@ impl Requests {
             trace,
             permits,
         });
-        // `send` uses up Tokio's budget of the connection's task, and would make rounds smaller.
-        let late = match self.driver.try_send(message) {
-            Err(TrySendError::Full(message)) => Some(self.driver.send(message).map(drop).boxed()),
-            Ok(()) | Err(TrySendError::Closed(_)) => None,
-        };
+        let sent = send_at_once(&self.driver, message);
         async move {
-            if let Some(late) = late {
-                late.await;
-            }
+            sent.await;
             // The driver has stopped before it took the batch.
             let unexecuted = |_| vec![Err(Refusal::NotReady); count];
             answers.await.unwrap_or_else(unexecuted)
@@ -270,7 +257,7 @@ mod tests {
         watch.hold = WatchRequest::MAX_HOLD;
         let batch = vec![Ok(Request::Watch(watch)); 3];
         drop(requests.submit(Via::Client, batch, RequestTrace::default()));
-        let Ok(FromClient::Requests(submitted)) = inbox.try_recv() else {
+        let Some(FromClient::Requests(submitted)) = inbox.take(&mut 0) else {
             panic!("no batch");
         };
         let held: Vec<_> = submitted.into_requests().collect();
@@ -294,7 +281,7 @@ mod tests {
         let denied = Refusal::Denied(Denial::Unknown);
         let batch = vec![Err(denied), call(), call(), call(), renewal];
         let answers = requests.submit(Via::Client, batch, RequestTrace::default());
-        let Some(FromClient::Requests(submitted)) = inbox.recv().await else {
+        let Some(FromClient::Requests(submitted)) = inbox.take(&mut 0) else {
             panic!("no batch");
         };
         for (_, to) in submitted.into_requests().skip(1) {

@@ -21,6 +21,7 @@ use std::task::{self, Poll, ready};
 use std::time::{Instant, SystemTime};
 
 use futures::FutureExt as _;
+use futures::future::OptionFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tarpc::client::RpcError;
@@ -142,7 +143,7 @@ impl<E: Envelope> Batcher<E> {
             return self.ask_alone(request, context()).boxed().await;
         }
         let (to, reply) = self.channel();
-        self.push(Queued::Small(request, to)).await;
+        send_at_once(&self.queue, Queued::Small(request, to)).await;
         PendingReply(reply).await
     }
 
@@ -157,20 +158,6 @@ impl<E: Envelope> Batcher<E> {
     fn channel<T>(&self) -> (oneshot::Sender<T>, Receiver<T>) {
         let ((to, from), abandoned) = (oneshot::channel(), Some(self.abandoned.clone()));
         (to, Receiver { from, abandoned })
-    }
-
-    /// Queues at once if there is room, whatever Tokio's budget says, so calls keep their order.
-    fn push(&self, queued: Queued<E>) -> impl Future<Output = ()> {
-        // Boxed, so that the future of every call stays small.
-        let late = match self.queue.try_send(queued) {
-            Err(TrySendError::Full(queued)) => Some(self.queue.send(queued).map(drop).boxed()),
-            Ok(()) | Err(TrySendError::Closed(_)) => None,
-        };
-        async {
-            if let Some(late) = late {
-                late.await;
-            }
-        }
     }
 
     fn may_batch(&self, request: &Request) -> bool {
@@ -207,8 +194,8 @@ impl<E: Envelope> Stub for Batcher<E> {
         let _span = client_span(&mut context, &message);
         let limit = context.deadline.saturating_duration_since(Instant::now());
         let (to, response) = self.channel();
-        let queued = self.push(Queued::Alone(Box::new((context, message)), to));
-        match timeout(limit, queued.then(|()| response)).await {
+        let queued = send_at_once(&self.queue, Queued::Alone(Box::new((context, message)), to));
+        match timeout(limit, queued.then(|_| response)).await {
             Ok(response) => response.ok_or(RpcError::Shutdown)?,
             Err(_) => Err(RpcError::DeadlineExceeded),
         }
@@ -223,6 +210,19 @@ impl<E: Envelope> Clone for Batcher<E> {
             version: self.version,
         }
     }
+}
+
+/// Queues a message before it returns if there is room; otherwise the future waits for room.
+/// Tokio's `send` uses up the task's budget, which would reorder calls and make rounds smaller.
+pub(crate) fn send_at_once<T: Send>(
+    queue: &mpsc::Sender<T>,
+    message: T,
+) -> impl Future<Output = Option<()>> {
+    // Boxed, so that the future of every call stays small.
+    OptionFuture::from(match queue.try_send(message) {
+        Err(TrySendError::Full(message)) => Some(queue.send(message).map(drop).boxed()),
+        Ok(()) | Err(TrySendError::Closed(_)) => None,
+    })
 }
 
 /// Makes the span of a message, with the names that users of tarpc filter by, and makes it the

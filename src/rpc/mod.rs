@@ -13,6 +13,8 @@ pub(crate) mod serve;
 mod stub;
 
 pub use batcher::Batcher;
+#[cfg(feature = "server")]
+pub(crate) use batcher::send_at_once;
 pub(crate) use batcher::{PendingReply, Reply};
 pub use framing::{
     ClientTransport, ServerTransport, Transport, client_transport, server_transport,

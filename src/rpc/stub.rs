@@ -6,17 +6,12 @@
 use std::io;
 use std::sync::{Arc, LazyLock};
 
-use serde::Serialize;
 use tarpc::client::stub::Stub;
-use tarpc::client::{Channel, Config, NewClient, RequestDispatch, RpcError};
+use tarpc::client::{Channel, RpcError};
 use tarpc::context::Context;
-use tarpc::{ChannelError, RequestName, Response};
+use tarpc::{ChannelError, RequestName};
 
-use super::codec::Incoming;
-use super::framing::{ClientTransport, client_transport};
-use crate::config::MAX_FRAME_BYTES;
 use crate::service::Kind;
-use crate::transport::Stream;
 
 /// A stub for tarpc's clients, which compares the methods of requests and responses.
 #[derive(Debug)]
@@ -27,26 +22,6 @@ impl<Req, Resp> Checked<Req, Resp> {
     #[must_use]
     pub const fn new(channel: Channel<Req, Resp>) -> Self {
         Self(channel)
-    }
-}
-
-impl<Req: Serialize, Resp> Checked<Req, Resp>
-where
-    Response<Resp>: Incoming,
-{
-    /// Creates a client on a stream whose preface is done. Calls beyond `max_in_flight` wait.
-    ///
-    /// The future transfers the bytes. It ends with the connection, or with the last client.
-    pub fn over(
-        stream: Stream,
-        max_in_flight: usize,
-    ) -> (Self, RequestDispatch<Req, Resp, ClientTransport<Req, Resp>>) {
-        let mut config = Config::default();
-        config.max_in_flight_requests = max_in_flight;
-        config.pending_request_buffer = max_in_flight;
-        let transport = client_transport(stream, MAX_FRAME_BYTES);
-        let NewClient { client, dispatch } = tarpc::client::new(config, transport);
-        (Self::new(client), dispatch)
     }
 }
 
@@ -127,8 +102,10 @@ mod tests {
     use tokio::io::duplex;
 
     use super::*;
-    use crate::rpc::server_transport;
+    use crate::config::MAX_FRAME_BYTES;
+    use crate::rpc::{client_transport, server_transport};
     use crate::service::{LockServiceClient, LockServiceRequest, LockServiceResponse, Refusal};
+    use crate::transport::Stream;
 
     /// Answers one request with `answer`.
     async fn lie(stream: Stream, answer: LockServiceResponse) {
@@ -147,9 +124,9 @@ mod tests {
     #[tokio::test]
     async fn an_answer_to_another_method_is_a_connection_error() {
         let (near, far) = duplex(MAX_FRAME_BYTES);
-        let (client, dispatch) = Checked::over(Stream::new(near), 1);
-        tokio::spawn(dispatch);
-        let client = LockServiceClient::from(client);
+        let transport = client_transport(Stream::new(near), MAX_FRAME_BYTES);
+        let client = tarpc::client::new(tarpc::client::Config::default(), transport).spawn();
+        let client = LockServiceClient::from(Checked::new(client));
         let answer = LockServiceResponse::CloseSession(Err(Refusal::NotReady));
         let (status, ()) = tokio::join!(
             client.status(context::current()),

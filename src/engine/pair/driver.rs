@@ -30,27 +30,18 @@ use super::relay::RelayQueue;
 use super::report::Reporter;
 use crate::engine::Now;
 use crate::engine::busy_poll::busy_poll;
-use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo};
-use crate::engine::requests::{FromClient, LINGER, ReplyTo};
+use crate::engine::inbox::{ClientInbox, LINGER, MAX_ROUND, YIELDS};
+use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo, ReplicationClient};
+use crate::engine::requests::{FromClient, ReplyTo};
 use crate::rpc::without_deadline;
 use crate::service::Request;
 use crate::types::{ClusterId, View};
-
-/// The maximum number of inputs before the driver sends: about 100 us of work, so that the first of
-/// many calls does not wait for the last.
-const MAX_ROUND: usize = 256;
-
-/// How often the driver yields before it acts on a timeout. Input passes through a few tasks on its
-/// way from the socket to the inbox.
-const YIELDS: usize = 8;
 
 pub(super) struct Driver {
     core: Core<ReplyTo>,
     effects: Vec<Effect<ReplyTo>>,
     clock: Clock,
-    clients: mpsc::Receiver<FromClient>,
-    /// A message taken from `clients` but not processed yet.
-    arrived: Option<FromClient>,
+    clients: ClientInbox,
     peers: mpsc::Receiver<FromPeer>,
     inbox: PeerInbox,
     /// Announces this server's cluster to its connections.
@@ -73,7 +64,7 @@ impl Driver {
     pub(super) fn new(
         settings: Settings,
         peer: Peer,
-        clients: mpsc::Receiver<FromClient>,
+        clients: ClientInbox,
         peers: mpsc::Receiver<FromPeer>,
         inbox: PeerInbox,
         cluster: watch::Sender<Option<ClusterId>>,
@@ -84,7 +75,6 @@ impl Driver {
             effects: Vec::new(),
             clock: Clock::start(),
             clients,
-            arrived: None,
             peers,
             inbox,
             cluster,
@@ -110,7 +100,8 @@ impl Driver {
         let slack = self.core.peer_timeout() / 64;
         loop {
             self.receive(timer.as_mut(), poll_window).await;
-            let lingers = self.may_linger();
+            let may_linger = |machine| self.clients.may_linger(machine);
+            let lingers = self.core.machine().is_some_and(may_linger) && self.peers.is_empty();
             self.take_what_is_ready();
             if lingers {
                 let _ = timeout(LINGER, self.receive(timer.as_mut(), poll_window)).await;
@@ -141,18 +132,10 @@ impl Driver {
         tokio::select! {
             biased;
             Some(message) = self.peers.recv() => self.take_from_peer(message),
-            Some(message) = self.clients.recv() => self.arrived = Some(message),
+            true = self.clients.wait() => {}
             () = timer => {}
             never = busy_poll(poll_window) => match never {},
         }
-    }
-
-    /// Whether the only input is a request that can wait for the next frame.
-    fn may_linger(&self) -> bool {
-        let arrived = self.arrived.as_ref().zip(self.core.machine());
-        arrived.is_some_and(|(message, machine)| message.only_joins_queue(machine))
-            && self.clients.is_empty()
-            && self.peers.is_empty()
     }
 
     fn wake_at(&self) -> Instant {
@@ -181,10 +164,7 @@ impl Driver {
             self.take_from_peer(message);
         }
         let mut taken = 0;
-        while taken < MAX_ROUND
-            && let Some(message) = self.arrived.take().or_else(|| self.clients.try_recv().ok())
-        {
-            taken += message.weight();
+        while let Some(message) = self.clients.take(&mut taken) {
             self.take_from_client(message);
         }
     }
@@ -409,9 +389,10 @@ impl Driver {
         tokio::spawn(timeout(time_limit, async move {
             // A lost announcement does no harm: the next probe discovers the same.
             let connection = peer.connect("a view announcement", 1).await.ok()?;
+            let client = ReplicationClient::from(connection.client);
             tokio::select! {
                 biased;
-                result = connection.client.announce_view(without_deadline(), view) => result.ok(),
+                result = client.announce_view(without_deadline(), view) => result.ok(),
                 () = connection.running => None,
             }
         }));

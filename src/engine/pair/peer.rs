@@ -1,7 +1,7 @@
 //! Connections to the other server of the pair.
 
 use std::convert::Infallible;
-use std::fmt;
+use std::io;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
@@ -11,9 +11,9 @@ use tokio::time::sleep;
 use super::versions::PairVersions;
 use crate::config::{LOOK_UP_AGAIN, LOOK_UP_EVERY};
 use crate::engine::PairConfig;
-use crate::engine::pair::protocol::{ReplicationClient, ReplicationRequest, ReplicationResponse};
+use crate::engine::pair::protocol::ReplicationRequest;
 use crate::metrics::Metrics;
-use crate::rpc::{Batcher, Checked, DialError, Purpose, RunId, dial_for_relay};
+use crate::rpc::{Batcher, DialError, Purpose, RunId, dial_for_relay};
 use crate::throttle::Warnings;
 use crate::transport::{Addr, Fingerprint, Network, Redial, SmallSegments, Stream};
 use crate::types::ServerId;
@@ -36,12 +36,10 @@ pub(super) struct Peer {
     pub(super) versions: Arc<PairVersions>,
 }
 
-type Client = ReplicationClient<Checked<ReplicationRequest, ReplicationResponse>>;
-
 /// A connection to the peer. `running` does the I/O and ends with the connection, so the owner must
 /// poll it while calling `client`.
-pub(super) struct Connection<C = Client> {
-    pub(super) client: C,
+pub(super) struct Connection {
+    pub(super) client: Batcher<ReplicationRequest>,
     pub(super) running: BoxFuture<'static, ()>,
 }
 
@@ -96,20 +94,10 @@ impl Peer {
         what: &'static str,
         max_in_flight: usize,
     ) -> Result<Connection, DialError> {
-        let (stream, _) = self.dial().await?;
-        let (stub, dispatch) = Checked::over(stream, max_in_flight);
-        let (client, running) = (stub.into(), self.logging_end(what, dispatch));
-        Ok(Connection { client, running })
-    }
-
-    /// Dials the peer for relayed requests, which travel in batches.
-    pub(super) async fn connect_for_relays(
-        &self,
-        max_in_flight: usize,
-    ) -> Result<Connection<Batcher<ReplicationRequest>>, DialError> {
         let (stream, version) = self.dial().await?;
-        let (client, dispatch) = Batcher::over(stream, version, max_in_flight);
-        let running = self.logging_end("relayed requests", dispatch);
+        let (client, running) = Batcher::over(stream, version, max_in_flight);
+        let peer = self.clone();
+        let running = Box::pin(running.map(move |ended| peer.warn_of_end(what, ended)));
         Ok(Connection { client, running })
     }
 
@@ -131,17 +119,8 @@ impl Peer {
         Ok((stream, version))
     }
 
-    fn logging_end<E: fmt::Display>(
-        &self,
-        what: &'static str,
-        dispatch: impl Future<Output = Result<(), E>> + Send + 'static,
-    ) -> BoxFuture<'static, ()> {
-        let peer = self.clone();
-        Box::pin(dispatch.map(move |ended| peer.warn_of_end(what, ended)))
-    }
-
-    /// Logs why a connection ended. tarpc's own message does not name the connection.
-    pub(super) fn warn_of_end<E: fmt::Display>(&self, what: &'static str, ended: Result<(), E>) {
+    /// Logs why a connection ended, unless the peer closed it.
+    pub(super) fn warn_of_end(&self, what: &'static str, ended: io::Result<()>) {
         let Err(error) = ended else { return };
         let address = &self.address;
         let message =

@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 
 use super::core::ProbeResult;
 use super::peer::{Connection, Peer};
-use crate::engine::pair::protocol::{PeerInfo, PeerState};
+use crate::engine::pair::protocol::{PeerInfo, PeerState, ReplicationClient};
 use crate::rpc::{DialError, Rejection, without_deadline};
 use crate::service::Obstacle;
 use crate::types::View;
@@ -100,6 +100,7 @@ pub(super) async fn ask(peer: &Peer, request: ProbeRequest) -> ProbeResult {
                 return ProbeResult::Broken;
             }
         };
+        let client = ReplicationClient::from(client);
         let ask = async {
             match request {
                 ProbeRequest::Probe(prober) => client.probe(without_deadline(), prober).await,

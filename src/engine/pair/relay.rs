@@ -104,7 +104,7 @@ impl Relaying {
         let connection = tokio::select! {
             biased;
             () = hang_up.cancelled() => None,
-            connection = peer.connect_for_relays(capacity) => connection.ok(),
+            connection = peer.connect("relayed requests", capacity) => connection.ok(),
         };
         if let Some(Connection {
             client: batcher,

@@ -20,24 +20,17 @@ use super::raft::{Consensus, FromLog, Stopped};
 use super::raft_state::{RaftRole, RaftState};
 use crate::engine::Now;
 use crate::engine::busy_poll::busy_poll;
+use crate::engine::inbox::{ClientInbox, LINGER, MAX_ROUND, YIELDS};
 use crate::engine::leader::limit_usage;
 use crate::engine::report::report_leader;
-use crate::engine::requests::{FromClient, LINGER, ReplyTo};
+use crate::engine::requests::{FromClient, ReplyTo};
 use crate::metrics::Metrics;
 use crate::service::ServerStatus;
 use crate::types::Term;
 
-/// The most input to process before the next proposal: some 100 us of work, so that the first of
-/// many requests does not wait long for the last.
-const ROUND: usize = 256;
-
-/// How often to yield before a lease counts as expired: a renewal that has arrived passes through a
-/// few tasks on its way from the socket to the driver.
-const HOPS: usize = 8;
-
 /// The inputs of the driver.
 pub(super) struct Sources {
-    pub(super) requests: mpsc::Receiver<FromClient>,
+    pub(super) requests: ClientInbox,
     pub(super) log: mpsc::Receiver<FromLog>,
     pub(super) raft_state: watch::Receiver<RaftState>,
     pub(super) identity: watch::Receiver<Option<ClusterIdentity>>,
@@ -56,8 +49,6 @@ pub(super) struct Driver {
     /// The results of proposals and confirmations.
     told: mpsc::Receiver<Input<ReplyTo>>,
     tell: mpsc::Sender<Input<ReplyTo>>,
-    /// A message that has been received, and is about to be processed.
-    arrived: Option<FromClient>,
     poll_window: Duration,
     metrics: Arc<Metrics>,
     /// Notified when another member leads.
@@ -82,7 +73,7 @@ impl Driver {
         poll_window: Duration,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let (tell, told) = mpsc::channel(ROUND);
+        let (tell, told) = mpsc::channel(MAX_ROUND);
         Self {
             core: Core::new(settings),
             effects: Vec::new(),
@@ -90,7 +81,6 @@ impl Driver {
             sources,
             told,
             tell,
-            arrived: None,
             poll_window,
             metrics,
             handing_over: None,
@@ -116,7 +106,8 @@ impl Driver {
         }
         let has_timer = wake_at.is_some();
         self.receive(timer.as_mut(), has_timer).await?;
-        let lingers = self.may_linger();
+        let Sources { requests, log, .. } = &self.sources;
+        let lingers = requests.may_linger(self.core.machine()) && log.is_empty();
         self.take_what_is_ready()?;
         if lingers && self.effects.is_empty() {
             let received = timeout(LINGER, self.receive(timer, has_timer)).await;
@@ -124,7 +115,7 @@ impl Driver {
             self.take_what_is_ready()?;
         }
         if self.core.next_wake().is_some_and(|due| due <= self.now()) {
-            for _ in 0..HOPS {
+            for _ in 0..YIELDS {
                 yield_now().await;
                 self.take_what_is_ready()?;
             }
@@ -159,20 +150,12 @@ impl Driver {
             Ok(()) = self.sources.versions.changed() => self.take_versions(),
             Some(input) = self.told.recv() => self.step(input)?,
             Some(done) = self.sources.checkpoints.recv() => self.checkpoint(done)?,
-            Some(message) = self.sources.requests.recv() => self.arrived = Some(message),
+            true = self.sources.requests.wait() => {}
             () = timer, if has_timer => {}
             never = busy_poll(self.poll_window) => match never {},
         }
         self.core.set_wall_clock(SystemTime::now().into());
         Ok(())
-    }
-
-    /// Whether the only input is a request that can wait for the next entry of the log.
-    fn may_linger(&self) -> bool {
-        let arrived = self.arrived.as_ref();
-        arrived.is_some_and(|message| message.only_joins_queue(self.core.machine()))
-            && self.sources.requests.is_empty()
-            && self.sources.log.is_empty()
     }
 
     fn now(&self) -> Now {
@@ -190,13 +173,7 @@ impl Driver {
             self.take_from_log(message)?;
         }
         let mut taken = 0;
-        while taken < ROUND
-            && let Some(message) = self
-                .arrived
-                .take()
-                .or_else(|| self.sources.requests.try_recv().ok())
-        {
-            taken += message.weight();
+        while let Some(message) = self.sources.requests.take(&mut taken) {
             self.take_from_client(message)?;
         }
         Ok(())
