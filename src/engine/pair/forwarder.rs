@@ -8,6 +8,7 @@ use std::future::poll_fn;
 use std::io;
 use std::task::Poll;
 
+use tarpc::client::RpcError;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -16,6 +17,7 @@ use super::core::{FrameNumber, OutStream};
 use super::inbox::{FromPeer, PeerInbox};
 use super::peer::Peer;
 use crate::engine::pair::protocol::{Frame, ReplicationRequest, ReplicationResponse};
+use crate::metrics::Metrics;
 use crate::rpc::{Pipeline, without_deadline};
 
 /// The core has at most one payload and one heartbeat in flight, so this queue always has room.
@@ -34,7 +36,14 @@ impl Forwarder {
         let (frames, queue) = mpsc::channel(FRAMES_IN_FLIGHT);
         let task = tokio::spawn(async move {
             if let Ok((connection, _)) = peer.dial().await {
-                let ended = run(&peer, stream, Pipeline::new(connection), queue, &inbox).await;
+                let ended = run(
+                    &peer.metrics,
+                    stream,
+                    Pipeline::new(connection),
+                    queue,
+                    &inbox,
+                )
+                .await;
                 peer.warn_of_end("replication", ended);
             }
             inbox.send(FromPeer::OutStreamClosed { stream }).await;
@@ -53,7 +62,7 @@ impl Forwarder {
 
 /// Calls `Replication::append` at the peer for each frame, until the connection ends.
 async fn run(
-    peer: &Peer,
+    metrics: &Metrics,
     stream: OutStream,
     mut pipeline: Pipeline<ReplicationRequest, ReplicationResponse, (FrameNumber, Instant)>,
     mut queue: mpsc::Receiver<(FrameNumber, Frame)>,
@@ -70,15 +79,67 @@ async fn run(
             let _ = pipeline.poll_flush(cx)?;
             pipeline.poll_response(cx)
         });
-        let Some(((frame, sent), Ok(ReplicationResponse::Append(answer)))) = response.await? else {
+        let Some(((frame, sent), response)) = response.await? else {
             return Ok(());
         };
-        peer.metrics.acknowledgements.record(sent.elapsed());
+        let answer = match response {
+            Ok(ReplicationResponse::Append(answer)) => answer,
+            Err(RpcError::Server(error)) => return Err(io::Error::other(error)),
+            other => return Err(io::Error::other(format!("unexpected response: {other:?}"))),
+        };
+        metrics.acknowledgements.record(sent.elapsed());
         let answered = FromPeer::FrameAnswered {
             stream,
             frame,
             answer,
         };
         inbox.send(answered).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{SinkExt as _, StreamExt as _};
+    use tarpc::{Response, ServerError};
+
+    use super::*;
+    use crate::config::MAX_FRAME_BYTES;
+    use crate::rpc::server_transport;
+    use crate::transport::Stream;
+    use crate::types::{OpNumber, ServerId, View};
+
+    #[tokio::test]
+    async fn an_error_of_the_backup_is_not_a_clean_close() {
+        let (near, far) = tokio::io::duplex(MAX_FRAME_BYTES);
+        let backup = async {
+            let mut transport = server_transport::<ReplicationRequest, ReplicationResponse>(
+                Stream::new(far),
+                MAX_FRAME_BYTES,
+            );
+            transport
+                .next()
+                .await
+                .expect("a frame")
+                .expect("it decodes");
+            let error = ServerError::new(io::ErrorKind::Other, "a panic".to_owned());
+            let (request_id, message) = (0, Err(error));
+            let sent = transport
+                .send(Response {
+                    request_id,
+                    message,
+                })
+                .await;
+            sent.expect("it is taken");
+        };
+        let ((frames, queue), (inbox, _driver)) = (mpsc::channel(1), mpsc::channel(1));
+        let (view, op) = (View::first(ServerId::A), OpNumber(1));
+        let frame = (FrameNumber(0), Frame::Join { view, op });
+        frames.try_send(frame).expect("there is room");
+        let (metrics, inbox) = (Metrics::default(), PeerInbox(inbox));
+        let pipeline = Pipeline::new(Stream::new(near));
+        let running = run(&metrics, OutStream(0), pipeline, queue, &inbox);
+        let (ended, ()) = tokio::join!(running, backup);
+        let error = ended.expect_err("the caller logs an error");
+        assert_eq!(error.to_string(), "Other: a panic");
     }
 }
