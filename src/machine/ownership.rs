@@ -396,6 +396,11 @@ impl Machine {
         }
     }
 
+    /// Whether a session waits for a lock, and holds none.
+    pub(crate) fn only_waits(&self, session: SessionId) -> bool {
+        self.sessions.only_waits(session)
+    }
+
     /// Returns what a session has of the lock `name`; `None` if it is not open. Costs a step for
     /// each of its queue entries.
     #[must_use]

@@ -103,6 +103,13 @@ impl SessionIndex {
         entry.map_or(0, |entry| entry.entries.len())
     }
 
+    /// Whether a session has queue entries, and none of them is granted.
+    pub(super) fn only_waits(&self, session: SessionId) -> bool {
+        let entry = self.table.get(at(session), &session);
+        // Each grant keeps one notification.
+        entry.is_some_and(|entry| entry.notifications.is_empty())
+    }
+
     /// Removes all queue entries of a session, in the order of their calls.
     pub(super) fn close(&mut self, session: SessionId) -> Vec<EntryRef> {
         let entry = self.table.remove(at(session), &session);

@@ -21,8 +21,11 @@ impl ClientId {
     /// The bits that say who it is: an [`IdentityHash`], or 0.
     const IDENTITY: u128 = 0xffff_ffff << 64;
 
-    /// The variant bits of a UUID. Those of a clerk's id are `10`.
+    /// The variant bits of a UUID. They are `10` in a random id.
     const STATELESS: u128 = 0b11 << 62;
+
+    /// The variant bit of a client that [confirms its grants](Self::confirms_grants).
+    const CONFIRMS: u128 = 0b01 << 62;
 
     /// The version digit of a UUID, within [`IDENTITY`](Self::IDENTITY). It is 4 in a random id,
     /// and 8, "custom", in one that states a lease.
@@ -33,6 +36,11 @@ impl ClientId {
     #[must_use]
     pub fn random() -> Self {
         Self(Uuid::new_v4())
+    }
+
+    /// Returns a new random id for a clerk.
+    pub(crate) fn of_clerk() -> Self {
+        Self::from_u128(Self::random().as_u128() & !Self::STATELESS | Self::CONFIRMS)
     }
 
     /// Returns a new random id for a ticket, or a client of the gateway.
@@ -58,6 +66,15 @@ impl ClientId {
     #[cfg(feature = "server")]
     pub(crate) const fn is_stateless(self) -> bool {
         self.as_u128() & Self::STATELESS == Self::STATELESS
+    }
+
+    /// Whether the client renews its session before it relies on a grant from a queue, so that it
+    /// can wait with a shorter lease. Stateless clients of every release do, and clerks from 0.4.0.
+    ///
+    /// The id says so because the servers store it already, so a new leader knows it too.
+    #[cfg(feature = "server")]
+    pub(crate) const fn confirms_grants(self) -> bool {
+        self.as_u128() & Self::CONFIRMS != 0
     }
 
     /// Returns an id with a given value, for tests.

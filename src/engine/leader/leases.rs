@@ -8,13 +8,14 @@
 
 use std::collections::BTreeMap;
 use std::iter::from_fn;
+use std::mem;
 use std::time::Duration;
 
 #[cfg(test)]
 use super::Moments;
 use super::Now;
 use super::deadlines::Deadlines;
-use crate::types::{Lease, SessionId};
+use crate::types::SessionId;
 
 /// How many leases end in one step. When a fleet dies, other clients' calls run between the steps.
 pub(super) const EXPIRIES_IN_STEP: usize = 256;
@@ -49,8 +50,7 @@ impl Leases {
         );
     }
 
-    pub(super) fn begin(&mut self, session_id: SessionId, lease: Lease, now: Now) {
-        let lease = lease.duration();
+    pub(super) fn begin(&mut self, session_id: SessionId, lease: Duration, now: Now) {
         let due = now.after(lease);
         let renewed = now;
         let session = LeaseTimer {
@@ -62,10 +62,18 @@ impl Leases {
         self.deadlines.insert(due, session_id);
     }
 
-    /// Renews a lease, unless it has ended. Returns whether it did.
-    pub(super) fn renew(&mut self, session_id: SessionId, now: Now) -> bool {
-        let session = self.sessions.get_mut(&session_id);
-        session.map(|session| session.renewed = now).is_some()
+    /// Renews a session for `lease`, unless it has expired. Returns whether it did.
+    pub(super) fn renew(&mut self, session_id: SessionId, lease: Duration, now: Now) -> bool {
+        let Some(session) = self.sessions.get_mut(&session_id) else {
+            return false;
+        };
+        session.renewed = now;
+        if mem::replace(&mut session.lease, lease) > lease {
+            self.deadlines.remove(session.due, session_id);
+            session.due = now.after(lease);
+            self.deadlines.insert(session.due, session_id);
+        }
+        true
     }
 
     pub(super) fn extend_all(&mut self, pause: Duration) {
@@ -152,8 +160,7 @@ mod tests {
 
     fn one() -> Leases {
         let mut leases = Leases::default();
-        let lease = Lease::new(LEASE).expect("a lease");
-        leases.begin(SessionId(1), lease, at(0));
+        leases.begin(SessionId(1), LEASE, at(0));
         leases
     }
 
@@ -161,7 +168,7 @@ mod tests {
     fn a_lease_ends_when_it_was_not_renewed_for_its_length() {
         let mut leases = one();
         assert_eq!(leases.pop_over(at(9)), None);
-        leases.renew(SessionId(1), at(9));
+        leases.renew(SessionId(1), LEASE, at(9));
         assert_eq!(leases.pop_over(at(10)), None);
         assert_eq!(leases.next_due(), Some(at(19)));
         assert_eq!(leases.pop_over(at(18)), None);
@@ -181,11 +188,7 @@ mod tests {
     fn the_leases_of_a_fleet_end_in_steps_with_pauses() {
         let mut leases = Leases::default();
         for session in 0..=EXPIRIES_IN_STEP as u64 {
-            leases.begin(
-                SessionId(session),
-                Lease::new(LEASE).expect("a lease"),
-                at(0),
-            );
+            leases.begin(SessionId(session), LEASE, at(0));
         }
         assert_eq!(leases.take_expired(at(10)).len(), EXPIRIES_IN_STEP);
         assert_eq!(leases.take_expired(at(10)), []);

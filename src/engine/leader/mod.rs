@@ -46,6 +46,7 @@ use self::polls::Polls;
 pub use self::quotas::{QuotaTable, Usage};
 pub(crate) use self::reads::poll_answer;
 use self::retentions::{Retentions, grant};
+use self::sessions::current_lease;
 #[cfg(test)]
 pub(crate) use self::tests::Moments;
 use self::watches::{Hold, Watches};
@@ -94,7 +95,7 @@ impl<T> Leader<T> {
         let mut leases = Leases::default();
         let mut others = Vec::new();
         for (number, info) in machine.sessions() {
-            match info.lease {
+            match current_lease(machine, number, info) {
                 Some(lease) => leases.begin(number, lease, now),
                 None => others.push(number),
             }
@@ -160,7 +161,7 @@ impl<T> Leader<T> {
             Command::Expire { session, .. } => match machine.session(*session) {
                 None => self.forget(*session),
                 // A call of its client was applied first, so the session lives on.
-                Some(info) => self.begin(now, *session, info.lease),
+                Some(_) => self.begin(now, machine, *session),
             },
             Command::Retain { id, acquired, .. } => {
                 self.retentions.settled(*id, *acquired);
@@ -177,11 +178,16 @@ impl<T> Leader<T> {
             Command::Break { token, .. } if machine.retention(*token).is_none() => {
                 self.retentions.end(*token);
             }
+            Command::Acquire { id, .. } | Command::AcquireWith { id, .. } => {
+                if !self.adjust_lease(now, machine, id) {
+                    return Err(Refusal::Interrupted);
+                }
+            }
+            Command::Release { id, .. } => {
+                self.adjust_lease(now, machine, id);
+            }
             Command::Call { .. }
-            | Command::Acquire { .. }
-            | Command::AcquireWith { .. }
             | Command::SetValue { .. }
-            | Command::Release { .. }
             | Command::Break { .. }
             | Command::Elapse { .. }
             | Command::Clock { .. } => {}
@@ -234,11 +240,7 @@ impl<T> Leader<T> {
     #[cfg(feature = "quorum")]
     pub(crate) fn restart(&mut self, now: Now, machine: &Machine, command: &Command) {
         match command {
-            Command::Expire { session, .. } => {
-                if let Some(info) = machine.session(*session) {
-                    self.begin(now, *session, info.lease);
-                }
-            }
+            Command::Expire { session, .. } => self.begin(now, machine, *session),
             Command::Elapse { token, .. } => {
                 if let Some(left) = machine.retention(*token) {
                     self.retentions.begin(*token, left, now);

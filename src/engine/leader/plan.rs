@@ -11,9 +11,9 @@ use std::sync::Arc;
 use super::limits::{lacking_for_client, lacking_for_lock};
 use super::polls::PollRequest;
 use super::reads::notifications;
-use super::sessions::lease_of;
+use super::sessions::{lease_of, owned_by, waits_briefly};
 use super::{Hold, Leader, Now, QuotaTable};
-use crate::config::{Limits, MAX_HOLDINGS};
+use crate::config::{Limits, MAX_HOLDINGS, WAITER_LEASE};
 use crate::machine::{Command, DuplicateLookup, Machine, footprint};
 use crate::service::{
     AcquireAttributes, AcquireOptions, Answer, CallId, InView, Notifications, Outdated,
@@ -210,6 +210,9 @@ impl<T> Leader<T> {
             },
         };
         match self.call(context, &id, growth, command) {
+            Plan::Duplicate(_) if !self.adjust_lease(context.now, context.machine, &id) => {
+                Plan::Read(Err(Refusal::Interrupted))
+            }
             Plan::Duplicate(_) => Plan::Duplicate(Answer::Acquired(context.machine.acquired(&id))),
             plan => plan,
         }
@@ -268,10 +271,8 @@ impl<T> Leader<T> {
         growth: u64,
         command: impl FnOnce() -> Command,
     ) -> Plan {
-        if owns(context.machine, id.client, id.session) {
-            // If the session has expired, the order of this call and the `Expire` command decides.
-            let _ = self.note_seen(id.session, context.now);
-        }
+        // If the session has expired, the order of this call and the `Expire` command decides.
+        let _ = self.note_seen(context.now, context.machine, id.client, id.session);
         match context.machine.find_duplicate(id) {
             DuplicateLookup::Done(done) => Plan::Duplicate(Answer::Call(done)),
             DuplicateLookup::Refused(refusal) => Plan::Read(Err(refusal)),
@@ -293,13 +294,17 @@ impl<T> Leader<T> {
             Err(refusal) => return Plan::Read(Err(refusal)),
         };
         // If the session has expired, the poll waits for the outcome of the `Expire` command.
-        let _ = self.note_seen(request.session, now);
+        let _ = self.note_seen(now, machine, request.client, request.session);
         let notifications = notifications(machine, view, request);
         let Notifications {
             changes, broken, ..
         } = &notifications.answer;
         if changes.is_empty() && broken.is_empty() && request.view == view {
-            return Plan::Park(request, lease);
+            // The next poll must renew the session in time, also if it becomes a waiter meanwhile.
+            let is_brief = !request.is_long
+                && owned_by(machine, request.client, request.session).is_ok_and(waits_briefly);
+            let brief = Lease::new(WAITER_LEASE).ok().filter(|_| is_brief);
+            return Plan::Park(request, brief.unwrap_or(lease));
         }
         Plan::Read(Ok(Answer::Notifications(notifications.into())))
     }
@@ -344,10 +349,8 @@ impl<T> Leader<T> {
         client: ClientId,
         session: SessionId,
     ) -> Plan {
-        if !owns(context.machine, client, session) {
-            return Plan::Read(Err(Refusal::UnknownSession));
-        }
-        Plan::Read(self.note_seen(session, context.now).map(|()| Answer::Done))
+        let seen = self.note_seen(context.now, context.machine, client, session);
+        Plan::Read(seen.map(|()| Answer::Done))
     }
 }
 
@@ -362,7 +365,7 @@ fn open(context: PlanContext<'_>, client: ClientId, terms: Option<&Arc<SessionTe
 }
 
 fn close(machine: &Machine, client: ClientId, session: SessionId) -> Plan {
-    if owns(machine, client, session) {
+    if owned_by(machine, client, session).is_ok() {
         Plan::Propose(Command::CloseSession { client, session })
     } else {
         Plan::Read(Ok(Answer::Done))
@@ -371,9 +374,4 @@ fn close(machine: &Machine, client: ClientId, session: SessionId) -> Plan {
 
 const fn overloaded(resource: Resource) -> Plan {
     Plan::Read(Err(Refusal::Overloaded(resource)))
-}
-
-fn owns(machine: &Machine, client: ClientId, session: SessionId) -> bool {
-    let info = machine.session(session);
-    info.is_some_and(|info| info.client.is_same(client))
 }

@@ -1,9 +1,19 @@
 //! The lifetime of sessions. A session with a lease lives until the lease expires; any other
 //! session lives until its client has been silent for the time to live.
+//!
+//! **A waiter has a short lease.** A dead waiter would otherwise be granted its lock, and keep it
+//! for as long as it asked to hold it. So a renewal counts for at most [`WAITER_LEASE`] while the
+//! session waits and holds nothing. A grant from the queue renews nothing: the client
+//! [confirms](ClientId::confirms_grants) it by a renewal, which finds the lock held and counts in
+//! full, before it relies on the lock. A grant in the answer to a call needs no confirmation, as
+//! applying the call renews the session.
+
+use std::time::Duration;
 
 use super::{Leader, Now};
-use crate::machine::Machine;
-use crate::service::{Answer, Opened, Refusal};
+use crate::config::WAITER_LEASE;
+use crate::machine::{Machine, SessionInfo};
+use crate::service::{Answer, CallId, Opened, Refusal};
 use crate::types::{ClientId, Lease, SessionId, View};
 
 impl<T> Leader<T> {
@@ -21,7 +31,7 @@ impl<T> Leader<T> {
             Some(lease),
             "the leader times the lease that the next leader would find in the machine"
         );
-        self.begin(now, session, lease);
+        self.begin(now, machine, session);
         let time_to_live = match lease {
             Some(lease) => lease.duration(),
             None => self.last_seen.time_to_live(),
@@ -34,11 +44,13 @@ impl<T> Leader<T> {
         })
     }
 
-    /// Starts the timer of a session.
-    pub(super) fn begin(&mut self, now: Now, session: SessionId, lease: Option<Lease>) {
-        match lease {
-            Some(lease) => self.leases.begin(session, lease, now),
-            None => self.last_seen.note(session, now),
+    /// Starts the timer of a session, if it is open.
+    pub(super) fn begin(&mut self, now: Now, machine: &Machine, session: SessionId) {
+        let info = machine.session(session);
+        match info.map(|info| current_lease(machine, session, info)) {
+            Some(Some(lease)) => self.leases.begin(session, lease, now),
+            Some(None) => self.last_seen.note(session, now),
+            None => {}
         }
     }
 
@@ -51,14 +63,31 @@ impl<T> Leader<T> {
         session: SessionId,
     ) -> Result<(), Refusal> {
         lease_of(machine, client, session)?;
-        self.note_seen(session, now)
+        self.note_seen(now, machine, client, session)
     }
 
     /// Notes a sign of life from the client of a session. Refuses if the session has expired, and
     /// the command that closes it is not applied yet.
-    pub(super) fn note_seen(&mut self, session: SessionId, now: Now) -> Result<(), Refusal> {
-        let is_known = self.last_seen.note_known(session, now) || self.leases.renew(session, now);
+    pub(super) fn note_seen(
+        &mut self,
+        now: Now,
+        machine: &Machine,
+        client: ClientId,
+        session: SessionId,
+    ) -> Result<(), Refusal> {
+        let info = owned_by(machine, client, session)?;
+        let is_known = match current_lease(machine, session, info) {
+            Some(lease) => self.leases.renew(session, lease, now),
+            None => self.last_seen.note_known(session, now),
+        };
         is_known.then_some(()).ok_or(Refusal::NotReady)
+    }
+
+    /// Renews a session whose call may have made it a waiter or a holder. Returns false if the call
+    /// must not report a grant: the waiter's short lease has expired, which its client cannot know.
+    pub(super) fn adjust_lease(&mut self, now: Now, machine: &Machine, id: &CallId) -> bool {
+        !owned_by(machine, id.client, id.session).is_ok_and(waits_briefly)
+            || self.note_seen(now, machine, id.client, id.session).is_ok()
     }
 
     /// Removes a session that was closed, and has its poll answered.
@@ -75,8 +104,34 @@ pub(super) fn lease_of(
     client: ClientId,
     session: SessionId,
 ) -> Result<Lease, Refusal> {
+    let lease = owned_by(machine, client, session)?.lease;
+    lease.ok_or(Refusal::NoLease)
+}
+
+/// A session, if it is that of `client`.
+pub(super) fn owned_by(
+    machine: &Machine,
+    client: ClientId,
+    session: SessionId,
+) -> Result<SessionInfo, Refusal> {
     let info = machine.session(session);
     let info = info.filter(|info| info.client.is_same(client));
-    let lease = info.ok_or(Refusal::UnknownSession)?.lease;
-    lease.ok_or(Refusal::NoLease)
+    info.ok_or(Refusal::UnknownSession)
+}
+
+/// How long a renewal keeps a session alive now; none if the session has no lease.
+pub(super) fn current_lease(
+    machine: &Machine,
+    session: SessionId,
+    info: SessionInfo,
+) -> Option<Duration> {
+    if waits_briefly(info) && machine.only_waits(session) {
+        return Some(WAITER_LEASE);
+    }
+    info.lease.map(Lease::duration)
+}
+
+/// Whether the lease of a session is shorter while it only waits.
+pub(super) fn waits_briefly(info: SessionInfo) -> bool {
+    info.client.confirms_grants() && info.lease.is_some_and(|it| it.duration() > WAITER_LEASE)
 }

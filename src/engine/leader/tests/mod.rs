@@ -4,6 +4,7 @@
 mod broken;
 mod reads;
 mod reports;
+mod waiters;
 mod watches;
 
 use std::num::NonZeroU32;

@@ -1,0 +1,174 @@
+//! The short lease of a session that only waits.
+
+use super::*;
+use crate::config::WAITER_LEASE;
+
+const HOUR: Duration = Duration::from_hours(1);
+
+/// A holder of "job", and a session with a lease of an hour that has queued for it at second 0.
+struct Waiter {
+    engine: Engine,
+    holder: SessionId,
+    /// The call that has queued.
+    acquire: Request,
+    id: CallId,
+}
+
+impl Waiter {
+    fn of(client: ClientId) -> Self {
+        let (mut engine, [holder, other]) = Engine::new();
+        let acquire = engine.acquire(holder);
+        engine.run(at(0), &acquire).expect("granted");
+        engine.leader.forget(holder);
+        engine.leader.forget(other);
+        let terms = Some(SessionTerms::nameless(Lease::new(HOUR).expect("a lease")));
+        let opened = engine.run(at(0), &Request::OpenSession { client, terms });
+        let Ok(Answer::Opened(opened)) = opened else {
+            panic!("not opened: {opened:?}");
+        };
+        let id = CallId {
+            client,
+            ..engine.call_id(opened.session)
+        };
+        let acquire = acquire_by(id, "job");
+        let queued = Ok(Answer::Acquired(Acquired::Queued));
+        assert_eq!(engine.run(at(0), &acquire), queued);
+        Self {
+            engine,
+            holder,
+            acquire,
+            id,
+        }
+    }
+
+    fn new() -> Self {
+        Self::of(ClientId::of_clerk())
+    }
+
+    fn next_id(&mut self) -> CallId {
+        CallId {
+            client: self.id.client,
+            ..self.engine.call_id(self.id.session)
+        }
+    }
+
+    fn grant(&mut self, now: Now) {
+        let (client, session) = (client(), self.holder);
+        let close = Request::CloseSession { client, session };
+        self.engine.run(now, &close).expect("closed");
+    }
+
+    fn renew(&mut self, now: Now) {
+        let (client, session) = (self.id.client, self.id.session);
+        let plan = self.engine.plan(now, &Request::KeepAlive { client, session });
+        assert!(matches!(plan, Plan::Read(Ok(Answer::Done))), "{plan:?}");
+    }
+
+    /// The second in which the session expires, if nothing more is heard of it.
+    fn expiry(mut self) -> u64 {
+        let waiter = self.id.session;
+        let is_it = |it: &Command| matches!(it, Command::Expire { session, .. } if *session == waiter);
+        let expires = |second: &u64| self.engine.expire(at(*second)).iter().any(is_it);
+        (0..2 * HOUR.as_secs()).find(expires).expect("it expires")
+    }
+}
+
+fn acquire_by(id: CallId, name: &str) -> Request {
+    let (mode, waits) = (LockMode::Exclusive, true);
+    Request::Acquire {
+        id,
+        name: name.parse().expect("a good name"),
+        options: AcquireOptions { mode, waits },
+    }
+}
+
+#[test]
+fn a_silent_waiter_expires_after_the_default_lease_even_if_it_is_granted() {
+    let ticket = ClientId::stateless(Lease::new(HOUR).expect("a lease"));
+    for client in [ClientId::of_clerk(), ticket] {
+        assert_eq!(Waiter::of(client).expiry(), 10);
+        let mut waiter = Waiter::of(client);
+        waiter.renew(at(3));
+        waiter.grant(at(5));
+        assert_eq!(waiter.expiry(), 13);
+    }
+}
+
+#[test]
+fn a_clerk_of_an_earlier_release_waits_with_its_whole_lease() {
+    assert_eq!(Waiter::of(ClientId::random()).expiry(), 3_600);
+}
+
+#[test]
+fn a_renewal_after_the_grant_counts_in_full() {
+    let mut waiter = Waiter::new();
+    waiter.grant(at(5));
+    waiter.renew(at(6));
+    assert_eq!(waiter.expiry(), 3_606);
+}
+
+#[test]
+fn a_waiter_has_its_whole_lease_while_it_holds_another_lock_or_after_it_gives_up() {
+    let holding = || {
+        let mut waiter = Waiter::new();
+        let id = waiter.next_id();
+        let acquire = acquire_by(id, "other");
+        waiter.engine.run(at(2), &acquire).expect("granted");
+        (waiter, id.seq)
+    };
+    let release = |mut waiter: Waiter, acquired| {
+        let id = waiter.next_id();
+        let release = Request::Release { id, acquired };
+        waiter.engine.run(at(4), &release).expect("released");
+        waiter.expiry()
+    };
+    assert_eq!(holding().0.expiry(), 3_602);
+    let (waiter, other) = holding();
+    assert_eq!(release(waiter, other), 14);
+    let waiter = Waiter::new();
+    let queued = waiter.id.seq;
+    assert_eq!(release(waiter, queued), 3_604);
+}
+
+#[test]
+fn a_new_leader_gives_a_waiter_the_short_lease_and_a_holder_the_whole() {
+    for (is_granted, expiry) in [(false, 17), (true, 3_607)] {
+        let mut waiter = Waiter::new();
+        if is_granted {
+            waiter.grant(at(5));
+        }
+        waiter.engine.leader = Leader::new(&waiter.engine.machine, TIME_TO_LIVE, at(7));
+        assert_eq!(waiter.expiry(), expiry);
+    }
+}
+
+/// The client would rely on an hour, while `Expire` is on its way.
+#[test]
+fn a_retry_does_not_report_the_grant_of_an_expired_waiter() {
+    let mut waiter = Waiter::new();
+    waiter.grant(at(5));
+    let Waiter {
+        engine, acquire, ..
+    } = &mut waiter;
+    assert_eq!(engine.expire(at(10)).len(), 1);
+    let plan = engine.plan(at(10), acquire);
+    assert!(matches!(plan, Plan::Read(Err(Refusal::Interrupted))));
+    let Request::Acquire { id, name, options } = acquire.clone() else {
+        panic!("it acquires");
+    };
+    let in_flight = Command::Acquire { id, name, options };
+    assert_eq!(engine.apply(at(10), &in_flight), Err(Refusal::Interrupted));
+}
+
+#[test]
+fn the_poll_of_a_waiter_ends_in_time_to_renew_it() {
+    let mut waiter = Waiter::new();
+    let poll = Request::Poll {
+        client: waiter.id.client,
+        session: waiter.id.session,
+        since: Revision(0),
+        view: view(),
+    };
+    let plan = waiter.engine.plan(at(1), &poll);
+    assert!(matches!(plan, Plan::Park(_, lease) if lease.duration() == WAITER_LEASE));
+}
