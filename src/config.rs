@@ -217,7 +217,8 @@ pub const CALLS_IN_FLIGHT: usize = 512;
 /// handshake and a call, and hardly noticeable if no server answers.
 pub const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long a clerk tries to close its session when it ends. 1 s: otherwise the session expires.
+/// How long closing a clerk waits for the servers. 1 s: if its sessions have locks, the attempts go
+/// on in the background, and otherwise they expire.
 pub const CLOSE_SESSION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The default interval at which a watch is confirmed, or lists the locks of an old server.
@@ -290,6 +291,11 @@ pub const DRIVE_AFTER: Duration = Duration::from_millis(10);
 /// How long a release may be pending before the standby thread pings the clerk's runtime, and how
 /// long that may take to respond. 100 ms: twice that leaves most of [`EXIT_TIMEOUT`].
 pub const RELEASE_OVERDUE: Duration = Duration::from_millis(100);
+
+/// How often the standby thread pings a clerk's runtime, and how long that may take to respond,
+/// while the lease is no measure of urgency: for a request for any of several locks, a waiter with
+/// a lease above [`WAITER_LEASE`], and a resumed ticket. 500 ms: a busy runtime responds by then.
+pub(crate) const URGENT_CHECK: Duration = Duration::from_millis(500);
 
 /// How many locks of dropped guards a session releases at a time. Enough to keep the servers
 /// busy, and to leave room for other calls.

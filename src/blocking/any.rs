@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::runtime::RuntimeThread;
 use super::{Clerk, LockGuard};
-use crate::clerk::{self, AcquireError, IntoLockName, TryAcquired};
+use crate::clerk::{self, AcquireError, IntoLockName, TryAcquired, WithLockError};
 
 impl Clerk {
     /// Acquires exactly one of `names` as its only owner. Waits until one is free. See
@@ -68,6 +68,19 @@ impl AnyRequest {
     pub fn acquire(self) -> Result<LockGuard, AcquireError> {
         let guard = self.runtime.block_on(self.request.acquire())?;
         Ok(LockGuard::new(guard, self.runtime))
+    }
+
+    /// Acquires one of the locks, runs `work`, and releases the lock. See [`Clerk::with_lock`].
+    ///
+    /// # Errors
+    ///
+    /// [`WithLockError`].
+    ///
+    /// # Panics
+    ///
+    /// In a task of Tokio, and if `work` panics.
+    pub fn with_lock<T>(self, work: impl FnOnce(&LockGuard) -> T) -> Result<T, WithLockError> {
+        self.acquire()?.work(work)
     }
 
     /// Acquires the first of the locks that nobody holds or waits for. Does not wait.

@@ -125,6 +125,11 @@ impl LockGuard {
         self.runtime.block_on(self.guard.release_after(time))
     }
 
+    pub(super) fn work<T>(self, work: impl FnOnce(&Self) -> T) -> Result<T, WithLockError> {
+        let output = work(&self);
+        self.release_after_work().map(|()| output)
+    }
+
     pub(super) fn release_after_work(self) -> Result<(), WithLockError> {
         self.runtime.block_on(self.guard.release_after_work())
     }

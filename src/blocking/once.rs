@@ -33,7 +33,7 @@ impl Clerk {
 
 /// A request to run a job once. [`Clerk::once`] and [`Clerk::once_per`] create it.
 #[derive(Debug, Clone)]
-#[must_use = "nothing happens before `begin`, `try_begin` or `run`"]
+#[must_use = "nothing happens before `with_lock`, `begin` or `try_begin`"]
 pub struct OnceRequest {
     request: clerk::OnceRequest,
     runtime: Arc<RuntimeThread>,
@@ -86,11 +86,33 @@ impl OnceRequest {
         Ok(tried.map(|once| blocking(once, self.runtime)))
     }
 
-    /// Runs `job` unless it is done, and records a success if it returns `Ok`. Returns its output,
-    /// or none if it was done.
+    /// Runs `job` unless it is done, and records a success if it returns `Ok`. The inner result is
+    /// the job's, and has no output if the job was done.
     ///
     /// The loss of the lock does not stop `job`: it can check the guard's
     /// [`state`](OnceGuard::state) meanwhile.
+    ///
+    /// # Errors
+    ///
+    /// [`OnceError`], which says whether the job was begun. Its output is dropped.
+    ///
+    /// # Panics
+    ///
+    /// In a task of Tokio, and if `job` panics; then nothing is recorded.
+    pub fn with_lock<T, E>(
+        self,
+        job: impl FnOnce(&OnceGuard) -> Result<T, E>,
+    ) -> Result<Result<Option<T>, E>, OnceError> {
+        let Once::Due(guard) = self.begin()? else {
+            return Ok(Ok(None));
+        };
+        let output = job(&guard);
+        (guard.runtime).block_on(guard.guard.finish(output.is_ok()))?;
+        Ok(output.map(Some))
+    }
+
+    /// Like [`with_lock`](Self::with_lock), but returns none if the job was done. Prefer that: here,
+    /// the compiler does not warn if the job's error is discarded.
     ///
     /// # Errors
     ///
@@ -103,17 +125,7 @@ impl OnceRequest {
         self,
         job: impl FnOnce(&OnceGuard) -> Result<T, E>,
     ) -> Result<Option<Result<T, E>>, OnceError> {
-        let Once::Due(guard) = self.begin()? else {
-            return Ok(None);
-        };
-        let output = job(&guard);
-        if output.is_ok() {
-            guard.succeed()?;
-        } else {
-            // The job's own error says more than one of the release.
-            let _ = guard.release();
-        }
-        Ok(Some(output))
+        self.with_lock(job).map(Result::transpose)
     }
 }
 

@@ -77,10 +77,7 @@ impl LockRequest {
     ///
     /// In a task of Tokio.
     pub fn with_lock<T>(self, work: impl FnOnce(&LockGuard) -> T) -> Result<T, WithLockError> {
-        let guard = self.acquire()?;
-        let output = work(&guard);
-        guard.release_after_work()?;
-        Ok(output)
+        self.acquire()?.work(work)
     }
 
     /// Acquires the lock if nobody holds it or waits for it. Does not wait.

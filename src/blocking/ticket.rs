@@ -10,7 +10,7 @@ use super::runtime::RuntimeThread;
 use crate::clerk::{
     self, AcquireError, GuardState, IntoLockName, LossReason, ReleaseError, TicketError,
 };
-use crate::types::{SessionId, Ticket, Token};
+use crate::types::{LockName, SessionId, Ticket, Token};
 
 impl Clerk {
     /// Acquires `name` for other processes to use. Returns the ticket, and the fencing token.
@@ -68,7 +68,7 @@ impl Clerk {
     /// In a task of Tokio.
     pub fn resume_ticket(&self, ticket: &Ticket) -> Result<TicketGuard, TicketError> {
         let mut guard = self.block_on(self.clerk.resume_ticket(ticket))?;
-        guard.blocking_task = tokio::task::try_id();
+        guard.lock.note_blocking_task();
         let runtime = self.runtime.clone();
         Ok(TicketGuard { guard, runtime })
     }
@@ -85,6 +85,12 @@ pub struct TicketGuard {
 }
 
 impl TicketGuard {
+    /// The name of the lock; none if the servers did not tell it, as those before 0.4.0 do not.
+    #[must_use]
+    pub const fn name(&self) -> Option<&LockName> {
+        self.guard.name()
+    }
+
     /// The fencing token of the ticket's grant.
     #[must_use]
     pub const fn token(&self) -> Token {
@@ -122,7 +128,6 @@ impl TicketGuard {
     }
 
     /// Stops renewing, and returns the ticket. The lock stays held until its lease ends.
-    #[must_use = "only the ticket can renew or release the lock"]
     pub fn detach(self) -> Ticket {
         self.guard.detach()
     }

@@ -5,8 +5,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use tokio::task;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 use tracing::field::Empty;
 
@@ -15,9 +17,10 @@ use super::call::TimeLimit;
 use super::driven::Driven;
 use super::error::{AcquireError, LossReason};
 use super::guard::{LockGuard, TryAcquired};
-use super::session::{AcquireAnswer, PendingAcquisition, SessionHandle};
+use super::session::{AcquireAnswer, Alternatives, PendingAcquisition, SessionHandle};
+use crate::config::HEDGE_DELAY;
 use crate::service::{AcquireAttributes, AcquireOptions, LockMode};
-use crate::types::{LockName, LockValue, Token, ValueError};
+use crate::types::{Lease, LockName, LockValue, Token, ValueError};
 
 type Grant = (PendingAcquisition, Token);
 
@@ -78,6 +81,8 @@ impl AcquireTerms {
             },
             limit: self.timeout.map(TimeLimit::new),
             limits_reply: self.limits_reply,
+            ticket: None,
+            alternatives: None,
         })
     }
 }
@@ -89,7 +94,11 @@ pub(super) struct TimedRequest {
     pub(super) mode: LockMode,
     pub(super) attributes: AcquireAttributes,
     pub(super) limit: Option<TimeLimit>,
-    limits_reply: bool,
+    pub(super) limits_reply: bool,
+    /// The lease of a ticket, which gets a session of its own; none for a guard.
+    pub(super) ticket: Option<Lease>,
+    /// Set if only one of its locks is wanted.
+    pub(super) alternatives: Option<Arc<Alternatives>>,
 }
 
 impl TimedRequest {
@@ -109,12 +118,15 @@ impl TimedRequest {
     ///
     /// Safe: a lock or queue entry that it has is released in the background.
     pub(super) async fn try_acquire(&self, name: &LockName) -> Result<TryAcquired, AcquireError> {
-        let guard = self.guard(name, false).await?;
-        Ok(guard.map_or(TryAcquired::Held, TryAcquired::Acquired))
+        Ok(TryAcquired::of(self.guard(name, false).await?))
     }
 
     /// Runs the acquisition in a span of its own. Returns none if others hold the lock.
-    async fn guard(&self, name: &LockName, waits: bool) -> Result<Option<LockGuard>, AcquireError> {
+    pub(super) async fn guard(
+        &self,
+        name: &LockName,
+        waits: bool,
+    ) -> Result<Option<LockGuard>, AcquireError> {
         let span = tracing::info_span!("acquire", ?name, token = Empty, wait = Empty);
         let begun = (!span.is_disabled()).then(Instant::now);
         // Pinned first, so that the large future is not copied.
@@ -136,7 +148,8 @@ impl TimedRequest {
         loop {
             // A waiter with a time limit has to leave the queue even if nobody polls it.
             let ready = self.clerk.sessions.ready(name, limit.now);
-            let round = if let Some(session) = ready.filter(|_| !waits || self.limit.is_none()) {
+            let is_plain = self.ticket.is_none() && (!waits || self.limit.is_none());
+            let round = if let Some(session) = ready.filter(|_| is_plain) {
                 self.round(session, name, waits, caller, limit).await?
             } else {
                 self.driven_round(name, waits, caller, limit).await?
@@ -160,10 +173,7 @@ impl TimedRequest {
     ) -> Result<Round, AcquireError> {
         let (request, name) = (self.clone(), name.clone());
         let round = Driven::call(async move {
-            let Clerk {
-                sessions, shared, ..
-            } = &request.clerk;
-            let session = sessions.current(shared, &mut limit).await?;
+            let session = request.session(&name, &mut limit).await?;
             request.round(session, &name, waits, caller, limit).await
         });
         match round.await? {
@@ -177,6 +187,21 @@ impl TimedRequest {
         }
     }
 
+    async fn session(
+        &self,
+        name: &LockName,
+        limit: &mut TimeLimit,
+    ) -> Result<Arc<SessionHandle>, AcquireError> {
+        let (sessions, shared) = (&self.clerk.sessions, &self.clerk.shared);
+        let Some(lease) = self.ticket else {
+            return sessions.current(shared, limit).await;
+        };
+        // That makes room at the limit of sessions.
+        let released = shared.released(name, limit).await;
+        released.map_err(|error| error.unavailable(limit.after))?;
+        sessions.open_ticket(shared, lease, limit).await
+    }
+
     /// Requests the lock once, and waits in its queue.
     async fn round(
         &self,
@@ -188,8 +213,9 @@ impl TimedRequest {
     ) -> Result<Round, AcquireError> {
         let (mode, weight) = (self.mode, self.attributes.weight.get());
         let options = AcquireOptions { mode, waits };
+        let (attributes, others) = (&self.attributes, self.alternatives.clone());
         let asked =
-            PendingAcquisition::request(session, name, options, &self.attributes, &mut limit);
+            PendingAcquisition::request(session, name, options, attributes, others, &mut limit);
         let pending = match asked.await? {
             Some(AcquireAnswer::Granted(pending, token)) => {
                 return Ok(Round::Granted((pending, token)));
@@ -203,6 +229,7 @@ impl TimedRequest {
             Ok(token) => Ok(Round::Granted((pending, token))),
             // The servers kept a state without the queue entry.
             Err(LossReason::Diverged) => Ok(Round::Lost),
+            Err(LossReason::SessionLost) if pending.has_lapsed() => Ok(Round::Lost),
             Err(reason) => Err(reason.into()),
         }
     }
@@ -213,11 +240,22 @@ impl TimedRequest {
         name: &LockName,
         pending: &PendingAcquisition,
     ) -> Result<Result<Token, LossReason>, AcquireError> {
+        let granted = pending.granted(self.alternatives.is_some());
         let Some(limit) = self.limit else {
-            return Ok(pending.granted().await);
+            return Ok(granted.await);
         };
-        let granted = timeout_at(limit.deadline, pending.granted()).await;
+        let granted = timeout_at(limit.deadline, granted).await;
         granted.map_err(|_| self.timed_out(name, limit))
+    }
+
+    /// Waits until what was given up of `names` is released, as the caller may then block its
+    /// thread, start a process or exit. A failover does not hold it up: the releases go on in the
+    /// background.
+    pub(super) async fn settle(&self, names: &[LockName]) {
+        let releases = &self.clerk.shared.exit.releases;
+        let pending = names.iter().flat_map(|name| releases.of(name));
+        let released = join_all(pending.map(CancellationToken::cancelled_owned));
+        let _ = timeout(HEDGE_DELAY, released).await;
     }
 
     pub(super) fn timed_out(&self, name: &LockName, limit: TimeLimit) -> AcquireError {

@@ -1,26 +1,29 @@
 //! Acquires any one of several owned locks.
 //!
 //! A request first tries the names one after another. So it takes only one of several free locks,
-//! and no holder is told of a waiter. If all locks are held, the request joins all their queues. So
-//! it has a fair place in each queue, and no lock stays free while it waits.
+//! and no holder is told of a waiter. If the first lock is held, it reads all the others in one
+//! round trip, and tries only those that are free. If all locks are held, the request joins all
+//! their queues. So it has a fair place in each queue, and no lock stays free while it waits.
 //!
-//! The race: several queues may grant before the request has left them. The request keeps the first
-//! grant, and releases the other locks to their next waiters. The request is [`Driven`], so those
-//! releases do not wait for the caller's poll.
+//! The race: several queues may grant before the request has left them. The session keeps the first
+//! grant, and releases the others to their next waiters, even while the caller's runtime is
+//! blocked.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use tokio::time::timeout;
+use tokio::time::Instant;
 
 use super::acquire::{AcquireTerms, TimedRequest};
+use super::call::typed;
 use super::driven::Driven;
-use super::error::AcquireError;
+use super::error::{AcquireError, Unavailable};
 use super::guard::{LockGuard, TryAcquired};
 use super::{Clerk, IntoLockName, checked};
-use crate::config::HEDGE_DELAY;
+use crate::service::Request;
 use crate::types::{LockName, LockValue, NameError};
 
 impl Clerk {
@@ -73,7 +76,7 @@ impl Clerk {
 #[derive(Debug, Clone)]
 #[must_use = "nothing happens before `acquire` or `try_acquire`"]
 pub struct AnyRequest {
-    clerk: Clerk,
+    pub(super) clerk: Clerk,
     names: Result<Vec<LockName>, NameError>,
     terms: AcquireTerms,
 }
@@ -115,13 +118,9 @@ impl AnyRequest {
     /// Safe: the locks and queue entries that it has are released in the background.
     pub async fn acquire(self) -> Result<LockGuard, AcquireError> {
         let (request, names) = self.begin()?;
-        let guard = Driven::call(async move {
-            match first_free(&request, &names).await? {
-                TryAcquired::Acquired(guard) => Ok(guard),
-                TryAcquired::Held => first_granted(&request, &names).await,
-            }
-        });
-        guard.await?.unless_lost()
+        let guard = Driven::call(async move { any(request, &names, true).await }).await?;
+        // Servers do not answer a request that waits with `Held`.
+        guard.ok_or(AcquireError::Ended)?.unless_lost()
     }
 
     /// Acquires the first of the locks that nobody holds or waits for. Does not wait.
@@ -139,7 +138,7 @@ impl AnyRequest {
     /// Safe: the lock, if it was granted, is released in the background.
     pub async fn try_acquire(self) -> Result<TryAcquired, AcquireError> {
         let (request, names) = self.begin()?;
-        first_free(&request, &names).await
+        Ok(TryAcquired::of(any(request, &names, false).await?))
     }
 
     fn begin(self) -> Result<(TimedRequest, Vec<LockName>), AcquireError> {
@@ -152,28 +151,63 @@ impl AnyRequest {
     }
 }
 
+/// Acquires one of `names`, which are at least one. None if all are held, and it does not wait.
+async fn any(
+    request: TimedRequest,
+    names: &[LockName],
+    waits: bool,
+) -> Result<Option<LockGuard>, AcquireError> {
+    let (first, others) = names.split_first().ok_or(AcquireError::NoNames)?;
+    if let Some(guard) = request.guard(first, false).await? {
+        return Ok(Some(guard));
+    }
+    let acquired = match first_free(&request, others).await {
+        Ok(None) if waits => first_granted(request.clone(), names).await.map(Some),
+        acquired => acquired,
+    };
+    match (acquired, request.limit) {
+        // The servers did answer. The time ran out between two requests, as others held the locks.
+        (Err(AcquireError::Unavailable(Unavailable::Unanswered { .. })), Some(limit))
+            if Instant::now() >= limit.deadline && request.limits_reply =>
+        {
+            Err(request.timed_out(first, limit))
+        }
+        (acquired, _) => acquired,
+    }
+}
+
 async fn first_free(
     request: &TimedRequest,
     names: &[LockName],
-) -> Result<TryAcquired, AcquireError> {
-    for name in names {
-        if let acquired @ TryAcquired::Acquired(_) = request.try_acquire(name).await? {
-            return Ok(acquired);
+) -> Result<Option<LockGuard>, AcquireError> {
+    let held = join_all(names.iter().map(|it| is_known_held(request, it))).await;
+    for (name, _) in names.iter().zip(held).filter(|(_, is_held)| !is_held) {
+        if let Some(guard) = request.guard(name, false).await? {
+            return Ok(Some(guard));
         }
     }
-    Ok(TryAcquired::Held)
+    Ok(None)
+}
+
+/// Whether a try would fail. False if the servers do not say: then the try itself tells.
+async fn is_known_held(request: &TimedRequest, name: &LockName) -> bool {
+    let (shared, read) = (
+        &request.clerk.shared,
+        Request::IsHeld { name: name.clone() },
+    );
+    let limit = request.answer_limit();
+    !shared.has_dropped(name)
+        && (shared.servers.ask_if_supported(&read, &limit).await).is_some_and(typed)
 }
 
 async fn first_granted(
-    request: &TimedRequest,
+    mut request: TimedRequest,
     names: &[LockName],
 ) -> Result<LockGuard, AcquireError> {
+    request.alternatives = Some(Arc::default());
     let mut waits: FuturesUnordered<_> = names.iter().map(|it| request.acquire(it)).collect();
     let guard = waits.next().await.ok_or(AcquireError::NoNames)??;
     drop(waits);
-    // The holder may block its thread or start a process, so the other locks are passed on first.
-    // A failover does not hold it up: the releases then go on in the background.
-    let left = names.iter().map(|it| request.clerk.sessions.released(it));
-    let _ = timeout(HEDGE_DELAY, join_all(left)).await;
+    request.settle(names).await;
     Ok(guard)
 }

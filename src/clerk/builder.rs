@@ -6,10 +6,10 @@ use std::time::Duration;
 use std::{env, process};
 
 use tokio::sync::mpsc;
-use tokio::time::Instant;
 
 use super::Clerk;
-use super::call::{clamp, expect_runtime};
+use super::call::{TimeLimit, clamp};
+use super::driven::expect_runtime;
 use super::error::{ConnectError, Unavailable};
 use super::server_list::ServerList;
 use super::shared::{Shared, keep_session};
@@ -60,8 +60,8 @@ impl Clerk {
     #[doc(hidden)]
     pub async fn connect_within(&self, limit: Duration) -> Result<(), Unavailable> {
         let after = limit.min(self.shared.timeout);
-        let session = self.shared.session(Instant::now() + after).await;
-        session.map(drop).map_err(|error| error.unavailable(after))
+        let connected = self.shared.connect(TimeLimit::new(after)).await;
+        connected.map_err(|error| error.unavailable(after))
     }
 }
 
@@ -258,7 +258,6 @@ impl ClerkBuilder {
             shared,
             _keepalive: keepalive,
             sessions: Arc::default(),
-            tickets: Arc::default(),
         })
     }
 }

@@ -39,10 +39,16 @@ pub(super) use self::in_flight::CallPermit;
 pub(super) use self::retry_policy::{RenewalState, RetryPolicy};
 pub(super) use self::sequence::{NumberedCall, OpenSession};
 pub(super) use self::time_limit::{TimeLimit, clamp};
-use super::driven::Driven;
-pub(super) use super::driven::expect_runtime;
+use super::driven::{Driven, expect_runtime};
 use super::server_list::{Route, ServerList};
 use crate::service::{Answer, Request};
+use crate::types::{ClientId, SessionId};
+
+/// Converts an answer to the type that its request has. The connection has checked that.
+pub(super) fn typed<T: TryFrom<Answer>>(answer: Answer) -> T {
+    let typed = T::try_from(answer).ok();
+    typed.expect("a connection passes on only an answer that fits its request")
+}
 
 impl ServerList {
     /// Waits for an in-flight permit, and then retries a request without a sequence number until a
@@ -64,6 +70,35 @@ impl ServerList {
             servers.send(&request, &limit).await
         })
         .await
+    }
+
+    /// Like [`ask`](Self::ask), for a read that the caller can do without. Returns none if it
+    /// fails, and at once if the server is of an older release.
+    pub(super) async fn ask_if_supported(
+        self: &Arc<Self>,
+        request: &Request,
+        limit: &TimeLimit,
+    ) -> Option<Answer> {
+        self.route().filter(|it| it.live.supports(request))?;
+        self.ask(request, Instant::now(), limit.deadline).await.ok()
+    }
+
+    /// Closes a session. It is no error if it has ended before.
+    pub(super) async fn close_session(
+        self: &Arc<Self>,
+        client: ClientId,
+        session: SessionId,
+        limit: TimeLimit,
+    ) -> Result<(), AskError> {
+        // The closing of a session may outlast that of its clerk, which leaves no connection.
+        let reconnected = self.is_disconnected().then(|| self.reconnected());
+        let (servers, request) = (
+            reconnected.as_ref().unwrap_or(self),
+            Request::CloseSession { client, session },
+        );
+        let closed = Box::pin(servers.send(&request, &limit)).await;
+        (closed.map(drop))
+            .inspect_err(|error| tracing::debug!(%session, ?error, "could not close the session"))
     }
 
     /// Sends a long poll, which a server may `hold`. When the clerk switches to another server, the

@@ -315,7 +315,7 @@ impl Live {
         request: &Request,
         ends: Instant,
     ) -> Result<Answer, AttemptError> {
-        if request.since() > self.batcher.version() {
+        if !self.supports(request) {
             return Err(AttemptError::Outdated(self.addr.clone()));
         }
         let asked = match request {
@@ -330,6 +330,11 @@ impl Live {
             _ => self.batcher.ask(request.clone(), || until(ends)).await,
         };
         self.received(asked)
+    }
+
+    /// Whether the server's release knows `request`.
+    pub(super) fn supports(&self, request: &Request) -> bool {
+        request.since() <= self.batcher.version()
     }
 
     /// Sends a numbered call, if that needs no waiting.

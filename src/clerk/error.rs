@@ -17,7 +17,7 @@ pub use self::too_long::TooLongError;
 pub use self::unavailable::Unavailable;
 
 use crate::transport::AddrError;
-use crate::types::{LeaseError, NameError, SessionNameError};
+use crate::types::{LeaseError, NameError, ParseTicketError, SessionNameError};
 
 /// Any error of a clerk, for a function that does several things with one: `?` converts each error
 /// to it.
@@ -69,6 +69,9 @@ pub enum Error {
     /// A ticket was not renewed, released or resumed.
     #[error(transparent)]
     Ticket(#[from] TicketError),
+    /// A text is not a ticket.
+    #[error(transparent)]
+    ParseTicket(#[from] ParseTicketError),
 }
 
 impl Error {
@@ -87,6 +90,7 @@ impl Error {
             | Self::Acquire(_)
             | Self::Inspect(_)
             | Self::Addr(_)
+            | Self::ParseTicket(_)
             | Self::Env(_) => false,
         }
     }

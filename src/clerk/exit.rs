@@ -8,30 +8,21 @@
 //! tasks, fires all timers, and then waits for blocking tasks. So a timer that is never due fires
 //! when the last task is gone. By then all clerks are releasing, and their waits overlap.
 
-use std::cell::Cell;
 use std::future::pending;
 use std::pin::Pin;
-use std::process;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Wake, Waker};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::runtime::{Handle, Id};
 use tokio::task::{self, coop::unconstrained};
 use tokio::time::{Sleep, sleep};
 
 use super::driven::expect_runtime;
+use super::releases::PendingReleases;
 use super::single_flight::locked;
-use crate::config::{CALL_TIMEOUT, EXIT_TIMEOUT};
 use crate::transport::Network;
-
-thread_local! {
-    /// Set on the standby thread, which would wait for itself.
-    pub(super) static IS_STANDBY: Cell<bool> = const { Cell::new(false) };
-    /// A thread that ends many clerks waits for silent servers once, not once for each.
-    static GAVE_UP: Cell<Option<Instant>> = const { Cell::new(None) };
-}
 
 /// The runtimes that have created a clerk or requested its locks, and the releases that their ends
 /// wait for.
@@ -130,66 +121,4 @@ fn refuses_tasks(runtime: &Handle) -> bool {
     let is_refused = probe.is_finished();
     probe.abort();
     is_refused
-}
-
-/// Counts the locks that a clerk has yet to release in the background.
-#[derive(Debug)]
-pub(crate) struct PendingReleases {
-    count: Mutex<usize>,
-    none_left: Condvar,
-    /// A forked child inherits the count, but no thread that would lower it.
-    process: u32,
-}
-
-/// One of the [`PendingReleases`], until it is dropped.
-#[derive(Debug)]
-pub(super) struct PendingRelease(Arc<PendingReleases>);
-
-impl Default for PendingReleases {
-    fn default() -> Self {
-        Self {
-            count: Mutex::new(0),
-            none_left: Condvar::new(),
-            process: process::id(),
-        }
-    }
-}
-
-impl PendingReleases {
-    pub(super) fn add(self: &Arc<Self>) -> PendingRelease {
-        *locked(&self.count) += 1;
-        PendingRelease(self.clone())
-    }
-
-    #[cfg(feature = "internals")]
-    pub(super) fn is_empty(&self) -> bool {
-        *locked(&self.count) == 0
-    }
-
-    pub(super) fn may_wait(&self) -> bool {
-        let has_given_up = GAVE_UP.get().is_some_and(|at| at.elapsed() < CALL_TIMEOUT);
-        !has_given_up && !IS_STANDBY.get() && self.process == process::id()
-    }
-
-    /// Blocks until none is left, for at most [`EXIT_TIMEOUT`].
-    pub(crate) fn wait(&self) {
-        if !self.may_wait() {
-            return;
-        }
-        let waited =
-            (self.none_left).wait_timeout_while(locked(&self.count), EXIT_TIMEOUT, |it| *it > 0);
-        if waited.unwrap_or_else(PoisonError::into_inner).1.timed_out() {
-            GAVE_UP.set(Some(Instant::now()));
-        }
-    }
-}
-
-impl Drop for PendingRelease {
-    fn drop(&mut self) {
-        let mut count = locked(&self.0.count);
-        *count -= 1;
-        if *count == 0 {
-            self.0.none_left.notify_all();
-        }
-    }
 }

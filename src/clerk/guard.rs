@@ -45,7 +45,7 @@ use crate::types::{LockName, LockValue, Retention, Seq, SessionId, Token};
 #[derive(Debug)]
 #[must_use = "a guard that is dropped releases its lock"]
 pub struct LockGuard {
-    acquisition: PendingAcquisition,
+    pub(super) acquisition: PendingAcquisition,
     token: Token,
 }
 
@@ -268,7 +268,7 @@ impl LockGuard {
     ///
     /// Safe: the lock is released in the background.
     pub async fn release(self) -> Result<(), ReleaseError> {
-        if self.acquisition.release().await? {
+        if self.acquisition.release(self.token).await? {
             Ok(())
         } else {
             Err(ReleaseError::NotHeld)
@@ -391,6 +391,10 @@ pub enum TryAcquired<G = LockGuard> {
 }
 
 impl<G> TryAcquired<G> {
+    pub(super) fn of(guard: Option<G>) -> Self {
+        guard.map_or(Self::Held, Self::Acquired)
+    }
+
     /// Returns the guard if the lock was acquired.
     #[must_use = "a guard that is dropped releases its lock"]
     pub fn acquired(self) -> Option<G> {
@@ -402,8 +406,7 @@ impl<G> TryAcquired<G> {
 
     #[cfg(feature = "blocking")]
     pub(crate) fn map<T>(self, convert: impl FnOnce(G) -> T) -> TryAcquired<T> {
-        let acquired = self.acquired().map(convert);
-        acquired.map_or(TryAcquired::Held, TryAcquired::Acquired)
+        TryAcquired::of(self.acquired().map(convert))
     }
 
     /// Whether the lock was acquired.
@@ -460,6 +463,8 @@ impl GuardWatcher {
 /// let _tried = clerk.try_acquire("x").await?;
 /// let _all_tried = clerk.request_all(["x"]).try_acquire().await?;
 /// let _broken = clerk.break_lock("x", token, "why").await?;
+/// let _ticket = clerk.acquire_ticket("x", std::time::Duration::MAX).await?;
+/// clerk.once("x", "key").with_guard(async |_| "7".parse::<u8>()).await??;
 /// # Ok(())
 /// # }
 /// ```
@@ -507,6 +512,24 @@ impl GuardWatcher {
 /// # use lockservice::{Clerk, Token};
 /// # async fn example(clerk: Clerk, token: Token) -> Result<(), Box<dyn std::error::Error>> {
 /// clerk.break_lock("x", token, "why").await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// ```compile_fail
+/// #![deny(unused_must_use)]
+/// # use lockservice::Clerk;
+/// # async fn example(clerk: Clerk) -> Result<(), Box<dyn std::error::Error>> {
+/// clerk.acquire_ticket("x", std::time::Duration::MAX).await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// ```compile_fail
+/// #![deny(unused_must_use)]
+/// # use lockservice::Clerk;
+/// # async fn example(clerk: Clerk) -> Result<(), Box<dyn std::error::Error>> {
+/// clerk.once("x", "key").with_guard(async |_| "7".parse::<u8>()).await?;
 /// # Ok(())
 /// # }
 /// ```

@@ -1,14 +1,13 @@
 //! Inspects locks: who holds them and who waits, and whether sessions wait for each other.
 
-use tokio::time::Instant;
-
-use super::call::{AskError, expect_runtime};
+use super::call::{AskError, TimeLimit, typed};
+use super::driven::expect_runtime;
 use super::error::{CallError, InspectError};
 use super::text::{sent_prefix, sent_reason};
 use super::{Clerk, checked};
 use crate::config::MAX_ENTRIES_LISTED;
 use crate::inspect::WaitGraph;
-use crate::service::{Answer, LockInfo, QueueEntryInfo, Refusal, Request, find_locks};
+use crate::service::{Answer, LockInfo, Page, QueueEntryInfo, Refusal, Request, find_locks};
 #[cfg(feature = "internals")]
 use crate::types::SessionId;
 use crate::types::{LockName, NameError, Token};
@@ -53,10 +52,8 @@ impl Clerk {
         name: impl TryInto<LockName, Error: Into<NameError>>,
     ) -> Result<LockInfo, InspectError> {
         let name = checked(name)?;
-        match self.inspect(&Request::Show { name }).await? {
-            Answer::Lock(lock) => Ok(*lock),
-            answer => unreachable!("show was answered with {answer:?}"),
-        }
+        let lock: Box<LockInfo> = typed(self.inspect(&Request::Show { name }).await?);
+        Ok(*lock)
     }
 
     /// Returns the held locks whose names begin with `prefix`, in the order of their names, each as
@@ -94,10 +91,8 @@ impl Clerk {
         found: &mut Vec<LockInfo>,
     ) -> Result<(), InspectError> {
         let page = |request| async move {
-            match self.inspect(&request).await? {
-                Answer::Page(page) => Ok(*page),
-                answer => unreachable!("list was answered with {answer:?}"),
-            }
+            let page: Box<Page> = typed(self.inspect(&request).await?);
+            Ok(*page)
         };
         find_locks(page, sent_prefix(prefix)?, most, found)
             .await
@@ -117,14 +112,15 @@ impl Clerk {
                 error => error.unavailable(after).into(),
             }
         };
-        let deadline = Instant::now() + after;
-        let session = self.shared.session(deadline).await.map_err(failed)?;
-        session.ok_or(InspectError::Closed)?;
-        if let Request::Show { name } = request {
-            self.sessions.released(name).await.map_err(failed)?;
+        if self.is_closed() {
+            return Err(InspectError::Closed);
         }
-        let asked = self.shared.servers.ask(request, Instant::now(), deadline);
-        asked.await.map_err(failed)
+        let mut limit = TimeLimit::new(after);
+        if let Request::Show { name } = request {
+            let released = self.shared.released(name, &mut limit).await;
+            released.map_err(failed)?;
+        }
+        self.shared.ask(request, &limit).await.map_err(failed)
     }
 
     /// Takes the lock `name` from the holder that has it by `token`.

@@ -51,6 +51,7 @@ mod exit;
 mod guard;
 mod orphans;
 mod own;
+mod releases;
 mod server_list;
 mod session;
 mod shared;
@@ -63,7 +64,7 @@ use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
 
-use futures::future::join3;
+use futures::future::join;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -98,9 +99,8 @@ pub use crate::service::{
 };
 
 #[cfg(feature = "blocking")]
-pub(crate) use self::exit::PendingReleases;
-use self::session::CurrentSession;
-use self::session::ticket::TicketTasks;
+pub(crate) use self::releases::PendingReleases;
+use self::session::Sessions;
 use self::shared::Shared;
 use crate::config::CLOSE_SESSION_TIMEOUT;
 use crate::types::{ClientPrefix, LockName, NameError};
@@ -122,9 +122,8 @@ pub struct Clerk {
     shared: Arc<Shared>,
     /// Tells the task that keeps the session of the unowned locks when the last clone is gone.
     _keepalive: mpsc::Sender<Infallible>,
-    /// The session that owns locks.
-    sessions: Arc<CurrentSession>,
-    tickets: Arc<TicketTasks>,
+    /// The sessions that own locks.
+    sessions: Arc<Sessions>,
 }
 
 impl Clerk {
@@ -133,8 +132,9 @@ impl Clerk {
     #[cfg(feature = "internals")]
     #[doc(hidden)]
     pub async fn await_releases(&self, name: &LockName) {
+        let mut limit = call::TimeLimit::new(self.shared.timeout);
         // The releases go on in the background.
-        let _ = self.sessions.released(name).await;
+        let _ = self.shared.released(name, &mut limit).await;
     }
 
     /// Whether anything that was dropped is not released yet.
@@ -160,8 +160,8 @@ impl Clerk {
     /// Closes the clerk's sessions and connections. Waits for at most a second.
     ///
     /// From now on, calls on other clones fail. Guards that still exist are lost, with
-    /// [`LossReason::Closed`]. Their locks are free when this returns, or when the lease ends,
-    /// unless they are [retained](LockGuard::retain). So finish the work under them first.
+    /// [`LossReason::Closed`]. Their locks are free when this returns, or as soon as a server can
+    /// be reached, unless they are [retained](LockGuard::retain). So finish the work first.
     ///
     /// Dropping a clerk does not affect its guards.
     ///
@@ -173,8 +173,8 @@ impl Clerk {
         let closed = self.sessions.close();
         let runtime = Handle::try_current().unwrap_or_else(|_| self.shared.runtime.clone());
         let closing = runtime.spawn(async move {
-            let tickets = timeout(CLOSE_SESSION_TIMEOUT, self.tickets.ended());
-            let _ = join3(self.shared.close_current(), closed, tickets).await;
+            let closed = timeout(CLOSE_SESSION_TIMEOUT, closed);
+            let _ = join(self.shared.close_current(), closed).await;
             self.shared.servers.disconnect();
             drop(self);
         });

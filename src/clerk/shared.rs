@@ -6,8 +6,8 @@
 
 use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -17,23 +17,25 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument as _;
 
-use super::call::{AskError, OpenSession, TimeLimit};
+use super::call::{AskError, OpenSession, TimeLimit, typed};
 use super::error::Unavailable;
 use super::exit::Exit;
 use super::orphans::on_cancel;
 use super::own::OwnLocks;
 use super::server_list::ServerList;
-use super::single_flight::{SingleFlight, Work};
+use super::single_flight::{SingleFlight, Work, locked};
 use crate::config::{
     CALLS_IN_FLIGHT, CALLS_PER_CONNECTION, CLOSE_SESSION_TIMEOUT, MIN_RENEWAL_PAUSE,
 };
 use crate::service::{Answer, Opened, Refusal, Request, SessionTerms};
-use crate::types::{ClientId, SessionId};
+use crate::types::{ClientId, LockName, SessionId};
 
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) client: ClientId,
     pub(super) servers: Arc<ServerList>,
+    /// The same servers over the connections of the standby thread, while it has any.
+    standby_servers: Mutex<Weak<ServerList>>,
     /// How long a call may take.
     pub(super) timeout: Duration,
     /// The terms of the clerk's sessions with a lease.
@@ -50,7 +52,7 @@ pub(super) struct Shared {
     changed: Notify,
     /// Whether a call has needed that session.
     pub(super) has_called: AtomicBool,
-    /// Whether any session was opened, and the list of servers checked.
+    /// Whether a server has answered, and the list of servers was checked.
     is_connected: AtomicBool,
     is_closed: AtomicBool,
 }
@@ -58,8 +60,9 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn new(servers: Arc<ServerList>, timeout: Duration, terms: SessionTerms) -> Self {
         Self {
-            client: ClientId::random(),
+            client: ClientId::of_clerk(),
             servers,
+            standby_servers: Mutex::default(),
             timeout,
             terms: Arc::new(terms),
             own: OwnLocks::default(),
@@ -95,20 +98,79 @@ impl Shared {
         self.changed.notify_waiters();
     }
 
-    /// Opens a session, unless the clerk has had one of either kind. None if the clerk is closed.
+    pub(super) fn standby_servers(&self) -> Arc<ServerList> {
+        let mut known = locked(&self.standby_servers);
+        let servers = known.upgrade();
+        let servers = servers.unwrap_or_else(|| self.servers.reconnected());
+        *known = Arc::downgrade(&servers);
+        servers
+    }
+
+    /// Whether a dropped guard or request of the lock `name` is not released yet.
+    pub(super) fn has_dropped(&self, name: &LockName) -> bool {
+        !self.exit.releases.of(name).is_empty()
+    }
+
+    /// Waits until the dropped guards and requests of the lock `name` are released.
+    pub(super) async fn released(
+        &self,
+        name: &LockName,
+        limit: &mut TimeLimit,
+    ) -> Result<(), AskError> {
+        for release in self.exit.releases.of(name) {
+            self.servers.wait_queued(release.cancelled(), limit).await?;
+        }
+        Ok(())
+    }
+
+    /// Opens a session, unless the clerk has been connected before.
     ///
     /// # Cancel safety
     ///
     /// Safe.
-    pub(super) async fn session(
-        self: &Arc<Self>,
-        deadline: Instant,
-    ) -> Result<Option<()>, AskError> {
+    pub(super) async fn connect(self: &Arc<Self>, mut limit: TimeLimit) -> Result<(), AskError> {
         if !self.is_connected.load(SeqCst) {
-            self.unleased(&mut TimeLimit::between(Instant::now(), deadline))
-                .await?;
+            self.unleased(&mut limit).await?;
         }
-        Ok((!self.is_closed()).then_some(()))
+        Ok(())
+    }
+
+    /// Sends a request that needs no session of this clerk, so it works at the limit of sessions.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe; but the request may be executed, or may have been.
+    pub(super) async fn ask(
+        &self,
+        request: &Request,
+        limit: &TimeLimit,
+    ) -> Result<Answer, AskError> {
+        let is_first = self.dial_if_first();
+        let asked = self.servers.ask(request, limit.now, limit.deadline).await;
+        if is_first && matches!(asked, Ok(_) | Err(AskError::Refused(..))) {
+            self.check_servers(limit).await?;
+        }
+        asked
+    }
+
+    /// Returns whether the list of servers is yet to be checked, and dials them all for that.
+    fn dial_if_first(&self) -> bool {
+        let is_first = !self.is_connected.load(SeqCst);
+        if is_first {
+            self.servers.dial_given();
+        }
+        is_first
+    }
+
+    /// Errors if the list mixes clusters.
+    async fn check_servers(&self, limit: &TimeLimit) -> Result<(), AskError> {
+        let checked = self.servers.check_given(limit.now).await;
+        checked.map_err(|mix| AskError::Permanent {
+            reason: Unavailable::MixedClusters(mix),
+            may_have_happened: false,
+        })?;
+        self.is_connected.store(true, SeqCst);
+        Ok(())
     }
 
     /// Returns the session without a lease, and opens it if needed. None if the clerk is closed.
@@ -124,7 +186,7 @@ impl Shared {
             return Ok(Some(session));
         }
         let open = |limit| {
-            let opened = self.clone().open(None, limit);
+            let opened = self.clone().open(self.client, None, limit);
             opened
                 .map(|it| Ok(Arc::new(OpenSession::new(&it?))))
                 .boxed()
@@ -191,43 +253,32 @@ impl Shared {
     /// Opens a session, with a lease if there are `terms`, unless the list mixes clusters.
     async fn open(
         self: Arc<Self>,
+        client: ClientId,
         terms: Option<Arc<SessionTerms>>,
         limit: TimeLimit,
     ) -> Result<Opened, AskError> {
-        let (client, is_first) = (self.client, !self.is_connected.load(SeqCst));
+        let (request, is_first) = (Request::OpenSession { client, terms }, self.dial_if_first());
+        let opened: Opened = typed(self.servers.send(&request, &limit).await?);
         if is_first {
-            self.servers.dial_given();
+            let close = self.clone().discard(client, opened.session);
+            on_cancel(self.check_servers(&limit), close).await?;
         }
-        let request = Request::OpenSession { client, terms };
-        let opened = match self.servers.send(&request, &limit).await? {
-            Answer::Opened(opened) => opened,
-            answer => unreachable!("open was answered with {answer:?}"),
-        };
-        let (checked, close) = (
-            self.servers.check_given(limit.now),
-            self.clone().discard(opened.session),
-        );
-        if is_first && let Err(mix) = on_cancel(checked, close).await {
-            return Err(AskError::Permanent {
-                reason: Unavailable::MixedClusters(mix),
-                may_have_happened: false,
-            });
-        }
-        self.is_connected.store(true, SeqCst);
         Ok(opened)
     }
 
     /// Opens a session with a lease. Closes the session without a lease if no call has used it.
     pub(super) async fn open_leased(
-        self: Arc<Self>,
+        self: &Arc<Self>,
+        client: ClientId,
+        terms: Arc<SessionTerms>,
         mut limit: TimeLimit,
     ) -> Result<Opened, AskError> {
-        let open = |limit| self.clone().open(Some(self.terms.clone()), limit);
+        let open = |limit| self.clone().open(client, Some(terms.clone()), limit);
         let opened = open(limit).await;
         let Some(unused) = self.session.take_if(|| !self.has_called.load(SeqCst)) else {
             return opened;
         };
-        let closed = tokio::spawn(self.clone().discard(unused.id));
+        let closed = tokio::spawn(self.clone().discard(self.client, unused.id));
         if !matches!(opened, Err(AskError::Overloaded(_))) {
             return opened;
         }
@@ -237,25 +288,15 @@ impl Shared {
         open(limit).await
     }
 
-    async fn discard(self: Arc<Self>, session: SessionId) {
-        self.close_session(&self.servers, session).await;
+    /// Closes a session without locks. If no server answers, it expires.
+    async fn discard(self: Arc<Self>, client: ClientId, session: SessionId) {
+        let limit = TimeLimit::new(CLOSE_SESSION_TIMEOUT);
+        let _ = self.servers.close_session(client, session, limit).await;
     }
 
-    pub(super) async fn close_current(&self) {
+    pub(super) async fn close_current(self: &Arc<Self>) {
         if let Some(session) = self.session.take() {
-            self.close_session(&self.servers, session.id).await;
-        }
-    }
-
-    /// Closes a session at the `servers`. If none of them answers, it expires.
-    pub(super) async fn close_session(&self, servers: &Arc<ServerList>, session: SessionId) {
-        let (client, limit) = (self.client, TimeLimit::new(CLOSE_SESSION_TIMEOUT));
-        let request = Request::CloseSession { client, session };
-        // A session that was being opened when the clerk was closed finds no connection left.
-        let reconnected = servers.is_disconnected().then(|| servers.reconnected());
-        let servers = reconnected.as_ref().unwrap_or(servers);
-        if let Err(error) = Box::pin(servers.send(&request, &limit)).await {
-            tracing::debug!(%session, ?error, "could not close the session; it will expire");
+            self.clone().discard(self.client, session.id).await;
         }
     }
 

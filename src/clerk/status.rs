@@ -7,8 +7,9 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::Clerk;
-use super::call::{clamp, expect_runtime};
+use super::call::clamp;
 use super::connection::Connection;
+use super::driven::expect_runtime;
 use super::error::{AttemptError, MixedClusters};
 use crate::service::{RoleName, ServerStatus};
 use crate::transport::{Addr, Network, Servers};

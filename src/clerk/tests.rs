@@ -10,6 +10,7 @@ mod lazy;
 mod lists;
 mod load;
 mod logs;
+mod long_lease;
 mod open_session;
 mod outside;
 mod own;

@@ -12,12 +12,12 @@ use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
-use super::call::{AskError, Call, OpenSession, TimeLimit};
+use super::call::{AskError, Call, OpenSession, TimeLimit, typed};
 use super::driven::{Driven, expect_runtime};
 use super::error::CallError;
 use super::shared::Shared;
 use super::{Clerk, checked};
-use crate::service::{Answer, CallId, Refusal, Request, Verb};
+use crate::service::{CallId, Refusal, Request, Verb};
 use crate::types::{LockName, NameError, Token};
 
 impl Clerk {
@@ -75,12 +75,12 @@ impl Clerk {
     /// as free.
     async fn call(&self, verb: Verb, name: LockName) -> Result<bool, CallError> {
         expect_runtime();
-        if !self.sessions.has_dropped(&name) {
+        if !self.shared.has_dropped(&name) {
             return self.shared.lock_or_unlock(verb, name).await;
         }
-        let (shared, sessions) = (self.shared.clone(), self.sessions.clone());
+        let (shared, mut limit) = (self.shared.clone(), TimeLimit::new(self.shared.timeout));
         Driven::call(async move {
-            let released = sessions.released(&name).await;
+            let released = shared.released(&name, &mut limit).await;
             released.map_err(|error| shared.failed(error))?;
             shared.lock_or_unlock(verb, name).await
         })
@@ -190,8 +190,7 @@ impl Shared {
         };
         let Ok(answer) = call.send().await;
         match answer {
-            Ok(Answer::Call(done)) => Ok(Some(done)),
-            Ok(answer) => unreachable!("a call was answered with {answer:?}"),
+            Ok(answer) => Ok(Some(typed(answer))),
             Err(AskError::Refused(Refusal::UnknownSession, attempts)) => {
                 session.is_lost.store(true, SeqCst);
                 if attempts.may_have_happened {

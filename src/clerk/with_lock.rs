@@ -1,6 +1,7 @@
 //! Work that runs only while a lock is held.
 
 use std::panic::resume_unwind;
+use std::slice;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -8,11 +9,13 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
 use super::all::AllRequest;
+use super::any::AnyRequest;
 use super::driven::Driven;
 use super::error::{AcquireError, LossReason, ReleaseError, WithLockError};
 use super::guard::{LockGuard, LockGuards};
 use super::request::LockRequest;
 use super::shared::Shared;
+use super::ticket::TicketGuard;
 use super::{Clerk, IntoLockName};
 use crate::types::{LockName, NameError};
 
@@ -181,9 +184,7 @@ impl LockRequest {
         self,
         work: impl AsyncFnOnce(&LockGuard) -> T,
     ) -> Result<T, WithLockError> {
-        let guard = self.acquire().await?;
-        let output = unless(guard.lost(), work(&guard)).await?;
-        guard.release_after_work().await.map(|()| output)
+        self.acquire().await?.work(work).await
     }
 
     /// Acquires the lock, runs `work` on one of Tokio's blocking threads, and releases the lock
@@ -205,8 +206,7 @@ impl LockRequest {
         work: impl FnOnce(&LockGuard) -> T + Send + 'static,
     ) -> Result<T, WithLockError> {
         let shared = self.clerk.shared.clone();
-        let guards = LockGuards::new(vec![self.acquire().await?]);
-        on_thread(shared, guards, |guards| work(&guards[0])).await
+        on_thread(shared, self.acquire().await?, work).await
     }
 }
 
@@ -257,32 +257,164 @@ impl AllRequest {
     }
 }
 
-/// Runs `work` on a blocking thread that owns the `guards`, and begins their release by itself.
-async fn on_thread<T: Send + 'static>(
+impl AnyRequest {
+    /// Acquires one of the locks, runs `work` while it is held, and releases it. See
+    /// [`Clerk::with_guard`].
+    ///
+    /// # Errors
+    ///
+    /// [`WithLockError`].
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `work` panics.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`Clerk::with_lock`].
+    pub async fn with_guard<T>(
+        self,
+        work: impl AsyncFnOnce(&LockGuard) -> T,
+    ) -> Result<T, WithLockError> {
+        self.acquire().await?.work(work).await
+    }
+
+    /// Acquires one of the locks, runs `work` on one of Tokio's blocking threads, and releases the
+    /// lock when `work` returns. See [`Clerk::with_guard_blocking`].
+    ///
+    /// # Errors
+    ///
+    /// [`WithLockError`].
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `work` panics.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`Clerk::with_guard_blocking`].
+    pub async fn with_guard_blocking<T: Send + 'static>(
+        self,
+        work: impl FnOnce(&LockGuard) -> T + Send + 'static,
+    ) -> Result<T, WithLockError> {
+        let shared = self.clerk.shared.clone();
+        on_thread(shared, self.acquire().await?, work).await
+    }
+}
+
+impl TicketGuard {
+    /// Runs `work` while the lock is held, and releases it. See [`Clerk::with_guard`].
+    ///
+    /// # Errors
+    ///
+    /// [`WithLockError`].
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `work` panics.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`Clerk::with_lock`].
+    pub async fn with_guard<T>(
+        self,
+        work: impl AsyncFnOnce(&Self) -> T,
+    ) -> Result<T, WithLockError> {
+        let output = unless(self.lost(), work(&self)).await?;
+        self.lock.release_after_work().await.map(|()| output)
+    }
+
+    /// Runs `work` on one of Tokio's blocking threads, and releases the lock when `work` returns.
+    /// See [`Clerk::with_guard_blocking`].
+    ///
+    /// # Errors
+    ///
+    /// [`WithLockError`].
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `work` panics.
+    ///
+    /// # Cancel safety
+    ///
+    /// As [`Clerk::with_guard_blocking`].
+    pub async fn with_guard_blocking<T: Send + 'static>(
+        self,
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Result<T, WithLockError> {
+        on_thread(self.lock.acquisition.shared().clone(), self, work).await
+    }
+}
+
+/// A guard of one lock or several.
+trait Guards: Send + 'static {
+    fn guards(&self) -> &[LockGuard];
+    fn into_guards(self) -> LockGuards;
+}
+
+impl Guards for LockGuards {
+    fn guards(&self) -> &[LockGuard] {
+        self
+    }
+
+    fn into_guards(self) -> Self {
+        self
+    }
+}
+
+impl Guards for LockGuard {
+    fn guards(&self) -> &[Self] {
+        slice::from_ref(self)
+    }
+
+    fn into_guards(self) -> LockGuards {
+        LockGuards::new(vec![self])
+    }
+}
+
+impl Guards for TicketGuard {
+    fn guards(&self) -> &[LockGuard] {
+        self.lock.guards()
+    }
+
+    fn into_guards(self) -> LockGuards {
+        self.lock.into_guards()
+    }
+}
+
+/// Runs `work` on a blocking thread that owns the locks, and begins their release by itself.
+async fn on_thread<G: Guards, T: Send + 'static>(
     shared: Arc<Shared>,
-    mut guards: LockGuards,
-    work: impl FnOnce(&LockGuards) -> T + Send + 'static,
+    held: G,
+    work: impl FnOnce(&G) -> T + Send + 'static,
 ) -> Result<T, WithLockError> {
-    let (span, (finish, finished)) = (tracing::Span::current(), oneshot::channel());
-    let thread = spawn_blocking(move || {
+    let (finish, finished) = oneshot::channel();
+    let output = blocking(move || {
         // The closure may have waited long for a thread.
-        if let Some(reason) = guards.iter().find_map(LockGuard::loss) {
-            return Err(AcquireError::from(reason));
-        }
-        let output = span.in_scope(|| work(&guards));
+        (held.guards().iter().find_map(LockGuard::loss)).map_or(Ok(()), Err)?;
+        let output = work(&held);
+        let mut guards = held.into_guards();
         guards.end_work();
         // If the caller has gone, this drops the guards, and their release needs no runtime.
         let _ = finish.send(Driven::call(guards.release_after_work()));
         shared.exit.wait_after_shutdown();
-        Ok(output)
+        Ok::<_, AcquireError>(output)
     });
-    let output = match thread.await {
-        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
-        // A runtime that shuts down starts no thread.
-        joined => joined.unwrap_or(Err(AcquireError::Closed))?,
-    };
+    let output = output.await?;
     let release = finished.await.expect("it was sent before the output");
     release.await.map(|()| output)
+}
+
+/// Runs `work` on one of Tokio's blocking threads, in the caller's span, and passes a panic on.
+pub(super) async fn blocking<T: Send + 'static, E: From<AcquireError> + Send + 'static>(
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
+) -> Result<T, E> {
+    let span = tracing::Span::current();
+    match spawn_blocking(move || span.in_scope(work)).await {
+        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+        // A runtime that shuts down starts no thread.
+        joined => joined.unwrap_or_else(|_| Err(AcquireError::Closed.into())),
+    }
 }
 
 async fn unless<T>(
@@ -305,6 +437,11 @@ impl LockGuards {
 }
 
 impl LockGuard {
+    async fn work<T>(self, work: impl AsyncFnOnce(&Self) -> T) -> Result<T, WithLockError> {
+        let output = unless(self.lost(), work(&self)).await?;
+        self.release_after_work().await.map(|()| output)
+    }
+
     /// Releases the lock. Errors if it may not have been held until now.
     ///
     /// It is no error if no server answers: the lock was held, and the release is retried in the

@@ -17,6 +17,7 @@ const CLIENT_DIGITS: usize = 32;
 /// without a session. `Display`, `FromStr` and serde use the text of the `Lock-Session` header.
 /// Keep that text out of logs and command lines; `Debug` omits it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[must_use = "only the ticket can renew or release its lock"]
 pub struct Ticket {
     pub(crate) client: ClientId,
     pub(crate) session: SessionId,

@@ -4,6 +4,7 @@
 //! servers of one engine. The program checks its locks through a rival clerk. When its process has
 //! exited, the test checks that the servers have nothing left of it.
 
+mod blocked;
 mod exit;
 mod polling;
 mod program;
@@ -39,6 +40,7 @@ use shapes;
 
 fn all_shapes() -> impl Iterator<Item = &'static Shape> {
     [
+        blocked::SHAPES,
         exit::SHAPES,
         polling::SHAPES,
         runtimes::SHAPES,

@@ -4,13 +4,14 @@ use std::future::pending;
 use std::time::Duration;
 
 use lockservice::testkit::wait_until;
-use lockservice::{Ticket, blocking};
+use lockservice::{GuardState, Ticket, blocking};
 use tokio::sync::oneshot::channel;
 
 use crate::program::{A_WHILE, PATIENCE, Program, SHORT_LEASE};
 
 crate::shapes! {
     a_resumed_guard_outlasts_a_blocked_runtime,
+    a_resumed_guard_learns_of_a_break_while_its_runtime_is_blocked,
     a_resumed_guard_of_main_is_released_at_exit,
     a_resumed_blocking_guard_is_released_at_exit,
     a_resumed_guard_that_the_shutdown_drops_keeps_its_lock,
@@ -32,6 +33,21 @@ fn a_resumed_guard_outlasts_a_blocked_runtime(program: &Program) {
         let guard = clerk.resume_ticket(&acquired.expect("it is free").0).await;
         program.work_for(SHORT_LEASE + A_WHILE);
         assert_eq!(guard.expect("it is held").release().await, Ok(()));
+    });
+}
+
+fn a_resumed_guard_learns_of_a_break_while_its_runtime_is_blocked(program: &Program) {
+    let ticket = ticket(program);
+    program.runtime().block_on(async {
+        let resumed = program.clerk().await.resume_ticket(&ticket).await;
+        let guard = resumed.expect("it is held");
+        let name = guard.name().expect("the servers tell it");
+        program.rival(async |rival| {
+            let broken = rival.break_lock(name, guard.token(), "test").await;
+            assert!(broken.expect("an answer").is_broken());
+            let is_lost = async || guard.state() == GuardState::Lost;
+            wait_until("it is told", PATIENCE, is_lost).await;
+        });
     });
 }
 

@@ -178,6 +178,12 @@ impl LazyClient {
         Ok(self.clerk.insert(clerk).clone())
     }
 
+    /// From now on it opens no session just to connect, so it works at the limit of sessions.
+    pub(super) fn skip_session(&mut self) -> Result<(), ConnectError> {
+        self.clerk = Some(self.builder("lockc").connect_lazily()?);
+        Ok(())
+    }
+
     /// Prepares a clerk whose session is named after `program`.
     pub(super) fn builder(&self, program: &str) -> ClerkBuilder {
         let name = session_name(&self.cluster, program);

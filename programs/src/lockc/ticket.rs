@@ -212,7 +212,10 @@ async fn act(
             return Exit::Usage;
         }
     };
-    let done = client.ask(async |clerk| request(clerk, ticket).await).await;
+    let done = match client.skip_session() {
+        Ok(()) => client.ask(async |clerk| request(clerk, ticket).await).await,
+        Err(error) => Err(error.into()),
+    };
     let exit = done.map_or_else(|failure| report(&failure), |()| Exit::Yes);
     client.close().await;
     exit

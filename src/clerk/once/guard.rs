@@ -3,12 +3,14 @@
 use std::ops::Deref;
 
 use futures::future::join;
+use tokio::time::{Instant, sleep};
 
 use super::record::Record;
 use crate::clerk::Clerk;
 use crate::clerk::driven::Driven;
-use crate::clerk::error::{AcquireError, LossReason, OnceError, ReleaseError};
+use crate::clerk::error::{AcquireError, LossReason, OnceError, ReleaseError, Unavailable};
 use crate::clerk::guard::LockGuard;
+use crate::config::RETRY_DELAY_MAX;
 
 /// Whether a job has to run.
 #[derive(Debug)]
@@ -52,6 +54,8 @@ impl OnceGuard {
 
     /// Records the success, and then releases the lock.
     ///
+    /// If no server answers, it retries for as long as the lock is held, so at most for a lease.
+    ///
     /// # Errors
     ///
     /// [`OnceError`] if the lock was lost, or the record was not confirmed. The job may then run
@@ -69,7 +73,7 @@ impl OnceGuard {
             let record = tokio::select! {
                 biased;
                 reason = self.lock.lost() => return Err(OnceError::Lost(reason)),
-                record = self.record() => record?,
+                record = self.record_while_unanswered() => record?,
             };
             // The record stands, and a release that fails goes on in the background.
             let _ = join(record.release(), self.lock.release()).await;
@@ -93,6 +97,32 @@ impl OnceGuard {
     /// Safe: the lock is released in the background.
     pub async fn release(self) -> Result<(), ReleaseError> {
         self.lock.release().await
+    }
+
+    /// Ends the job, with a record if it has succeeded.
+    pub(crate) async fn finish(self, has_succeeded: bool) -> Result<(), OnceError> {
+        if has_succeeded {
+            return self.succeed().await;
+        }
+        // The job's own error says more than one of the release.
+        let _ = self.release().await;
+        Ok(())
+    }
+
+    /// Without a record the job runs again, so a timeout is no reason to give up.
+    async fn record_while_unanswered(&self) -> Result<LockGuard, OnceError> {
+        let begun = Instant::now();
+        loop {
+            match self.record().await {
+                Err(OnceError::NotRecorded(reason @ Unavailable::Unanswered { .. }))
+                    if reason.is_outage()
+                        && begun.elapsed() < self.clerk.shared.terms.lease.duration() =>
+                {
+                    sleep(RETRY_DELAY_MAX).await;
+                }
+                recorded => return recorded,
+            }
+        }
     }
 
     async fn record(&self) -> Result<LockGuard, OnceError> {

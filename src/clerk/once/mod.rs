@@ -19,6 +19,8 @@ mod record;
 
 use std::time::{Duration, SystemTime};
 
+use futures::FutureExt as _;
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 pub use self::guard::{Once, OnceGuard};
@@ -27,8 +29,9 @@ use self::record::{Occasion, Record};
 use super::acquire::{AcquireTerms, TimedRequest};
 use super::call::TimeLimit;
 use super::driven::Driven;
-use super::error::{AcquireError, OnceError};
-use super::guard::{LockGuard, TryAcquired};
+use super::error::{AcquireError, LossReason, OnceError};
+use super::guard::TryAcquired;
+use super::with_lock::blocking;
 use super::{Clerk, IntoLockName, checked};
 use crate::types::{LockName, LockValue, NameError};
 
@@ -46,12 +49,10 @@ impl Clerk {
     /// # Examples
     ///
     /// ```no_run
-    /// # async fn report() {}
-    /// # async fn example(clerk: lockservice::Clerk) -> Result<(), lockservice::Error> {
-    /// if let Some(job) = clerk.once("reports/daily", "2031-04-05").begin().await?.due() {
-    ///     report().await;
-    ///     job.succeed().await?;
-    /// }
+    /// # async fn report(token: lockservice::Token) -> std::io::Result<()> { Ok(()) }
+    /// # async fn example(clerk: lockservice::Clerk) -> Result<(), Box<dyn std::error::Error>> {
+    /// let job = clerk.once("reports/daily", "2031-04-05");
+    /// job.with_guard(async |guard| report(guard.token()).await).await??;
     /// # Ok(())
     /// # }
     /// ```
@@ -80,7 +81,7 @@ impl Clerk {
 
 /// A request to run a job once. [`Clerk::once`] and [`Clerk::once_per`] create it.
 #[derive(Debug, Clone)]
-#[must_use = "nothing happens before `begin`, `try_begin` or `run`"]
+#[must_use = "nothing happens before `with_guard`, `begin` or `try_begin`"]
 pub struct OnceRequest {
     clerk: Clerk,
     name: Result<LockName, NameError>,
@@ -161,10 +162,78 @@ impl OnceRequest {
         self.decide(false).await
     }
 
-    /// Runs `job` unless it is done, and records a success if it returns `Ok`. Returns its output,
-    /// or none if it was done.
+    /// Runs `job` unless it is done, and records a success if it returns `Ok`. The inner result is
+    /// the job's, and has no output if the job was done.
     ///
     /// If the lock is lost, the job is dropped at its current await, as in [`Clerk::with_lock`].
+    /// For blocking work, use [`with_guard_blocking`](Self::with_guard_blocking).
+    ///
+    /// # Errors
+    ///
+    /// [`OnceError`], which says whether the job was begun. Its output is dropped.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `job` panics; then nothing is recorded.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, so is the job, and the lock is released in the background.
+    pub async fn with_guard<T, E>(
+        self,
+        job: impl AsyncFnOnce(&OnceGuard) -> Result<T, E>,
+    ) -> Result<Result<Option<T>, E>, OnceError> {
+        let Once::Due(guard) = self.begin().await? else {
+            return Ok(Ok(None));
+        };
+        let output = tokio::select! {
+            biased;
+            reason = guard.lost() => return Err(OnceError::Lost(reason)),
+            output = job(&guard) => output,
+        };
+        guard.finish(output.is_ok()).await?;
+        Ok(output.map(Some))
+    }
+
+    /// Like [`with_guard`](Self::with_guard), on one of Tokio's blocking threads. That thread owns
+    /// the guard, as in [`Clerk::with_guard_blocking`].
+    ///
+    /// # Errors
+    ///
+    /// [`OnceError`], which says whether the job was begun. Its output is dropped.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `job` panics; then nothing is recorded.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: before the grant the request leaves the queue. After it the job runs to its end under
+    /// the lock, and a success is recorded.
+    pub async fn with_guard_blocking<T: Send + 'static, E: Send + 'static>(
+        self,
+        job: impl FnOnce(&OnceGuard) -> Result<T, E> + Send + 'static,
+    ) -> Result<Result<Option<T>, E>, OnceError> {
+        let Once::Due(guard) = self.begin().await? else {
+            return Ok(Ok(None));
+        };
+        blocking(move || {
+            // The closure may have waited long for a thread.
+            (guard.loss()).map_or(Ok(()), |reason| Err(AcquireError::from(reason)))?;
+            let output = job(&guard);
+            // The caller's runtime may have ended. Its shutdown waits for this thread.
+            let (runtime, (tell, told)) =
+                (guard.acquisition.background().clone(), oneshot::channel());
+            runtime.spawn(guard.finish(output.is_ok()).map(|it| tell.send(it)));
+            let finished = told.blocking_recv();
+            finished.unwrap_or(Err(OnceError::Lost(LossReason::Closed)))?;
+            Ok(output.map(Some))
+        })
+        .await
+    }
+
+    /// Like [`with_guard`](Self::with_guard), but returns none if the job was done. Prefer that:
+    /// here, the compiler does not warn if the job's error is discarded.
     ///
     /// # Errors
     ///
@@ -181,21 +250,7 @@ impl OnceRequest {
         self,
         job: impl AsyncFnOnce(&OnceGuard) -> Result<T, E>,
     ) -> Result<Option<Result<T, E>>, OnceError> {
-        let Once::Due(guard) = self.begin().await? else {
-            return Ok(None);
-        };
-        let output = tokio::select! {
-            biased;
-            reason = guard.lost() => return Err(OnceError::Lost(reason)),
-            output = job(&guard) => output,
-        };
-        if output.is_ok() {
-            guard.succeed().await?;
-        } else {
-            // The job's own error says more than one of the release.
-            let _ = guard.release().await;
-        }
-        Ok(Some(output))
+        self.with_guard(job).await.map(Result::transpose)
     }
 
     async fn decide(self, waits: bool) -> Result<TryAcquired<Once>, OnceError> {
@@ -235,7 +290,7 @@ impl Candidate {
         }
         let lock = tokio::select! {
             biased;
-            lock = self.acquire(waits) => lock?,
+            lock = self.request.guard(&self.name, waits) => lock?,
             () = self.recorded() => return Ok(DONE),
         };
         // Also without the lock: its holder may be a candidate that only reads the record.
@@ -254,13 +309,6 @@ impl Candidate {
                 record,
             }))
         }))
-    }
-
-    async fn acquire(&self, waits: bool) -> Result<Option<LockGuard>, AcquireError> {
-        if waits {
-            return self.request.acquire(&self.name).await.map(Some);
-        }
-        Ok(self.request.try_acquire(&self.name).await?.acquired())
     }
 
     /// Returns when there is a record.

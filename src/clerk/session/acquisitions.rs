@@ -9,14 +9,15 @@ mod reconciliation;
 mod releases;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::releases::ReleaseQueue;
 use crate::clerk::error::LossReason;
-use crate::clerk::exit::PendingReleases;
+use crate::clerk::releases::PendingReleases;
+use crate::clerk::single_flight::locked;
 use crate::service::{Change, InView, Notifications, Revision};
 use crate::types::{LockName, Seq, Token, View};
 
@@ -42,8 +43,25 @@ struct AcquisitionState {
     unreported: Option<Token>,
     /// Whether its guard was released or dropped.
     is_over: bool,
-    /// Whether it was dropped, and later calls need not wait for its release any more.
-    is_released: bool,
+}
+
+/// Requests of which only the first grant is wanted. The session releases the other grants when it
+/// learns of them, so that does not wait for the requests' task.
+#[derive(Debug, Default)]
+pub(in crate::clerk) struct Alternatives {
+    first: Mutex<Weak<Acquisition>>,
+}
+
+impl Alternatives {
+    /// Whether the grant of `acquisition` is the first one that still exists.
+    fn is_first(&self, acquisition: &Arc<Acquisition>) -> bool {
+        let mut first = locked(&self.first);
+        let other = first.upgrade().filter(|it| !Arc::ptr_eq(it, acquisition));
+        if other.is_none() {
+            *first = Arc::downgrade(acquisition);
+        }
+        other.is_none()
+    }
 }
 
 /// The last known state of an acquisition at the servers.
@@ -79,11 +97,6 @@ impl Acquisition {
         let over = |state: &AcquisitionState| state.is_over.then_some(None);
         let outcome = |state: &AcquisitionState| state.lost.map(Some).or_else(|| over(state));
         self.wait_for(outcome).await
-    }
-
-    /// Waits for the release of a dropped acquisition.
-    pub(super) async fn released(&self) {
-        self.wait_for(|state| state.is_released.then_some(())).await;
     }
 
     pub(super) fn is_over(&self) -> bool {
@@ -140,9 +153,8 @@ impl Acquisition {
         }
     }
 
-    /// The state is consistent after every change, so a poisoned lock is sound.
     fn state(&self) -> MutexGuard<'_, AcquisitionState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.state)
     }
 }
 
@@ -182,6 +194,7 @@ struct Entry {
     known_since: u64,
     /// Whether its release is on the way.
     is_leaving: bool,
+    alternatives: Option<Arc<Alternatives>>,
 }
 
 impl Acquisitions {
@@ -204,7 +217,12 @@ impl Acquisitions {
     }
 
     /// Adds the acquisition of `name` by the call `acquired`.
-    pub(super) fn add(&self, acquired: Seq, name: LockName) -> Arc<Acquisition> {
+    pub(super) fn add(
+        &self,
+        acquired: Seq,
+        name: LockName,
+        alternatives: Option<Arc<Alternatives>>,
+    ) -> Arc<Acquisition> {
         let mut table = self.table();
         let acquisition = Arc::new(Acquisition {
             name,
@@ -218,6 +236,7 @@ impl Acquisitions {
             known: None,
             known_since: 0,
             is_leaving: false,
+            alternatives,
         };
         table.acquisitions.insert(acquired, entry);
         acquisition
@@ -339,8 +358,11 @@ impl Acquisitions {
             contended,
         } in &notifications.changes
         {
-            if let Some(entry) = table.acquisitions.get_mut(acquired) {
-                entry.grant(*token, *contended, table.pages);
+            if let Some(entry) = table.acquisitions.get_mut(acquired)
+                && !entry.grant(*token, *contended, table.pages)
+            {
+                table.to_release.push(*acquired, None);
+                self.released.notify_waiters();
             }
         }
         for broken in &notifications.broken {
@@ -363,9 +385,8 @@ impl Acquisitions {
         self.due.notify_waiters();
     }
 
-    /// The table is consistent after every step, so a poisoned lock is sound.
     fn table(&self) -> MutexGuard<'_, AcquisitionTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.table)
     }
 }
 
@@ -382,12 +403,19 @@ impl Entry {
         known
     }
 
-    fn grant(&mut self, token: Token, is_contended: bool, pages: u64) {
+    /// Notes a grant. Returns false if it is not wanted, and must be released.
+    fn grant(&mut self, token: Token, is_contended: bool, pages: u64) -> bool {
+        if (self.alternatives.as_ref()).is_some_and(|it| !it.is_first(&self.acquisition)) {
+            // The request queues again if the first grant comes to nothing.
+            self.acquisition.lose(LossReason::Diverged);
+            return false;
+        }
         self.learn(Known::Granted(token), pages);
         self.acquisition.change(|state| {
             state.token = Some(token);
             state.is_contended = is_contended;
         });
+        true
     }
 }
 
@@ -418,7 +446,7 @@ mod tests {
     #[test]
     fn an_answer_older_than_what_is_known_has_no_effect() {
         let acquisitions = Acquisitions::new(View::first(ServerId::A), Arc::default());
-        let acquisition = acquisitions.add(Seq(1), LockName::new("x").expect("a name"));
+        let acquisition = acquisitions.add(Seq(1), LockName::new("x").expect("a name"), None);
         acquisitions.apply_notifications(&notifications(9, true));
         acquisitions.apply_notifications(&notifications(8, false));
         assert_eq!(acquisitions.revision().0, Revision(9));

@@ -1,32 +1,36 @@
-//! The session that a clerk's requests use.
+//! The sessions of a clerk: the current one of its guards, and one for each ticket.
 //!
-//! The first request opens the session. After it was lost, the next request opens another one.
+//! The first request opens the current session, so a clerk that makes none does not pay for it.
+//! After it was lost, the next request opens another one.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 
 use futures::FutureExt;
+use futures::future::join_all;
 use tokio::runtime::Handle;
-use tokio::time::{Instant, timeout};
+use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::acquisitions::Acquisitions;
 use super::lease::{LeaseState, Sent};
-use super::{LeasedSession, standby};
-use crate::clerk::call::{AskError, Call, OpenSession, TimeLimit, expect_runtime};
+use super::{Kind, LeasedSession, standby};
+use crate::clerk::call::{AskError, Call, OpenSession, TimeLimit};
 use crate::clerk::error::{AcquireError, LossReason};
 use crate::clerk::shared::Shared;
-use crate::clerk::single_flight::SingleFlight;
-use crate::config::CLOSE_SESSION_TIMEOUT;
-use crate::service::{Answer, Refusal, Request, Verb};
-use crate::types::{LockName, SessionId};
+use crate::clerk::single_flight::{SingleFlight, locked};
+use crate::service::{Opened, Refusal, Request, SessionTerms, Verb};
+use crate::types::{ClientId, Lease, LockName, SessionId};
 
-/// The clerk's current session.
+/// The sessions with a lease that a clerk keeps.
 #[derive(Debug, Default)]
-pub(in crate::clerk) struct CurrentSession {
+pub(in crate::clerk) struct Sessions {
     current: SingleFlight<SessionHandle, AskError>,
+    /// The sessions of tickets, which end with the clerk as well.
+    tickets: Mutex<Vec<Weak<LeasedSession>>>,
 }
 
-impl CurrentSession {
+impl Sessions {
     /// Returns the current session. Opens one if needed.
     ///
     /// # Cancel safety
@@ -41,7 +45,7 @@ impl CurrentSession {
             if let Some(handle) = self.current.peek().filter(|it| it.is_usable(limit.now)) {
                 return Ok(handle);
             }
-            let open = |limit| SessionHandle::open(shared.clone(), limit).boxed();
+            let open = |limit| SessionHandle::open(shared.clone(), None, limit).boxed();
             let is_usable = |it: &SessionHandle| it.is_usable(Instant::now());
             let opened = shared.open_once(&self.current, is_usable, open, limit);
             let opened = Box::pin(opened).await;
@@ -54,6 +58,51 @@ impl CurrentSession {
         Err(AcquireError::Closed)
     }
 
+    /// Opens a session with this `lease` for a ticket.
+    pub(in crate::clerk) async fn open_ticket(
+        &self,
+        shared: &Arc<Shared>,
+        lease: Lease,
+        limit: &mut TimeLimit,
+    ) -> Result<Arc<SessionHandle>, AcquireError> {
+        if shared.is_closed() {
+            return Err(AcquireError::Closed);
+        }
+        let opened = SessionHandle::open(shared.clone(), Some(lease), *limit).await;
+        limit.resume(None);
+        match opened {
+            Ok(handle) => self.add_ticket(handle).ok_or(AcquireError::Closed),
+            Err(_) if shared.is_closed() => Err(AcquireError::Closed),
+            Err(error) => Err(error.unavailable(limit.after).into()),
+        }
+    }
+
+    /// Continues the session of a ticket, last `renewed` then. None if the clerk is closed.
+    pub(in crate::clerk) fn resume(
+        &self,
+        shared: &Arc<Shared>,
+        client: ClientId,
+        opened: Opened,
+        renewed: Sent,
+    ) -> Option<Arc<SessionHandle>> {
+        let handle = SessionHandle::start(shared.clone(), Kind::Resumed, client, opened, renewed);
+        self.add_ticket(handle)
+    }
+
+    fn add_ticket(&self, handle: Arc<SessionHandle>) -> Option<Arc<SessionHandle>> {
+        let (session, mut tickets) = (&handle.session, locked(&self.tickets));
+        if tickets.len() == tickets.capacity() {
+            tickets.retain(|it| it.strong_count() > 0);
+        }
+        tickets.push(Arc::downgrade(session));
+        drop(tickets);
+        if session.shared.is_closed() && session.kind == Kind::Resumed {
+            // The caller keeps the ticket, and with it the lock.
+            let _ = session.lease.detach();
+        }
+        (!session.shared.is_closed()).then_some(handle)
+    }
+
     /// Returns the current session if a request for the lock `name` would be sent at once.
     pub(in crate::clerk) fn ready(
         &self,
@@ -61,25 +110,9 @@ impl CurrentSession {
         now: Instant,
     ) -> Option<Arc<SessionHandle>> {
         let handle = self.current.peek().filter(|it| it.is_usable(now))?;
-        let session = &handle.session;
-        let is_ready = session.is_ready() && session.acquisitions.dropped(name).is_empty();
-        (is_ready && !session.shared.is_closed()).then_some(handle)
-    }
-
-    /// Whether a dropped guard or request of the lock `name` is not released yet.
-    pub(in crate::clerk) fn has_dropped(&self, name: &LockName) -> bool {
-        let handle = self.current.peek();
-        handle.is_some_and(|it| !it.session.acquisitions.dropped(name).is_empty())
-    }
-
-    /// Waits until the dropped guards and requests of the lock `name` are released.
-    pub(in crate::clerk) async fn released(&self, name: &LockName) -> Result<(), AskError> {
-        let Some(handle) = self.current.peek().filter(|it| it.is_kept()) else {
-            return Ok(());
-        };
-        expect_runtime();
-        let mut limit = TimeLimit::new(handle.session.shared.timeout);
-        handle.session.released(name, &mut limit).await
+        let shared = &handle.session.shared;
+        let is_ready = handle.session.is_ready() && !shared.has_dropped(name);
+        (is_ready && !shared.is_closed()).then_some(handle)
     }
 
     /// The sessions that the current one runs inside, the nearest first; none if there is no
@@ -89,19 +122,15 @@ impl CurrentSession {
         Some(handle.session.inside.clone())
     }
 
-    /// Ends the session of a clerk that is closed. The future waits until the servers know, for at
-    /// most a second.
-    pub(in crate::clerk) fn close(&self) -> impl Future<Output = ()> + use<> {
-        let handle = self.current.peek().filter(|it| it.is_kept());
-        let closed = handle.map(|handle| {
-            handle.session.lease.end(LossReason::Closed);
-            handle.session.closed.clone()
-        });
-        async {
-            if let Some(closed) = closed {
-                let _ = timeout(CLOSE_SESSION_TIMEOUT, closed.cancelled()).await;
-            }
-        }
+    /// Ends the sessions of a clerk that is closed. The future waits until the servers know.
+    pub(in crate::clerk) fn close(&self) -> impl Future<Output = Vec<()>> + use<> {
+        let current = self.current.peek().map(|it| it.session.clone());
+        let tickets = locked(&self.tickets).clone();
+        let sessions = tickets.iter().filter_map(Weak::upgrade).chain(current);
+        join_all(sessions.map(|session| {
+            session.lease.end(LossReason::Closed);
+            session.closed.clone().cancelled_owned()
+        }))
     }
 }
 
@@ -112,29 +141,54 @@ pub(in crate::clerk) struct SessionHandle {
 }
 
 impl SessionHandle {
-    /// Opens a session at the servers.
-    async fn open(shared: Arc<Shared>, limit: TimeLimit) -> Result<Arc<Self>, AskError> {
-        let begun = Sent::now();
-        let opened = shared.clone().open_leased(limit).await?;
+    /// Opens a session at the servers: for a `ticket` with that lease, or else for guards.
+    async fn open(
+        shared: Arc<Shared>,
+        ticket: Option<Lease>,
+        limit: TimeLimit,
+    ) -> Result<Arc<Self>, AskError> {
+        let (begun, lease) = (Sent::now(), ticket.unwrap_or(shared.terms.lease));
+        let (kind, client) = match ticket {
+            Some(lease) => (Kind::Ticket, ClientId::stateless(lease)),
+            None => (Kind::Guards, shared.client),
+        };
+        let terms = SessionTerms {
+            lease,
+            ..SessionTerms::clone(&shared.terms)
+        };
+        let mut opened = shared.open_leased(client, terms.into(), limit).await?;
+        opened.time_to_live = opened.time_to_live.min(lease.duration());
         // Polls report only the membership changes after this view.
         shared.servers.refresh();
-        let lease = shared.terms.lease.duration().min(opened.time_to_live);
+        Ok(Self::start(shared, kind, client, opened, begun))
+    }
+
+    fn start(
+        shared: Arc<Shared>,
+        kind: Kind,
+        client: ClientId,
+        opened: Opened,
+        renewed: Sent,
+    ) -> Arc<Self> {
         // The caller's runtime may be a short-lived helper. That of the connection has just shown
         // that it runs, and is usually the one that created the clerk.
         let route = shared.servers.route();
         let session = Arc::new(LeasedSession {
+            kind,
+            client,
             runtime: route.map_or_else(Handle::current, |it| it.live.runtime.clone()),
             standby: standby::runtime_for(&*shared.servers.network),
             opened: Arc::new(OpenSession::new(&opened)),
-            lease: LeaseState::new(lease, begun),
+            lease: LeaseState::new(opened.time_to_live, renewed),
             acquisitions: Acquisitions::new(opened.view, shared.exit.releases.clone()),
             inside: opened.inside,
+            urgent: watch::Sender::default(),
             task_ended: CancellationToken::new(),
             closed: CancellationToken::new(),
             shared,
         });
         standby::start(&session);
-        Ok(Arc::new(Self { session }))
+        Arc::new(Self { session })
     }
 
     /// Whether any session holds the lock `name`; none if this one was lost before the answer.
@@ -149,7 +203,7 @@ impl SessionHandle {
         let begun = session.begin_call(&session.shared.servers, limit).await;
         let (number, permit) = begun.map_err(|error| error.unavailable(after))?;
         let request = Request::Call {
-            id: number.id(session.shared.client),
+            id: number.id(session.client),
             verb: Verb::Unlock,
             name: name.clone(),
         };
@@ -161,8 +215,7 @@ impl SessionHandle {
             unless: || async move { session.lease.lost().await },
         };
         match call.send().await {
-            Ok(Ok(Answer::Call(_))) => Ok(Some(false)),
-            Ok(Ok(answer)) => unreachable!("an unlock was answered with {answer:?}"),
+            Ok(Ok(_)) => Ok(Some(false)),
             Ok(Err(AskError::Refused(Refusal::Owned, _))) => Ok(Some(true)),
             Ok(Err(AskError::Refused(..))) | Err(_) => {
                 self.session.lease.end(LossReason::SessionLost);
@@ -173,12 +226,7 @@ impl SessionHandle {
     }
 
     fn is_usable(&self, now: Instant) -> bool {
-        self.session.lease.loss_at(now).is_none() && self.is_kept()
-    }
-
-    /// Whether somebody still renews the session and releases its locks.
-    fn is_kept(&self) -> bool {
-        self.session.standby.is_some() || !self.session.task_ended.is_cancelled()
+        self.session.lease.loss_at(now).is_none() && !self.session.closed.is_cancelled()
     }
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use crate::clerk::call::expect_runtime;
+use crate::clerk::driven::expect_runtime;
 use crate::clerk::error::LossReason;
 use crate::config::{LEASE_AT_RISK, LEASE_MARGIN};
 use crate::suspension::suspended;
@@ -38,14 +38,14 @@ pub enum GuardState {
 
 /// When a request was first sent.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Sent {
-    pub(super) at: Instant,
+pub(in crate::clerk) struct Sent {
+    pub(in crate::clerk) at: Instant,
     /// How long the machine had been suspended.
     suspended: Duration,
 }
 
 impl Sent {
-    pub(super) fn now() -> Self {
+    pub(in crate::clerk) fn now() -> Self {
         Self {
             at: Instant::now(),
             suspended: suspended(),
@@ -68,6 +68,8 @@ struct State {
     reliable: Duration,
     round_trips: RoundTrips,
     ended: Option<LossReason>,
+    /// Whether the session has ended only here, and stays open at the servers.
+    is_detached: bool,
 }
 
 /// The round-trip times (RTT) of renewals.
@@ -111,6 +113,7 @@ impl LeaseState {
             reliable: lease.saturating_sub(lease / LEASE_MARGIN),
             round_trips: RoundTrips::after(Duration::ZERO, lease, opened.at.elapsed()),
             ended: None,
+            is_detached: false,
         };
         Self {
             duration: lease,
@@ -142,6 +145,23 @@ impl LeaseState {
             state.ended.replace(ended).is_none()
         });
         ended
+    }
+
+    /// Ends the session only here, so that another process can continue it. Errors if it has ended
+    /// before.
+    pub(super) fn detach(&self) -> Result<(), LossReason> {
+        let mut loss = None;
+        self.state.send_if_modified(|state| {
+            loss = state.loss(Instant::now());
+            state.is_detached |= loss.is_none();
+            let ended = loss.unwrap_or(LossReason::Closed);
+            state.ended.replace(ended).is_none()
+        });
+        loss.map_or(Ok(()), Err)
+    }
+
+    pub(super) fn is_detached(&self) -> bool {
+        self.state.borrow().is_detached
     }
 
     /// Until when the session is certainly alive, unless it has ended.

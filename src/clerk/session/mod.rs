@@ -1,9 +1,11 @@
-//! The session in which a clerk owns locks, kept alive by renewing its lease.
+//! A session in which a clerk owns locks, kept alive by renewing its lease.
 //!
-//! The first request for an owned lock opens it, so a clerk that makes none does not pay for it. A
-//! task renews the lease, and releases the locks whose guards were dropped. The clerk and each
-//! [`PendingAcquisition`] hold a [`SessionHandle`]. When the last handle is
-//! dropped, the task closes the session, which releases all that is left.
+//! Every way to hold a lock uses one. A task renews the lease, and releases the locks whose guards
+//! were dropped. Each [`PendingAcquisition`] holds a [`SessionHandle`], and the clerk holds that of
+//! its current session. When the last handle is dropped, the task closes the session, which
+//! releases all that is left.
+//!
+//! A ticket is a session with one lock, which one clerk detaches and others [resume](Kind).
 
 mod acquisitions;
 mod current;
@@ -12,33 +14,53 @@ mod pending_acquisition;
 mod renewal;
 mod standby;
 mod task;
-pub(super) mod ticket;
 
 use std::sync::Arc;
 
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 pub use self::lease::GuardState;
 
-pub(super) use self::current::{CurrentSession, SessionHandle};
+pub(super) use self::acquisitions::Alternatives;
+pub(super) use self::current::{SessionHandle, Sessions};
+pub(super) use self::lease::Sent;
 pub(super) use self::pending_acquisition::{AcquireAnswer, GuardView, PendingAcquisition};
 #[cfg(test)]
 pub(super) use self::standby::runtime_for as standby_runtime;
 
 use self::acquisitions::Acquisitions;
 use self::lease::LeaseState;
-use super::call::{AskError, Call, CallPermit, NumberedCall, OpenSession, TimeLimit};
+use super::call::{AskError, Call, CallPermit, NumberedCall, OpenSession, TimeLimit, typed};
 use super::error::{LossReason, ReleaseError};
 use super::server_list::ServerList;
 use super::shared::Shared;
-use crate::service::{Answer, CallId, Request};
-use crate::types::{LockName, Seq, SessionId};
+use crate::config::WAITER_LEASE;
+use crate::service::{CallId, Request};
+use crate::types::{ClientId, Seq, SessionId};
+
+/// Who acts for a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// The clerk's guards.
+    Guards,
+    /// A request for a ticket, which nobody else knows yet.
+    Ticket,
+    /// Any number of processes and HTTP clients that have the ticket. Two of them would reuse a
+    /// sequence number and get each other's results, so such a session makes no numbered call. It
+    /// has no poll either, as the servers hold only one for each session.
+    Resumed,
+}
 
 /// A session with a lease, shared by its task and its acquisitions.
 #[derive(Debug)]
 struct LeasedSession {
     shared: Arc<Shared>,
+    kind: Kind,
+    /// The clerk's id, or that of the ticket: with the clerk's id, the bearer of a ticket could end
+    /// the clerk's other sessions.
+    client: ClientId,
     opened: Arc<OpenSession>,
     lease: LeaseState,
     acquisitions: Acquisitions,
@@ -48,13 +70,34 @@ struct LeasedSession {
     runtime: Handle,
     /// The runtime of the standby thread; none if the network is bound to one runtime.
     standby: Option<Handle>,
+    /// Has a receiver for each party that needs the task to run more often than the lease does.
+    urgent: watch::Sender<()>,
     /// Cancelled when its task has finished, or is gone with its runtime.
     task_ended: CancellationToken,
-    /// Cancelled when the servers have been told of its end, or did not answer.
+    /// Cancelled when the servers have been told of its end, or nobody tells them any more.
     closed: CancellationToken,
 }
 
 impl LeasedSession {
+    /// Whether the servers count a shorter lease while the session only waits. It must then confirm
+    /// a grant from the queue by a renewal: see `engine/leader/sessions.rs`.
+    fn waits_briefly(&self) -> bool {
+        self.lease.duration > WAITER_LEASE
+    }
+
+    /// Closes the session at the `servers`, which releases all that it has.
+    async fn close(&self, servers: &Arc<ServerList>, limit: TimeLimit) -> Result<(), AskError> {
+        servers
+            .close_session(self.client, self.opened.id, limit)
+            .await
+    }
+
+    /// Notes that nothing more is done for the session.
+    fn note_closed(&self) {
+        self.acquisitions.close();
+        self.closed.cancel();
+    }
+
     /// Releases the lock that the call `acquired` holds, or takes that call out of the queue.
     /// Returns whether the lock was held.
     ///
@@ -67,21 +110,6 @@ impl LeasedSession {
         acquired: Seq,
     ) -> impl Future<Output = Result<bool, ReleaseError>> {
         self.change(servers, move |id| Request::Release { id, acquired })
-    }
-
-    /// Waits until the dropped guards and requests of the lock `name` are released.
-    async fn released(&self, name: &LockName, limit: &mut TimeLimit) -> Result<(), AskError> {
-        for dropped in self.acquisitions.dropped(name) {
-            let released = async {
-                tokio::select! {
-                    biased;
-                    () = dropped.released() => {}
-                    _ = self.lease.lost() => {}
-                }
-            };
-            self.shared.servers.wait_queued(released, limit).await?;
-        }
-        Ok(())
     }
 
     /// Whether a call would be sent at once. Any other call is [driven](super::driven) as a whole,
@@ -114,15 +142,14 @@ impl LeasedSession {
         let (number, permit) = self.begin_call(servers, &mut limit).await.map_err(failed)?;
         let session = self.clone();
         let call = Call {
-            request: request(number.id(self.shared.client)),
+            request: request(number.id(self.client)),
             permit,
             number,
             limit,
             unless: || async move { session.lease.lost().await },
         };
         match call.send().await.map_err(ReleaseError::Lost)? {
-            Ok(Answer::Call(is_held)) => Ok(is_held),
-            Ok(answer) => unreachable!("a session's call was answered with {answer:?}"),
+            Ok(answer) => Ok(typed(answer)),
             // The servers do not know the session, and will refuse all its calls.
             Err(AskError::Refused(..)) => {
                 Err(ReleaseError::Lost(self.lease.end(LossReason::SessionLost)))

@@ -2,19 +2,23 @@
 
 use std::sync::Arc;
 
+use tokio::runtime::Handle;
 use tokio::task;
 use tokio::time::{Instant, timeout};
 
-use super::acquisitions::{Acquisition, Known};
+use super::acquisitions::{Acquisition, Alternatives, Known};
 use super::current::SessionHandle;
-use super::{GuardState, LeasedSession};
-use crate::clerk::call::{AskError, Call, NumberedCall, TimeLimit};
+use super::{GuardState, Kind, LeasedSession};
+use crate::clerk::call::{AskError, Call, TimeLimit, typed};
 use crate::clerk::driven::{Driven, expect_runtime};
 use crate::clerk::error::{AcquireError, LossReason, ReleaseError};
+use crate::clerk::shared::Shared;
+use crate::config::WAITER_LEASE;
 use crate::service::{
-    AcquireAttributes, AcquireOptions, Acquired, Answer, CallId, HoldingState, LockMode, Request,
+    AcquireAttributes, AcquireOptions, Acquired, Answer, CallId, HoldingState, Holdings, InView,
+    LockMode, Request,
 };
-use crate::types::{LockName, Seq, SessionId, Token, View};
+use crate::types::{LockName, Seq, SessionId, Ticket, Token, View};
 
 /// A queue entry, from before it is requested until it is dropped.
 #[derive(Debug)]
@@ -52,15 +56,16 @@ impl PendingAcquisition {
         name: &LockName,
         options: AcquireOptions,
         attributes: &AcquireAttributes,
+        alternatives: Option<Arc<Alternatives>>,
         limit: &mut TimeLimit,
     ) -> Result<Option<AcquireAnswer>, AcquireError> {
         let (session, after) = (&*handle.session, limit.after);
         let failed = |error: AskError| error.unavailable(after);
-        session.released(name, limit).await.map_err(failed)?;
+        session.shared.released(name, limit).await.map_err(failed)?;
         let servers = &session.shared.servers;
         let (number, permit) = session.begin_call(servers, limit).await.map_err(failed)?;
-        let pending = Self::new(handle.clone(), &number, name);
-        let (id, view) = (number.id(session.shared.client), pending.view());
+        let pending = Self::new(handle.clone(), number.seq, name.clone(), alternatives);
+        let (id, view) = (number.id(session.client), pending.view());
         let call = Call {
             request: Request::acquire(id, name.clone(), options, attributes.clone()),
             permit,
@@ -81,8 +86,25 @@ impl PendingAcquisition {
         }
     }
 
-    fn new(handle: Arc<SessionHandle>, call: &NumberedCall, name: &LockName) -> Self {
-        let acquisition = handle.session.acquisitions.add(call.seq, name.clone());
+    /// Takes over the lock that the call `acquired` of a resumed session holds by `token`.
+    pub(in crate::clerk) fn resume(
+        handle: Arc<SessionHandle>,
+        acquired: Seq,
+        name: LockName,
+        token: Token,
+    ) -> Self {
+        let pending = Self::new(handle, acquired, name, None);
+        (pending.session().acquisitions).answered(acquired, Known::Granted(token));
+        pending
+    }
+
+    fn new(
+        handle: Arc<SessionHandle>,
+        acquired: Seq,
+        name: LockName,
+        alternatives: Option<Arc<Alternatives>>,
+    ) -> Self {
+        let acquisition = (handle.session.acquisitions).add(acquired, name, alternatives);
         Self {
             handle,
             acquisition,
@@ -97,17 +119,14 @@ impl PendingAcquisition {
         answer: Result<Answer, AskError>,
         limit: &TimeLimit,
     ) -> Result<Option<AcquireAnswer>, AcquireError> {
-        match answer {
-            Ok(Answer::Acquired(Acquired::Granted(token))) => {
-                Ok(Some(self.answered(Known::Granted(token))))
-            }
-            Ok(Answer::Acquired(Acquired::Queued)) => Ok(Some(self.answered(Known::Queued))),
-            Ok(Answer::Acquired(Acquired::Held)) => {
+        match answer.map(typed) {
+            Ok(Acquired::Granted(token)) => Ok(Some(self.answered(Known::Granted(token)))),
+            Ok(Acquired::Queued) => Ok(Some(self.answered(Known::Queued))),
+            Ok(Acquired::Held) => {
                 self.released_in = Some(self.acquisition.asked_in);
                 Ok(Some(AcquireAnswer::Held))
             }
-            Ok(Answer::Acquired(Acquired::Ended)) => Err(AcquireError::Ended),
-            Ok(answer) => unreachable!("an acquire was answered with {answer:?}"),
+            Ok(Acquired::Ended) => Err(AcquireError::Ended),
             // The servers do not know the session, and will refuse all its calls.
             Err(AskError::Refused(..)) => {
                 self.session().lease.end(LossReason::SessionLost);
@@ -136,13 +155,49 @@ impl PendingAcquisition {
         &self.handle.session
     }
 
-    /// Waits until the lock is granted, or the queue entry is lost.
+    /// Waits until the lock is granted, or the queue entry is lost. `is_urgent`: others wait until
+    /// the session has learned of the grant, so it must run even while the runtime does not.
     ///
     /// # Cancel safety
     ///
     /// Safe: the queue entry is kept.
-    pub(in crate::clerk) async fn granted(&self) -> Result<Token, LossReason> {
-        granted(self.session(), &self.acquisition).await
+    pub(in crate::clerk) async fn granted(&self, is_urgent: bool) -> Result<Token, LossReason> {
+        let session = self.session();
+        let urgent = (is_urgent || session.waits_briefly()).then(|| session.urgent.subscribe());
+        urgent.as_ref().inspect(|_| session.urgent.send_replace(()));
+        granted(session, &self.acquisition).await
+    }
+
+    /// Whether the servers may have ended the session only because it was a silent waiter, well
+    /// within the lease that the program relies on.
+    pub(in crate::clerk) fn has_lapsed(&self) -> bool {
+        let session = self.session();
+        // Half of it, as the servers' clock may be faster.
+        session.waits_briefly() && session.lease.renewed_at().elapsed() > WAITER_LEASE / 2
+    }
+
+    /// Leaves the session of a ticket open when this is dropped. Errors if it has ended before.
+    pub(in crate::clerk) fn detach(&mut self) -> Result<(), LossReason> {
+        let loss = self.end_guard(Instant::now());
+        self.session().lease.detach()?;
+        // Nothing is left to release, and no request has to wait for that.
+        self.session().acquisitions.close();
+        loss.map_or(Ok(()), Err)
+    }
+
+    pub(in crate::clerk) fn ticket(&self) -> Ticket {
+        let (client, session) = (self.session().client, self.session_id());
+        Ticket { client, session }
+    }
+
+    pub(in crate::clerk) fn shared(&self) -> &Arc<Shared> {
+        &self.session().shared
+    }
+
+    /// A runtime that runs for as long as the session needs it, if any does.
+    pub(in crate::clerk) fn background(&self) -> &Handle {
+        let session = self.session();
+        session.standby.as_ref().unwrap_or(&session.runtime)
     }
 
     pub(in crate::clerk) fn name(&self) -> &LockName {
@@ -199,18 +254,33 @@ impl PendingAcquisition {
     /// # Cancel safety
     ///
     /// Safe: it is released in the background.
-    pub(in crate::clerk) async fn release(mut self) -> Result<bool, ReleaseError> {
+    pub(in crate::clerk) async fn release(mut self, token: Token) -> Result<bool, ReleaseError> {
         // Before the request leaves, as the next holder may begin long before its reply arrives.
         let begun = Instant::now();
         if let Some(reason) = self.end_guard(begun) {
             return Err(ReleaseError::Lost(reason));
         }
         expect_runtime();
-        if self.session().is_ready() {
+        if self.session().kind != Kind::Guards {
+            Driven::call(self.close_ticket(token)).await
+        } else if self.session().is_ready() {
             self.send_release(begun).await
         } else {
             Driven::call(self.send_release(begun)).await
         }
+    }
+
+    /// Releases a ticket. Closing does not say whether the lock was held, so a read comes first.
+    async fn close_ticket(mut self, token: Token) -> Result<bool, ReleaseError> {
+        self.confirm(token).await?;
+        let (session, after) = (self.session(), self.shared().timeout);
+        let closed = session.close(&self.shared().servers, TimeLimit::new(after));
+        closed.await.map_err(|error| ReleaseError::Unavailable {
+            may_have_happened: error.may_have_happened(),
+            reason: error.unavailable(after),
+        })?;
+        let _ = self.detach();
+        Ok(true)
     }
 
     async fn send_release(mut self, begun: Instant) -> Result<bool, ReleaseError> {
@@ -247,9 +317,7 @@ impl PendingAcquisition {
     /// Keeps the session and the lock for one more lease, or until the process exits.
     fn release_after_a_lease(&self) {
         let (handle, acquired) = (self.handle.clone(), self.acquisition.acquired);
-        let session = self.session();
-        let runtime = session.standby.as_ref().unwrap_or(&session.runtime);
-        runtime.spawn(async move {
+        self.background().spawn(async move {
             let lease = &handle.session.lease;
             let _ = timeout(lease.duration, lease.ended()).await;
             handle.session.acquisitions.release(acquired);
@@ -281,14 +349,13 @@ impl PendingAcquisition {
     pub(in crate::clerk) async fn confirm(&self, token: Token) -> Result<(), ReleaseError> {
         let shared = &self.session().shared;
         let request = Request::Holdings {
-            client: shared.client,
+            client: self.session().client,
             session: self.session_id(),
             from: self.acquisition.acquired,
         };
         let TimeLimit { now, deadline, .. } = TimeLimit::new(shared.timeout);
-        let first = match shared.servers.ask(&request, now, deadline).await {
-            Ok(Answer::Holdings(page)) => page.answer.holdings.first().map(|it| it.state),
-            Ok(answer) => unreachable!("holdings was answered with {answer:?}"),
+        let page: Box<InView<Holdings>> = match shared.servers.ask(&request, now, deadline).await {
+            Ok(answer) => typed(answer),
             Err(AskError::Refused(..)) => return Err(ReleaseError::Lost(LossReason::SessionLost)),
             Err(error) => {
                 return Err(ReleaseError::Unavailable {
@@ -297,9 +364,13 @@ impl PendingAcquisition {
                 });
             }
         };
-        match first {
+        match page.answer.holdings.first().map(|it| it.state) {
             Some(HoldingState::Held { token: held, .. }) if held == token => Ok(()),
             Some(HoldingState::Broken) => Err(ReleaseError::Lost(LossReason::Broken)),
+            // Another bearer of the ticket has released it.
+            _ if self.session().kind == Kind::Resumed => {
+                Err(ReleaseError::Lost(LossReason::SessionLost))
+            }
             _ => Err(ReleaseError::Lost(
                 self.loss().unwrap_or(LossReason::Diverged),
             )),
@@ -333,18 +404,23 @@ async fn granted(session: &LeasedSession, acquisition: &Acquisition) -> Result<T
 
 impl Drop for PendingAcquisition {
     fn drop(&mut self) {
-        if self.held.is_some()
+        // The program did not end this work, and a part of it may still run on another thread.
+        let is_interrupted = self.held.is_some()
             && self.end_guard(Instant::now()).is_none()
             && self.blocking_task != task::try_id()
-            && self.session().shared.exit.is_dropping_tasks()
-        {
-            // The program did not end this work, and a part of it may still run on another thread.
-            return self.release_after_a_lease();
-        }
-        let (session, acquired) = (&self.handle.session, self.acquisition.acquired);
-        match self.released_in {
-            Some(asked_in) => session.acquisitions.remove_released(acquired, asked_in),
-            None => session.acquisitions.release(acquired),
+            && self.shared().exit.is_dropping_tasks();
+        let (kind, acquired) = (self.session().kind, self.acquisition.acquired);
+        match (kind, self.released_in) {
+            (Kind::Guards, _) if is_interrupted => self.release_after_a_lease(),
+            (Kind::Guards, Some(view)) => {
+                (self.session().acquisitions).remove_released(acquired, view)
+            }
+            // The ticket stays of use to its other bearers, if only to learn of the loss.
+            (Kind::Resumed, _) if is_interrupted || self.acquisition.loss().is_some() => {
+                let _ = self.detach();
+            }
+            // For a ticket, that stays pending until its session is closed.
+            _ => self.session().acquisitions.release(acquired),
         }
     }
 }

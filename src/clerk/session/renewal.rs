@@ -13,23 +13,28 @@
 //! the lease runs short. So holders send a slow server no more requests than a fast server.
 //!
 //! If the servers' view has changed, the session reconciles before it polls again: see
-//! [`acquisitions`](super::acquisitions).
+//! [`acquisitions`](super::acquisitions). A ticket always renews by reconciling, because it may
+//! have no poll, and no notification reports a release by another process.
 
 use std::convert::Infallible;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::LeasedSession;
 use super::lease::{RoundTrips, Sent};
+use super::{Kind, LeasedSession};
 use crate::clerk::backoff::jittered;
-use crate::clerk::call::{AskError, Failover, RenewalState, RetryPolicy, TimeLimit};
+use crate::clerk::call::{AskError, Failover, RenewalState, RetryPolicy, TimeLimit, typed};
 use crate::clerk::connection::Connection;
 use crate::clerk::error::{AttemptError, LossReason};
 use crate::clerk::server_list::{Route, ServerList};
-use crate::config::{LONG_POLL_HOLD, MIN_RENEWAL_PAUSE, RENEWALS_IN_LEASE, WAITER_PROBE_INTERVAL};
-use crate::service::{Answer, Refusal, Request};
+use crate::config::{
+    LONG_POLL_HOLD, MIN_RENEWAL_PAUSE, RENEWALS_IN_LEASE, TICKET_CHECK_INTERVAL,
+    WAITER_PROBE_INTERVAL,
+};
+use crate::service::{Answer, Holdings, InView, Notifications, Refusal, Request};
 
 /// The renewal of a session, over the clerk's connections or those of the standby thread.
 #[derive(Debug, Clone, Copy)]
@@ -66,7 +71,10 @@ impl Renewal<'_> {
             };
             tokio::select! {
                 biased;
-                () = self.session.acquisitions.reconciliation_due() => self.reconcile().await?,
+                () = self.session.acquisitions.reconciliation_due() => {
+                    self.servers.refresh();
+                    self.reconcile(None).await?;
+                }
                 polled = self.poll(&route) => match polled {
                     Ok(()) => {}
                     Err(AttemptError::Refused(it @ Refusal::UnknownSession)) => self.lose(it),
@@ -80,10 +88,16 @@ impl Renewal<'_> {
 
     /// Polls, and applies the notifications to the session's acquisitions.
     async fn poll(self, route: &Route) -> Result<(), AttemptError> {
-        let (session, begun) = (self.session, Instant::now());
+        let session = self.session;
+        let _permit = match session.kind {
+            Kind::Guards => None,
+            Kind::Ticket => Some(session.shared.watches.acquire().await),
+            Kind::Resumed => return pending().await,
+        };
+        let begun = Instant::now();
         let (since, view) = session.acquisitions.revision();
         let request = Request::LongPoll {
-            client: session.shared.client,
+            client: session.client,
             session: session.opened.id,
             since,
             view,
@@ -92,11 +106,11 @@ impl Renewal<'_> {
         let Ok(answer) = timeout_at(ends, route.live.ask(&request, ends)).await else {
             return Ok(());
         };
-        let notifications = match answer? {
-            Answer::Notifications(notifications) => notifications,
-            answer => unreachable!("a poll was answered with {answer:?}"),
-        };
-        if self.check().is_ok() {
+        let notifications: Box<InView<Notifications>> = typed(answer?);
+        let may_grant = !notifications.answer.changes.is_empty();
+        let is_confirmed =
+            !(may_grant && session.waits_briefly()) || self.keep_alive(None).await.is_ok();
+        if is_confirmed && self.check().is_ok() {
             session.acquisitions.apply_notifications(&notifications);
         }
         if notifications.answer.changes.is_empty() && notifications.answer.broken.is_empty() {
@@ -106,21 +120,17 @@ impl Renewal<'_> {
     }
 
     /// Compares the session's acquisitions with its holdings at the servers, page by page.
-    async fn reconcile(self) -> Result<(), LossReason> {
-        self.servers.refresh();
+    async fn reconcile(self, failed: Option<&Arc<Connection>>) -> Result<(), LossReason> {
         let acquisitions = &self.session.acquisitions;
-        let mut reconciliation = acquisitions.reconcile();
+        let mut reconciliation = acquisitions.reconcile(self.session.kind == Kind::Resumed);
         loop {
             let request = Request::Holdings {
-                client: self.session.shared.client,
+                client: self.session.client,
                 session: self.session.opened.id,
                 from: acquisitions.begin_page(&mut reconciliation),
             };
-            let has_more = match self.renew_by(&request, None).await? {
-                Answer::Holdings(page) => acquisitions.compare(&mut reconciliation, *page),
-                answer => unreachable!("holdings was answered with {answer:?}"),
-            };
-            if !has_more {
+            let page: Box<InView<Holdings>> = typed(self.renew_by(&request, failed).await?);
+            if !acquisitions.compare(&mut reconciliation, *page) {
                 return Ok(());
             }
         }
@@ -154,8 +164,11 @@ impl Renewal<'_> {
     }
 
     async fn keep_alive(self, failed: Option<&Arc<Connection>>) -> Result<(), LossReason> {
+        if self.session.kind != Kind::Guards {
+            return self.reconcile(failed).await;
+        }
         let request = Request::KeepAlive {
-            client: self.session.shared.client,
+            client: self.session.client,
             session: self.session.opened.id,
         };
         self.renew_by(&request, failed).await.map(drop)
@@ -181,7 +194,7 @@ impl Renewal<'_> {
                 Err(AskError::Refused(refusal, _)) => self.lose(refusal),
                 Err(AskError::Unanswered(_)) => {}
                 Err(AskError::Overloaded(_) | AskError::Permanent { .. }) => {
-                    sleep(self.interval() / 4).await;
+                    sleep((self.interval() / 4).min(WAITER_PROBE_INTERVAL)).await;
                 }
             }
         }
@@ -198,7 +211,11 @@ impl Renewal<'_> {
 
     /// The time between two renewals.
     fn interval(self) -> Duration {
-        self.session.lease.duration / RENEWALS_IN_LEASE
+        let interval = self.session.lease.duration / RENEWALS_IN_LEASE;
+        match self.session.kind {
+            Kind::Guards => interval,
+            Kind::Ticket | Kind::Resumed => interval.min(TICKET_CHECK_INTERVAL),
+        }
     }
 
     fn policy(self) -> RetryPolicy {

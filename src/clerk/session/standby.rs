@@ -4,9 +4,10 @@
 //! have ended. Then the lease would end although its holder works, and a dropped guard would keep
 //! its lock. So a thread of this library, one for all clerks of the process, watches each session.
 //!
-//! When a renewal or a release is overdue, the thread checks whether the task responds. If it
-//! does, the servers are the cause, and more connections would not help. Otherwise the thread does
-//! [all of the task's work](super::task) over its own connections, until the task responds.
+//! When a renewal or a release is overdue, the thread checks whether the task that owes it
+//! responds. If it does, the servers are the cause, and more connections would not help. Otherwise
+//! the thread does [all of the work](super::task) over its own connections, until the session's
+//! task responds.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -19,13 +20,13 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::LeasedSession;
 use super::task::{release_dropped, renew_and_close};
+use super::{Kind, LeasedSession};
 use crate::clerk::driven::Driven;
-use crate::clerk::exit::IS_STANDBY;
+use crate::clerk::releases::IS_STANDBY;
 use crate::clerk::server_list::ServerList;
 use crate::clerk::single_flight::locked;
-use crate::config::{LEASE_LEFT_TO_CHECK, LEASE_LEFT_TO_STANDBY, RELEASE_OVERDUE};
+use crate::config::{LEASE_LEFT_TO_CHECK, LEASE_LEFT_TO_STANDBY, RELEASE_OVERDUE, URGENT_CHECK};
 use crate::transport::Network;
 
 /// What the task of a session and the standby thread share.
@@ -37,9 +38,21 @@ struct Handover {
     /// From the task while a renewal is late. It follows a timer, because a busy runtime is slow
     /// to run a task that another thread has woken.
     heartbeat: Notify,
+    task: Ping,
+    /// The releases have a task of their own, which can be stuck alone: no worker steals the task
+    /// that a blocked worker has woken last.
+    releaser: Arc<Ping>,
+}
+
+/// Shows whether a task runs.
+#[derive(Default)]
+struct Ping {
     ping: Notify,
     pong: Notify,
 }
+
+/// Notes the end of a session's task, also if its runtime drops it.
+struct Running(Arc<LeasedSession>);
 
 /// Starts the task of `session`, and has the thread stand by for it.
 pub(super) fn start(session: &Arc<LeasedSession>) {
@@ -47,18 +60,18 @@ pub(super) fn start(session: &Arc<LeasedSession>) {
         session: session.clone(),
         releases: Mutex::default(),
         heartbeat: Notify::new(),
-        ping: Notify::new(),
-        pong: Notify::new(),
+        task: Ping::default(),
+        releaser: Arc::default(),
     });
     handover.release_on(&session.runtime, &session.shared.servers);
-    let (task, running) = (handover.clone(), session.task_ended.clone().drop_guard());
+    let (task, running) = (handover.clone(), Running(session.clone()));
     session.runtime.spawn(async move {
         let (session, _running) = (&*task.session, running);
         tokio::select! {
             biased;
             () = renew_and_close(session, &session.shared.servers) => {}
             never = task.send_heartbeats(), if session.standby.is_some() => match never {},
-            never = task.answer_pings(), if session.standby.is_some() => match never {},
+            never = task.task.answer(), if session.standby.is_some() => match never {},
         }
     });
     if let Some(thread) = &session.standby {
@@ -67,9 +80,47 @@ pub(super) fn start(session: &Arc<LeasedSession>) {
     }
 }
 
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.0.task_ended.cancel();
+        if self.0.standby.is_none() {
+            self.0.note_closed();
+        }
+    }
+}
+
+impl Ping {
+    async fn answer(&self) -> Infallible {
+        loop {
+            self.ping.notified().await;
+            // A runtime may run tasks while the thread that drives its timers is blocked.
+            sleep(Duration::from_millis(1)).await;
+            self.pong.notify_waiters();
+        }
+    }
+
+    async fn responds(&self) {
+        let pong = self.pong.notified();
+        self.ping.notify_one();
+        pong.await;
+    }
+
+    async fn is_silent_for(&self, limit: Duration) -> bool {
+        timeout(limit, self.responds()).await.is_err()
+    }
+}
+
 impl Handover {
     fn release_on(&self, runtime: &Handle, servers: &Arc<ServerList>) {
         let releases = release_dropped(self.session.clone(), servers.clone());
+        let ping = self.releaser.clone();
+        let releases = async move {
+            tokio::select! {
+                biased;
+                () = releases => {}
+                never = ping.answer() => match never {},
+            }
+        };
         *locked(&self.releases) = Some(Driven::on(runtime, releases));
     }
 
@@ -78,15 +129,6 @@ impl Handover {
             self.renewal_late().await;
             self.heartbeat.notify_one();
             sleep(self.heartbeat_interval()).await;
-        }
-    }
-
-    async fn answer_pings(&self) -> Infallible {
-        loop {
-            self.ping.notified().await;
-            // A runtime may run tasks while the thread that drives its timers is blocked.
-            sleep(Duration::from_millis(1)).await;
-            self.pong.notify_waiters();
         }
     }
 
@@ -99,23 +141,18 @@ impl Handover {
                 () = session.task_ended.cancelled() => {}
                 () = self.renewals_stall() => {}
                 () = self.releases_stall() => {}
+                () = self.urgent_work_stalls() => {}
             }
             tracing::debug!(session = %session.opened.id, "the standby thread takes over");
-            let servers = &session.shared.servers.reconnected();
+            let servers = &session.shared.standby_servers();
             self.release_on(&Handle::current(), servers);
             tokio::select! {
                 biased;
-                () = self.task_responds() => {}
+                () = self.task.responds() => {}
                 () = Box::pin(renew_and_close(session, servers)) => return,
             }
             self.release_on(&session.runtime, &session.shared.servers);
         }
-    }
-
-    async fn task_responds(&self) {
-        let pong = self.pong.notified();
-        self.ping.notify_one();
-        pong.await;
     }
 
     /// Returns when a renewal is late, and the task sends no heartbeat.
@@ -133,7 +170,7 @@ impl Handover {
         }
     }
 
-    /// Returns when a release, or the closing of the session, is overdue, and the task is silent.
+    /// Returns when a release, or the closing of the session, is overdue, and its task is silent.
     async fn releases_stall(&self) {
         let (lease, acquisitions) = (&self.session.lease, &self.session.acquisitions);
         loop {
@@ -143,11 +180,28 @@ impl Handover {
                 () = lease.ended() => {}
             }
             sleep(RELEASE_OVERDUE).await;
-            if (acquisitions.has_releases() || lease.loss().is_some())
-                && timeout(RELEASE_OVERDUE, self.task_responds())
-                    .await
-                    .is_err()
-            {
+            let owing = match lease.loss() {
+                Some(_) => &self.task,
+                None if acquisitions.has_releases() => &self.releaser,
+                None => continue,
+            };
+            if owing.is_silent_for(RELEASE_OVERDUE).await {
+                return;
+            }
+        }
+    }
+
+    /// Returns when the task is silent, although it must run more often than the lease requires.
+    async fn urgent_work_stalls(&self) {
+        let LeasedSession { urgent, kind, .. } = &*self.session;
+        let mut has_begun = urgent.subscribe();
+        loop {
+            // One receiver is this one.
+            while urgent.receiver_count() == 1 && *kind != Kind::Resumed {
+                let _ = has_begun.changed().await;
+            }
+            sleep(URGENT_CHECK).await;
+            if self.task.is_silent_for(URGENT_CHECK).await {
                 return;
             }
         }

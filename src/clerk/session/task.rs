@@ -10,11 +10,14 @@ use std::sync::Arc;
 use futures::stream::{self, StreamExt as _};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::LeasedSession;
 use super::renewal::Renewal;
+use super::{Kind, LeasedSession};
+use crate::clerk::call::{AskError, TimeLimit};
 use crate::clerk::error::{LossReason, ReleaseError, Unavailable};
 use crate::clerk::server_list::ServerList;
-use crate::config::{RELEASES_IN_FLIGHT, RENEWALS_IN_LEASE, RETRY_DELAY_MAX};
+use crate::config::{
+    CALL_TIMEOUT, CLOSE_SESSION_TIMEOUT, RELEASES_IN_FLIGHT, RENEWALS_IN_LEASE, RETRY_DELAY_MAX,
+};
 use crate::types::Seq;
 
 /// Renews the session until it ends, and then closes it.
@@ -27,13 +30,33 @@ pub(super) async fn renew_and_close(session: &LeasedSession, servers: &Arc<Serve
     };
     let reason = session.lease.end(reason);
     session.acquisitions.report_loss(reason);
-    // Also if its lease has ended here: the servers release its locks a little sooner.
-    if reason != LossReason::SessionLost {
-        let id = session.opened.id;
-        session.shared.close_session(servers, id).await;
+    let is_given_up = reason == LossReason::Closed && !session.lease.is_detached();
+    if is_given_up && session.acquisitions.has_entries() {
+        close_within_a_lease(session, servers).await;
+    } else {
+        session.acquisitions.close();
+        // After an expiry here, the servers release the locks a little sooner. But another bearer
+        // of a ticket may have taken over from this one.
+        if is_given_up || (reason == LossReason::Expired && session.kind != Kind::Resumed) {
+            let _ = (session.close(servers, TimeLimit::new(CLOSE_SESSION_TIMEOUT))).await;
+        }
     }
-    session.acquisitions.close();
-    session.closed.cancel();
+    session.note_closed();
+}
+
+/// Retries until a server has closed the session, or its lease has freed its locks anyway.
+async fn close_within_a_lease(session: &LeasedSession, servers: &Arc<ServerList>) {
+    let lease = TimeLimit::new(session.lease.duration.max(CLOSE_SESSION_TIMEOUT));
+    while let Err(error) =
+        (session.close(servers, TimeLimit::new(CALL_TIMEOUT).within(lease))).await
+    {
+        if matches!(error, AskError::Permanent { .. })
+            || Instant::now() + RETRY_DELAY_MAX >= lease.deadline
+        {
+            return;
+        }
+        sleep(RETRY_DELAY_MAX).await;
+    }
 }
 
 /// Logs each time that the lease comes to be at risk while locks are held.
@@ -49,7 +72,8 @@ async fn warn_of_risk(session: &LeasedSession) -> Infallible {
     }
 }
 
-/// Releases the locks and queue entries that were dropped, while the session lives.
+/// Releases the locks and queue entries that were dropped, while the session lives. A ticket
+/// is released by closing its session.
 pub(super) async fn release_dropped(session: Arc<LeasedSession>, servers: Arc<ServerList>) {
     let next = async |from| {
         let (place, acquired) = session.acquisitions.next_to_release(from).await;
@@ -59,7 +83,8 @@ pub(super) async fn release_dropped(session: Arc<LeasedSession>, servers: Arc<Se
     tokio::select! {
         biased;
         _ = session.lease.lost() => {}
-        () = stream::unfold(0, next).for_each_concurrent(RELEASES_IN_FLIGHT, each) => {}
+        () = stream::unfold(0, next).for_each_concurrent(RELEASES_IN_FLIGHT, each),
+            if session.kind == Kind::Guards => {}
     }
 }
 

@@ -515,6 +515,14 @@ impl Fake {
             Request::Show { name } | Request::ShowReleased { name } => {
                 Answer::Lock(script.show(name).into())
             }
+            Request::IsHeld { name } => Answer::Call(script.show(name).is_held()),
+            Request::HeldName { acquired, .. } => {
+                let name = |request: &Request| match request {
+                    Request::Acquire { id, name, .. } if id.seq == *acquired => Some(name.clone()),
+                    _ => None,
+                };
+                Answer::Name(script.asked.iter().rev().find_map(name))
+            }
             Request::List { prefix, .. } => Answer::Page(script.page(prefix).into()),
             _ => Answer::Done,
         })

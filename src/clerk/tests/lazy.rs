@@ -51,7 +51,7 @@ async fn whichever_call_is_first_connects() {
     let clerk = pair.builder().connect_lazily().expect("described well");
     let lock = clerk.show("x").await.expect("answered");
     assert!(!lock.is_held());
-    assert_eq!(opens(&pair.a.asked()), 1);
+    assert_eq!(opens(&pair.a.asked()), 0, "an inspection needs no session");
 
     let pair = Pair::up().await;
     let clerk = pair.builder().connect_lazily().expect("described well");

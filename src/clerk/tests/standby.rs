@@ -4,7 +4,7 @@ use tokio::runtime::Runtime;
 
 use super::fake::Kind;
 use super::*;
-use crate::clerk::exit::PendingReleases;
+use crate::clerk::releases::PendingReleases;
 use crate::config::OVERLOAD_REDIAL_DELAY;
 use crate::testkit::wait_until;
 
@@ -82,7 +82,7 @@ fn the_thread_never_waits_for_releases() {
 #[tokio::test]
 async fn a_thread_waits_once_for_releases_that_no_server_answers() {
     let pending = Arc::<PendingReleases>::default();
-    let _unanswered = pending.add();
+    let _unanswered = pending.add(None);
     let waits = tokio::task::spawn_blocking(move || (0..1_000).for_each(|_| pending.wait()));
     let ended = timeout(6 * TIMEOUT, waits).await;
     ended.expect("it gives up").expect("no panic");

@@ -15,11 +15,12 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::clerk::Clerk;
-use crate::clerk::call::{clamp, expect_runtime};
+use crate::clerk::call::{clamp, typed};
+use crate::clerk::driven::expect_runtime;
 use crate::clerk::error::{InspectError, Unavailable};
 use crate::config::{MIN_RENEWAL_PAUSE, WATCH_EVERY};
 use crate::service::{
-    Answer, Denial, LockInfo, Mirror, Position, Progress, Request, Scope, Updates, WatchRequest,
+    Denial, LockInfo, Mirror, Position, Progress, Request, Scope, Updates, WatchRequest,
 };
 
 /// How many missing locks are asked for at a time. Far fewer than the calls that a clerk has in
@@ -213,8 +214,7 @@ async fn ask(clerk: &Clerk, request: &Request) -> Result<Reply, InspectError> {
         asked.map_err(|error| error.unavailable(shared.timeout).into())
     };
     match (answer, &watch.scope) {
-        (Ok(Answer::Updates(updates)), _) => Ok(Reply::Updates(updates)),
-        (Ok(answer), _) => unreachable!("a watch was answered with {answer:?}"),
+        (Ok(answer), _) => Ok(Reply::Updates(typed(answer))),
         (
             Err(InspectError::Unavailable(Unavailable::Outdated { .. })),
             Scope::Prefix { prefix, .. },

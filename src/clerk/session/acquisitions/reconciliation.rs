@@ -28,6 +28,8 @@ pub(in crate::clerk::session) struct Reconciliation {
     from: Seq,
     /// The revision of the first page: notifications report what changes later.
     through: Option<Revision>,
+    /// Whether other processes act for the session too, and so add and release its locks.
+    is_shared: bool,
 }
 
 impl Acquisitions {
@@ -46,7 +48,7 @@ impl Acquisitions {
         }
     }
 
-    pub(in crate::clerk::session) fn reconcile(&self) -> Reconciliation {
+    pub(in crate::clerk::session) fn reconcile(&self, is_shared: bool) -> Reconciliation {
         let table = self.table();
         Reconciliation {
             view: table.view,
@@ -54,6 +56,7 @@ impl Acquisitions {
             page: 0,
             from: Seq::default(),
             through: None,
+            is_shared,
         }
     }
 
@@ -83,7 +86,7 @@ impl Acquisitions {
             next,
         } = page.answer;
         let unexpected = table.compare(reconciliation, &holdings, next);
-        for acquired in unexpected {
+        for acquired in unexpected.into_iter().filter(|_| !reconciliation.is_shared) {
             table.to_release.push(acquired, None);
             self.released.notify_waiters();
         }
@@ -113,7 +116,7 @@ impl AcquisitionTable {
         let entries = self.acquisitions.range_mut(from..);
         for (acquired, entry) in entries.take_while(|(it, _)| next.is_none_or(|next| **it < next)) {
             let found = unexpected.get(acquired).copied();
-            if entry.compare(found, reconciliation.page, pages) {
+            if entry.compare(found, reconciliation, pages) {
                 unexpected.remove(acquired);
             }
         }
@@ -122,22 +125,25 @@ impl AcquisitionTable {
 }
 
 impl Entry {
-    /// Compares an acquisition with what the servers have of it, according to the page of this
-    /// number. Returns whether the acquisition expects it.
-    fn compare(&mut self, found: Option<HoldingState>, page: u64, pages: u64) -> bool {
+    /// Compares an acquisition with what the servers have of it, according to the current page of
+    /// a reconciliation. Returns whether the acquisition expects it.
+    fn compare(&mut self, found: Option<HoldingState>, by: &Reconciliation, pages: u64) -> bool {
         if self.is_leaving {
             return true;
         }
         if self.acquisition.loss().is_some() {
             return false;
         }
-        let is_known_before = self.known_since < page;
+        let is_known_before = self.known_since < by.page;
         match (self.known, found) {
             (_, Some(HoldingState::Broken)) => self.acquisition.lose(LossReason::Broken),
             (Some(Known::Granted(known)), Some(HoldingState::Held { token, contended }))
                 if known == token =>
             {
                 self.acquisition.contend(contended);
+            }
+            (Some(Known::Granted(_)), _) if by.is_shared => {
+                self.acquisition.lose(LossReason::SessionLost);
             }
             (Some(Known::Granted(_)), _) if is_known_before => {
                 self.acquisition.lose(LossReason::Diverged);
@@ -147,7 +153,7 @@ impl Entry {
                 self.acquisition.lose(LossReason::Diverged);
             }
             (None | Some(Known::Queued), Some(HoldingState::Held { token, contended })) => {
-                self.grant(token, contended, pages);
+                return self.grant(token, contended, pages);
             }
             (_, _) => {}
         }

@@ -6,27 +6,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Acquisition, Acquisitions, Entry};
-use crate::clerk::exit::{PendingRelease, PendingReleases};
+use super::{Acquisitions, Entry};
+use crate::clerk::releases::{PendingRelease, PendingReleases};
 use crate::types::{LockName, Seq};
 
 #[derive(Debug)]
 pub(super) struct ReleaseQueue {
-    /// By their places, which count up.
-    releases: BTreeMap<u64, Release>,
+    /// The calls to release, by their places, which count up.
+    releases: BTreeMap<u64, (Seq, PendingRelease)>,
     next_place: u64,
-    /// The acquisitions whose release later calls for the same lock wait for.
-    dropped: BTreeMap<(LockName, Seq), Arc<Acquisition>>,
     /// None once the session is closed.
     pending: Option<Arc<PendingReleases>>,
-}
-
-#[derive(Debug)]
-struct Release {
-    acquired: Seq,
-    /// Its key in `dropped`, while it is there.
-    name: Option<LockName>,
-    _pending: PendingRelease,
 }
 
 impl ReleaseQueue {
@@ -34,32 +24,15 @@ impl ReleaseQueue {
         Self {
             releases: BTreeMap::new(),
             next_place: 0,
-            dropped: BTreeMap::new(),
             pending: Some(pending),
         }
     }
 
-    /// Adds the call `acquired`, with its acquisition if the session has one.
-    pub(super) fn push(&mut self, acquired: Seq, dropped: Option<Arc<Acquisition>>) {
+    /// Adds the call `acquired`. Requests for the lock `name` wait for its release.
+    pub(super) fn push(&mut self, acquired: Seq, name: Option<LockName>) {
         let Some(pending) = &self.pending else { return };
-        let release = Release {
-            acquired,
-            name: dropped.as_ref().map(|it| it.name.clone()),
-            _pending: pending.add(),
-        };
-        self.releases.insert(self.next_place, release);
+        (self.releases).insert(self.next_place, (acquired, pending.add(name)));
         self.next_place += 1;
-        if let Some(dropped) = dropped {
-            self.dropped
-                .insert((dropped.name.clone(), acquired), dropped);
-        }
-    }
-
-    fn unblock(&mut self, place: u64) -> Option<()> {
-        let release = self.releases.get_mut(&place)?;
-        let dropped = (self.dropped).remove(&(release.name.take()?, release.acquired))?;
-        dropped.change(|state| state.is_released = true);
-        Some(())
     }
 }
 
@@ -68,20 +41,18 @@ impl Acquisitions {
     pub(in crate::clerk::session) fn release(&self, acquired: Seq) {
         let mut table = self.table();
         if let Some(Entry { acquisition, .. }) = table.acquisitions.remove(&acquired) {
-            table.to_release.push(acquired, Some(acquisition));
+            table
+                .to_release
+                .push(acquired, Some(acquisition.name.clone()));
         }
         drop(table);
         self.released.notify_waiters();
     }
 
-    /// The dropped acquisitions of the lock `name` that are not released yet.
-    pub(in crate::clerk::session) fn dropped(&self, name: &LockName) -> Vec<Arc<Acquisition>> {
-        let dropped = &self.table().to_release.dropped;
-        if dropped.is_empty() {
-            return Vec::new();
-        }
-        let of_name = dropped.range((name.clone(), Seq(0))..=(name.clone(), Seq(u64::MAX)));
-        of_name.map(|(_, it)| it.clone()).collect()
+    /// Whether the servers may have a lock or a queue entry of the session.
+    pub(in crate::clerk::session) fn has_entries(&self) -> bool {
+        let table = self.table();
+        !table.acquisitions.is_empty() || !table.to_release.releases.is_empty()
     }
 
     pub(in crate::clerk::session) fn has_releases(&self) -> bool {
@@ -97,7 +68,7 @@ impl Acquisitions {
         loop {
             let added = self.released.notified();
             if let Some((place, it)) = self.table().to_release.releases.range(from..).next() {
-                return (*place, it.acquired);
+                return (*place, it.0);
             }
             added.await;
         }
@@ -105,14 +76,14 @@ impl Acquisitions {
 
     /// Lets the calls continue that wait for the release at `place`.
     pub(in crate::clerk::session) fn unblock(&self, place: u64) {
-        self.table().to_release.unblock(place);
+        if let Some((_, pending)) = self.table().to_release.releases.get_mut(&place) {
+            pending.unblock();
+        }
     }
 
     /// Notes that a server has executed the release at `place`.
     pub(in crate::clerk::session) fn note_released(&self, place: u64) {
-        let queue = &mut self.table().to_release;
-        queue.unblock(place);
-        queue.releases.remove(&place);
+        self.table().to_release.releases.remove(&place);
     }
 
     /// Notes that the session is closed, which leaves nothing to release.

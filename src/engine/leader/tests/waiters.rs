@@ -60,14 +60,17 @@ impl Waiter {
 
     fn renew(&mut self, now: Now) {
         let (client, session) = (self.id.client, self.id.session);
-        let plan = self.engine.plan(now, &Request::KeepAlive { client, session });
+        let plan = self
+            .engine
+            .plan(now, &Request::KeepAlive { client, session });
         assert!(matches!(plan, Plan::Read(Ok(Answer::Done))), "{plan:?}");
     }
 
     /// The second in which the session expires, if nothing more is heard of it.
     fn expiry(mut self) -> u64 {
         let waiter = self.id.session;
-        let is_it = |it: &Command| matches!(it, Command::Expire { session, .. } if *session == waiter);
+        let is_it =
+            |it: &Command| matches!(it, Command::Expire { session, .. } if *session == waiter);
         let expires = |second: &u64| self.engine.expire(at(*second)).iter().any(is_it);
         (0..2 * HOUR.as_secs()).find(expires).expect("it expires")
     }
