@@ -3,10 +3,11 @@
 #
 # LOCK_URLS           the `lockd --http` of all servers: "http://10.0.0.1:5190,http://10.0.0.2:5190"
 # LOCK_LEASE_SECONDS  the lease: 30 by default, at least 10
+# LOCK_WAIT_SECONDS   how long to wait for the lock: 30 by default, at most 3600
 # LOCK_TLS_CA, LOCK_TLS_CERT, LOCK_TLS_KEY  the certificates for https, as for lockc
 #
-# Waits up to 30 s for the lock, and exits with 1 without it. The command gets its fencing token in
-# LOCK_TOKEN, and the script exits with the command's status.
+# Exits with 1 if it does not get the lock. The command gets its fencing token in LOCK_TOKEN, and the
+# script exits with the command's status.
 #
 # If the lock is broken, or not renewed for two thirds of the lease, the command and the processes
 # that it started get SIGTERM, and SIGKILL a sixth of the lease later. A status of 0 becomes 75.
@@ -88,19 +89,34 @@ reply_has_token() {
     case $_reply in *'"tokens"'*[!0-9]"$LOCK_TOKEN"[!0-9]*) ;; *) return 1 ;; esac
 }
 
+# The same until _until, but at least once. Fails if no server has replied by then.
+insist() {
+    until try_each "$@"; do
+        is_before "$_until" || return 1
+        sleep 1
+    done
+}
+
+open_session() {
+    ask /v1/sessions -d "lease=${_lease}s"
+    _session=$(field session)
+}
+
 # A silent server looks like a long wait, so each request is cut short and repeated at the next
-# server that renews the lease. The session keeps its place in the queue.
+# server. The session keeps its place in the queue, unless it is silent for 10 s.
 acquire() {
     clock
-    _until=$((_now + 30))
-    while is_before "$_until"; do
-        _wait=$((_until - _now))
-        if request "${_urls%% *}/v1/locks/acquire" $((_lease / 3)) -d "wait=${_wait}s" "$@"; then
-            case $_code in 200) return 0 ;; *) fail "$_reply" ;; esac
+    _end=$((_now + _patience))
+    while [ "$_now" -lt "$_end" ]; do
+        _wait=$((_end - _now))
+        if request "${_urls%% *}/v1/locks/acquire" 5 -d "wait=${_wait}s" "$@"; then
+            case $_code in 200) return 0 ;; 410) open_session ;; *) fail "$_reply" ;; esac
+        else
+            sleep 1
+            next_server
+            try_each /v1/sessions/renew -X POST || :
         fi
-        sleep 1
-        next_server
-        ask /v1/sessions/renew -X POST
+        clock
     done
     ask /v1/locks/acquire "$@"
 }
@@ -209,11 +225,15 @@ wait_for() {
 }
 
 [ $# -gt 0 ] || fail 'usage: lock.sh NAME COMMAND [ARGUMENT...]' 2
-_urls='' _session='' _job='' _signals=0 _lease=${LOCK_LEASE_SECONDS:-30}
+_urls='' _session='' _job='' _signals=0 _until=0 _lease=${LOCK_LEASE_SECONDS:-30}
+_patience=${LOCK_WAIT_SECONDS:-30}
 for _url in $(printf %s "${LOCK_URLS-}" | tr , ' '); do _urls="$_urls${_url%/} "; done
 [ "$_urls" ] || fail 'LOCK_URLS must list the URLs of the servers' 2
 case $_lease in
     *[!0-9]* | 0* | ?) fail "LOCK_LEASE_SECONDS must be a whole number from 10, not $_lease" 2 ;;
+esac
+case $_patience in
+    *[!0-9]* | 0?*) fail "LOCK_WAIT_SECONDS must be a whole number, not $_patience" 2 ;;
 esac
 case $_urls in *https:*)
     for _file in "CA=${LOCK_TLS_CA-}" "CERT=${LOCK_TLS_CERT-}" "KEY=${LOCK_TLS_KEY-}"; do
@@ -225,9 +245,8 @@ _stop_after=$((_lease * 2 / 3))
 for _tool in curl awk; do command -v "$_tool" >/dev/null || fail "$_tool is not installed"; done
 
 trap 'exit 143' HUP INT QUIT TERM
-ask /v1/sessions -d "lease=${_lease}s"
-_session=$(field session)
-trap 'try_each /v1/sessions -X DELETE || :' EXIT
+open_session
+trap 'insist /v1/sessions -X DELETE || :' EXIT
 acquire --data-urlencode "name=$1"
 shift
 LOCK_TOKEN=$(field token)
@@ -262,4 +281,11 @@ trap '_signals=$((_signals + 1)); signal_job TERM' HUP INT QUIT TERM
     wait_for "$_watchdog"
 } 2>/dev/null
 [ $? != 75 ] || fail 'the lock was lost, so the command was stopped' $((_status ? _status : 75))
+# The last renewal and the release are retried through a failover, but not for a long lease.
+trap '_until=0' HUP INT QUIT TERM
+clock
+_until=$((_now + (_lease < 30 ? _lease : 30)))
+if insist /v1/sessions/renew -X POST && ! reply_has_token; then
+    fail 'the lock was lost before the command ended' $((_status ? _status : 75))
+fi
 exit "$_status"

@@ -1,3 +1,40 @@
-//! Every way to hold a lock keeps the contract, in every situation.
+//! Every way to hold a lock keeps the contract of `docs/contract.md`, in every situation.
+//!
+//! A *cell* of the table is one of the [`ways`] in one of the [`situations`], on one engine. A
+//! [`driver`] holds the lock in that way, and takes the orders of the [`protocol`]. The judge is a
+//! second client with the servers' listing ([`scene`]), not the driver's own word.
+//!
+//! Cells mostly wait for leases, so all run side by side, and share their [`servers`].
+//!
+//! ```sh
+//! cargo test --test contract -- short_cut/             # cells are SITUATION::WAY::ENGINE
+//! cargo test --test contract -- --include-ignored      # every cell, on both engines
+//! CONTRACT_WAYS=$PWD/ways.toml cargo test --test contract    # the ways of another language
+//! ```
 
-fn main() {}
+mod child;
+mod driver;
+mod manual;
+mod protocol;
+mod recipes;
+mod scene;
+mod servers;
+mod situations;
+mod table;
+mod wait;
+mod ways;
+
+use std::process::ExitCode;
+
+/// Returns a variable by which the table configures its children, or a user the table.
+#[expect(clippy::disallowed_methods, reason = "libtest owns the command line")]
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok()
+}
+
+fn main() -> ExitCode {
+    match variable(child::ROLE) {
+        Some(role) => child::run(&role),
+        None => table::run(),
+    }
+}

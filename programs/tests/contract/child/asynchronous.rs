@@ -1,0 +1,268 @@
+//! The drivers of the async client. Each way is written as the manual shows it.
+
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use lockservice::{Clerk, GuardState, LockGuard, OnceGuard, Token};
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::mpsc;
+
+use super::errors::{acquired, not_due};
+use super::{
+    CAPACITY, Outcome, answer_check, block, builder, lease, limited, name, names, pause,
+    read_orders, say,
+};
+use crate::protocol::{Order, Report};
+
+/// Whether work runs on a thread, where no cancellation reaches it.
+static IS_ON_THREAD: AtomicBool = AtomicBool::new(false);
+
+/// What a way gets for one attempt.
+struct Attempt {
+    clerk: Clerk,
+    limit: Option<Duration>,
+    /// The orders for the work.
+    orders: mpsc::Receiver<Order>,
+}
+
+/// An attempt in progress.
+struct Running<F> {
+    future: Pin<Box<F>>,
+    work: mpsc::Sender<Order>,
+}
+
+pub(super) fn run(way: &str) {
+    let (mut orders, runtime) = (read_orders(), current_thread());
+    if way == "guard-on-workers" {
+        let workers = Builder::new_multi_thread()
+            .worker_threads(2)
+            .enable_all()
+            .build();
+        let task = async move { drop(serve(&connect().await, &mut orders, guard).await) };
+        let workers = workers.expect("a runtime");
+        return workers.block_on(workers.spawn(task)).expect("no panic");
+    }
+    let clerk = runtime.block_on(connect());
+    let running = runtime.block_on(serve(&clerk, &mut orders, |it| attempt(way, it)));
+    runtime.shutdown_background();
+    drop(running.future);
+    current_thread().block_on(cancelled(&running.work, &mut orders));
+    while orders.blocking_recv().is_some() {}
+}
+
+fn current_thread() -> Runtime {
+    let runtime = Builder::new_current_thread().enable_all().build();
+    runtime.expect("a runtime")
+}
+
+async fn connect() -> Clerk {
+    let clerk = match builder().connect().await {
+        Ok(clerk) => clerk,
+        Err(_) => builder().connect_lazily().expect("valid settings"),
+    };
+    say(&Report::Ready);
+    clerk
+}
+
+/// Executes orders until [`Order::End`], and returns the attempt that it interrupts.
+async fn serve<F: Future<Output = Outcome>>(
+    clerk: &Clerk,
+    orders: &mut mpsc::Receiver<Order>,
+    way: impl Fn(Attempt) -> F,
+) -> Running<F> {
+    loop {
+        let limit = match next(orders).await {
+            Order::Acquire(limit) => limit,
+            order => {
+                super::blocking::answer_idle(order);
+                continue;
+            }
+        };
+        let (clerk, (work, inbox)) = (clerk.clone(), mpsc::channel(CAPACITY));
+        let future = Box::pin(way(Attempt {
+            clerk,
+            limit,
+            orders: inbox,
+        }));
+        if let Some(running) = supervise(Running { future, work }, orders).await {
+            return running;
+        }
+    }
+}
+
+/// Polls an attempt until it ends. Returns it if the runtime is to end first.
+async fn supervise<F: Future<Output = Outcome>>(
+    mut running: Running<F>,
+    orders: &mut mpsc::Receiver<Order>,
+) -> Option<Running<F>> {
+    loop {
+        let order = tokio::select! {
+            biased;
+            outcome = &mut running.future => {
+                say(&outcome.err().unwrap_or(Report::Released));
+                return None;
+            }
+            order = next(orders) => order,
+        };
+        match order {
+            Order::Block => block(),
+            Order::End => return Some(running),
+            Order::Cancel => {
+                drop(running.future);
+                cancelled(&running.work, orders).await;
+                return None;
+            }
+            Order::CancelAndBlock => {
+                drop(running.future);
+                let _ = running.work.try_send(Order::Release);
+                block();
+                return None;
+            }
+            // An error means that the work has ended, which the attempt reports.
+            _ => drop(running.work.try_send(order)),
+        }
+    }
+}
+
+async fn next(orders: &mut mpsc::Receiver<Order>) -> Order {
+    orders.recv().await.expect("the process exits with stdin")
+}
+
+/// Reports a cancellation, once the work has ended.
+async fn cancelled(work: &mpsc::Sender<Order>, orders: &mut mpsc::Receiver<Order>) {
+    if IS_ON_THREAD.load(Ordering::SeqCst) {
+        say(&Report::Running);
+        let _ = work.send(next(orders).await).await;
+        work.closed().await;
+    }
+    say(&Report::Cancelled);
+}
+
+async fn attempt(way: &str, it: Attempt) -> Outcome {
+    match way {
+        "guard" => guard(it).await,
+        "with-guard" => with_guard(it).await,
+        "with-guard-blocking" => with_guard_blocking(it).await,
+        "all" => all(it).await,
+        "any" => any(it).await,
+        "once" => once(it).await,
+        "once-on-thread" => once_on_thread(it).await,
+        "ticket" => ticket(it).await,
+        _ => panic!("there is no way `rust-{way}`"),
+    }
+}
+
+async fn guard(it: Attempt) -> Outcome {
+    let request = it.clerk.request(name());
+    let guard = match it.limit {
+        Some(Duration::ZERO) => acquired(request.try_acquire().await?)?,
+        limit => limited!(request, limit).acquire().await?,
+    };
+    hold(guard, it).await
+}
+
+async fn any(it: Attempt) -> Outcome {
+    let request = it.clerk.request_any(names());
+    let guard = match it.limit {
+        Some(Duration::ZERO) => acquired(request.try_acquire().await?)?,
+        limit => limited!(request, limit).acquire().await?,
+    };
+    hold(guard, it).await
+}
+
+async fn hold(guard: LockGuard, it: Attempt) -> Outcome {
+    tokio::select! {
+        biased;
+        reason = guard.lost() => Err(reason.into()),
+        () = it.work(guard.token(), || guard.state()) => Ok(guard.release().await?),
+    }
+}
+
+async fn all(it: Attempt) -> Outcome {
+    let request = it.clerk.request_all(names());
+    let guards = match it.limit {
+        Some(Duration::ZERO) => acquired(request.try_acquire().await?)?,
+        limit => limited!(request, limit).acquire().await?,
+    };
+    tokio::select! {
+        biased;
+        reason = guards.lost() => Err(reason.into()),
+        () = it.work(guards[0].token(), || guards[0].state()) => Ok(guards.release().await?),
+    }
+}
+
+async fn with_guard(it: Attempt) -> Outcome {
+    let request = limited!(it.clerk.request(name()), it.limit);
+    let work = async |guard: &LockGuard| it.work(guard.token(), || guard.state()).await;
+    Ok(request.with_guard(work).await?)
+}
+
+async fn with_guard_blocking(it: Attempt) -> Outcome {
+    let request = limited!(it.clerk.request(name()), it.limit);
+    let work = |guard: &LockGuard| it.work_on_thread(guard.token(), || guard.state());
+    Ok(request.with_guard_blocking(work).await?)
+}
+
+async fn once(it: Attempt) -> Outcome {
+    let request = limited!(it.clerk.once(name(), "key"), it.limit);
+    let job = async |job: &OnceGuard| {
+        it.work(job.token(), || job.state()).await;
+        Ok(())
+    };
+    request.run(job).await?.ok_or_else(not_due)?
+}
+
+async fn once_on_thread(it: Attempt) -> Outcome {
+    let request = limited!(it.clerk.once(name(), "key"), it.limit);
+    let job = async |job: &OnceGuard| {
+        let (token, watcher) = (job.token(), job.watcher());
+        let work = move || it.work_on_thread(token, || watcher.state());
+        tokio::task::spawn_blocking(work).await.expect("no panic");
+        Ok(())
+    };
+    request.run(job).await?.ok_or_else(not_due)?
+}
+
+async fn ticket(it: Attempt) -> Outcome {
+    let request = it.clerk.request(name());
+    let (ticket, _) = match it.limit {
+        Some(Duration::ZERO) => acquired(request.try_acquire_ticket(lease()).await?)?,
+        limit => limited!(request, limit).acquire_ticket(lease()).await?,
+    };
+    let guard = it.clerk.resume_ticket(&ticket).await?;
+    tokio::select! {
+        biased;
+        reason = guard.lost() => Err(reason.into()),
+        () = it.work(guard.token(), || guard.state()) => Ok(guard.release().await?),
+    }
+}
+
+impl Attempt {
+    /// Works until it is told to release, or is dropped.
+    async fn work(mut self, token: Token, state: impl Fn() -> GuardState) {
+        say(&Report::Held(Some(token)));
+        loop {
+            match next(&mut self.orders).await {
+                Order::Check => answer_check(state()),
+                Order::Again => drop(self.clerk.acquire(name()).await),
+                _ => return,
+            }
+        }
+    }
+
+    /// Works until it is told to release, or sees that its lock is lost.
+    fn work_on_thread(mut self, token: Token, state: impl Fn() -> GuardState) {
+        IS_ON_THREAD.store(true, Ordering::SeqCst);
+        say(&Report::Held(Some(token)));
+        while state() != GuardState::Lost {
+            match self.orders.try_recv() {
+                Ok(Order::Check) => answer_check(state()),
+                Ok(Order::Again) => drop(Handle::current().block_on(self.clerk.acquire(name()))),
+                Ok(_) => break,
+                Err(_) => pause(),
+            }
+        }
+        IS_ON_THREAD.store(false, Ordering::SeqCst);
+    }
+}

@@ -1,0 +1,135 @@
+//! The drivers of the blocking client. A cancellation is an early return, which drops the guard.
+
+use std::time::Duration;
+
+use lockservice::blocking::{Clerk, LockGuard};
+use lockservice::{GuardState, Token};
+use tokio::sync::mpsc;
+
+use super::errors::{acquired, not_due};
+use super::{
+    Outcome, answer_check, block, builder, lease, limited, name, names, pause, read_orders, say,
+};
+use crate::protocol::{Order, Report};
+
+struct Driver {
+    clerk: Clerk,
+    orders: mpsc::Receiver<Order>,
+    limit: Option<Duration>,
+}
+
+pub(super) fn run(way: &str) {
+    let orders = read_orders();
+    // It cannot connect lazily, and a short timeout may pass on a busy machine.
+    let clerk = std::iter::repeat_with(|| Clerk::connect_with(builder())).find_map(Result::ok);
+    let mut driver = Driver {
+        clerk: clerk.expect("it tries until it is connected"),
+        orders,
+        limit: None,
+    };
+    say(&Report::Ready);
+    while let Some(order) = driver.orders.blocking_recv() {
+        let Order::Acquire(limit) = order else {
+            answer_idle(order);
+            continue;
+        };
+        driver.limit = limit;
+        match driver.attempt(way) {
+            Ok(()) => say(&Report::Released),
+            Err(Report::Blocked) => block(),
+            Err(report) => say(&report),
+        }
+    }
+}
+
+pub(super) fn answer_idle(order: Order) {
+    match order {
+        Order::Check => say(&Report::Idle),
+        Order::Cancel => say(&Report::Cancelled),
+        _ => {}
+    }
+}
+
+impl Driver {
+    fn attempt(&mut self, way: &str) -> Outcome {
+        match way {
+            "guard" => self.guard(),
+            "with-lock" => self.with_lock(),
+            "all" => self.all(),
+            "any" => self.any(),
+            "once" => self.once(),
+            "ticket" => self.ticket(),
+            _ => panic!("there is no way `blocking-{way}`"),
+        }
+    }
+
+    fn guard(&mut self) -> Outcome {
+        let request = self.clerk.request(name());
+        self.hold(match self.limit {
+            Some(Duration::ZERO) => acquired(request.try_acquire()?)?,
+            limit => limited!(request, limit).acquire()?,
+        })
+    }
+
+    fn any(&mut self) -> Outcome {
+        let request = self.clerk.request_any(names());
+        self.hold(match self.limit {
+            Some(Duration::ZERO) => acquired(request.try_acquire()?)?,
+            limit => limited!(request, limit).acquire()?,
+        })
+    }
+
+    fn hold(&mut self, guard: LockGuard) -> Outcome {
+        self.work(guard.token(), || guard.state())?;
+        Ok(guard.release()?)
+    }
+
+    fn with_lock(&mut self) -> Outcome {
+        let request = limited!(self.clerk.request(name()), self.limit);
+        request.with_lock(|guard| self.work(guard.token(), || guard.state()))?
+    }
+
+    fn all(&mut self) -> Outcome {
+        let clerk = self.clerk.clone();
+        clerk.with_locks(names(), |all| self.work(all[0].token(), || all[0].state()))?
+    }
+
+    fn once(&mut self) -> Outcome {
+        let request = self.clerk.once(name(), "key");
+        let once = match self.limit {
+            Some(Duration::ZERO) => acquired(request.try_begin()?)?,
+            limit => limited!(request, limit).begin()?,
+        };
+        let job = once.due().ok_or_else(not_due)?;
+        self.work(job.token(), || job.state())?;
+        Ok(job.succeed()?)
+    }
+
+    fn ticket(&mut self) -> Outcome {
+        let request = self.clerk.request(name());
+        let (ticket, _) = match self.limit {
+            Some(Duration::ZERO) => acquired(request.try_acquire_ticket(lease())?)?,
+            limit => limited!(request, limit).acquire_ticket(lease())?,
+        };
+        let guard = self.clerk.resume_ticket(&ticket)?;
+        self.work(guard.token(), || guard.state())?;
+        Ok(guard.release()?)
+    }
+
+    /// Works until an order ends that. After a loss it returns `Ok`, so that the way must report it.
+    fn work(&mut self, token: Token, state: impl Fn() -> GuardState) -> Outcome {
+        say(&Report::Held(Some(token)));
+        while state() != GuardState::Lost {
+            match self.orders.try_recv() {
+                Ok(Order::Check) => answer_check(state()),
+                Ok(Order::Block) => block(),
+                Ok(Order::Again) => drop(self.clerk.acquire(name())),
+                Ok(Order::Cancel) => return Err(Report::Cancelled),
+                Ok(Order::CancelAndBlock) => return Err(Report::Blocked),
+                Ok(_) => break,
+                Err(_) => pause(),
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,40 @@
+//! A driver that is a process, and speaks the protocol on stdin and stdout.
+
+use std::path::Path;
+
+use super::{Launcher, Link};
+use crate::protocol::{Order, Report};
+use crate::wait::Verdict;
+
+/// Passes on orders and reports until the process exits.
+pub(super) async fn relay(
+    words: &[String],
+    directory: &Path,
+    launcher: &Launcher,
+    link: &mut Link,
+) -> Verdict {
+    let (program, arguments) = words.split_first().ok_or("the command must not be empty")?;
+    let mut command = launcher.command(program);
+    let process = launcher.spawn(command.args(arguments).current_dir(directory));
+    let mut process = process.map_err(|error| format!("cannot run {program}: {error}"))?;
+    loop {
+        tokio::select! {
+            biased;
+            line = process.line() => match line {
+                Some(line) => link.say(Report::parse(&line)),
+                None => break,
+            },
+            order = link.order() => match order {
+                Order::Terminate | Order::Kill => process.signal(order),
+                _ => process.write(&order.to_string()).await,
+            },
+        }
+    }
+    let status = process.exited().await?;
+    link.say(if process.is_terminated {
+        Report::Cancelled
+    } else {
+        Report::Failed(format!("the driver has exited: {status}"))
+    });
+    Ok(())
+}

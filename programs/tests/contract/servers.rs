@@ -1,0 +1,320 @@
+//! The `lockd` processes that many cells share, and the fault that all of them meet at once.
+
+use std::cell::RefCell;
+use std::fmt::{self, Display, Formatter, Write as _};
+use std::fs;
+use std::path::Path;
+
+use lockservice::testkit::{Process, Reserved};
+use lockservice::transport::Addr;
+use lockservice::{Clerk, ClerkBuilder, Error, LockGuard, Unavailable};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::process::Command;
+use tokio::sync::{OnceCell, watch};
+
+use crate::situations::LONG_LEASE;
+use crate::wait::{PATIENCE, Verdict, ensure, until};
+
+pub(crate) const LOCKC: &str = env!("CARGO_BIN_EXE_lockc");
+const LOCKD: &str = env!("CARGO_BIN_EXE_lockd");
+
+/// Environment variables.
+pub(crate) type Variables = Vec<(String, String)>;
+
+/// The identities of [`Fault::Policy`]. The first is the judge's; the others say what strikes them.
+const IDENTITIES: [&str; 4] = ["judge", "sessions", "calls", "leaver"];
+
+const QUOTAS: &str = "[quota.sessions]\nsessions = 1\n\
+                      [quota.calls]\ncalls-per-second = 1\nlocks = 1\n";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Engine {
+    Pair,
+    Cluster,
+}
+
+impl Engine {
+    pub(crate) const BOTH: [Self; 2] = [Self::Pair, Self::Cluster];
+}
+
+impl Display for Engine {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(["pair", "cluster"][*self as usize])
+    }
+}
+
+/// What happens to the servers once all their cells are ready for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Fault {
+    LeaderHung,
+    LeaderKilled,
+    /// Other clients take all remaining sessions.
+    SessionLimit,
+    /// Other clients take all remaining connections.
+    ConnectionLimit,
+    /// A reload lowers quotas, and revokes a certificate.
+    Policy,
+    None,
+}
+
+/// A pair or a cluster.
+pub(crate) struct Servers {
+    pub(crate) judge: Clerk,
+    /// Keeps the judge's session open, as a limit would refuse it a new one.
+    _session: LockGuard,
+    /// The clients that use up a limit.
+    crowd: RefCell<Vec<Clerk>>,
+    /// Has a receiver for each cell that is not ready for the fault.
+    preparing: watch::Sender<()>,
+    struck: OnceCell<Verdict>,
+    pub(crate) site: Site,
+}
+
+/// The processes of [`Servers`], with their addresses and files.
+pub(crate) struct Site {
+    fault: Fault,
+    processes: Vec<Process>,
+    rpc: Vec<Reserved>,
+    http: Vec<Reserved>,
+    dir: TempDir,
+}
+
+/// Delays the fault until it is dropped.
+pub(crate) type Preparing = watch::Receiver<()>;
+
+impl Servers {
+    /// Starts servers whose limits have room for so many cells.
+    pub(crate) async fn start(engine: Engine, fault: Fault, cells: usize) -> Verdict<Self> {
+        let site = Site::start(engine, fault, cells).await?;
+        site.leader().await?;
+        let judge = site.client(IDENTITIES[0], &site.rpc())?;
+        let judge = judge.lease(LONG_LEASE).connect().await?;
+        Ok(Self {
+            _session: judge.acquire("judge").await?,
+            judge,
+            crowd: RefCell::default(),
+            preparing: watch::Sender::new(()),
+            struck: OnceCell::new(),
+            site,
+        })
+    }
+
+    pub(crate) fn prepare(&self) -> Preparing {
+        self.preparing.subscribe()
+    }
+
+    /// Waits until no cell prepares any more, and the fault is in effect.
+    pub(crate) async fn fault(&self) -> Verdict {
+        self.preparing.closed().await;
+        self.struck.get_or_init(|| self.strike()).await.clone()
+    }
+
+    async fn strike(&self) -> Verdict {
+        let site = &self.site;
+        match site.fault {
+            Fault::LeaderHung => site.signal(site.leader().await?, Signal::STOP),
+            Fault::LeaderKilled => site.signal(site.leader().await?, Signal::KILL),
+            Fault::SessionLimit => self.fill(IDENTITIES[0], &site.rpc()).await,
+            Fault::ConnectionLimit => {
+                for server in site.rpc() {
+                    self.fill(IDENTITIES[0], &[server]).await?;
+                }
+                Ok(())
+            }
+            Fault::Policy => {
+                site.tighten_policy().await?;
+                self.fill("sessions", &site.rpc()).await
+            }
+            Fault::None => Ok(()),
+        }
+    }
+
+    /// Connects clients until one is refused.
+    async fn fill(&self, identity: &str, servers: &[Addr]) -> Verdict {
+        loop {
+            let connected = self.site.client(identity, servers)?.connect().await;
+            match connected.map_err(Error::from) {
+                Ok(clerk) => self.crowd.borrow_mut().push(clerk),
+                Err(error) => {
+                    let is_full =
+                        matches!(error.unavailable(), Some(Unavailable::Overloaded { .. }));
+                    ensure!(is_full, "expected a limit, found: {error}");
+                    return Ok(());
+                }
+            }
+        }
+    }
+}
+
+impl Site {
+    async fn start(engine: Engine, fault: Fault, cells: usize) -> Verdict<Self> {
+        let size = [2, 3][engine as usize];
+        let ports = || (0..size).map(|_| Reserved::tcp()).collect::<Result<_, _>>();
+        let mut site = Self {
+            fault,
+            processes: Vec::new(),
+            rpc: ports()?,
+            http: ports()?,
+            // In memory if possible: a sync on a busy disk can stall a cluster for a lease.
+            dir: tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?,
+        };
+        if fault == Fault::Policy {
+            site.create_policy().await?;
+        }
+        for server in 0..size {
+            let words = site.command_line(engine, server, cells);
+            let log = site.dir.path().join(format!("log{server}"));
+            let process = Process::start("lockd", "env".as_ref(), words.split(' '), log)?;
+            site.processes.push(process);
+        }
+        Ok(site)
+    }
+
+    /// Returns the arguments of `env` that run a server.
+    fn command_line(&self, engine: Engine, server: usize, cells: usize) -> String {
+        let (dir, servers) = (self.dir.path().display(), list(&self.rpc()));
+        // A busy machine must not cause a failover of its own, least of all in a pair, which would
+        // split. A cluster keeps its default, as each failed election takes longer than the last.
+        let silence = match (self.fault, engine) {
+            (Fault::LeaderHung | Fault::LeaderKilled, Engine::Cluster) => 1,
+            (Fault::LeaderHung, Engine::Pair) => 2,
+            _ => 20,
+        };
+        let role = match engine {
+            Engine::Pair => format!("{} --peer-timeout={silence}", ["primary", "backup"][server]),
+            Engine::Cluster => format!(
+                "member --bootstrap --data-dir={dir}/data{server} --listen={} \
+                 --election-timeout={silence}",
+                self.rpc[server].addr()
+            ),
+        };
+        let options = match self.fault {
+            // A cell has up to three sessions.
+            Fault::SessionLimit => format!(" --max-clients={}", 3 * cells + 8),
+            // A cell has up to two connections, and HTTP gets a quarter of all.
+            Fault::ConnectionLimit => format!(" --max-connections={}", 8 * cells + 16),
+            Fault::Policy => format!(
+                " --tls-cert={dir}/tls/127.0.0.1.pem --tls-key={dir}/tls/127.0.0.1-key.pem \
+                 --tls-ca={dir}/tls/ca.pem --tls-crl={dir}/tls/revoked.crl --access={dir}/access"
+            ),
+            _ => String::new(),
+        };
+        let http = self.http[server].addr();
+        format!("-i {LOCKD} {role} --servers={servers} --http={http}{options}")
+    }
+
+    pub(crate) fn rpc(&self) -> Vec<Addr> {
+        self.rpc.iter().map(|it| it.addr().clone()).collect()
+    }
+
+    pub(crate) fn http(&self) -> Vec<Addr> {
+        self.http.iter().map(|it| it.addr().clone()).collect()
+    }
+
+    /// Returns the variables by which a client reaches the servers at these addresses alone.
+    pub(crate) fn variables(&self, identity: &str, rpc: &[Addr], http: &[Addr]) -> Variables {
+        let (dir, is_tls) = (self.dir.path().display(), self.fault == Fault::Policy);
+        let scheme = if is_tls { "https" } else { "http" };
+        let urls: Vec<_> = http.iter().map(|it| format!("{scheme}://{it}")).collect();
+        let mut variables = vec![
+            ("LOCK_SERVERS", list(rpc)),
+            ("LOCK_NO_DISCOVERY", "true".to_owned()),
+            ("LOCK_URLS", urls.join(",")),
+            ("no_proxy", "*".to_owned()),
+        ];
+        if is_tls {
+            variables.extend([
+                ("LOCK_TLS_CA", format!("{dir}/tls/ca.pem")),
+                ("LOCK_TLS_CERT", format!("{dir}/{identity}.pem")),
+                ("LOCK_TLS_KEY", format!("{dir}/{identity}-key.pem")),
+            ]);
+        }
+        let variables = variables.into_iter();
+        variables.map(|(name, it)| (name.to_owned(), it)).collect()
+    }
+
+    fn client(&self, identity: &str, servers: &[Addr]) -> Verdict<ClerkBuilder> {
+        let variables = self.variables(identity, servers, &[]);
+        let look_up = |name| variables.iter().find(|it| it.0 == name);
+        let builder = ClerkBuilder::from_variables(|name| Some(look_up(name)?.1.clone().into()))?;
+        Ok(builder.timeout(PATIENCE))
+    }
+
+    /// Runs `lockc` in the servers' directory, and returns its output.
+    async fn lockc(&self, words: &str) -> Verdict<String> {
+        let mut lockc = Command::new(LOCKC);
+        lockc
+            .env_clear()
+            .current_dir(&self.dir)
+            .args(words.split(' '));
+        lockc.envs(self.variables(IDENTITIES[0], &self.rpc(), &[]));
+        Ok(String::from_utf8(lockc.output().await?.stdout)?)
+    }
+
+    /// Waits until any server can be lost, and returns the one that leads.
+    async fn leader(&self) -> Verdict<usize> {
+        let mut leader = None;
+        let is_whole = async || {
+            let status: Value = serde_json::from_str(&self.lockc("status --json").await?)?;
+            let mut servers = status["servers"].as_array().into_iter().flatten();
+            leader = servers.position(|it| it["role"] == "primary" || it["role"] == "leader");
+            Ok(status["whole"] == true)
+        };
+        let waited = until("whole servers", is_whole).await;
+        let leader = leader.filter(|_| waited.is_ok());
+        Ok(leader.ok_or_else(|| format!("{waited:?}, no leader:\n{}", self.processes[0].log()))?)
+    }
+
+    fn signal(&self, server: usize, signal: Signal) -> Verdict {
+        let pid = Pid::from_raw(self.processes[server].id().cast_signed());
+        Ok(kill_process(pid.expect("not zero"), signal)?)
+    }
+
+    async fn create_policy(&self) -> Verdict {
+        let mut policy = "[role.all]\n'*' = ['lock', 'look', 'break']\n".to_owned();
+        self.lockc("cert init tls").await?;
+        // So that there is a list to name at the start.
+        self.lockc("cert revoke tls client").await?;
+        for name in IDENTITIES {
+            self.lockc(&format!("cert client tls {name}")).await?;
+            // Revoking a certificate removes its files.
+            for file in [format!("{name}.pem"), format!("{name}-key.pem")] {
+                fs::copy(self.path().join("tls").join(&file), self.path().join(file))?;
+            }
+            writeln!(
+                policy,
+                "[[identity]]\nname = '{name}'\nsan = ['{name}']\nroles = ['all']"
+            )?;
+        }
+        Ok(fs::write(self.path().join("access"), policy)?)
+    }
+
+    async fn tighten_policy(&self) -> Verdict {
+        let (file, next) = (self.path().join("access"), self.path().join("next"));
+        fs::write(&next, fs::read_to_string(&file)? + QUOTAS)?;
+        // Stopped, so that no periodic reload sees only one of the changes.
+        self.processes.iter().for_each(Process::stop);
+        fs::rename(next, file)?;
+        self.lockc("cert revoke tls leaver").await?;
+        for (server, process) in self.processes.iter().enumerate() {
+            self.signal(server, Signal::HUP)?;
+            process.wake();
+        }
+        let has_reloaded = |it: &Process| it.log().contains("the access policy have changed");
+        until("the reload", async || {
+            Ok(self.processes.iter().all(has_reloaded))
+        })
+        .await
+    }
+
+    fn path(&self) -> &Path {
+        self.dir.path()
+    }
+}
+
+fn list(addresses: &[Addr]) -> String {
+    let addresses: Vec<_> = addresses.iter().map(Addr::to_string).collect();
+    addresses.join(",")
+}

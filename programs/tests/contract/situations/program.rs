@@ -1,0 +1,193 @@
+//! What a program does to itself, or what is done to its process.
+
+use std::time::Duration;
+
+use lockservice::testkit::Proxy;
+use tokio::time::sleep;
+
+use super::{MOMENT, SHORT_LEASE, Situation};
+use crate::child::{IN_BACKGROUND, IN_SUBGROUP};
+use crate::protocol::{Order, Report};
+use crate::scene::Scene;
+use crate::wait::{Verdict, ensure, until};
+use crate::ways::Ability::{Any, Async, Cancel, End, Processes, Sigterm, Thread, Try};
+
+pub(super) fn all() -> Vec<Situation> {
+    let waiter = |name, order| {
+        Situation::new(name, async move |it: &mut Scene<'_>| {
+            waiter_gives_up(it, order).await
+        })
+    };
+    let holder = |name, order| {
+        Situation::new(name, async move |it: &mut Scene<'_>| {
+            holder_gives_up(it, order).await
+        })
+    };
+    let nested = |nesting, it: Situation| Situation {
+        nesting: Some(nesting),
+        ..it.needing(&[Processes])
+    };
+    let slow = [
+        Situation::new("blocked/waiter", blocked_waiter).needing(&[Async]),
+        Situation::new("blocked/holder", blocked_holder).needing(&[Thread]),
+        Situation::new("killed/holder", killed_holder),
+        nested(
+            IN_SUBGROUP,
+            Situation::new("subgroup/killed", killed_holder),
+        ),
+        nested(
+            IN_SUBGROUP,
+            Situation::new("subgroup/broken", broken_subgroup),
+        ),
+    ];
+    let quick = [
+        waiter("cancelled/waiter", Order::Cancel).needing(&[Cancel]),
+        Situation::new("cancelled/holder", cancelled_holder)
+            .needing(&[Thread])
+            .basic(),
+        Situation::new("cancelled/releaser", cancelled_releaser)
+            .needing(&[Cancel])
+            .with_proxies(),
+        Situation::new("blocked/releaser", blocked_releaser)
+            .needing(&[Thread])
+            .basic(),
+        waiter("ended/waiter", Order::End).needing(&[End]),
+        holder("ended/holder", Order::End).needing(&[End]),
+        waiter("terminated/waiter", Order::Terminate).needing(&[Sigterm]),
+        holder("terminated/holder", Order::Terminate)
+            .needing(&[Sigterm])
+            .basic(),
+        Situation::new("reentry/holder", reentry),
+        nested(IN_SUBGROUP, holder("subgroup/terminated", Order::Terminate)),
+        nested(
+            IN_BACKGROUND,
+            Situation::new("background/holder", background),
+        ),
+    ];
+    let mut all = vec![Situation::new("killed/waiter", killed_waiter)];
+    all.extend(slow.map(|it| it.lease(SHORT_LEASE)));
+    all.extend(quick.map(Situation::quick));
+    all
+}
+
+async fn waiter_gives_up(scene: &mut Scene<'_>, order: Order) -> Verdict {
+    let judge = scene.wait(None).await?;
+    scene.give_up(order).await?;
+    judge.release().await?;
+    scene.comes_free().await
+}
+
+async fn holder_gives_up(scene: &mut Scene<'_>, order: Order) -> Verdict {
+    scene.hold().await?;
+    scene.give_up(order).await?;
+    scene.comes_free().await
+}
+
+async fn cancelled_holder(scene: &mut Scene<'_>) -> Verdict {
+    holder_gives_up(scene, Order::Cancel).await?;
+    // Work that could not be stopped has ended normally.
+    scene.break_all().await?;
+    takes_it_again(scene).await
+}
+
+/// Checks that the driver gets its free lock, by a try if it has one.
+pub(super) async fn takes_it_again(scene: &mut Scene<'_>) -> Verdict {
+    let limit = scene.way.can(Try).then_some(Duration::ZERO);
+    scene.driver.tell(Order::Acquire(limit));
+    scene.granted().await?;
+    scene.finish().await
+}
+
+async fn cancelled_releaser(scene: &mut Scene<'_>) -> Verdict {
+    scene.hold().await?;
+    scene.network(Proxy::cut);
+    scene.driver.tell(Order::Release);
+    sleep(MOMENT).await;
+    scene.driver.tell(Order::Cancel);
+    // A way may have left its release to the background, and said `released` already.
+    scene.driver.report().await?;
+    scene.network(Proxy::mend);
+    scene.comes_free().await
+}
+
+/// Its turn comes meanwhile, at all its locks. It must not keep those that it will not use.
+async fn blocked_waiter(scene: &mut Scene<'_>) -> Verdict {
+    let judge = scene.wait(None).await?;
+    scene.driver.tell(Order::Block);
+    scene.driver.expect(Report::Blocked).await?;
+    judge.release().await?;
+    sleep(SHORT_LEASE + MOMENT).await;
+    if scene.way.can(Any) {
+        scene.holds_its_share().await?;
+    }
+    scene.unblock()?;
+    scene.granted().await?;
+    scene.finish().await
+}
+
+async fn blocked_holder(scene: &mut Scene<'_>) -> Verdict {
+    scene.hold().await?;
+    scene.driver.tell(Order::Block);
+    scene.driver.expect(Report::Blocked).await?;
+    scene.outlast_the_lease().await?;
+    scene.unblock()?;
+    scene.finish().await
+}
+
+async fn blocked_releaser(scene: &mut Scene<'_>) -> Verdict {
+    scene.hold().await?;
+    scene.driver.tell(Order::CancelAndBlock);
+    scene.driver.expect(Report::Blocked).await?;
+    scene.comes_free().await
+}
+
+/// Its turn comes before anyone can know of its death.
+async fn killed_waiter(scene: &mut Scene<'_>) -> Verdict {
+    let judge = scene.wait(None).await?;
+    scene.driver.tell(Order::Kill);
+    scene.driver.report().await?;
+    judge.release().await?;
+    scene.take_over().await.map(drop)
+}
+
+async fn killed_holder(scene: &mut Scene<'_>) -> Verdict {
+    scene.hold().await?;
+    scene.driver.tell(Order::Kill);
+    let _judge = scene.has_stopped_for_the_judge().await?;
+    scene.has_no_record().await
+}
+
+/// A break is exempt from the order of holders, but the work must still stop.
+async fn broken_subgroup(scene: &mut Scene<'_>) -> Verdict {
+    scene.hold().await?;
+    scene.break_all().await?;
+    until("the end of the work", async || {
+        Ok(!scene.driver.is_working().await?)
+    })
+    .await?;
+    scene.driver.expect(Report::Lost).await
+}
+
+async fn reentry(scene: &mut Scene<'_>) -> Verdict {
+    scene.hold().await?;
+    scene.driver.tell(Order::Again);
+    scene.driver.expect(Report::Warned).await
+}
+
+/// The command exits with 0 while its child works.
+async fn background(scene: &mut Scene<'_>) -> Verdict {
+    scene.driver.tell(Order::Acquire(None));
+    let report = scene.driver.report().await?;
+    ensure!(
+        matches!(report, Report::Held(_)),
+        "expected `held`, found `{report}`"
+    );
+    scene.has_started();
+    let _judge = scene.has_stopped_for_the_judge().await?;
+    scene.driver.expect(Report::Released).await?;
+    ensure!(
+        !scene.launcher.stderr().is_empty(),
+        "the child was ended without a word"
+    );
+    Ok(())
+}

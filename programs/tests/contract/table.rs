@@ -1,0 +1,143 @@
+//! Makes a test of each cell, and runs the chosen ones side by side.
+
+use std::collections::BTreeMap;
+use std::env::split_paths;
+use std::panic::AssertUnwindSafe;
+use std::process::ExitCode;
+use std::thread;
+
+use futures::FutureExt as _;
+use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use libtest_mimic::{Arguments, Completion, Trial};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::runtime::Builder;
+use tokio::sync::{Semaphore, oneshot};
+
+use crate::manual::Page;
+use crate::scene::Scene;
+use crate::servers::{Engine, Fault, Servers};
+use crate::situations::{self, Situation};
+use crate::variable;
+use crate::wait::Verdict;
+use crate::ways::{Way, Ways};
+
+/// How many cells start their drivers at a time. More would starve those that hold a lease.
+const STARTING: usize = 6;
+
+/// A cell that runs.
+struct Cell<'a> {
+    name: String,
+    situation: &'a Situation,
+    way: &'a Way,
+    verdict: oneshot::Sender<Verdict>,
+}
+
+/// The cells that share their servers.
+type Groups<'a> = BTreeMap<(Fault, Engine), Vec<Cell<'a>>>;
+
+pub(crate) fn run() -> ExitCode {
+    let arguments = Arguments::from_args();
+    let file = variable("CONTRACT_WAYS");
+    let Ways { ways, page } = file.as_ref().map_or_else(Ways::built_in, |file| {
+        Ways::of_file(file.as_ref()).unwrap_or_else(|error| panic!("cannot use {file}: {error}"))
+    });
+    let (situations, page) = (situations::all(), Page::read(&page));
+    let (mut trials, mut groups, mut cells) = (Vec::new(), Groups::new(), Vec::new());
+    for (row, situation) in situations.iter().enumerate() {
+        for (column, way) in ways.iter().enumerate().filter(|it| situation.meets(it.1)) {
+            cells.push((situation, way));
+            for engine in Engine::BOTH {
+                let (trial, cell) = test_of(situation, way, engine, &page);
+                let is_default = is_default(situation, way, engine, row + column);
+                let trial = trial.with_ignored_flag(!is_default);
+                let is_chosen = !arguments.is_filtered_out(&trial) && !arguments.is_ignored(&trial);
+                if let Some(cell) = cell.filter(|_| is_chosen && !arguments.list) {
+                    let group = groups.entry((situation.fault, engine));
+                    group.or_default().push(cell);
+                }
+                trials.push(trial);
+            }
+        }
+    }
+    let checked = page.check_exceptions(&cells);
+    trials.push(Trial::test("each_exception_names_its_cells", || checked));
+    if file.is_none() {
+        let checked = page.check_lists(&situations, &ways);
+        trials.push(Trial::test("the_manual_lists_the_table", || checked));
+    }
+    let harness = thread::spawn(move || libtest_mimic::run(&arguments, trials).exit_code());
+    allow_all_descriptors();
+    let runtime = Builder::new_current_thread().enable_all().build();
+    runtime.expect("a runtime").block_on(play_all(groups));
+    harness.join().expect("the harness does not panic")
+}
+
+/// Whether a cell runs without `--ignored`. The engines take turns, so that each meets every
+/// situation and every way.
+fn is_default(situation: &Situation, way: &Way, engine: Engine, turn: usize) -> bool {
+    Engine::BOTH[turn % 2] == engine && (way.is_thorough || situation.is_basic)
+}
+
+/// Returns a test that waits for the verdict of a cell, or says why there is no cell to run.
+fn test_of<'a>(
+    situation: &'a Situation,
+    way: &'a Way,
+    engine: Engine,
+    page: &Page,
+) -> (Trial, Option<Cell<'a>>) {
+    let name = format!("{}::{}::{engine}", situation.name, way.name);
+    let exception = page.exception(situation, way);
+    let exception = exception.map(|reason| format!("exception: {reason}"));
+    if let Some(why) = exception.or_else(|| missing_program(way)) {
+        let ignored = || Ok(Completion::ignored_with(why));
+        return (Trial::ignorable_test(name, ignored), None);
+    }
+    let (verdict, judged) = oneshot::channel();
+    let trial = Trial::test(&name, || judged.blocking_recv()?);
+    let cell = Cell {
+        name,
+        situation,
+        way,
+        verdict,
+    };
+    (trial, Some(cell))
+}
+
+fn missing_program(way: &Way) -> Option<String> {
+    let path = variable("PATH").unwrap_or_default();
+    let is_installed = |program| split_paths(&path).any(|it| it.join(program).exists());
+    let missing = way.needs.iter().find(|program| !is_installed(**program))?;
+    Some(format!("{missing} is not installed"))
+}
+
+/// The pipes and proxies of all cells exceed the usual soft limit of 1,024.
+fn allow_all_descriptors() {
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    let current = maximum;
+    // If that is refused, cells fail with an error that names the limit.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current, maximum });
+}
+
+async fn play_all(groups: Groups<'_>) {
+    let start = groups.iter();
+    let start = start.map(|(&(fault, engine), cells)| Servers::start(engine, fault, cells.len()));
+    let started = join_all(start).await;
+    let starting = Semaphore::new(STARTING);
+    let mut cells: Vec<_> = (groups.into_values().zip(&started))
+        .flat_map(|(cells, servers)| cells.into_iter().map(move |cell| (cell, servers)))
+        .collect();
+    cells.sort_by_key(|(cell, _)| (cell.situation.fault, cell.situation.is_quick));
+    let play = async |(cell, servers): (Cell<'_>, &Verdict<Servers>)| {
+        let played = async {
+            let servers = servers.as_ref().map_err(Clone::clone)?;
+            Scene::play(&cell.name, cell.situation, cell.way, servers, &starting).await
+        };
+        let verdict = AssertUnwindSafe(played).catch_unwind().await;
+        let _ = cell
+            .verdict
+            .send(verdict.unwrap_or_else(|_| Err("it panicked".into())));
+    };
+    let playing: FuturesUnordered<_> = cells.into_iter().map(play).collect();
+    playing.count().await;
+}
