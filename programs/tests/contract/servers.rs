@@ -26,6 +26,10 @@ pub(crate) type Variables = Vec<(String, String)>;
 /// The identities of [`Fault::Policy`]. The first is the judge's; the others say what strikes them.
 const IDENTITIES: [&str; 4] = ["judge", "sessions", "calls", "leaver"];
 
+/// The files that [`Fault::Policy`] puts in place.
+const NEXT_CRL: &str = "tls/revoked.crl";
+const NEXT_POLICY: &str = "access.next";
+
 const QUOTAS: &str = "[quota.sessions]\nsessions = 1\n\
                       [quota.calls]\ncalls-per-second = 1\nlocks = 1\n";
 
@@ -197,7 +201,7 @@ impl Site {
             Fault::ConnectionLimit => format!(" --max-connections={}", 8 * cells + 16),
             Fault::Policy => format!(
                 " --tls-cert={dir}/tls/127.0.0.1.pem --tls-key={dir}/tls/127.0.0.1-key.pem \
-                 --tls-ca={dir}/tls/ca.pem --tls-crl={dir}/tls/revoked.crl --access={dir}/access"
+                 --tls-ca={dir}/tls/ca.pem --tls-crl={dir}/crl --access={dir}/access"
             ),
             _ => String::new(),
         };
@@ -288,19 +292,18 @@ impl Site {
                 "[[identity]]\nname = '{name}'\nsan = ['{name}']\nroles = ['all']"
             )?;
         }
-        Ok(fs::write(self.path().join("access"), policy)?)
+        fs::copy(self.path().join(NEXT_CRL), self.path().join("crl"))?;
+        self.lockc("cert revoke tls leaver").await?;
+        fs::write(self.path().join("access"), &policy)?;
+        Ok(fs::write(self.path().join(NEXT_POLICY), policy + QUOTAS)?)
     }
 
     async fn tighten_policy(&self) -> Verdict {
-        let (file, next) = (self.path().join("access"), self.path().join("next"));
-        fs::write(&next, fs::read_to_string(&file)? + QUOTAS)?;
-        // Stopped, so that no periodic reload sees only one of the changes.
-        self.processes.iter().for_each(Process::stop);
-        fs::rename(next, file)?;
-        self.lockc("cert revoke tls leaver").await?;
-        for (server, process) in self.processes.iter().enumerate() {
+        for (next, file) in [(NEXT_CRL, "crl"), (NEXT_POLICY, "access")] {
+            fs::rename(self.path().join(next), self.path().join(file))?;
+        }
+        for server in 0..self.processes.len() {
             self.signal(server, Signal::HUP)?;
-            process.wake();
         }
         let has_reloaded = |it: &Process| it.log().contains("the access policy have changed");
         until("the reload", async || {
