@@ -86,7 +86,7 @@ const LOCKED: Result<Answer, Refusal> = Ok(Answer::Call(true));
 
 #[tokio::test]
 async fn small_requests_share_a_batch_that_no_other_request_delays() {
-    let mut link = Link::new(BATCHES_SINCE);
+    let mut link = Link::new(crate::service::Versions::OURS.newest);
     let all = exchanges(&"x".parse().expect("a name")).into_iter();
     let (small, others): (Vec<_>, Vec<_>) = all.partition(|(it, _)| it.class() == Class::Small);
     let _unanswered: Vec<_> = others.iter().map(|(it, _)| link.ask(it.clone())).collect();
