@@ -1,7 +1,7 @@
 //! `examples/leader.rs` survives the loss of its leader, of the lock service's leader, and of all
-//! servers. Its replicas are processes: this program, started under another name.
+//! servers. Its replicas are processes: this program, which then runs only `a_replica`.
 
-#[path = "../examples/leader.rs"]
+#[path = "../../examples/leader.rs"]
 mod example;
 
 use std::collections::BTreeMap;
@@ -24,17 +24,18 @@ const TIMEOUT: Duration = Duration::from_mins(1);
 /// What a replica logs when its campaign, and its observation of the leader, have timed out.
 const TIMEOUTS: [&str; 2] = ["still campaigning", "cannot observe the leader"];
 
-fn main() {
+/// No test by itself. The example's two arguments are filters to the harness, and match nothing.
+#[test]
+#[ignore = "run by another test, in a child process"]
+fn a_replica() {
     if env::args().next().as_deref() == Some(REPLICA) {
         tracing_subscriber::fmt().with_writer(io::stderr).init();
         example::main().expect("a replica runs until it is killed");
-    } else {
-        test_both_engines();
     }
 }
 
-#[tokio::main(flavor = "current_thread")]
-async fn test_both_engines() {
+#[tokio::test]
+async fn ids_rise_through_the_loss_of_any_leader_and_of_all_servers() {
     let (pair, cluster) = tokio::join!(Pair::start(PairOptions::threads()), Cluster::start(3));
     let primary = async |pair: &Pair| pair.primary().await.expect("a primary");
     tokio::join!(
@@ -100,14 +101,20 @@ impl Service {
             let mut replica = Command::new(env::current_exe().expect("a path"))
                 .arg0(REPLICA)
                 .args([&servers.to_string(), "127.0.0.1:0"])
+                .args(["leader_example::a_replica", "--ignored", "--nocapture"])
                 .stdout(Stdio::piped())
                 .stderr(log.reopen().expect("a file"))
                 .kill_on_drop(true)
                 .spawn()
                 .expect("it starts");
             let mut lines = BufReader::new(replica.stdout.take().expect("a pipe")).lines();
-            let line = lines.next_line().await.expect("text").expect("it listens");
-            replicas.insert(line.replace("listening at ", ""), (replica, log));
+            let address = loop {
+                let line = lines.next_line().await.expect("text").expect("it listens");
+                if let Some((_, address)) = line.split_once("listening at ") {
+                    break address.to_owned();
+                }
+            };
+            replicas.insert(address, (replica, log));
         }
         let clerk = Clerk::connect(servers.clone()).await.expect("an answer");
         Self {

@@ -27,7 +27,7 @@ fn directory() -> TempDir {
 fn child(directory: &Path, part: &str) -> Child {
     let program = std::env::current_exe().expect("the path of this program");
     Command::new(program)
-        .args(["--exact", "the_part_of_a_child", "--ignored", "--nocapture"])
+        .args(["fence::the_part_of_a_child", "--ignored", "--nocapture"])
         .env(PART, part)
         .current_dir(directory)
         .stdin(Stdio::piped())

@@ -1,0 +1,11 @@
+//! Tests of the library through its API, with the servers in this process. They are one binary, as
+//! cargo runs one binary after the other, and these tests wait most of the time.
+
+mod blocking;
+mod fence;
+mod leader_example;
+mod names;
+mod partitions;
+mod tarpc_facts;
+mod threads;
+mod transports;
