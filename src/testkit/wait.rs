@@ -2,10 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-/// How often the condition is evaluated.
-const PERIOD: Duration = Duration::from_millis(2);
+const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
+const LONGEST_PAUSE: Duration = Duration::from_millis(50);
 
-/// Waits until `condition` holds, and evaluates it every 2 ms.
+/// The pause after a time of waiting. It grows, because a condition often calls the servers.
+fn pause(waited: Duration) -> Duration {
+    (waited / 4).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
+}
+
+/// Waits until `condition` holds. It is evaluated every 2 ms at first, and every 50 ms at last.
 ///
 /// # Panics
 ///
@@ -43,7 +48,7 @@ where
                 start.elapsed() < timeout,
                 "waited {timeout:?} in vain, at {caller}, for: {what}"
             );
-            tokio::time::sleep(PERIOD).await;
+            tokio::time::sleep(pause(start.elapsed())).await;
         }
     }
 }
@@ -64,6 +69,12 @@ pub(super) fn expect_running_clock() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_pause_is_a_quarter_of_the_wait_within_bounds() {
+        let pauses = [0, 100, 60_000].map(|waited| pause(Duration::from_millis(waited)));
+        assert_eq!(pauses, [2, 25, 50].map(Duration::from_millis));
+    }
 
     #[tokio::test]
     #[should_panic(expected = "for: the moon")]

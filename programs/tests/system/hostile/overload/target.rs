@@ -11,6 +11,7 @@ use lockservice::testkit::wait_until;
 use lockservice::transport::{Addr, Servers};
 use lockservice::types::ServerId;
 use tokio::task::JoinHandle;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::support::memory;
@@ -143,6 +144,9 @@ pub(crate) struct Honest {
 /// How many answers show that an honest client is served.
 const SOME: u64 = 20;
 
+/// Between two calls, so that the client leaves the processor to the servers and their load.
+const PAUSE: Duration = Duration::from_millis(5);
+
 /// What went wrong with an honest client's calls.
 #[derive(Debug, Default)]
 pub(crate) struct Calls {
@@ -218,6 +222,7 @@ async fn work(clerk: Clerk, answered: Arc<AtomicU64>, stop: CancellationToken) -
                 calls.failed += 1;
             }
         }
+        sleep(PAUSE).await;
     }
     clerk.close().await;
     calls
