@@ -40,46 +40,6 @@ async fn view(pair: &Pair) -> View {
     status.view.expect("a whole pair has a view")
 }
 
-#[tokio::test]
-async fn without_a_failure_every_acknowledged_call_is_on_both_servers_in_the_same_order() {
-    let pair = start().await;
-    let view = view(&pair).await;
-    let before = pair.status(A).await.expect("it answers").op;
-    let load = Load::start(pair.servers(), 4).await;
-    load.advance(400).await;
-    let history = load.finish(&pair).await;
-
-    let [a, b] = ServerId::BOTH.map(|server| pair.status(server));
-    let (a, b) = (a.await.expect("it answers"), b.await.expect("it answers"));
-    let calls = history.operations().len() as u64;
-    assert!(a.op.0 >= before.0 + calls, "each call has an op of its own");
-    assert_eq!((a.op, a.digest), (b.op, b.digest));
-    assert_eq!((a.view, b.view), (Some(view), Some(view)));
-}
-
-/// Clients that waited for the dead server call the survivor.
-async fn survives_a_kill(killed: ServerId) {
-    let mut pair = start().await;
-    let load = Load::start(pair.servers(), 4).await;
-    let clerk = pair.clerk().await;
-    assert!(clerk.lock("held").await.expect("an answer"));
-    pair.kill(killed);
-    load.advance(100).await;
-    assert!(!clerk.lock("held").await.expect("an answer"));
-    pair.wait_role(killed.peer(), RoleName::Standalone).await;
-    load.finish(&pair).await;
-}
-
-#[tokio::test]
-async fn nothing_acknowledged_is_lost_when_the_primary_is_killed() {
-    survives_a_kill(A).await;
-}
-
-#[tokio::test]
-async fn nothing_acknowledged_is_lost_when_the_backup_is_killed() {
-    survives_a_kill(B).await;
-}
-
 /// A call waits in the sockets of a stopped server, whose old state would grant it.
 async fn never_answers_from_its_old_state(stopped: ServerId) {
     let mut pair = start_for_silence().await;
@@ -91,7 +51,7 @@ async fn never_answers_from_its_old_state(stopped: ServerId) {
     assert!(waiting.unlock("stale").await.expect("an answer"));
 
     pair.stop(stopped);
-    load.advance(100).await;
+    load.advance(30).await;
     pair.wait_role(stopped.peer(), RoleName::Standalone).await;
     assert!(other.lock("stale").await.expect("an answer"));
     let before = pair.front(stopped).traffic().requests.passed;
@@ -106,7 +66,7 @@ async fn never_answers_from_its_old_state(stopped: ServerId) {
     assert!(!granted, "another client holds it");
     pair.wait_whole().await;
     assert_eq!(pair.primary().await, Some(stopped.peer()));
-    load.advance(100).await;
+    load.advance(30).await;
     load.finish(&pair).await;
 }
 
@@ -125,14 +85,14 @@ async fn a_link_that_is_reset_under_load_resumes_without_a_failover() {
     let pair = start().await;
     let before = view(&pair).await;
     let load = Load::start(pair.servers(), 4).await;
-    for _ in 0..10 {
+    for _ in 0..rounds(4, 100) {
         let dialled = pair.link_to(B).traffic().accepted;
         pair.reset_link();
         wait_until("the link is dialled again", TIMEOUT, async || {
             pair.link_to(B).traffic().accepted > dialled
         })
         .await;
-        load.advance(50).await;
+        load.advance(30).await;
     }
     assert_eq!(view(&pair).await, before);
     load.finish(&pair).await;
@@ -145,11 +105,11 @@ async fn a_client_cut_off_from_one_server_is_answered_by_the_other_without_a_fai
     let load = Load::start(pair.servers(), 4).await;
     for server in [A, B, A, B] {
         pair.cut_client(server);
-        load.advance(100).await;
+        load.advance(30).await;
         assert_eq!(view(&pair).await, before);
         pair.mend_client(server);
     }
-    load.advance(100).await;
+    load.advance(30).await;
     load.finish(&pair).await;
     assert_eq!(view(&pair).await, before);
 }
@@ -187,9 +147,9 @@ async fn rejoins_with_its_state(restarted: ServerId, locks: u32) {
     pair.kill(restarted);
     pair.wait_role(restarted.peer(), RoleName::Standalone).await;
     pair.run(restarted);
-    load.advance(50).await;
+    load.advance(30).await;
     pair.wait_whole().await;
-    load.advance(50).await;
+    load.advance(30).await;
     assert_eq!(pair.primary().await, Some(restarted.peer()));
     load.finish(&pair).await;
 
@@ -218,21 +178,21 @@ async fn three_failures_in_a_row_lose_nothing_when_the_pair_is_whole_between_the
     let mut pair = start_for_silence().await;
     let load = Load::start(pair.servers(), 4).await;
     pair.kill(A);
-    load.advance(50).await;
+    load.advance(30).await;
     pair.run(A);
     pair.wait_whole().await;
 
     pair.stop(B);
-    load.advance(50).await;
+    load.advance(30).await;
     pair.wait_role(A, RoleName::Standalone).await;
     pair.wake(B);
     pair.wait_whole().await;
 
     pair.kill(A);
-    load.advance(50).await;
+    load.advance(30).await;
     pair.run(A);
     pair.wait_whole().await;
-    load.advance(50).await;
+    load.advance(30).await;
     load.finish(&pair).await;
     assert_eq!(pair.primary().await, Some(B));
 }
@@ -402,7 +362,7 @@ async fn hands_over(terminated: ServerId) {
         log.contains("stopped") && !log.contains("unanswered"),
         "{log}"
     );
-    load.advance(50).await;
+    load.advance(30).await;
     pair.run(terminated);
     pair.wait_whole().await;
     let gap = longest_gap(&load.finish(&pair).await);

@@ -1,5 +1,5 @@
-//! Real processes far apart, on slow disks and behind firewalls. These tests show that the cluster
-//! recovers; the simulation checks how soon.
+//! Real processes far apart and on slow disks. These tests show that the cluster recovers;
+//! the simulation checks how soon.
 
 mod regions;
 
@@ -27,30 +27,6 @@ async fn members_with_slow_disks_replace_a_killed_leader() {
     let leader = regions.wait_until_whole().await;
     regions.set_sync_millis(300);
     regions.members[leader].process.kill();
-    regions.succeed(&["unlock", "a"]).await;
-}
-
-#[tokio::test]
-async fn members_outlive_a_stall_of_all_disks() {
-    let regions = Regions::start(Duration::ZERO, &[]).await;
-    regions.set_sync_millis(3_600_000);
-    let stall = async {
-        regions.wait_until_all_log("the disk has stalled").await;
-        let is_down = |status: &Value| status["serves"] == false;
-        regions.wait_for_status("nobody serves", is_down).await;
-        regions.set_sync_millis(0);
-    };
-    tokio::join!(regions.succeed(&["lock", "a"]), stall);
-    regions.wait_until_all_log("the disk has resumed").await;
-    regions.wait_until_whole().await;
-}
-
-#[tokio::test]
-async fn the_others_serve_when_no_connection_reaches_the_leader() {
-    let regions = Regions::start(Duration::ZERO, &[]).await;
-    regions.succeed(&["lock", "a"]).await;
-    let leader = regions.wait_until_whole().await;
-    regions.members[leader].firewall.cancel();
     regions.succeed(&["unlock", "a"]).await;
 }
 

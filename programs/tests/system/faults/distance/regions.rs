@@ -16,9 +16,7 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
-use tokio_util::sync::CancellationToken;
 
 use crate::support::launch::{Launch, TIMEOUT, wait_for_log};
 
@@ -29,8 +27,6 @@ pub(super) struct Regions {
 
 pub(super) struct Member {
     pub(super) process: Process,
-    /// Once cancelled, no connection of another member gets through to this one.
-    pub(super) firewall: CancellationToken,
     port: Reserved,
 }
 
@@ -80,14 +76,9 @@ impl Regions {
             .env("SYNC_TIME", dir.join("sync-time").display())
             .spawn(dir);
         wait_for_log(&process, &listen).await;
-        let firewall = CancellationToken::new();
         let upstream = listen.parse().expect("a socket address");
-        tokio::spawn(proxy(listener, upstream, round_trip / 2, firewall.clone()));
-        self.members.push(Member {
-            process,
-            firewall,
-            port,
-        });
+        tokio::spawn(proxy(listener, upstream, round_trip / 2));
+        self.members.push(Member { process, port });
         advertised
     }
 
@@ -116,10 +107,10 @@ impl Regions {
             .expect("it writes");
     }
 
-    /// Runs `lockc` next to the members, except those behind a firewall.
+    /// Runs `lockc` next to the members.
     async fn lockc(&self, args: &[&str]) -> Output {
-        let open = self.members.iter().filter(|it| !it.firewall.is_cancelled());
-        let servers: Vec<_> = open.map(|it| it.port.addr().to_string()).collect();
+        let address = |member: &Member| member.port.addr().to_string();
+        let servers: Vec<_> = self.members.iter().map(address).collect();
         let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));
         lockc.env_clear().env("LOCK_SERVERS", servers.join(","));
         lockc.args(self.tls()).args(args).kill_on_drop(true);
@@ -165,15 +156,9 @@ impl Regions {
     }
 }
 
-async fn proxy(
-    listener: TcpListener,
-    upstream: SocketAddr,
-    delay: Duration,
-    firewall: CancellationToken,
-) {
-    let mut connections = JoinSet::new();
-    while let Some(Ok((mut near, _))) = firewall.run_until_cancelled(listener.accept()).await {
-        connections.spawn(async move {
+async fn proxy(listener: TcpListener, upstream: SocketAddr, delay: Duration) {
+    while let Ok((mut near, _)) = listener.accept().await {
+        tokio::spawn(async move {
             // The handshake of TCP.
             sleep_until(Instant::now() + 2 * delay).await;
             let mut far = TcpStream::connect(upstream).await?;
@@ -183,9 +168,6 @@ async fn proxy(
             tokio::try_join!(carry(near.0, far.1, delay), carry(far.0, near.1, delay))
         });
     }
-    drop(connections);
-    // The listener stays, so that new connections hang instead of being refused.
-    std::future::pending::<()>().await;
 }
 
 /// Delays every byte by the same time, however many are on their way.

@@ -27,6 +27,8 @@ async fn the_locks_survive_the_leader_and_then_all_servers_at_once() {
     assert_eq!(clerk.lock("a").await, Ok(true));
     let leader = cluster.leader();
     cluster.kill(leader);
+    let log = cluster.log(cluster.leader());
+    assert!(log.contains("stands for election"), "{log}");
     assert_eq!(clerk.lock("a").await, Ok(false));
     assert_eq!(clerk.lock("b").await, Ok(true));
     cluster.kill_all();
@@ -34,16 +36,6 @@ async fn the_locks_survive_the_leader_and_then_all_servers_at_once() {
     assert_eq!(clerk.lock("a").await, Ok(false));
     assert_eq!(clerk.unlock("b").await, Ok(true));
     assert_eq!(clerk.unlock("a").await, Ok(true));
-}
-
-#[tokio::test]
-async fn a_leader_whose_process_has_ended_is_replaced_at_once() {
-    let mut cluster = Cluster::begun().await;
-    let leader = cluster.leader();
-    cluster.kill(leader);
-    let next = cluster.leader();
-    let log = cluster.log(next);
-    assert!(log.contains("stands for election"), "{log}");
 }
 
 #[tokio::test]
@@ -171,6 +163,7 @@ async fn a_server_that_has_lost_its_disk_is_replaced_while_clients_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn every_answer_is_right_while_servers_are_killed() {
     let mut cluster = Cluster::begun().await;
     let mut torture = cluster.lockc_async(&["torture", "--duration", "6s", "--clerks", "4"]);
