@@ -52,7 +52,7 @@ fn a_thread_without_a_runtime_locks_acquires_and_sees() {
     assert_eq!(guard.state(), GuardState::Held);
     assert!(guard.safe_until() > Instant::now());
     assert!(!clerk.try_acquire("job").expect("an answer").is_acquired());
-    let short = clerk.request("job").timeout(Duration::from_millis(50));
+    let short = clerk.request("job").timeout(LEASE);
     let error = short.acquire().expect_err("it is held");
     assert!(
         matches!(error, AcquireError::TimedOut { is_own: true, .. }),
@@ -103,13 +103,11 @@ fn threads_share_a_clerk_and_wait_for_their_turns() {
 }
 
 #[test]
-fn a_lock_is_kept_while_a_thread_computes() {
+fn a_lock_is_kept_while_its_thread_is_blocked() {
     let fixture = Fixture::start();
     let guard = fixture.clerk().acquire("job").expect("it is free");
-    let begun = Instant::now();
-    while begun.elapsed() < LEASE * 3 {
-        std::hint::spin_loop();
-    }
+    #[expect(clippy::disallowed_methods, reason = "a blocked thread is the subject")]
+    thread::sleep(LEASE * 3);
     assert_eq!(guard.state(), GuardState::Held);
     assert_eq!(guard.lost_within(LEASE), None);
 }

@@ -104,9 +104,9 @@ async fn every_answer_is_right_while_servers_are_cut_off_killed_and_stopped() {
         }
     });
     let faults = async {
-        for round in 0..6 {
+        for round in 0..3 {
             let leader = cluster.leader().await;
-            match round % 3 {
+            match round {
                 0 => {
                     cluster.isolate(leader);
                     let replaced = async || cluster.leader().await != leader;

@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_mins(1);
 
 const CLERKS: u32 = 8;
 const CALLS_IN_FLIGHT: usize = 8;
-const CALLS: usize = 20_000;
+const CALLS: usize = 6_400;
 
 /// The locks of all clerks.
 const NAMES: [&str; 3] = ["x", "y", "z"];

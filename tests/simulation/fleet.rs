@@ -80,6 +80,7 @@ fn a_holder_with_one_address_also_dials_the_other_members() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn the_default_lease_outlasts_a_failover_between_regions() {
     let limit = Cost {
         dials: 5,

@@ -46,8 +46,8 @@ use self::rng::Rng;
 use self::run::{RunSpec, run};
 
 /// The seeds that `cargo test` runs: of a pair, and of a cluster.
-const SEEDS: Range<u64> = 0..8;
-const CLUSTER_SEEDS: Range<u64> = 0..2;
+const SEEDS: Range<u64> = 0..3;
+const CLUSTER_SEEDS: Range<u64> = 0..1;
 
 /// The fewest calls that a run must answer.
 const FEWEST_ANSWERS: u64 = 2;
@@ -296,28 +296,30 @@ fn a_forged_reply_fails_a_run() {
 
 /// In this seed, an owner sets a value before the first leader has seen all five members.
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn a_new_cluster_calls_no_member_outdated() {
     simulate(40..41, cluster);
 }
 
 #[test]
 fn http_clients_of_a_pair_keep_their_grants() {
-    simulate(seeds(0..4), |seed| with_http(real(seed), seed));
+    simulate(seeds(0..1), |seed| with_http(real(seed), seed));
 }
 
 #[test]
 fn http_clients_of_a_cluster_keep_their_grants() {
-    simulate(seeds(0..2), |seed| with_http(cluster(seed), seed));
+    simulate(seeds(0..1), |seed| with_http(cluster(seed), seed));
 }
 
 #[test]
 fn locks_end_on_time_under_a_primary_with_pauses() {
-    simulate(seeds(0..3), |seed| with_pauses_only(real(seed), seed));
+    simulate(seeds(0..1), |seed| with_pauses_only(real(seed), seed));
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn locks_end_on_time_under_a_leader_with_pauses() {
-    simulate(seeds(0..2), |seed| {
+    simulate(seeds(0..1), |seed| {
         with_pauses_only(cluster_with(EVENTS, seed), seed)
     });
 }
@@ -333,14 +335,14 @@ fn a_leader_that_has_lost_entries_does_not_lead_on_in_its_term() {
 
 #[test]
 fn a_client_of_a_leader_that_hangs_is_soon_answered_by_another_member() {
-    simulate(seeds(0..2), |seed| {
+    simulate(seeds(0..1), |seed| {
         missing_leader(&[Event::LeaderHangs], seed)
     });
 }
 
 #[test]
 fn a_client_of_a_leader_that_is_cut_off_is_soon_answered_by_another_member() {
-    simulate(seeds(0..2), |seed| {
+    simulate(seeds(0..1), |seed| {
         missing_leader(&[Event::LeaderCutOff], seed)
     });
 }

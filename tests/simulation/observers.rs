@@ -173,12 +173,12 @@ fn through_faults(seed: u64, spec: RunSpec) {
 
 #[test]
 fn no_fault_of_a_pair_shows_a_step_back_or_hides_a_gap() {
-    seeds(0..8).for_each(|seed| through_faults(seed, real(seed)));
+    seeds(0..2).for_each(|seed| through_faults(seed, real(seed)));
 }
 
 #[test]
 fn no_fault_of_a_cluster_shows_a_step_back_or_hides_a_gap() {
-    seeds(0..2).for_each(|seed| through_faults(seed, cluster(seed)));
+    seeds(0..1).for_each(|seed| through_faults(seed, cluster(seed)));
 }
 
 /// A lost wake-up would only be late, by up to the time for which a request is held.

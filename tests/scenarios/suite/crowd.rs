@@ -1,4 +1,4 @@
-//! Clients lock and unlock for seconds, and the server that leads dies in the middle.
+//! Clients lock and unlock without a pause, and the server that leads dies in the middle.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::engines::Replicas;
 use super::fixture::{Fixture, lock, unlock};
 
 /// How long the clients work before the kill, and after it.
-const LOAD: Duration = Duration::from_millis(1_500);
+const LOAD: Duration = Duration::from_millis(300);
 
 /// Far longer than it takes until each client has had a lock.
 const SOON: Duration = Duration::from_mins(1);

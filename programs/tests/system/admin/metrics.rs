@@ -429,7 +429,7 @@ async fn the_number_of_series_does_not_depend_on_what_clients_do() {
     let clerk = pair.clerk().await;
     lock_all(&clerk, "lock", 0..1).await;
     let few = scrape(&pair, 0).await;
-    let locks = rounds(10_000, 100_000);
+    let locks = rounds(1_000, 100_000);
     lock_all(&clerk, "lock", 1..locks).await;
     let many = scrape(&pair, 0).await;
     let held = many[r#"lockd_locks{kind="unowned"}"#];

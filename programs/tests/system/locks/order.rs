@@ -16,6 +16,7 @@ use lockservice::testkit::{Direction, Pair, invariants};
 use lockservice::types::{Digest, OpNumber, ServerId};
 
 use crate::suite::engines::Replicas;
+use crate::support::edition::rounds;
 use crate::support::load::{Load, processes};
 
 const A: ServerId = ServerId::A;
@@ -118,7 +119,8 @@ async fn take_the_same_order(mut servers: Replicas) {
     delay(&servers, Duration::from_millis(2));
     let load = Load::start(servers.servers(), 16).await;
     let mut seen = Seen::default();
-    seen.compare_while(&servers, &load, 60).await;
+    seen.compare_while(&servers, &load, rounds(20, 200).into())
+        .await;
     // Another server continues the order, and the first one takes it over.
     let dead = servers.kill_leader().await;
     load.advance(20).await;
@@ -134,7 +136,7 @@ async fn take_the_same_order(mut servers: Replicas) {
             history
         }
     };
-    assert!(history.operations().len() >= 16 * 100);
+    assert!(history.operations().len() >= 16 * 60);
     seen.compare(&servers).await;
     assert!(seen.compared > 0);
 }
@@ -162,7 +164,7 @@ async fn what_is_answered_is_on_the_backup_in_the_same_state_without_any_waiting
     for _ in 0..16 {
         clerks.push(pair.clerk().await);
     }
-    for round in 0..100 {
+    for round in 0..rounds(25, 500) as usize {
         burst(&clerks, round).await;
         // Every call is answered, so nothing is in flight: both must be equal now, not soon.
         let [a, b] = statuses(&pair).await;

@@ -99,7 +99,7 @@ async fn fault(pair: &mut Pair, random: &mut Rng) {
 
 #[tokio::test]
 async fn every_answer_is_right_whatever_happens_to_one_server_at_a_time() {
-    let seconds = rounds(8, 60);
+    let seconds = rounds(3, 60);
     let seed = fastrand::u64(..);
     println!("seed {seed}");
     let mut random = Rng::with_seed(seed);

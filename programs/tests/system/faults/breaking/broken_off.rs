@@ -120,7 +120,7 @@ async fn a_call_that_is_dropped_happens_once_before_the_next_one_or_never() {
         });
     }
     let dropped = Cell::new(0);
-    let calls = rounds(1_000, 20_000);
+    let calls = rounds(300, 20_000);
     let owners = owners.into_iter().map(|owner| owner.work(calls, &dropped));
     let mut owners = join_all(owners).await;
     println!("{} calls dropped", dropped.get());
@@ -185,7 +185,7 @@ async fn a_call_whose_connection_is_reset_happens_once() {
         let client = recorder.client(number, pair.clerk().await);
         clients.push(endure(client, random.fork(), &resets));
     }
-    let calls = rounds(1_000, 50_000);
+    let calls = rounds(300, 50_000);
     tokio::join!(
         join_all(clients),
         reset(&pair, random.fork(), calls, &resets)
@@ -237,7 +237,7 @@ async fn the_last_call_of_a_client_that_is_killed_happens_once_or_not_at_all() {
     let recorder = Recorder::new();
     let directory = tempfile::tempdir().expect("a directory");
     let mut random = seeded();
-    let numbers: Vec<_> = (0..rounds(8, 200)).collect();
+    let numbers: Vec<_> = (0..rounds(4, 200)).collect();
     for numbers in numbers.chunks(4) {
         let killed = numbers.iter().map(|&number| {
             let answers = random.usize(1..60);

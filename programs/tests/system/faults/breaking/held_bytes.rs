@@ -109,7 +109,7 @@ async fn what_a_dead_primary_had_sent_changes_nothing_when_it_arrives_after_the_
     let recorder = Recorder::new();
     let mut most_held = 0;
     let (mut played, mut round) = (0, 0);
-    while played < rounds(4, 100) {
+    while played < rounds(2, 100) {
         round += 1;
         assert!(
             round < MOST_TRIES * rounds(4, 100),

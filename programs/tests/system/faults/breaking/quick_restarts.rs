@@ -17,7 +17,7 @@ async fn a_server_that_dies_and_is_back_at_once_loses_nothing_however_often() {
     let mut pair = Pair::start(processes()).await;
     let load = Load::start(pair.servers(), 8).await;
     let mut longest = Duration::ZERO;
-    for _ in 0..rounds(20, 1_000) {
+    for _ in 0..rounds(8, 1_000) {
         let server = if random.bool() { A } else { B };
         let killed = Instant::now();
         pair.restart(server);

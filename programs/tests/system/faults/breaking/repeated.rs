@@ -145,7 +145,7 @@ async fn every_client_that_repeats_its_last_call_after_the_primary_died_gets_the
     let recorder = Recorder::new();
     let connect_all = (1..=CLIENTS).map(|n| Client::connect(n, pair.front(A).addr(), &recorder));
     let clients = join_all(connect_all).await;
-    let calls = rounds(3_200, 50_000) / CLIENTS + 1;
+    let calls = rounds(1_000, 50_000) / CLIENTS + 1;
     let lasts = join_all(clients.into_iter().map(|client| client.work(calls))).await;
     // Now a second execution of any of them would give the opposite answer.
     let other = recorder.client(0, pair.clerk().await);
@@ -168,7 +168,7 @@ async fn every_client_that_repeats_its_last_call_after_the_primary_died_gets_the
     }
     pair.wait_role(B, RoleName::Standalone).await;
     let history = recorder.history();
-    assert!(history.operations().len() >= rounds(3_200, 50_000) as usize);
+    assert!(history.operations().len() >= rounds(1_000, 50_000) as usize);
     pair.run(A);
     pair.wait_whole().await;
     check(&pair, &history).await;

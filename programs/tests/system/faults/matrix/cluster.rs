@@ -136,6 +136,8 @@ async fn restore_older_copy(site: &mut Site) {
 }
 
 rows! {
+    ROWS, ignored: false;
+
     a_follower_is_lost: "a follower is lost", Cluster,
         async |site| site.kill(Follower), FOLLOWER_DOWN,
         Site::heal, FOLLOWER_BACK;
@@ -143,6 +145,10 @@ rows! {
     the_leader_is_lost: "the leader is lost", Cluster,
         async |site| site.kill(Leader), LEADER_DOWN,
         Site::heal, LEADER_BACK;
+}
+
+rows! {
+    RARER_ROWS, ignored: true;
 
     the_leader_hangs: "the leader hangs", Cluster,
         async |site| site.hang(&[Leader]), LEADER_DOWN,

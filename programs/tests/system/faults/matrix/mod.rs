@@ -1,15 +1,16 @@
 //! What the log, `status`, `top`, the page and the alert rules say at the start and at the end of
 //! each failure in the manual's tables.
 
-/// Defines a test for each row, so that they run in parallel, and `ROWS`, their failures.
+/// Defines a test for each row, so that they run in parallel, and `$rows`, their failures.
 macro_rules! rows {
-    ($(
+    ($rows:ident, ignored: $ignored:tt; $(
         $test:ident: $failure:literal, $setup:ident,
         $start:expr, $told:expr, $end:expr, $logs:expr;
     )*) => {
-        pub(super) const ROWS: &[&str] = &[$($failure),*];
+        pub(super) const $rows: &[&str] = &[$($failure),*];
         $(
             #[tokio::test]
+            #[cfg_attr($ignored, ignore = "takes long: `.ci/run exhaustive` runs it")]
             async fn $test() {
                 super::play(super::site::Setup::$setup, $start, $told, $end, $logs).await;
             }
@@ -69,7 +70,8 @@ async fn play(
 fn the_matrix_has_every_failure_of_the_manual() {
     let clusters = include_str!("../../../../../docs/clusters.md");
     let operations = include_str!("../../../../../docs/operations.md");
-    for (page, rows) in [(clusters, cluster::ROWS), (operations, pair::ROWS)] {
+    let of_cluster = [cluster::ROWS, cluster::RARER_ROWS].concat();
+    for (page, rows) in [(clusters, &of_cluster[..]), (operations, pair::ROWS)] {
         let (_, table) = page.split_once("| failure |").expect("the table");
         let lines = table
             .lines()

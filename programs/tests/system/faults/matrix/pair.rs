@@ -33,6 +33,8 @@ async fn crash_holder(site: &mut Site) {
 }
 
 rows! {
+    ROWS, ignored: false;
+
     a_holder_crashes: "a client with an owned lock crashes, or is cut off", Pair,
         crash_holder, Told { logs: &[(Leader, "had gone silent")], ..WHOLE },
         async |site| site.succeed("lock boss").await, &[];

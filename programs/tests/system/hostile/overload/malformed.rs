@@ -150,7 +150,7 @@ async fn false_clients_disturb_no_honest_one() {
     let before = target.memory();
     for server in ServerId::BOTH {
         let addr = target.address(server);
-        attack_all(addr, Purpose::Client, &known, rounds(4_000, 375_000)).await;
+        attack_all(addr, Purpose::Client, &known, rounds(1_500, 375_000)).await;
     }
     honest.has_been_served().await;
     let statuses = target.statuses().await;
@@ -172,6 +172,6 @@ async fn a_false_peer_leaves_no_server_out_of_use() {
         run: RunId(7),
     };
     let addr = target.address(ServerId::A);
-    attack_all(addr, purpose, &known, rounds(4_000, 250_000)).await;
+    attack_all(addr, purpose, &known, rounds(1_500, 250_000)).await;
     target.is_used_as_if_nothing_had_happened().await;
 }
