@@ -81,6 +81,7 @@ impl AcquireTerms {
             },
             limit: self.timeout.map(TimeLimit::new),
             limits_reply: self.limits_reply,
+            caller: task::try_id(),
             ticket: None,
             alternatives: None,
         })
@@ -94,7 +95,9 @@ pub(super) struct TimedRequest {
     pub(super) mode: LockMode,
     pub(super) attributes: AcquireAttributes,
     pub(super) limit: Option<TimeLimit>,
-    pub(super) limits_reply: bool,
+    limits_reply: bool,
+    /// The task that has made the request. Another one may drive it.
+    caller: Option<task::Id>,
     /// The lease of a ticket, which gets a session of its own; none for a guard.
     pub(super) ticket: Option<Lease>,
     /// Set if only one of its locks is wanted.
@@ -136,13 +139,14 @@ impl TimedRequest {
             if let Some(begun) = begun {
                 tracing::record_all!(span, token = token.0, wait = ?begun.elapsed());
             }
-            LockGuard::new(pending, token, self.mode, self.attributes.weight.get())
+            let weight = self.attributes.weight.get();
+            LockGuard::new(pending, token, self.mode, weight, self.caller)
         }))
     }
 
     /// Requests the lock, and does so again if the session or the queue entry is lost.
     async fn granted(&self, name: &LockName, waits: bool) -> Result<Option<Grant>, AcquireError> {
-        let (caller, mut limit) = (task::try_id(), self.answer_limit());
+        let mut limit = self.answer_limit();
         let shared = &self.clerk.shared;
         shared.exit.watch_current_runtime(&*shared.servers.network);
         loop {
@@ -150,9 +154,9 @@ impl TimedRequest {
             let ready = self.clerk.sessions.ready(name, limit.now);
             let is_plain = self.ticket.is_none() && (!waits || self.limit.is_none());
             let round = if let Some(session) = ready.filter(|_| is_plain) {
-                self.round(session, name, waits, caller, limit).await?
+                self.round(session, name, waits, limit).await?
             } else {
-                self.driven_round(name, waits, caller, limit).await?
+                self.driven_round(name, waits, limit).await?
             };
             match round {
                 Round::Granted(grant) => return Ok(Some(grant)),
@@ -168,13 +172,12 @@ impl TimedRequest {
         &self,
         name: &LockName,
         waits: bool,
-        caller: Option<task::Id>,
         mut limit: TimeLimit,
     ) -> Result<Round, AcquireError> {
         let (request, name) = (self.clone(), name.clone());
         let round = Driven::call(async move {
             let session = request.session(&name, &mut limit).await?;
-            request.round(session, &name, waits, caller, limit).await
+            request.round(session, &name, waits, limit).await
         });
         match round.await? {
             // The grant may have waited for this poll for longer than a lease.
@@ -208,7 +211,6 @@ impl TimedRequest {
         session: Arc<SessionHandle>,
         name: &LockName,
         waits: bool,
-        caller: Option<task::Id>,
         mut limit: TimeLimit,
     ) -> Result<Round, AcquireError> {
         let (mode, weight) = (self.mode, self.attributes.weight.get());
@@ -224,7 +226,7 @@ impl TimedRequest {
             Some(AcquireAnswer::Queued(_) | AcquireAnswer::Held) => return Ok(Round::Held),
             None => return Ok(Round::Unanswered),
         };
-        (self.clerk.shared.own).warn_if_excluded(name, mode, weight, caller);
+        (self.clerk.shared.own).warn_if_excluded(name, mode, weight, self.caller);
         match Box::pin(self.wait_in_queue(name, &pending)).await? {
             Ok(token) => Ok(Round::Granted((pending, token))),
             // The servers kept a state without the queue entry.
@@ -254,8 +256,13 @@ impl TimedRequest {
     pub(super) async fn settle(&self, names: &[LockName]) {
         let releases = &self.clerk.shared.exit.releases;
         let pending = names.iter().flat_map(|name| releases.of(name));
-        let released = join_all(pending.map(CancellationToken::cancelled_owned));
-        let _ = timeout(HEDGE_DELAY, released).await;
+        let over = join_all(pending.map(CancellationToken::cancelled_owned));
+        let _ = timeout(HEDGE_DELAY, over).await;
+    }
+
+    /// The time limit, if it has ended and also limits the servers' replies.
+    pub(super) fn ended_limit(&self) -> Option<TimeLimit> {
+        (self.limit).filter(|it| self.limits_reply && Instant::now() >= it.deadline)
     }
 
     pub(super) fn timed_out(&self, name: &LockName, limit: TimeLimit) -> AcquireError {

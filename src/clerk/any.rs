@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use tokio::time::Instant;
 
 use super::acquire::{AcquireTerms, TimedRequest};
 use super::call::typed;
@@ -161,18 +160,19 @@ async fn any(
     if let Some(guard) = request.guard(first, false).await? {
         return Ok(Some(guard));
     }
-    let acquired = match first_free(&request, others).await {
-        Ok(None) if waits => first_granted(request.clone(), names).await.map(Some),
-        acquired => acquired,
-    };
-    match (acquired, request.limit) {
-        // The servers did answer. The time ran out between two requests, as others held the locks.
-        (Err(AcquireError::Unavailable(Unavailable::Unanswered { .. })), Some(limit))
-            if Instant::now() >= limit.deadline && request.limits_reply =>
-        {
+    let free = first_free(&request, others).await?;
+    if free.is_some() || !waits {
+        return Ok(free);
+    }
+    match (
+        first_granted(request.clone(), names).await,
+        request.ended_limit(),
+    ) {
+        // The servers have said that all are held. The time ran out on the way into the queues.
+        (Err(AcquireError::Unavailable(Unavailable::Unanswered { .. })), Some(limit)) => {
             Err(request.timed_out(first, limit))
         }
-        (acquired, _) => acquired,
+        (granted, _) => granted.map(Some),
     }
 }
 

@@ -91,7 +91,7 @@ impl ServerList {
         limit: TimeLimit,
     ) -> Result<(), AskError> {
         // The closing of a session may outlast that of its clerk, which leaves no connection.
-        let reconnected = self.is_disconnected().then(|| self.reconnected());
+        let reconnected = self.is_disconnected().then(|| self.successor.of(self));
         let (servers, request) = (
             reconnected.as_ref().unwrap_or(self),
             Request::CloseSession { client, session },

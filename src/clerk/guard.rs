@@ -55,8 +55,9 @@ impl LockGuard {
         token: Token,
         mode: LockMode,
         weight: u32,
+        holder: Option<tokio::task::Id>,
     ) -> Self {
-        acquisition.attach_guard(token, mode, weight);
+        acquisition.attach_guard(token, mode, weight, holder);
         Self { acquisition, token }
     }
 
@@ -105,6 +106,13 @@ impl LockGuard {
     /// Returns the guard of a grant that may have waited for its caller's poll, unless it is lost.
     pub(super) fn unless_lost(self) -> Result<Self, AcquireError> {
         self.loss().map_or(Ok(self), |reason| Err(reason.into()))
+    }
+
+    /// Notes that the work begins on a blocking thread. Errors if the lock was lost while the work
+    /// waited for that thread.
+    pub(super) fn begin_on_thread(&self) -> Result<(), AcquireError> {
+        self.acquisition.shared().own.moved_here(self.name());
+        self.loss().map_or(Ok(()), |reason| Err(reason.into()))
     }
 
     /// Asks the servers whether the lock is still held.

@@ -46,13 +46,24 @@ impl OwnLocks {
         self.change(name, |own| own.is_locked = false);
     }
 
-    pub(super) fn acquired(&self, name: &LockName, mode: LockMode, weight: u32) {
+    pub(super) fn acquired(
+        &self,
+        name: &LockName,
+        mode: LockMode,
+        weight: u32,
+        by: Option<task::Id>,
+    ) {
         let mut table = self.table();
         let own = table.entry(name.clone()).or_default();
         own.weight += u64::from(weight);
         own.mode = mode;
-        own.task = task::try_id();
+        own.task = by;
         own.has_warned = false;
+    }
+
+    /// Notes that the current task has taken over the guard of `name`.
+    pub(super) fn moved_here(&self, name: &LockName) {
+        self.change(name, |own| own.task = task::try_id());
     }
 
     pub(super) fn released(&self, name: &LockName, weight: u32) {

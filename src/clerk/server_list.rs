@@ -42,6 +42,8 @@ pub(super) struct ServerList {
     pub(super) progress: Mutex<Option<Instant>>,
     /// Notified when requests go to another connection, so that long polls move there too.
     pub(super) moved: Notify,
+    /// The connections over which sessions are closed after this list is disconnected.
+    pub(super) successor: Reconnected,
     discovers: bool,
     state: Mutex<State>,
     spares: OnceLock<AbortOnDropHandle<()>>,
@@ -70,6 +72,19 @@ struct State {
     refresh: Option<AbortHandle>,
 }
 
+/// A second set of connections to the servers of a list, for as long as anybody uses it.
+#[derive(Debug, Default)]
+pub(super) struct Reconnected(Mutex<Weak<ServerList>>);
+
+impl Reconnected {
+    pub(super) fn of(&self, list: &ServerList) -> Arc<ServerList> {
+        let mut known = locked(&self.0);
+        let servers = known.upgrade().unwrap_or_else(|| list.reconnected());
+        *known = Arc::downgrade(&servers);
+        servers
+    }
+}
+
 impl ServerList {
     pub(super) fn new(
         network: Arc<dyn Network>,
@@ -88,14 +103,15 @@ impl ServerList {
             permits: Semaphore::new(CALLS_IN_FLIGHT),
             progress: Mutex::default(),
             moved: Notify::new(),
+            successor: Reconnected::default(),
             discovers,
             state: Mutex::default(),
             spares: OnceLock::new(),
         })
     }
 
-    /// The same servers over new connections, for another runtime. The preferred one is first.
-    pub(super) fn reconnected(&self) -> Arc<Self> {
+    /// The same servers over new connections. The preferred one is first.
+    fn reconnected(&self) -> Arc<Self> {
         let (mut all, preferred) = (self.all(), self.preferred());
         all.sort_by_key(|server| !Arc::ptr_eq(server, &preferred));
         Arc::new(Self {
@@ -104,6 +120,7 @@ impl ServerList {
             permits: Semaphore::new(CALLS_IN_FLIGHT),
             progress: Mutex::default(),
             moved: Notify::new(),
+            successor: Reconnected::default(),
             state: Mutex::default(),
             spares: OnceLock::new(),
             ..*self

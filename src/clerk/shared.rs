@@ -6,8 +6,8 @@
 
 use std::convert::Infallible;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -22,20 +22,23 @@ use super::error::Unavailable;
 use super::exit::Exit;
 use super::orphans::on_cancel;
 use super::own::OwnLocks;
-use super::server_list::ServerList;
-use super::single_flight::{SingleFlight, Work, locked};
+use super::server_list::{Reconnected, ServerList};
+use super::single_flight::{SingleFlight, Work};
 use crate::config::{
     CALLS_IN_FLIGHT, CALLS_PER_CONNECTION, CLOSE_SESSION_TIMEOUT, MIN_RENEWAL_PAUSE,
 };
 use crate::service::{Answer, Opened, Refusal, Request, SessionTerms};
 use crate::types::{ClientId, LockName, SessionId};
 
+/// How many long polls a clerk may have, apart from that of its guards' session.
+const LONG_POLLS: usize = (CALLS_PER_CONNECTION - CALLS_IN_FLIGHT) * 7 / 8;
+
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) client: ClientId,
     pub(super) servers: Arc<ServerList>,
-    /// The same servers over the connections of the standby thread, while it has any.
-    standby_servers: Mutex<Weak<ServerList>>,
+    /// The same servers over the connections of the standby thread.
+    standby_servers: Reconnected,
     /// How long a call may take.
     pub(super) timeout: Duration,
     /// The terms of the clerk's sessions with a lease.
@@ -46,6 +49,8 @@ pub(super) struct Shared {
     pub(super) runtime: Handle,
     /// Limits the long polls of watches and observers, so that renewals have room.
     pub(super) watches: Semaphore,
+    /// Leaves half of those to watches. Further requests for tickets learn of a grant by a renewal.
+    pub(super) ticket_polls: Semaphore,
     /// The session without a lease.
     pub(super) session: SingleFlight<OpenSession, AskError>,
     /// Notified when that session is opened, or the clerk is closed.
@@ -62,13 +67,14 @@ impl Shared {
         Self {
             client: ClientId::of_clerk(),
             servers,
-            standby_servers: Mutex::default(),
+            standby_servers: Reconnected::default(),
             timeout,
             terms: Arc::new(terms),
             own: OwnLocks::default(),
             exit: Exit::default(),
             runtime: Handle::current(),
-            watches: Semaphore::new((CALLS_PER_CONNECTION - CALLS_IN_FLIGHT) * 7 / 8),
+            watches: Semaphore::new(LONG_POLLS),
+            ticket_polls: Semaphore::new(LONG_POLLS / 2),
             session: SingleFlight::default(),
             changed: Notify::new(),
             has_called: AtomicBool::new(false),
@@ -99,11 +105,7 @@ impl Shared {
     }
 
     pub(super) fn standby_servers(&self) -> Arc<ServerList> {
-        let mut known = locked(&self.standby_servers);
-        let servers = known.upgrade();
-        let servers = servers.unwrap_or_else(|| self.servers.reconnected());
-        *known = Arc::downgrade(&servers);
-        servers
+        self.standby_servers.of(&self.servers)
     }
 
     /// Whether a dropped guard or request of the lock `name` is not released yet.

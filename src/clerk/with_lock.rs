@@ -390,8 +390,7 @@ async fn on_thread<G: Guards, T: Send + 'static>(
 ) -> Result<T, WithLockError> {
     let (finish, finished) = oneshot::channel();
     let output = blocking(move || {
-        // The closure may have waited long for a thread.
-        (held.guards().iter().find_map(LockGuard::loss)).map_or(Ok(()), Err)?;
+        (held.guards().iter()).try_for_each(LockGuard::begin_on_thread)?;
         let output = work(&held);
         let mut guards = held.into_guards();
         guards.end_work();

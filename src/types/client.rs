@@ -21,10 +21,10 @@ impl ClientId {
     /// The bits that say who it is: an [`IdentityHash`], or 0.
     const IDENTITY: u128 = 0xffff_ffff << 64;
 
-    /// The variant bits of a UUID. They are `10` in a random id.
+    /// The variant bits of a UUID, which say how the client behaves. They are `10` in a random id.
+    const VARIANT: u128 = 0b11 << 62;
+    #[cfg(any(test, feature = "server"))]
     const STATELESS: u128 = 0b11 << 62;
-
-    /// The variant bit of a client that [confirms its grants](Self::confirms_grants).
     const CONFIRMS: u128 = 0b01 << 62;
 
     /// The version digit of a UUID, within [`IDENTITY`](Self::IDENTITY). It is 4 in a random id,
@@ -40,21 +40,31 @@ impl ClientId {
 
     /// Returns a new random id for a clerk.
     pub(crate) fn of_clerk() -> Self {
-        Self::from_u128(Self::random().as_u128() & !Self::STATELESS | Self::CONFIRMS)
+        Self::random().with_variant(Self::CONFIRMS)
     }
 
-    /// Returns a new random id for a ticket, or a client of the gateway.
+    /// Returns a new random id for a ticket.
     ///
     /// Whoever resumes a ticket must know its `lease`, and no request returns that. So the id
     /// states it, around the version digit, in the bits that every server overwrites.
-    pub(crate) fn stateless(lease: Lease) -> Self {
+    pub(crate) fn of_ticket(lease: Lease) -> Self {
         let millis = lease.millis();
         let stated = (millis >> 12) << 16 | Self::STATES_LEASE | millis & 0xfff;
-        let random = Self::random().as_u128() & !Self::IDENTITY;
-        Self::from_u128(random | Self::STATELESS | u128::from(stated) << 64)
+        let random = Self::of_clerk().as_u128() & !Self::IDENTITY;
+        Self::from_u128(random | u128::from(stated) << 64)
     }
 
-    /// The lease that a [stateless](Self::stateless) id states; none for that of an older server.
+    /// Returns a new random id for a client of the gateway. Its secret is a ticket too.
+    #[cfg(any(test, feature = "server"))]
+    pub(crate) fn stateless(lease: Lease) -> Self {
+        Self::of_ticket(lease).with_variant(Self::STATELESS)
+    }
+
+    const fn with_variant(self, variant: u128) -> Self {
+        Self::from_u128(self.as_u128() & !Self::VARIANT | variant)
+    }
+
+    /// The lease that the id [of a ticket](Self::of_ticket) states; none for that of an older server.
     pub(crate) fn lease(self) -> Option<Lease> {
         let stated = self.identity()?.0.get();
         let lease = Lease::try_from((stated >> 16) << 12 | stated & 0xfff).ok();
@@ -65,16 +75,16 @@ impl ClientId {
     /// others may use numbers up, and it needs no notifications of broken locks.
     #[cfg(feature = "server")]
     pub(crate) const fn is_stateless(self) -> bool {
-        self.as_u128() & Self::STATELESS == Self::STATELESS
+        self.as_u128() & Self::VARIANT == Self::STATELESS
     }
 
     /// Whether the client renews its session before it relies on a grant from a queue, so that it
-    /// can wait with a shorter lease. Stateless clients of every release do, and clerks from 0.4.0.
+    /// can wait with a shorter lease. Clerks and their tickets do, from release 0.4.0.
     ///
     /// The id says so because the servers store it already, so a new leader knows it too.
     #[cfg(feature = "server")]
     pub(crate) const fn confirms_grants(self) -> bool {
-        self.as_u128() & Self::CONFIRMS != 0
+        self.as_u128() & Self::VARIANT == Self::CONFIRMS
     }
 
     /// Returns an id with a given value, for tests.

@@ -218,8 +218,7 @@ impl OnceRequest {
             return Ok(Ok(None));
         };
         blocking(move || {
-            // The closure may have waited long for a thread.
-            (guard.loss()).map_or(Ok(()), |reason| Err(AcquireError::from(reason)))?;
+            guard.begin_on_thread()?;
             let output = job(&guard);
             // The caller's runtime may have ended. Its shutdown waits for this thread.
             let (runtime, (tell, told)) =

@@ -252,6 +252,7 @@ impl Acquisitions {
         let is_late = entry.acquisition.asked_in != table.view;
         let known = match entry.known {
             Some(known @ Known::Granted(_)) => known,
+            _ if answer != Known::Queued && !entry.is_wanted() => Known::Queued,
             _ => entry.learn(answer, table.pages),
         };
         if is_late {
@@ -285,6 +286,10 @@ impl Acquisitions {
         if !self.is_waiting() {
             queued.await;
         }
+    }
+
+    pub(super) fn has_loss(&self) -> bool {
+        self.all().iter().any(|it| it.loss().is_some())
     }
 
     /// Logs the loss of each guard.
@@ -403,11 +408,20 @@ impl Entry {
         known
     }
 
+    /// Whether a grant is wanted. If not, the acquisition is lost, so its request queues again in
+    /// case that the first grant comes to nothing.
+    fn is_wanted(&self) -> bool {
+        let is_wanted =
+            (self.alternatives.as_ref()).is_none_or(|it| it.is_first(&self.acquisition));
+        if !is_wanted {
+            self.acquisition.lose(LossReason::Diverged);
+        }
+        is_wanted
+    }
+
     /// Notes a grant. Returns false if it is not wanted, and must be released.
     fn grant(&mut self, token: Token, is_contended: bool, pages: u64) -> bool {
-        if (self.alternatives.as_ref()).is_some_and(|it| !it.is_first(&self.acquisition)) {
-            // The request queues again if the first grant comes to nothing.
-            self.acquisition.lose(LossReason::Diverged);
+        if !self.is_wanted() {
             return false;
         }
         self.learn(Known::Granted(token), pages);

@@ -149,7 +149,7 @@ impl SessionHandle {
     ) -> Result<Arc<Self>, AskError> {
         let (begun, lease) = (Sent::now(), ticket.unwrap_or(shared.terms.lease));
         let (kind, client) = match ticket {
-            Some(lease) => (Kind::Ticket, ClientId::stateless(lease)),
+            Some(lease) => (Kind::Ticket, ClientId::of_ticket(lease)),
             None => (Kind::Guards, shared.client),
         };
         let terms = SessionTerms {

@@ -179,6 +179,12 @@ impl LeaseState {
         self.state.borrow().renewed.at
     }
 
+    /// The time since then, with that for which the machine was suspended.
+    pub(super) fn silence(&self) -> Duration {
+        let renewed = self.state.borrow().renewed;
+        renewed.at.elapsed() + suspended().saturating_sub(renewed.suspended)
+    }
+
     pub(super) fn round_trips(&self) -> RoundTrips {
         self.state.borrow().round_trips
     }

@@ -173,7 +173,7 @@ impl PendingAcquisition {
     pub(in crate::clerk) fn has_lapsed(&self) -> bool {
         let session = self.session();
         // Half of it, as the servers' clock may be faster.
-        session.waits_briefly() && session.lease.renewed_at().elapsed() > WAITER_LEASE / 2
+        session.waits_briefly() && session.lease.silence() > WAITER_LEASE / 2
     }
 
     /// Leaves the session of a ticket open when this is dropped. Errors if it has ended before.
@@ -377,12 +377,18 @@ impl PendingAcquisition {
         }
     }
 
-    /// Notes that a guard now owns the entry.
-    pub(in crate::clerk) fn attach_guard(&mut self, token: Token, mode: LockMode, weight: u32) {
+    /// Notes that a guard of the task `holder` now owns the entry.
+    pub(in crate::clerk) fn attach_guard(
+        &mut self,
+        token: Token,
+        mode: LockMode,
+        weight: u32,
+        holder: Option<task::Id>,
+    ) {
         self.acquisition.begin(token);
         self.held = Some(weight);
         let own = &self.session().shared.own;
-        own.acquired(&self.acquisition.name, mode, weight);
+        own.acquired(&self.acquisition.name, mode, weight, holder);
     }
 
     /// Returns what other tasks can see of the guard.
@@ -413,7 +419,7 @@ impl Drop for PendingAcquisition {
         match (kind, self.released_in) {
             (Kind::Guards, _) if is_interrupted => self.release_after_a_lease(),
             (Kind::Guards, Some(view)) => {
-                (self.session().acquisitions).remove_released(acquired, view)
+                (self.session().acquisitions).remove_released(acquired, view);
             }
             // The ticket stays of use to its other bearers, if only to learn of the loss.
             (Kind::Resumed, _) if is_interrupted || self.acquisition.loss().is_some() => {

@@ -30,6 +30,7 @@ use crate::clerk::call::{AskError, Failover, RenewalState, RetryPolicy, TimeLimi
 use crate::clerk::connection::Connection;
 use crate::clerk::error::{AttemptError, LossReason};
 use crate::clerk::server_list::{Route, ServerList};
+use crate::clerk::shared::Shared;
 use crate::config::{
     LONG_POLL_HOLD, MIN_RENEWAL_PAUSE, RENEWALS_IN_LEASE, TICKET_CHECK_INTERVAL,
     WAITER_PROBE_INTERVAL,
@@ -91,7 +92,14 @@ impl Renewal<'_> {
         let session = self.session;
         let _permit = match session.kind {
             Kind::Guards => None,
-            Kind::Ticket => Some(session.shared.watches.acquire().await),
+            Kind::Ticket => {
+                let Shared {
+                    ticket_polls,
+                    watches,
+                    ..
+                } = &*session.shared;
+                Some((ticket_polls.acquire().await, watches.acquire().await))
+            }
             Kind::Resumed => return pending().await,
         };
         let begun = Instant::now();
@@ -107,9 +115,11 @@ impl Renewal<'_> {
             return Ok(());
         };
         let notifications: Box<InView<Notifications>> = typed(answer?);
-        let may_grant = !notifications.answer.changes.is_empty();
-        let is_confirmed =
-            !(may_grant && session.waits_briefly()) || self.keep_alive(None).await.is_ok();
+        // The lease of a ticket counts from its grant, as nothing renews it afterwards.
+        let must_confirm = session.waits_briefly() || session.kind == Kind::Ticket;
+        let is_confirmed = !must_confirm
+            || notifications.answer.changes.is_empty()
+            || self.keep_alive(None).await.is_ok();
         if is_confirmed && self.check().is_ok() {
             session.acquisitions.apply_notifications(&notifications);
         }
@@ -131,6 +141,10 @@ impl Renewal<'_> {
             };
             let page: Box<InView<Holdings>> = typed(self.renew_by(&request, failed).await?);
             if !acquisitions.compare(&mut reconciliation, *page) {
+                // The session may have other locks by now, which this must neither renew nor free.
+                if self.session.kind == Kind::Resumed && acquisitions.has_loss() {
+                    let _ = self.session.lease.detach();
+                }
                 return Ok(());
             }
         }

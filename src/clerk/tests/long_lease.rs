@@ -106,3 +106,22 @@ async fn a_server_of_an_earlier_release_is_not_asked_what_it_does_not_know() {
     assert!(is_about(took + resumed, Duration::ZERO));
     assert_eq!(pair.a.connections(), 1);
 }
+
+/// The secret of an HTTP session is a ticket too, and that session may have another lock by now.
+#[tokio::test(start_paused = true)]
+async fn a_lost_ticket_neither_renews_nor_closes_its_session() {
+    let pair = Pair::up().await;
+    let (clerk, view) = (pair.clerk().await, View::first(ServerId::A));
+    let (ticket, token) = clerk.acquire_ticket("x", HOUR).await.expect("granted");
+    pair.a.enters(view, &[(0, Some(token.0))]);
+    let guard = clerk.resume_ticket(&ticket).await.expect("held");
+    pair.a.enters(view, &[(2, Some(token.0 + 1))]);
+    assert_eq!(timed(guard.lost()).await.0, LossReason::SessionLost);
+    let counts = || [Kind::Holdings, Kind::Release, Kind::CloseSession].map(|it| pair.a.count(it));
+    let before = counts();
+    sleep(TIMEOUT).await;
+    clerk.close().await;
+    drop(guard);
+    sleep(TIMEOUT).await;
+    assert_eq!(counts(), before);
+}

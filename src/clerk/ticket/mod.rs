@@ -162,7 +162,7 @@ impl Clerk {
         let logged = name.clone().unwrap_or_else(|| stand_in_name(ticket));
         let entry =
             PendingAcquisition::resume(handle.ok_or(TicketError::Closed)?, acquired, logged, token);
-        let lock = LockGuard::new(entry, token, LockMode::Exclusive, 1);
+        let lock = LockGuard::new(entry, token, LockMode::Exclusive, 1, tokio::task::try_id());
         Ok(TicketGuard { lock, name })
     }
 

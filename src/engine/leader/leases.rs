@@ -121,7 +121,6 @@ impl Leases {
         None
     }
 
-    #[cfg(test)]
     pub(super) fn knows(&self, session: SessionId) -> bool {
         self.sessions.contains_key(&session)
     }

@@ -16,6 +16,7 @@
 //!
 //! The leader is pure: the caller passes in `now`, and gets plans, commands and answers.
 
+mod abandoned;
 mod broken;
 mod deadlines;
 mod event;
@@ -61,6 +62,8 @@ use crate::types::{Lease, Seq, ServerId, SessionId, View};
 pub(crate) struct Leader<T> {
     last_seen: LastSeen,
     leases: Leases,
+    /// When the gateway's waiters count as dead: see `abandoned.rs`.
+    waits: Leases,
     retentions: Retentions,
     polls: Polls<T>,
     watches: Watches<T>,
@@ -104,16 +107,21 @@ impl<T> Leader<T> {
         for (token, left) in machine.retentions() {
             retentions.begin(token, left, now);
         }
-        Self {
+        let mut leader = Self {
             last_seen: LastSeen::new(others.into_iter(), now, session_time_to_live),
             leases,
+            waits: Leases::default(),
             retentions,
             polls: Polls::new(),
             watches: Watches::new(),
             notified: Vec::new(),
             unacknowledged: None,
             watermark: UsageWatermark::default(),
+        };
+        for (session, _) in machine.sessions() {
+            leader.begin_wait(now, machine, session);
         }
+        leader
     }
 
     /// Notes that a session has new notifications, so that its poll is answered.
@@ -185,6 +193,10 @@ impl<T> Leader<T> {
             }
             Command::Release { id, .. } => {
                 self.adjust_lease(now, machine, id);
+                // The gateway's fence, which follows each of its acquires, is a release too.
+                if id.client.is_stateless() {
+                    self.begin_wait(now, machine, id.session);
+                }
             }
             Command::Call { .. }
             | Command::SetValue { .. }
@@ -223,6 +235,7 @@ impl<T> Leader<T> {
         if let Some((_, session)) = self.unacknowledged.take() {
             commands.extend(broken::acknowledgements(machine, session));
         }
+        commands.extend(self.release_abandoned(now, machine));
         let mut owners = silent.iter();
         let owner = owners.find_map(|session| SessionOwner::of_session(machine, *session));
         let count = silent.len();
@@ -315,6 +328,7 @@ impl<T> Leader<T> {
     /// before any input that follows the pause, or a lease which that input renews is extended too.
     pub(crate) fn discount_pause(&mut self, pause: Duration) {
         self.leases.extend_all(pause);
+        self.waits.extend_all(pause);
     }
 
     /// Returns the event to report about limits after a command was applied, or refused for lack of
@@ -333,7 +347,8 @@ impl<T> Leader<T> {
     pub(crate) fn next_expiry(&self) -> Now {
         let sweep = self.last_seen.next_sweep();
         let broken = self.unacknowledged.map(|(since, _)| since);
-        let due = [self.leases.next_due(), self.retentions.next_due(), broken];
+        let (leases, waits) = (self.leases.next_due(), self.waits.next_due());
+        let due = [leases, waits, self.retentions.next_due(), broken];
         due.into_iter().flatten().fold(sweep, Now::min)
     }
 

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use super::limits::{lacking_for_client, lacking_for_lock};
 use super::polls::PollRequest;
 use super::reads::notifications;
-use super::sessions::{lease_of, owned_by, waits_briefly};
+use super::sessions::{lease_for_polls, lease_of, owned_by};
 use super::{Hold, Leader, Now, QuotaTable};
-use crate::config::{Limits, MAX_HOLDINGS, WAITER_LEASE};
+use crate::config::{Limits, MAX_HOLDINGS};
 use crate::machine::{Command, DuplicateLookup, Machine, footprint};
 use crate::service::{
     AcquireAttributes, AcquireOptions, Answer, CallId, InView, Notifications, Outdated,
@@ -175,10 +175,7 @@ impl<T> Leader<T> {
                 client,
                 session,
                 acquired,
-            } => {
-                let name = Answer::Name(machine.name_of(*session, *acquired).cloned());
-                Plan::Read(self.renew(now, machine, *client, *session).map(|()| name))
-            }
+            } => self.held_name(context, *client, *session, *acquired),
             Request::IsHeld { name } => Plan::Read(Ok(Answer::Call(machine.is_held(name)))),
             Request::KeepAlive { client, session } => self.keep_alive(context, *client, *session),
             Request::CloseSession { client, session } => close(machine, *client, *session),
@@ -300,11 +297,10 @@ impl<T> Leader<T> {
             changes, broken, ..
         } = &notifications.answer;
         if changes.is_empty() && broken.is_empty() && request.view == view {
-            // The next poll must renew the session in time, also if it becomes a waiter meanwhile.
-            let is_brief = !request.is_long
-                && owned_by(machine, request.client, request.session).is_ok_and(waits_briefly);
-            let brief = Lease::new(WAITER_LEASE).ok().filter(|_| is_brief);
-            return Plan::Park(request, brief.unwrap_or(lease));
+            if request.is_long {
+                return Plan::Park(request, lease);
+            }
+            return Plan::Park(request, lease_for_polls(machine, request.session, lease));
         }
         Plan::Read(Ok(Answer::Notifications(notifications.into())))
     }
@@ -323,6 +319,18 @@ impl<T> Leader<T> {
             let answer = machine.holdings(session, from, MAX_HOLDINGS);
             Answer::Holdings(InView { view, answer }.into())
         }))
+    }
+
+    fn held_name(
+        &mut self,
+        context: PlanContext<'_>,
+        client: ClientId,
+        session: SessionId,
+        acquired: Seq,
+    ) -> Plan {
+        let PlanContext { now, machine, .. } = context;
+        let name = Answer::Name(machine.name_of(session, acquired).cloned());
+        Plan::Read(self.renew(now, machine, client, session).map(|()| name))
     }
 
     fn find_entry(

@@ -10,6 +10,7 @@
 
 use std::time::Duration;
 
+use super::abandoned::waits_briefly_at_gateway;
 use super::{Leader, Now};
 use crate::config::WAITER_LEASE;
 use crate::machine::{Machine, SessionInfo};
@@ -76,6 +77,9 @@ impl<T> Leader<T> {
         session: SessionId,
     ) -> Result<(), Refusal> {
         let info = owned_by(machine, client, session)?;
+        if waits_briefly_at_gateway(info) {
+            self.note_wait(now, machine, session);
+        }
         let is_known = match current_lease(machine, session, info) {
             Some(lease) => self.leases.renew(session, lease, now),
             None => self.last_seen.note_known(session, now),
@@ -94,6 +98,7 @@ impl<T> Leader<T> {
     pub(super) fn forget(&mut self, session: SessionId) {
         self.last_seen.forget(session);
         self.leases.end(session);
+        self.waits.end(session);
         self.notify(session);
     }
 }
@@ -131,7 +136,19 @@ pub(super) fn current_lease(
     info.lease.map(Lease::duration)
 }
 
+/// The lease by which a session's next poll must have renewed it, if it sends no keepalives. That
+/// is a waiter's, as it may become one while the poll is held.
+pub(super) fn lease_for_polls(machine: &Machine, session: SessionId, lease: Lease) -> Lease {
+    let is_brief = |info| waits_briefly(info) || waits_briefly_at_gateway(info);
+    let brief = Lease::new(WAITER_LEASE).ok();
+    (brief.filter(|_| machine.session(session).is_some_and(is_brief))).unwrap_or(lease)
+}
+
 /// Whether the lease of a session is shorter while it only waits.
-pub(super) fn waits_briefly(info: SessionInfo) -> bool {
-    info.client.confirms_grants() && info.lease.is_some_and(|it| it.duration() > WAITER_LEASE)
+fn waits_briefly(info: SessionInfo) -> bool {
+    info.client.confirms_grants() && has_long_lease(info)
+}
+
+pub(super) fn has_long_lease(info: SessionInfo) -> bool {
+    info.lease.is_some_and(|it| it.duration() > WAITER_LEASE)
 }

@@ -26,6 +26,7 @@ impl Waiter {
         let Ok(Answer::Opened(opened)) = opened else {
             panic!("not opened: {opened:?}");
         };
+        engine.next_seq = 0;
         let id = CallId {
             client,
             ..engine.call_id(opened.session)
@@ -43,6 +44,38 @@ impl Waiter {
 
     fn new() -> Self {
         Self::of(ClientId::of_clerk())
+    }
+
+    fn of_gateway() -> Self {
+        let mut waiter = Self::of(stateless());
+        waiter.fence(at(0));
+        waiter
+    }
+
+    fn fence(&mut self, now: Now) {
+        let id = self.next_id();
+        let id = CallId {
+            first_incomplete: id.seq,
+            ..id
+        };
+        let acquired = id.seq;
+        let fenced = self.engine.run(now, &Request::Release { id, acquired });
+        assert_eq!(fenced, Ok(Answer::Call(false)));
+    }
+
+    /// The first release that the leader proposes within a minute, and its second.
+    fn release(&mut self) -> Option<(u64, Command)> {
+        (0..60).find_map(|second| {
+            let mut commands = self.engine.expire(at(second)).into_iter();
+            Some((
+                second,
+                commands.find(|it| matches!(it, Command::Release { .. }))?,
+            ))
+        })
+    }
+
+    fn entries(&self) -> usize {
+        self.engine.machine.queue_entries_of(self.id.session)
     }
 
     fn next_id(&mut self) -> CallId {
@@ -76,6 +109,10 @@ impl Waiter {
     }
 }
 
+fn stateless() -> ClientId {
+    ClientId::stateless(Lease::new(HOUR).expect("a lease"))
+}
+
 fn acquire_by(id: CallId, name: &str) -> Request {
     let (mode, waits) = (LockMode::Exclusive, true);
     Request::Acquire {
@@ -87,7 +124,7 @@ fn acquire_by(id: CallId, name: &str) -> Request {
 
 #[test]
 fn a_silent_waiter_expires_after_the_default_lease_even_if_it_is_granted() {
-    let ticket = ClientId::stateless(Lease::new(HOUR).expect("a lease"));
+    let ticket = ClientId::of_ticket(Lease::new(HOUR).expect("a lease"));
     for client in [ClientId::of_clerk(), ticket] {
         assert_eq!(Waiter::of(client).expiry(), 10);
         let mut waiter = Waiter::of(client);
@@ -98,8 +135,11 @@ fn a_silent_waiter_expires_after_the_default_lease_even_if_it_is_granted() {
 }
 
 #[test]
-fn a_clerk_of_an_earlier_release_waits_with_its_whole_lease() {
-    assert_eq!(Waiter::of(ClientId::random()).expiry(), 3_600);
+fn a_clerk_or_ticket_of_an_earlier_release_waits_with_its_whole_lease() {
+    for client in [ClientId::random(), stateless()] {
+        assert_eq!(Waiter::of(client).release(), None);
+        assert_eq!(Waiter::of(client).expiry(), 3_600);
+    }
 }
 
 #[test]
@@ -165,13 +205,53 @@ fn a_retry_does_not_report_the_grant_of_an_expired_waiter() {
 
 #[test]
 fn the_poll_of_a_waiter_ends_in_time_to_renew_it() {
-    let mut waiter = Waiter::new();
-    let poll = Request::Poll {
-        client: waiter.id.client,
-        session: waiter.id.session,
-        since: Revision(0),
-        view: view(),
-    };
-    let plan = waiter.engine.plan(at(1), &poll);
-    assert!(matches!(plan, Plan::Park(_, lease) if lease.duration() == WAITER_LEASE));
+    for mut waiter in [Waiter::new(), Waiter::of_gateway()] {
+        let poll = Request::Poll {
+            client: waiter.id.client,
+            session: waiter.id.session,
+            since: Revision(0),
+            view: view(),
+        };
+        let plan = waiter.engine.plan(at(1), &poll);
+        assert!(matches!(plan, Plan::Park(_, lease) if lease.duration() == WAITER_LEASE));
+    }
+}
+
+#[test]
+fn a_silent_waiter_of_the_gateway_loses_its_entries_and_keeps_its_session() {
+    let mut waiter = Waiter::of_gateway();
+    let second = acquire_by(waiter.next_id(), "job");
+    waiter.engine.run(at(1), &second).expect("queued");
+    waiter.renew(at(3));
+    waiter.grant(at(5));
+    for (second, left) in [(13, 1), (14, 0)] {
+        let (due, release) = waiter.release().expect("it is silent");
+        assert_eq!(waiter.engine.apply(at(due), &release).map(drop), Ok(()));
+        assert_eq!((due, waiter.entries()), (second, left));
+    }
+    assert_eq!(waiter.release(), None);
+    assert_eq!(waiter.expiry(), 3_603);
+}
+
+#[test]
+fn the_gateway_keeps_a_grant_that_it_has_read_or_fenced() {
+    let mut waiter = Waiter::of_gateway();
+    waiter.grant(at(5));
+    waiter.renew(at(6));
+    assert_eq!(waiter.release(), None);
+
+    let mut waiter = Waiter::of_gateway();
+    waiter.grant(at(5));
+    let (due, in_flight) = waiter.release().expect("it is silent");
+    waiter.fence(at(due));
+    let _ = waiter.engine.apply(at(due), &in_flight);
+    assert_eq!((waiter.entries(), waiter.release()), (1, None));
+}
+
+#[test]
+fn a_waiter_of_the_gateway_is_timed_by_a_new_leader_and_not_during_a_pause() {
+    let mut waiter = Waiter::of_gateway();
+    waiter.engine.leader = Leader::new(&waiter.engine.machine, TIME_TO_LIVE, at(7));
+    waiter.engine.leader.discount_pause(Duration::from_secs(2));
+    assert_eq!(waiter.release().map(|it| it.0), Some(19));
 }
