@@ -12,7 +12,7 @@
 //! **Bounded memory**: a free lock takes none, and a session keeps at most
 //! [`CALL_WINDOW`](crate::config::CALL_WINDOW) outcomes.
 
-#![warn(clippy::wildcard_enum_match_arm)]
+#![cfg_attr(not(test), warn(clippy::wildcard_enum_match_arm))]
 
 mod client_table;
 mod command;
