@@ -12,7 +12,8 @@ use crate::failure::Failure;
 use crate::guard::{Guard, Kind};
 use crate::mailbox::locked;
 use crate::process::{Local, Process};
-use crate::request::{self, Occasion, Terms, Wait, duration};
+use crate::request::{self, Occasion, Terms};
+use crate::wait::{Wait, duration};
 
 /// The client of one process.
 #[pyclass(frozen, module = "lockservice._native")]

@@ -13,9 +13,10 @@ use tokio::task::yield_now;
 use tokio::time::timeout;
 
 use crate::call::Call;
+use crate::cleanup::{locks_released, tickets_released};
 use crate::failure::Failure;
 use crate::process::{Local, Process};
-use crate::request::{duration, locks_released, tickets_released};
+use crate::wait::duration;
 
 pub(crate) enum Kind {
     Lock(LockGuard),

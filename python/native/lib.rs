@@ -7,6 +7,7 @@
 //! `src/lockservice/_native.pyi` has the types of this module.
 
 mod call;
+mod cleanup;
 mod clerk;
 mod failure;
 mod guard;
@@ -14,6 +15,7 @@ mod logs;
 mod mailbox;
 mod process;
 mod request;
+mod wait;
 
 #[pyo3::pymodule]
 mod _native {

@@ -1,65 +1,17 @@
-//! The calls that acquire a lock, and the cleanup after each.
+//! The calls that acquire a lock.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use lockservice::clerk::{AnyRequest, OnceRequest};
-use lockservice::{Clerk, LockName, LockRequest, TryAcquired};
+use lockservice::{Clerk, LockRequest, TryAcquired};
 use pyo3::prelude::*;
-use tokio::time::{sleep, timeout};
 
 use crate::call::Call;
+use crate::cleanup::{locks_released, tickets_released};
 use crate::failure::Failure;
 use crate::guard::{Guard, Kind};
-
-/// The servers have at least this long to reply, however short the wait for a lock is. Otherwise
-/// `acquire(timeout=0.001)` would fail for a lock that is free.
-const SHORTEST_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How often a cleanup checks whether the session of a dropped ticket is closed.
-const TICKET_CLEANUP_INTERVAL: Duration = Duration::from_millis(5);
-
-/// Python has checked that `seconds` is a number, and not negative.
-pub(crate) fn duration(seconds: f64) -> Duration {
-    Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
-}
-
-/// How long a request waits for its lock; none for no limit.
-#[derive(Clone, Copy)]
-pub(crate) struct Wait(Option<Duration>);
-
-type Limit<R> = fn(R, Duration) -> R;
-
-impl Wait {
-    pub(crate) fn new(seconds: Option<f64>) -> Self {
-        Self(seconds.map(duration))
-    }
-
-    fn is_zero(self) -> bool {
-        self.0 == Some(Duration::ZERO)
-    }
-
-    fn short(self) -> Option<Duration> {
-        (self.0).filter(|it| !it.is_zero() && *it < SHORTEST_REPLY_TIMEOUT)
-    }
-
-    fn limit<R>(self, request: R, whole: Limit<R>, queue_only: Limit<R>) -> R {
-        match (self.short(), self.0) {
-            (Some(wait), _) => queue_only(request, wait),
-            (None, Some(wait)) if !wait.is_zero() => whole(request, wait),
-            _ => request,
-        }
-    }
-
-    /// Limits the wait for the servers, where [`limit`](Self::limit) has not.
-    async fn run<T>(self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-        let Some(limit) = self.short().map(|wait| wait + SHORTEST_REPLY_TIMEOUT) else {
-            return work.await;
-        };
-        let silent = |_| Failure::new("Unavailable", format!("no server answered in {limit:?}"));
-        timeout(limit, work).await.map_err(silent)?
-    }
-}
+use crate::wait::{Wait, duration};
 
 /// The fields of `Terms` in `_settings.py`.
 #[derive(FromPyObject)]
@@ -174,17 +126,4 @@ pub(crate) fn ticket(clerk: &Clerk, terms: Terms, wait: Wait, lease: Duration) -
         }
         tickets_released(&clerk).await;
     })
-}
-
-/// Waits until the clerk has released what was dropped of these locks.
-pub(crate) async fn locks_released(clerk: Clerk, names: Vec<String>) {
-    for name in names.iter().flat_map(|it| it.parse::<LockName>()) {
-        clerk.await_releases(&name).await;
-    }
-}
-
-pub(crate) async fn tickets_released(clerk: &Clerk) {
-    while clerk.has_pending_releases() {
-        sleep(TICKET_CLEANUP_INTERVAL).await;
-    }
 }
