@@ -32,9 +32,10 @@ mod _native {
     #[pymodule_export]
     use crate::process::{Pause, note_exit, pause};
 
-    /// Initializes the statics with which `PyO3` creates and frees objects: see `process.rs`.
+    /// Initializes the log, and the statics with which `PyO3` creates objects: see `process.rs`.
     #[pymodule_init]
     fn init(module: &Bound<'_, PyModule>) -> PyResult<()> {
+        crate::logs::subscribe();
         module.py().get_type::<Bell>().call0().map(drop)
     }
 }

@@ -8,13 +8,7 @@ use tracing::field::Field;
 use tracing::span::{self, Attributes, Id};
 use tracing::{Event, Level, Metadata, Subscriber};
 
-use crate::process::Process;
-
-/// How many records wait while the interpreter is busy. Later ones are dropped.
-pub(crate) const CAPACITY: usize = 10_000;
-
-/// The name of a level, and a message.
-pub(crate) type Record = (&'static str, String);
+use crate::process::{Process, Record};
 
 struct Forward;
 
@@ -51,10 +45,8 @@ impl Subscriber for Forward {
 
 /// This library has its own copy of `tracing`, so no other extension module is affected.
 pub(crate) fn subscribe() {
-    // A forked child has its parent's.
-    if !tracing::dispatcher::has_been_set() {
-        let _ = tracing::subscriber::set_global_default(Forward);
-    }
+    // It fails if the module is imported a second time.
+    let _ = tracing::subscriber::set_global_default(Forward);
 }
 
 /// Returns the file descriptor that signals records. Starts the runtime.

@@ -21,17 +21,22 @@ use pyo3::prelude::*;
 use tokio::runtime::{Builder, Handle};
 
 use crate::failure::Failure;
-use crate::logs::{self, Record};
 use crate::mailbox::Mailbox;
 
 /// How long a fork waits for the runtime, and the runtime for a fork. Either takes milliseconds,
 /// unless another hook of the fork waits for a call.
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
+/// How many log records wait while the interpreter is busy. Later ones are dropped.
+const LOG_CAPACITY: usize = 10_000;
+
 /// The first process that used this module. Its descendants follow in a list, which needs no lock.
 static FIRST: OnceLock<Box<Process>> = OnceLock::new();
 
 static IS_EXITING: AtomicBool = AtomicBool::new(false);
+
+/// The name of a log level, and a message.
+pub(crate) type Record = (&'static str, String);
 
 /// The runtime and the log of a process.
 pub(crate) struct Process {
@@ -56,12 +61,11 @@ impl Process {
         if let Some(running) = Self::running() {
             return Ok(running);
         }
-        logs::subscribe();
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let started = Box::new(Self {
             id: process::id(),
             runtime: runtime.handle().clone(),
-            logs: Mailbox::new(logs::CAPACITY)?,
+            logs: Mailbox::new(LOG_CAPACITY)?,
             child: OnceLock::new(),
         });
         let thread = thread::Builder::new().name("lockservice".to_owned());
