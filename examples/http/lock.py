@@ -78,6 +78,16 @@ def _renew(session: str, token: int, lease: int, renewed: float, done: threading
             done.wait(lease / 6)
 
 
+def _is_lost(session: str, token: int) -> bool:
+    """Asks the servers, because closing a session succeeds also after a loss."""
+    try:
+        return token not in ask("POST", "/v1/sessions/renew", session, 3, len(_urls()))["tokens"]
+    except urllib.error.HTTPError:  # 410: the session has ended
+        return True
+    except TimeoutError:  # the block has ended within the lease
+        return False
+
+
 def _interrupter(lost: threading.Event, cleanup: contextlib.ExitStack) -> Callable[[], object]:
     """Returns a function that raises KeyboardInterrupt in the current thread."""
     thread = threading.get_ident()
@@ -125,6 +135,9 @@ def lock(name: str, wait: str | float = "30s", lease_seconds: int = 30) -> Itera
         cleanup.callback(done.set)
         threading.Thread(target=keep, daemon=True).start()
         yield token
+        done.set()
+        if _is_lost(session, token):
+            raise KeyboardInterrupt("the lock was lost")
 
 
 if __name__ == "__main__":
