@@ -4,7 +4,6 @@ use std::mem;
 use std::os::fd::RawFd;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
@@ -14,11 +13,7 @@ use tokio::time::timeout;
 
 use crate::failure::Failure;
 use crate::mailbox::{Mailbox, locked};
-use crate::process::{Local, Process};
-
-/// How long a cancelled call waits for its cleanup, which goes on after that. It is the longest
-/// that silent servers delay an interrupt.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
+use crate::process::{CLEANUP_TIMEOUT, Local, Process};
 
 type Work<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -64,7 +59,7 @@ enum Stage {
 }
 
 /// An operation. Dropping it cancels it.
-#[pyclass(frozen, module = "lockservice._native")]
+#[pyclass(frozen, generic, module = "lockservice._native")]
 pub(crate) struct Call {
     stage: Local<Mutex<Stage>>,
     cleanup: Local<Mutex<Option<Work<()>>>>,
@@ -93,6 +88,22 @@ impl Call {
 
     fn take(&self) -> Result<Stage, Failure> {
         Ok(mem::take(&mut locked(self.stage.get()?)))
+    }
+
+    /// Cancels the call, and starts its cleanup if it has one. `keep` is dropped after that.
+    fn clean_up(&self, keep: impl Send + 'static) -> Option<JoinHandle<()>> {
+        let task = match self.take().ok()? {
+            Stage::Started(task, _) => Some(task),
+            Stage::Ready(_) | Stage::Over => None,
+        };
+        let cleanup = locked(self.cleanup.get().ok()?).take()?;
+        Some(Process::running()?.runtime.spawn(async {
+            if let Some(task) = task {
+                let _ = task.await;
+            }
+            cleanup.await;
+            drop(keep);
+        }))
     }
 }
 
@@ -129,19 +140,14 @@ impl Call {
 
     /// Cancels the call at once. If it has a cleanup, returns a call that waits for that.
     fn cancel(&self) -> Option<Self> {
-        let task = match self.take().ok()? {
-            Stage::Started(task, _) => Some(task),
-            Stage::Ready(_) | Stage::Over => None,
-        };
-        let cleanup = locked(self.cleanup.get().ok()?).take()?;
-        let cleaned = Process::running()?.runtime.spawn(async {
-            if let Some(task) = task {
-                let _ = task.await;
-            }
-            cleanup.await;
-        });
+        let cleaned = self.clean_up(())?;
         Some(Self::new(async {
             Ok(timeout(CLEANUP_TIMEOUT, cleaned).await.is_ok())
         }))
+    }
+
+    /// Cancels the call for a caller that cannot wait. The exit waits for the cleanup instead.
+    fn abandon(&self) {
+        self.clean_up(Process::running().map(|it| it.unawaited.subscribe()));
     }
 }

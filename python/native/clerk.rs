@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::ffi::OsString;
 use std::sync::Mutex;
 
-use lockservice::{ClerkBuilder, InspectError, LockMode, QueueEntryInfo, Ticket};
+use lockservice::types::Lease;
+use lockservice::{ClerkBuilder, ConnectError, InspectError, LockMode, QueueEntryInfo, Ticket};
 use pyo3::prelude::*;
 
 use crate::call::Call;
@@ -15,6 +16,26 @@ use crate::process::{Local, Process};
 use crate::request::{self, Occasion, Terms};
 use crate::wait::{Wait, duration};
 
+/// The checked settings of a client. Unlike a clerk, they need no runtime.
+#[pyclass(frozen, module = "lockservice._native")]
+pub(crate) struct Settings(Local<ClerkBuilder>);
+
+#[pymethods]
+impl Settings {
+    #[new]
+    #[expect(clippy::needless_pass_by_value, reason = "PyO3 creates the map")]
+    fn new(variables: HashMap<String, OsString>, lease: f64) -> Result<Self, Failure> {
+        let builder = ClerkBuilder::from_variables(|name| variables.get(name).cloned())?;
+        Lease::new(duration(lease)).map_err(ConnectError::from)?;
+        Ok(Self(Local::new(builder.lease(duration(lease)))))
+    }
+
+    #[getter]
+    fn is_inherited(&self) -> bool {
+        self.0.get().is_err()
+    }
+}
+
 /// The client of one process.
 #[pyclass(frozen, module = "lockservice._native")]
 pub(crate) struct Clerk(Local<lockservice::Clerk>);
@@ -22,10 +43,8 @@ pub(crate) struct Clerk(Local<lockservice::Clerk>);
 #[pymethods]
 impl Clerk {
     #[new]
-    #[expect(clippy::needless_pass_by_value, reason = "PyO3 creates the map")]
-    fn new(py: Python<'_>, variables: HashMap<String, OsString>, lease: f64) -> PyResult<Self> {
-        let builder = ClerkBuilder::from_variables(|name| variables.get(name).cloned());
-        let builder = builder.map_err(Failure::from)?.lease(duration(lease));
+    fn new(py: Python<'_>, settings: &Settings) -> PyResult<Self> {
+        let builder = settings.0.get()?.clone();
         let context = Process::current(py)?.runtime.enter();
         let clerk = builder.connect_lazily();
         drop(context);
@@ -48,6 +67,17 @@ impl Clerk {
 
     fn acquire_any(&self, names: Vec<String>, wait: Option<f64>) -> PyResult<Call> {
         Ok(request::any(self.0.get()?, names, Wait::new(wait)))
+    }
+
+    fn acquire_all(
+        &self,
+        names: Vec<String>,
+        is_shared: bool,
+        permits: Option<u32>,
+        wait: Option<f64>,
+    ) -> PyResult<Call> {
+        let wait = Wait::new(wait);
+        Ok(request::all(self.0.get()?, names, is_shared, permits, wait))
     }
 
     fn once(
@@ -111,11 +141,12 @@ impl Clerk {
     }
 
     fn close(&self) -> PyResult<Call> {
-        let clerk = self.0.get()?.clone();
-        Ok(Call::new(async move {
+        let (clerk, cleanup) = (self.0.get()?.clone(), self.0.get()?.clone().close());
+        let call = Call::new(async move {
             clerk.close().await;
             Ok(())
-        }))
+        });
+        Ok(call.on_cancel(cleanup))
     }
 }
 

@@ -39,10 +39,17 @@ impl Failure {
 impl<E: Into<Error>> From<E> for Failure {
     fn from(error: E) -> Self {
         let error = error.into();
-        let mut failure = Self::new(class_of(&error), &error);
+        let mut failure = Self::new(class_of(&error), reworded(&error.to_string()));
         failure.may_have_happened |= error.may_have_happened();
         failure
     }
+}
+
+/// Says "client" for "clerk", as the Python manual does. Quoted names stay as they are.
+pub(crate) fn reworded(message: &str) -> String {
+    let (quoted, rest) = message.split_at(message.rfind('"').unwrap_or(0));
+    let rest = rest.replace("the clerk ", "the client ");
+    quoted.to_owned() + &rest.replace(" same clerk", " same client")
 }
 
 fn class_of(error: &Error) -> &'static str {

@@ -1,12 +1,13 @@
 //! The guard of a lock, a job or a ticket.
 
 use std::pin::pin;
+use std::slice;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use lockservice::clerk::{OnceGuard, TicketGuard};
-use lockservice::{Clerk, GuardState, LockGuard, LossReason};
+use lockservice::{Clerk, GuardState, LockGuard, LockGuards, LossReason};
 use pyo3::prelude::*;
 use tokio::sync::watch;
 use tokio::task::yield_now;
@@ -20,36 +21,57 @@ use crate::wait::duration;
 
 pub(crate) enum Kind {
     Lock(LockGuard),
+    All(LockGuards),
     Job(OnceGuard),
     Ticket(TicketGuard),
 }
 
 impl Kind {
     /// The two interfaces among the kinds.
-    fn lock(&self) -> Result<&LockGuard, &TicketGuard> {
+    fn locks(&self) -> Result<&[LockGuard], &TicketGuard> {
         match self {
-            Self::Lock(guard) => Ok(guard),
-            Self::Job(guard) => Ok(guard),
+            Self::Lock(guard) => Ok(slice::from_ref(guard)),
+            Self::All(guards) => Ok(guards),
+            Self::Job(guard) => Ok(slice::from_ref(guard)),
             Self::Ticket(guard) => Err(guard),
         }
     }
 
+    fn tokens(&self) -> Vec<(String, u64)> {
+        let named = |it: &LockGuard| (it.name().as_str().to_owned(), it.token().0);
+        match self.locks() {
+            Ok(guards) => guards.iter().map(named).collect(),
+            Err(guard) => vec![(String::new(), guard.token().0)],
+        }
+    }
+
     fn is_lost(&self) -> bool {
-        self.lock()
-            .map_or_else(TicketGuard::state, LockGuard::state)
-            == GuardState::Lost
+        match self.locks() {
+            Ok(guards) => guards.iter().any(|it| it.state() == GuardState::Lost),
+            Err(guard) => guard.state() == GuardState::Lost,
+        }
+    }
+
+    fn safe_until(&self) -> Option<Instant> {
+        match self.locks() {
+            Ok(guards) => guards.iter().map(LockGuard::safe_until).min(),
+            Err(guard) => Some(guard.safe_until()),
+        }
     }
 
     async fn lost(&self) -> LossReason {
-        match self.lock() {
-            Ok(guard) => guard.lost().await,
-            Err(guard) => guard.lost().await,
+        match self {
+            Self::Lock(guard) => guard.lost().await,
+            Self::All(guards) => guards.lost().await,
+            Self::Job(guard) => guard.lost().await,
+            Self::Ticket(guard) => guard.lost().await,
         }
     }
 
     async fn release(self, has_succeeded: bool) -> Result<(), Failure> {
         match self {
             Self::Lock(guard) => guard.release().await?,
+            Self::All(guards) => guards.release().await?,
             Self::Job(guard) if has_succeeded => guard.succeed().await?,
             Self::Job(guard) => guard.release().await?,
             Self::Ticket(guard) => guard.release().await?,
@@ -61,11 +83,9 @@ impl Kind {
 /// Holds a lock until it is released or dropped.
 #[pyclass(frozen, module = "lockservice._native")]
 pub(crate) struct Guard {
-    /// Empty for a ticket.
+    /// The name and the token of each lock. The name of a ticket's is empty.
     #[pyo3(get)]
-    name: String,
-    #[pyo3(get)]
-    token: u64,
+    tokens: Vec<(String, u64)>,
     #[pyo3(get)]
     period: Option<u64>,
     /// None once it is released.
@@ -75,17 +95,19 @@ pub(crate) struct Guard {
 
 impl Guard {
     pub(crate) fn new(clerk: Clerk, kind: Kind) -> Self {
-        let lock = kind.lock();
         Self {
-            name: lock.map_or("", |it| it.name().as_str()).to_owned(),
-            token: lock.map_or_else(TicketGuard::token, LockGuard::token).0,
+            tokens: kind.tokens(),
             period: match &kind {
                 Kind::Job(job) => job.period(),
-                Kind::Lock(_) | Kind::Ticket(_) => None,
+                Kind::Lock(_) | Kind::All(_) | Kind::Ticket(_) => None,
             },
             kind: Local::new(watch::Sender::new(Some(Arc::new(kind)))),
             clerk: Local::new(clerk),
         }
+    }
+
+    fn names(&self) -> Vec<String> {
+        self.tokens.iter().map(|(name, _)| name.clone()).collect()
     }
 
     fn kind(&self) -> Result<Arc<Kind>, Failure> {
@@ -97,7 +119,7 @@ impl Guard {
     where
         F: Future<Output = Result<(), Failure>> + Send,
     {
-        let (mut changes, name) = (self.kind.get()?.subscribe(), self.name.clone());
+        let (mut changes, name) = (self.kind.get()?.subscribe(), self.names().join(", "));
         Ok(Call::new(async move {
             let kind = changes.borrow_and_update().clone().ok_or_else(released)?;
             tokio::select! {
@@ -116,6 +138,16 @@ fn released() -> Failure {
 #[pymethods]
 impl Guard {
     #[getter]
+    fn name(&self) -> &str {
+        &self.tokens[0].0
+    }
+
+    #[getter]
+    fn token(&self) -> u64 {
+        self.tokens[0].1
+    }
+
+    #[getter]
     fn is_inherited(&self) -> bool {
         self.kind.get().is_err()
     }
@@ -128,13 +160,10 @@ impl Guard {
 
     #[getter]
     fn safe_for(&self) -> f64 {
-        let Some(kind) = self.kind().ok().filter(|kind| !kind.is_lost()) else {
-            return 0.0;
-        };
-        let until = (kind.lock()).map_or_else(TicketGuard::safe_until, LockGuard::safe_until);
-        until
-            .saturating_duration_since(Instant::now())
-            .as_secs_f64()
+        let held = self.kind().ok().filter(|kind| !kind.is_lost());
+        let left = |until: Instant| until.saturating_duration_since(Instant::now());
+        let until = held.and_then(|kind| kind.safe_until());
+        until.map(left).unwrap_or_default().as_secs_f64()
     }
 
     /// Raises unless the lock is held.
@@ -144,7 +173,9 @@ impl Guard {
         let loss = pin!(kind.lost()).poll(&mut Context::from_waker(Waker::noop()));
         drop((context, kind));
         match loss {
-            Poll::Ready(reason) => Err(Failure::from(reason).about(&self.name).into()),
+            Poll::Ready(reason) => {
+                Err(Failure::from(reason).about(&self.names().join(", ")).into())
+            }
             Poll::Pending => Ok(()),
         }
     }
@@ -161,15 +192,19 @@ impl Guard {
     fn set_value(&self, value: String) -> PyResult<Call> {
         self.borrowing(|kind| async move {
             let fixed = |_| Failure::new("InvalidArgument", "a ticket's value cannot be changed");
-            Ok(kind.lock().map_err(fixed)?.set_value(value).await?)
+            for guard in kind.locks().map_err(fixed)? {
+                guard.set_value(&value).await?;
+            }
+            Ok(())
         })
     }
 
     /// Records the success of a job first. The lock is released even if the call is dropped.
     fn release(&self, has_succeeded: bool) -> PyResult<Call> {
         let mut shared = self.kind.get()?.send_replace(None).ok_or_else(released)?;
-        let (clerk, is_ticket) = (self.clerk.get()?.clone(), shared.lock().is_err());
-        let (name, names) = (self.name.clone(), vec![self.name.clone()]);
+        let (clerk, is_ticket) = (self.clerk.get()?.clone(), shared.locks().is_err());
+        let names = self.names();
+        let name = names.join(", ");
         let call = Call::new(async move {
             let kind = loop {
                 match Arc::try_unwrap(shared) {

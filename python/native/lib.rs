@@ -24,13 +24,16 @@ mod _native {
     #[pymodule_export]
     use crate::call::{Bell, Call};
     #[pymodule_export]
-    use crate::clerk::{Clerk, Observation};
+    use crate::clerk::{Clerk, Observation, Settings};
     #[pymodule_export]
     use crate::guard::Guard;
     #[pymodule_export]
     use crate::logs::{log_fileno, take_logs};
     #[pymodule_export]
     use crate::process::{Pause, note_exit, pause};
+
+    #[pymodule_export]
+    const VERSION: &str = env!("CARGO_PKG_VERSION");
 
     /// Initializes the log, and the statics with which `PyO3` creates objects: see `process.rs`.
     #[pymodule_init]

@@ -8,6 +8,7 @@ use tracing::field::Field;
 use tracing::span::{self, Attributes, Id};
 use tracing::{Event, Level, Metadata, Subscriber};
 
+use crate::failure::reworded;
 use crate::process::{Process, Record};
 
 struct Forward;
@@ -24,6 +25,9 @@ impl Subscriber for Forward {
         event.record(&mut |field: &Field, value: &dyn Debug| {
             let _ = match field.name() {
                 "message" => write!(message, "{value:?}"),
+                name @ ("reason" | "error") => {
+                    write!(fields, " {name}={}", reworded(&format!("{value:?}")))
+                }
                 name => write!(fields, " {name}={value:?}"),
             };
         });

@@ -11,21 +11,27 @@
 //! be interned at their first use, and the import initializes the rest.
 
 use std::future::pending;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
-use std::{io, iter, mem, process, thread};
+use std::{io, iter, mem, thread};
 
 use pyo3::prelude::*;
 use tokio::runtime::{Builder, Handle};
+use tokio::sync::watch;
+use tokio::time::timeout;
 
 use crate::failure::Failure;
-use crate::mailbox::Mailbox;
+use crate::mailbox::{Mailbox, locked};
 
 /// How long a fork waits for the runtime, and the runtime for a fork. Either takes milliseconds,
 /// unless another hook of the fork waits for a call.
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+
+/// How long a cancelled call, or the exit, waits for a cleanup, which goes on after that. It is the
+/// longest that silent servers delay an interrupt.
+pub(crate) const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How many log records wait while the interpreter is busy. Later ones are dropped.
 const LOG_CAPACITY: usize = 10_000;
@@ -33,16 +39,35 @@ const LOG_CAPACITY: usize = 10_000;
 /// The first process that used this module. Its descendants follow in a list, which needs no lock.
 static FIRST: OnceLock<Box<Process>> = OnceLock::new();
 
+/// The forks that began while the process had no runtime. A runtime that starts waits for them.
+/// Only a thread with the GIL locks this, so no child finds it locked.
+static EARLY_FORKS: Mutex<Vec<Local<Receiver<()>>>> = Mutex::new(Vec::new());
+
 static IS_EXITING: AtomicBool = AtomicBool::new(false);
+
+/// The process in which something was created.
+struct Origin(forkguard::Guard);
+
+impl Origin {
+    fn here() -> Self {
+        Self(forkguard::new())
+    }
+
+    fn is_here(&self) -> bool {
+        !self.0.clone().detected_fork()
+    }
+}
 
 /// The name of a log level, and a message.
 pub(crate) type Record = (&'static str, String);
 
 /// The runtime and the log of a process.
 pub(crate) struct Process {
-    id: u32,
+    origin: Origin,
     pub(crate) runtime: Handle,
     pub(crate) logs: Mailbox<Record>,
+    /// Each cleanup that nobody waits for has a receiver.
+    pub(crate) unawaited: watch::Sender<()>,
     child: OnceLock<Box<Self>>,
 }
 
@@ -53,7 +78,7 @@ impl Process {
     }
 
     pub(crate) fn running() -> Option<&'static Self> {
-        Self::youngest().filter(|it| it.id == process::id())
+        Self::youngest().filter(|it| it.origin.is_here())
     }
 
     /// Starts the runtime if needed. The GIL keeps other callers and forks out meanwhile.
@@ -63,13 +88,24 @@ impl Process {
         }
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let started = Box::new(Self {
-            id: process::id(),
+            origin: Origin::here(),
             runtime: runtime.handle().clone(),
             logs: Mailbox::new(LOG_CAPACITY)?,
+            unawaited: watch::Sender::new(()),
             child: OnceLock::new(),
         });
         let thread = thread::Builder::new().name("lockservice".to_owned());
-        thread.spawn(move || runtime.block_on(pending::<()>()))?;
+        let (forks, (report, runs)) = (mem::take(&mut *locked(&EARLY_FORKS)), sync_channel(1));
+        thread.spawn(move || {
+            runtime.block_on(async move {
+                let _ = report.send(());
+                for resumed in forks.iter().flat_map(Local::get) {
+                    let _ = resumed.recv_timeout(LONGEST_PAUSE);
+                }
+                pending::<()>().await;
+            });
+        })?;
+        let _ = runs.recv();
         let place = Self::youngest().map_or(&FIRST, |parent| &parent.child);
         Ok(place.get_or_init(|| started))
     }
@@ -78,29 +114,26 @@ impl Process {
 /// A value that only the process which created it can use or drop.
 pub(crate) struct Local<T> {
     value: Option<T>,
-    process: u32,
+    origin: Origin,
 }
 
 impl<T> Local<T> {
     pub(crate) fn new(value: T) -> Self {
         Self {
             value: Some(value),
-            process: process::id(),
+            origin: Origin::here(),
         }
     }
 
     pub(crate) fn get(&self) -> Result<&T, Failure> {
-        let own = self
-            .value
-            .as_ref()
-            .filter(|_| self.process == process::id());
+        let own = self.value.as_ref().filter(|_| self.origin.is_here());
         own.ok_or_else(Failure::inherited)
     }
 }
 
 impl<T> Drop for Local<T> {
     fn drop(&mut self) {
-        if self.process != process::id() || IS_EXITING.load(SeqCst) {
+        if !self.origin.is_here() || IS_EXITING.load(SeqCst) {
             mem::forget(self.value.take());
         }
     }
@@ -108,9 +141,19 @@ impl<T> Drop for Local<T> {
 
 /// Notes that the interpreter exits. It then collects objects while daemon threads may still work
 /// in native code, so from now on a guard that is collected keeps its lock.
+///
+/// Waits for the releases of what was given up before.
 #[pyfunction]
-pub(crate) fn note_exit() {
+pub(crate) fn note_exit(py: Python<'_>) {
     IS_EXITING.store(true, SeqCst);
+    let Some(process) = Process::running().filter(|it| !it.unawaited.is_closed()) else {
+        return;
+    };
+    let (report, cleaned) = sync_channel(1);
+    process.runtime.spawn(async move {
+        let _ = report.send(timeout(CLEANUP_TIMEOUT, process.unawaited.closed()).await);
+    });
+    let _ = py.detach(move || cleaned.recv_timeout(LONGEST_PAUSE));
 }
 
 /// Keeps the runtime between two tasks.
@@ -126,15 +169,21 @@ impl Pause {
     }
 }
 
-/// Pauses the runtime, if this process has one.
+/// Pauses the runtime, also one that starts later.
 #[pyfunction]
-pub(crate) fn pause(py: Python<'_>) -> Option<Pause> {
+pub(crate) fn pause(py: Python<'_>) -> Pause {
     let ((report, paused), (resume, resumed)) = (sync_channel(1), sync_channel(1));
-    Process::running()?.runtime.spawn(async move {
+    let Some(process) = Process::running() else {
+        let mut forks = locked(&EARLY_FORKS);
+        forks.retain(|it| (it.get()).is_ok_and(|it| it.try_recv() == Err(TryRecvError::Empty)));
+        forks.push(Local::new(resumed));
+        return Pause(Local::new(resume));
+    };
+    process.runtime.spawn(async move {
         let _ = report.send(());
         let _ = resumed.recv_timeout(LONGEST_PAUSE);
     });
     // Another thread may have paused it first, and needs the GIL to resume it.
     let _ = py.detach(move || paused.recv_timeout(LONGEST_PAUSE));
-    Some(Pause(Local::new(resume)))
+    Pause(Local::new(resume))
 }

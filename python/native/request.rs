@@ -3,9 +3,10 @@
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
-use lockservice::clerk::{AnyRequest, OnceRequest};
+use lockservice::clerk::{AllRequest, AnyRequest, OnceRequest};
 use lockservice::{Clerk, LockRequest, TryAcquired};
 use pyo3::prelude::*;
+use tokio::time::timeout;
 
 use crate::call::Call;
 use crate::cleanup::{locks_released, tickets_released};
@@ -38,9 +39,12 @@ impl Terms {
 /// What a job runs once for: a key, or else a period in seconds.
 pub(crate) type Occasion = (Option<String>, f64);
 
+fn held(name: &str) -> Failure {
+    Failure::new("LockTimeout", "held by others").about(name)
+}
+
 fn tried<G>(tried: TryAcquired<G>, name: &str) -> Result<G, Failure> {
-    let held = || Failure::new("LockTimeout", "held by others").about(name);
-    tried.acquired().ok_or_else(held)
+    tried.acquired().ok_or_else(|| held(name))
 }
 
 pub(crate) fn one(clerk: &Clerk, terms: Terms, wait: Wait, campaigns: bool) -> Call {
@@ -69,6 +73,36 @@ pub(crate) fn any(clerk: &Clerk, names: Vec<String>, wait: Wait) -> Call {
             request.acquire().await?
         };
         Ok(Guard::new(owner, Kind::Lock(guard)))
+    };
+    Call::new(wait.run(acquired)).on_cancel(locks_released(clerk.clone(), names))
+}
+
+pub(crate) fn all(
+    clerk: &Clerk,
+    names: Vec<String>,
+    is_shared: bool,
+    permits: Option<u32>,
+    wait: Wait,
+) -> Call {
+    let (owner, all, mut request) = (clerk.clone(), names.join(", "), clerk.request_all(&names));
+    if is_shared {
+        request = request.shared();
+    }
+    if let Some(permits) = permits {
+        request = request.permits(permits);
+    }
+    let request = wait.limit(request, AllRequest::timeout, |request, _| request);
+    let acquired = async move {
+        let guards = match wait.short() {
+            None if wait.is_zero() => tried(request.try_acquire().await?, &all)?,
+            None => request.acquire().await?,
+            // The try gives the servers their time, and shows that others hold a lock.
+            Some(limit) => match request.clone().try_acquire().await?.acquired() {
+                Some(guards) => guards,
+                None => (timeout(limit, request.acquire()).await).map_err(|_| held(&all))??,
+            },
+        };
+        Ok(Guard::new(owner, Kind::All(guards)))
     };
     Call::new(wait.run(acquired)).on_cancel(locks_released(clerk.clone(), names))
 }

@@ -30,7 +30,7 @@ impl Wait {
         self.0 == Some(Duration::ZERO)
     }
 
-    fn short(self) -> Option<Duration> {
+    pub(crate) fn short(self) -> Option<Duration> {
         (self.0).filter(|it| !it.is_zero() && *it < SHORTEST_REPLY_TIMEOUT)
     }
 

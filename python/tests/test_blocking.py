@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import math
 import pickle
@@ -189,6 +190,34 @@ def test_close_frees_locks_and_ends_waits(client: Client, rival: Client, name: s
         lock.release()
     with pytest.raises(lockservice.ClientClosed):
         client.show(name)
+
+
+def test_messages_say_client_and_keep_the_name(client: Client, name: str) -> None:
+    lock = client.lock(f"{name}/the clerk is this same clerk", timeout=0.01)
+    with pytest.raises(LockLost, match='same clerk": .*the client was closed'), lock:
+        with pytest.raises(LockTimeout, match='same clerk" was still held by this same client'):
+            lock.__enter__()
+        client.close()
+
+
+def test_a_lock_is_a_decorator(client: Client, aclient: Any, name: str) -> None:
+    @client.lock(name)
+    def blocking(factor: int) -> int:
+        return factor * len(client.show(name).holders)
+
+    @aclient.lock(name)
+    async def awaited(factor: int) -> int:
+        return factor * len(client.show(name).holders)
+
+    assert [blocking(2), asyncio.run(awaited(factor=3)), blocking(4)] == [2, 3, 4]
+    assert blocking.__name__ == "blocking" and not client.show(name).locked
+    for lock, function in [(client.lock(name), awaited), (aclient.lock(name), blocking)]:
+        with pytest.raises(TypeError, match="must be decorated by"):
+            lock(function)
+    with pytest.raises(TypeError, match="generator"):
+        client.lock(name)(lambda: (yield))
+    with pytest.raises(TypeError, match="finish its work"):
+        client.lock(name)(lambda: awaited(1))()
 
 
 def test_a_pickled_client_is_a_new_one(client: Client, name: str) -> None:

@@ -10,6 +10,7 @@ import sys
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
+import httpx
 import pytest
 from fastapi import HTTPException
 from support import LOCKD, PATIENCE, ROOT, Servers, free_addresses
@@ -32,11 +33,26 @@ def test_the_first_example(servers: Servers, page: str, capsys: pytest.CaptureFi
 
 def test_the_handler(rival: Client) -> None:
     book = AsyncMock()
-    settle = run_example("FastAPI", book=book)["settle"]
+    settle = run_example("HTTPException", book=book)["settle"]
     with rival.lock("account/7"), pytest.raises(HTTPException, match="409"):
         asyncio.run(settle(7))
     asyncio.run(settle(7))
     book.assert_awaited_once()
+
+
+def test_the_dependency_serves_more_requests_than_there_are_threads(servers: Servers) -> None:
+    async def post(count: int) -> list[httpx.Response]:
+        transport = httpx.ASGITransport(app, raise_app_exceptions=False)
+        async with httpx.AsyncClient(transport=transport, base_url="http://test") as http:
+            return await asyncio.gather(*(http.post("/accounts/8/close") for _ in range(count)))
+
+    close_account = Mock()
+    app = run_example("Depends", close_account=close_account)["app"]
+    assert {it.status_code for it in asyncio.run(post(200))} == {200}
+    tokens = [it.kwargs["token"] for it in close_account.call_args_list]
+    assert tokens == sorted(set(tokens)) and len(tokens) == 200
+    close_account.side_effect = lambda _, token: servers.break_lock("account/8", token)
+    assert asyncio.run(post(1))[0].status_code == 500
 
 
 def test_the_scheduled_jobs(servers: Servers) -> None:

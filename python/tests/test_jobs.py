@@ -1,4 +1,4 @@
-"""Once per period, any one of several, and tickets, in both forms."""
+"""Once per period, any one or all of several, and tickets, in both forms."""
 
 from __future__ import annotations
 
@@ -154,6 +154,44 @@ def test_any_takes_one_lock_and_says_which(client: Client, aclient: AsyncClient,
         client.lock_any([]).acquire()
     with pytest.raises(TypeError):
         client.lock_any(name)
+
+
+def test_all_takes_every_lock_or_none(client: Client, rival: Client, name: str) -> None:
+    first, second = names = [f"{name}/0", f"{name}/1"]
+    both = client.lock_all([second, first, second])
+    with rival.lock(second):
+        assert both.locked()
+        assert not both.acquire(False) and not both.acquire(timeout=0.01)
+        assert rival.lock(first).acquire(timeout=PATIENCE)
+    rival.close()
+    with client.lock_all(names, timeout=PATIENCE):
+        pass
+    with client.lock_all(names, timeout=1e-6) as held:
+        held.set_value("both")
+        holders = {it: client.show(it).holders[0] for it in names}
+        assert held.tokens == {name: it.token for name, it in holders.items()}
+        assert (held.name, held.token) == (first, holders[first].token)
+        assert {it.value for it in holders.values()} == {"both"}
+    assert not both.locked()
+    for terms in {"shared": True}, {"permits": 2}:
+        with client.lock_all(names, **terms), client.lock_all(names, timeout=0, **terms):
+            assert not both.acquire(False)
+    with pytest.raises(InvalidArgument):
+        client.lock_all([])
+
+
+def test_the_loss_of_one_of_all_cancels_the_block_and_frees_the_rest(
+    aclient: AsyncClient, servers: Servers, name: str
+) -> None:
+    async def main() -> None:
+        both = aclient.lock_all([f"{name}/0", f"{name}/1"])
+        with pytest.raises(LockLost):
+            async with both as held:
+                servers.break_lock(f"{name}/1", held.tokens[f"{name}/1"])
+                await asyncio.Event().wait()
+        assert not await both.locked()
+
+    asyncio.run(main())
 
 
 def test_a_ticket_outlives_its_process(client: Client, name: str, start: Start) -> None:

@@ -192,9 +192,12 @@ def test_a_fork_during_the_first_call_of_another_thread_is_safe(
 
 
 @one_engine
-def test_a_fork_pauses_the_runtime_but_not_for_ever(servers: Servers, start: Start) -> None:
+@pytest.mark.parametrize("is_started", [True, False])
+def test_a_fork_pauses_the_runtime_but_not_for_ever(
+    servers: Servers, start: Start, is_started: bool
+) -> None:
     """A hook that is older than the import runs after that of the package."""
-    source = """
+    source = f"""
         def during_the_fork():
             call = threading.Thread(target=client.show, args=[NAME])
             call.start()
@@ -203,7 +206,8 @@ def test_a_fork_pauses_the_runtime_but_not_for_ever(servers: Servers, start: Sta
             call.join()
 
         client = lockservice.Client()
-        client.show(NAME)
+        if {is_started}:
+            client.show(NAME)
         if os.fork() == 0:
             os._exit(0)
     """
@@ -229,11 +233,72 @@ def test_greenlets_take_turns(servers: Servers, start: Start) -> None:
             print(turns == ["in", "out"] * 4)
         with client.lock(NAME):
             with gevent.Timeout(0.05, False):
-                client.lock(NAME).acquire()
+                lockservice.Client().lock(NAME).acquire()
             print(client.show(NAME).waiting)
     """
     program = start(source, before="import gevent.monkey; gevent.monkey.patch_all()")
     assert program.finish() == ["True", "True", "0"]
+
+
+@one_engine
+def test_a_client_that_was_used_before_the_patch_blocks_only_its_greenlet(
+    servers: Servers, start: Start
+) -> None:
+    program = start("""
+        lock = lockservice.Client().lock(NAME)
+        lock.acquire()
+        import gevent.monkey
+        gevent.monkey.patch_all(ssl=False)
+        waiter = gevent.spawn(lock.acquire)
+        gevent.sleep(0)
+        lock.release()
+        print(waiter.get())
+    """)
+    assert program.finish() == ["True"]
+
+
+@one_engine
+def test_gevent_can_wait_for_all_greenlets_and_still_logs(
+    servers: Servers, name: str, start: Start
+) -> None:
+    source = """
+        lock = lockservice.Client().lock(NAME)
+        gevent.spawn(lock.acquire)
+        gevent.wait()
+        print(lock.held.token)
+        gevent.os.tp_read(0, 1)
+    """
+    program = start(source, before="import gevent.monkey; gevent.monkey.patch_all()")
+    servers.break_lock(name, int(program.line()))
+    wait_until(lambda: "the lock is lost" in program.stderr())
+
+
+@one_engine
+def test_the_threads_of_eventlet_take_turns(servers: Servers, start: Start) -> None:
+    source = """
+        client = lockservice.Client()
+        with client.rlock(NAME):
+            waiter = eventlet.spawn(client.rlock(NAME).acquire)
+            while not client.show(NAME).waiting:
+                eventlet.sleep(0.01)
+        print(waiter.wait())
+    """
+    before = "import warnings; warnings.simplefilter('ignore'); import eventlet; "
+    assert start(source, before=before + "eventlet.monkey_patch()").finish() == ["True"]
+
+
+@one_engine
+def test_a_daemon_can_close_all_descriptors_before_the_first_call(
+    servers: Servers, start: Start
+) -> None:
+    """python-daemon does not fork under a service manager."""
+    program = start("""
+        client = lockservice.Client()
+        os.closerange(3, 1024)
+        with client.lock(NAME), lockservice.Client() as new:
+            print(new.lock(NAME).locked())
+    """)
+    assert program.finish() == ["True"]
 
 
 @one_engine

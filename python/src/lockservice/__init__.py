@@ -8,6 +8,7 @@ Native threads renew the leases, also while the interpreter is busy. `lockservic
 same client for asyncio.
 """
 
+from . import _native
 from . import asyncio as asyncio
 from ._blocking import Client, Held, Lock, Observer, Once, RLock
 from ._errors import (
@@ -22,6 +23,8 @@ from ._errors import (
     Unavailable,
 )
 from ._info import Entry, LockInfo, Ticket
+
+__version__: str = _native.VERSION
 
 # Without `asyncio`, which `import *` would put in the place of the standard module.
 __all__ = [
@@ -44,7 +47,3 @@ __all__ = [
     "Ticket",
     "Unavailable",
 ]
-
-# Tracebacks and `repr` should show the names that users import.
-for _name in __all__:
-    globals()[_name].__module__ = __name__

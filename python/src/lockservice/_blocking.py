@@ -7,29 +7,20 @@ import functools
 import threading
 from collections.abc import Callable, Iterator
 from types import TracebackType
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
-from ._base import (
-    BaseClient,
-    BaseHeld,
-    BaseLock,
-    BaseObserver,
-    BaseOnce,
-    is_collected_at_exit,
-    leaving_block,
-)
-from ._errors import LockLost, LockTimeout, NotHeld
+from ._base import BaseClient, BaseObserver, BaseOnce
+from ._decorator import P, check_decorated, check_result
+from ._errors import LockLost, NotHeld
+from ._held import BaseHeld
 from ._info import Entry, LockInfo, Ticket, lock_info, secret_of
+from ._lock import BaseLock, LeavingBlock, is_collected_at_exit
 from ._settings import Duration, Terms, wait_limit
-from ._site import calling_site
+from ._site import Attempt, calling_site
 from ._wait import block
 
-if TYPE_CHECKING:
-    from typing_extensions import ParamSpec
-
-    P = ParamSpec("P")
-
 T = TypeVar("T")
+C = TypeVar("C", bound="Client")
 
 
 class Held(BaseHeld):
@@ -46,44 +37,61 @@ class Held(BaseHeld):
         block(self._guard.set_value(value))
 
     def _release(self, has_succeeded: bool = False) -> None:
-        with self._releasing() as guard:
-            call = guard.release(has_succeeded)
-            try:
-                block(call)
-            except BaseException:
-                call.cancel()  # if it never started, a traceback would keep it, and so the lock
-                raise
+        call = self._begin_release(has_succeeded)
+        try:
+            block(call)
+        except BaseException as error:
+            call.cancel()  # if it never started, a traceback would keep it, and so the lock
+            self._was_lost = self._was_lost or isinstance(error, LockLost)
+            raise
 
 
 class Lock(BaseLock[Held]):
     """A distributed lock with the interface of `threading.Lock`. Threads may share it."""
 
+    _public_module = "lockservice"
+
     def _owner(self) -> object:
         return threading.get_ident()
 
     def _acquire(self, limit: float | None) -> Held:
-        return self._reenter(self._owner()) or Held(block(self._request(limit)))
+        owner = self._owner()
+        return self._reenter(owner) or Held(block(self._request(limit, owner)))
 
     def acquire(self, blocking: bool = True, timeout: Duration | None = -1) -> bool:
         """Waits for the lock, in order of arrival. Returns False if others still hold it."""
-        try:
-            self._add(self._acquire(self._limit(blocking, timeout)), self._owner())
-        except LockTimeout:
-            return False
-        return True
+        with Attempt(self) as attempt:
+            attempt.waits = (limit := self._limit(blocking, timeout)) != 0
+            self._add(self._acquire(limit), self._owner())
+        return not attempt.has_failed
 
     def release(self) -> None:
         """Releases the lock. Raises `LockLost` if it was not held until now."""
-        if held := self._to_release(self._take(self._owner())):
+        if held := self._to_release(self._take(self._owner(), Attempt.failed_in_caller(self))):
             held._release()
 
     def locked(self) -> bool:
-        """Asks the servers whether any client holds the lock; for `lock_any`, each of them."""
+        """Asks the servers whether any client holds the lock.
+
+        For `lock_any`, each of its locks must be held, and for `lock_all` one.
+        """
         clerk = self._connection.clerk()
-        return all(lock_info(name, *block(clerk.show(name))).locked for name in self._names)
+        each = (lock_info(name, *block(clerk.show(name))).locked for name in self._names)
+        return type(self._ask).waits_if(each)
+
+    def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
+        """Returns a function that calls `function` in a `with` block of this lock."""
+        check_decorated(function, is_async=False)
+
+        @functools.wraps(function)
+        def run(*args: P.args, **kwargs: P.kwargs) -> T:
+            with self:
+                return check_result(function(*args, **kwargs))
+
+        return run
 
     def __enter__(self) -> Held:
-        return self._add(self._acquire(self._timeout), self._owner(), calling_site())
+        return self._add(self._acquire(self._timeout), self._owner(), calling_site()).held
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         hold, is_searched = None, False
@@ -91,10 +99,10 @@ class Lock(BaseLock[Held]):
             if is_collected_at_exit(error):
                 return
             hold, is_searched = self._of_block(calling_site()), True
-            with leaving_block(error):
+            with LeavingBlock(error):
                 if not hold:
                     self._end_unmatched()
-                elif held := self._to_release(hold):
+                elif held := self._end_block(hold):
                     held._release()
         except BaseException:
             # A signal handler can raise anywhere above, and nobody would release the hold later.
@@ -123,7 +131,7 @@ def _holding(held: Held) -> Iterator[None]:
         raise
     finally:
         if not is_collected_at_exit(error):
-            with leaving_block(error):
+            with LeavingBlock(error):
                 held._release(has_succeeded=error is None)
 
 
@@ -132,20 +140,21 @@ class Once(BaseOnce):
 
     @contextlib.contextmanager
     def _run(self) -> Iterator[Held | None]:
-        if guard := block(self._begin()):
+        if guard := block(self._begin(threading.get_ident())):
             with _holding(held := Held(guard)):
+                self._connection.own.note(threading.get_ident(), held)
                 yield held
         else:
             yield None
 
     def __call__(self, job: Callable[P, T]) -> Callable[P, T | None]:
         """Returns a function that calls `job` if it is due, and otherwise returns None."""
-        self._check_decorated(job, is_async=False)
+        check_decorated(job, is_async=False)
 
         @functools.wraps(job)
         def run(*args: P.args, **kwargs: P.kwargs) -> T | None:
             with self._run() as due:
-                return self._check_result(job(*args, **kwargs)) if due else None
+                return check_result(job(*args, **kwargs)) if due else None
 
         return run
 
@@ -175,8 +184,6 @@ class Observer(BaseObserver):
 
 class Client(BaseClient[Lock, RLock, Once]):
     """A client of the lock servers. Threads may share it, and a forked child may use it."""
-
-    _lock_type, _rlock_type, _once_type = Lock, RLock, Once
 
     def show(self, name: str) -> LockInfo:
         """Returns the holders and waiters of a lock."""
@@ -221,9 +228,12 @@ class Client(BaseClient[Lock, RLock, Once]):
         if call := self._connection.close():
             block(call)
 
-    def __enter__(self) -> Client:
+    def __enter__(self: C) -> C:
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         if not is_collected_at_exit(error):
             self.close()
+
+
+Client._specialize(Lock, RLock, Once)

@@ -4,20 +4,21 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
-from typing import Any
+from typing import Any, Optional
 
 
 @dataclass(frozen=True)
 class Entry:
     """A holder or a waiter. A waiter has no `token` and no `since`, a shared lock no `permits`."""
 
-    token: int | None
-    value: str | None
+    # Python 3.9 cannot evaluate `int | None`, which pydantic does for a route that returns this.
+    token: Optional[int]
+    value: Optional[str]
     session: int
-    session_name: str | None
-    address: str | None
-    since: datetime | None
-    permits: int | None
+    session_name: Optional[str]
+    address: Optional[str]
+    since: Optional[datetime]
+    permits: Optional[int]
     weight: int
 
 

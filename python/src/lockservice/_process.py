@@ -1,6 +1,6 @@
 """What each process has once: the runtime, the thread that logs, and hooks for fork and exit.
 
-`select`, `_thread` and `threading` are looked up at each use, because gevent patches them.
+`select`, `_thread` and `threading` are looked up at each use, as gevent and eventlet patch them.
 """
 
 from __future__ import annotations
@@ -8,11 +8,14 @@ from __future__ import annotations
 import _thread
 import atexit
 import contextlib
+import functools
 import logging
 import os
 import select
 import signal
+import sys
 import threading
+from collections.abc import Callable
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -25,13 +28,15 @@ _LEVELS = {"ERROR": logging.ERROR, "WARN": logging.WARNING, "INFO": logging.INFO
 # How long the exit waits for a log handler that is busy in the logging thread.
 _EXIT_SECONDS = 1
 
+_GEVENT_READ = 1
+
 
 class Process:
     """The state that a forked child must not share."""
 
     def __init__(self) -> None:
         self.id = os.getpid()
-        self.idle_bells: list[_native.Bell] = []
+        self.idle_bells: list[tuple[_native.Bell, Callable[[], object], object]] = []
         self.loops: WeakKeyDictionary[object, Any] = WeakKeyDictionary()
         self._logging = threading.Lock()
 
@@ -47,10 +52,9 @@ class Process:
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
     def _forward_logs(self, fileno: int) -> None:
-        poller = select.poll()
-        poller.register(fileno, select.POLLIN)
+        wait = _background_waiter(fileno)
         while True:
-            poller.poll()
+            wait()
             if self.id != os.getpid():
                 return  # a greenlet survives a fork
             with self._logging:
@@ -62,13 +66,31 @@ class Process:
         _log_records()
 
 
+def waiter(fileno: int) -> Callable[[], object]:
+    """Returns a function that blocks the thread or greenlet until `fileno` is readable."""
+    if not hasattr(select, "poll"):  # eventlet removes it, and its `select` takes any descriptor
+        return functools.partial(select.select, [fileno], [], [])
+    poller = select.poll()
+    poller.register(fileno, select.POLLIN)
+    return poller.poll
+
+
+def _background_waiter(fileno: int) -> Callable[[], object]:
+    """The same for a daemon thread, which under gevent must not keep `gevent.wait` waiting."""
+    monkey = sys.modules.get("gevent.monkey")
+    if not (monkey and monkey.is_object_patched("_thread", "start_new_thread")):
+        return waiter(fileno)
+    hub = sys.modules["gevent"].get_hub()
+    return functools.partial(hub.wait, hub.loop.io(fileno, _GEVENT_READ, ref=False))
+
+
 def _log_records() -> None:
     for level, message in _native.take_logs():
         logger.log(_LEVELS[level], "%s", message)
 
 
 _processes: dict[int, Process] = {}
-_pauses: dict[int, _native.Pause | None] = {}
+_pauses: dict[int, _native.Pause] = {}
 
 
 def current() -> Process:

@@ -9,7 +9,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import os
 import select
+import sys
+import weakref
 from collections.abc import Callable
 from typing import TypeVar
 
@@ -29,17 +32,18 @@ def block(call: _native.Call[T]) -> T:
     idle, key = _process.current().idle_bells, next(_keys)
     try:
         try:
-            bell = idle.pop()
+            bell, wait, made_by = idle.pop()
         except IndexError:
-            bell = _native.Bell()
+            bell, made_by = _native.Bell(), None
+        # gevent may have patched `select` since the bell's last use.
+        if made_by is not select.select:
+            wait, made_by = _process.waiter(bell.fileno()), select.select
         call.start(bell, key)
-        poller = select.poll()
-        poller.register(bell.fileno(), select.POLLIN)
-        poller.poll()
+        wait()
         while key not in bell.take():
-            poller.poll()
+            wait()
         if len(idle) < _MOST_IDLE_BELLS:
-            idle.append(bell)
+            idle.append((bell, wait, made_by))
         return call.result()
     except BaseException:
         if cleanup := call.cancel():
@@ -48,20 +52,23 @@ def block(call: _native.Call[T]) -> T:
 
 
 class Dispatcher:
-    """Runs the callbacks of one event loop's calls. It must not refer to the loop, its key."""
+    """Runs the callbacks of one event loop's calls, and gives them up if the loop is closed."""
 
     def __init__(self) -> None:
         self._bell = _native.Bell()
         self._callbacks: dict[int, Callable[[], object]] = {}
+        self._closers: dict[int, Callable[[], object]] = {}
 
     @staticmethod
     def of(loop: asyncio.AbstractEventLoop) -> Dispatcher:
         loops = _process.current().loops
-        dispatcher: Dispatcher | None = loops.get(loop)
+        # The dispatcher refers to the loop, so only the loop may keep it alive.
+        known = loops.get(loop)
+        dispatcher: Dispatcher | None = known() if known else None
         if dispatcher is None:
             dispatcher = Dispatcher()
-            loop.add_reader(dispatcher._bell.fileno(), dispatcher._dispatch)
-            loops[loop] = dispatcher
+            loop.add_reader(dispatcher._bell.fileno(), _Reader(dispatcher))
+            loops[loop] = weakref.ref(dispatcher)
         return dispatcher
 
     def start(self, call: _native.Call[object], when_done: Callable[[], object]) -> int:
@@ -71,13 +78,39 @@ class Dispatcher:
         self._callbacks[key] = when_done
         return key
 
+    def on_close(self, key: int | None, give_up: Callable[[], object]) -> int:
+        """Calls `give_up` if the loop is closed before `forget(key)`. Returns the key, or a new."""
+        key = next(_keys) if key is None else key
+        self._closers[key] = give_up
+        return key
+
     def forget(self, key: int) -> None:
         self._callbacks.pop(key, None)
+        self._closers.pop(key, None)
 
     def _dispatch(self) -> None:
         for key in self._bell.take():
             if callback := self._callbacks.pop(key, None):
                 callback()
+
+    def _close(self) -> None:
+        while self._closers:
+            self._closers.popitem()[1]()
+        self._callbacks.clear()
+
+
+class _Reader:
+    """A loop's callback for the bell. A loop has no hook for `close`, but drops its readers."""
+
+    def __init__(self, dispatcher: Dispatcher) -> None:
+        self._dispatcher, self._process = dispatcher, os.getpid()
+
+    def __call__(self) -> None:
+        self._dispatcher._dispatch()
+
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        if not is_finalizing() and self._process == os.getpid():
+            self._dispatcher._close()
 
 
 async def complete(call: _native.Call[T], *, shielded: bool = False) -> T:
@@ -95,15 +128,18 @@ async def complete(call: _native.Call[T], *, shielded: bool = False) -> T:
 
     try:
         key = dispatcher.start(call, wake)
+        if not shielded:
+            dispatcher.on_close(key, call.abandon)
         await (_outlast_cancellation(call, done) if shielded else done)
         return call.result()
     except BaseException as error:
-        dispatcher.forget(key)
         cleanup = call.cancel()
         # A coroutine that is being closed must not suspend.
         if cleanup and not isinstance(error, GeneratorExit):
             await complete(cleanup)
         raise
+    finally:
+        dispatcher.forget(key)
 
 
 async def _outlast_cancellation(call: _native.Call[object], done: asyncio.Future[None]) -> None:

@@ -8,37 +8,28 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import inspect
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar
-from weakref import WeakKeyDictionary
+from typing import Any, TypeVar
 
-from . import _native
-from ._base import (
-    BaseClient,
-    BaseHeld,
-    BaseLock,
-    BaseObserver,
-    BaseOnce,
-    Hold,
-    is_collected_at_exit,
-    leaving_block,
-)
-from ._errors import LockLost, LockTimeout, NotHeld
+from ._base import BaseClient, BaseObserver, BaseOnce
+from ._cancel import CancelOnLoss, unless_done
+from ._decorator import P, check_decorated, check_result
+from ._errors import LockLost, NotHeld
+from ._held import BaseHeld
 from ._info import Entry, LockInfo, Ticket, lock_info, secret_of
+from ._lock import BaseLock, Hold, LeavingBlock, is_being_closed, is_collected_at_exit
 from ._settings import Duration, Terms, wait_limit
-from ._site import calling_site
+from ._site import Attempt, calling_site
 from ._wait import Dispatcher, complete
 
 __all__ = ["Client", "Held", "Lock", "Observer", "Once", "RLock"]
 
-if TYPE_CHECKING:
-    from typing_extensions import ParamSpec
-
-    P = ParamSpec("P")
-
 T = TypeVar("T")
+C = TypeVar("C", bound="Client")
+F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 
 
 class Held(BaseHeld):
@@ -55,55 +46,24 @@ class Held(BaseHeld):
         await complete(self._guard.set_value(value))
 
     async def _release(self, has_succeeded: bool = False) -> None:
-        with self._releasing() as guard:
-            await complete(guard.release(has_succeeded), shielded=has_succeeded)
-
-
-# Before Python 3.11, tasks do not count their cancellations, and several merge into one. This
-# counts those for lost locks, so that an inner block passes on the cancellation of an outer one.
-_cancels: WeakKeyDictionary[asyncio.Task[Any], int] = WeakKeyDictionary()
-
-
-def _cancelling(task: asyncio.Task[Any]) -> int:
-    if sys.version_info >= (3, 11):
-        return task.cancelling()
-    return _cancels.get(task, 0)
-
-
-class _CancelOnLoss:
-    """Cancels the current task when a lock is lost, in the way of `asyncio.timeout`."""
-
-    def __init__(self, guard: _native.Guard) -> None:
-        task = asyncio.current_task()
-        if task is None:
-            raise RuntimeError("`async with` on a lock must run in a task")
-        self._task, self._has_cancelled = task, False
-        self._earlier_cancels = _cancelling(task)
-        self._dispatcher, self._watch = Dispatcher.of(task.get_loop()), guard.watch(None)
-        self._key = self._dispatcher.start(self._watch, self._on_end)
-
-    def _on_end(self) -> None:
         try:
-            with contextlib.suppress(NotHeld):
-                self._watch.result()
+            await complete(self._begin_release(has_succeeded), shielded=has_succeeded)
         except LockLost:
-            self._has_cancelled = self._task.cancel()
-            if sys.version_info < (3, 11) and self._has_cancelled:
-                _cancels[self._task] = _cancelling(self._task) + 1
+            self._was_lost = True
+            raise
 
-    def stop(self, error: BaseException | None) -> BaseException | None:
-        """Returns the error that ends the block; none if it is only this one's cancellation."""
-        self._dispatcher.forget(self._key)
-        self._watch.cancel()
-        if not self._has_cancelled:
-            return error
-        if sys.version_info >= (3, 11):
-            self._task.uncancel()
-        else:
-            _cancels[self._task] -= 1
-        if _cancelling(self._task) > self._earlier_cancels:
-            return error
-        return None if isinstance(error, asyncio.CancelledError) else error
+    def _abandon_with_loop(self) -> None:
+        if self._was_lost is None:
+            self._revoke("its event loop was closed")
+        self._release_in_background()
+
+
+def _coroutine_function(function: F) -> F:
+    """Marks a plain function that returns a coroutine, so that mocks of it can be awaited."""
+    if sys.version_info >= (3, 12):
+        return inspect.markcoroutinefunction(function)
+    vars(function)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
+    return function
 
 
 class Lock(BaseLock[Held]):
@@ -113,63 +73,114 @@ class Lock(BaseLock[Held]):
     `acquire`, nothing is cancelled: use `held.wait_lost()`.
     """
 
+    _public_module = "lockservice.asyncio"
+
     def _owner(self) -> object:
         with contextlib.suppress(RuntimeError):  # no loop runs
             return asyncio.current_task()
         return None
 
     async def _grant(self, limit: float | None, owner: object) -> Held:
-        return self._reenter(owner) or Held(await complete(self._request(limit)))
+        return self._reenter(owner) or Held(await complete(self._request(limit, owner)))
 
     # `acquire` and `release` note their caller at once, as `wait_for` may run them in another task.
+    @_coroutine_function
     def acquire(
         self, blocking: bool = True, timeout: Duration | None = -1
     ) -> Coroutine[Any, Any, bool]:
         """Waits for the lock, in order of arrival. Returns False if others still hold it."""
-        return self._acquire(blocking, timeout, self._owner())
+        return self._acquire(blocking, timeout, self._owner(), Attempt(self))
 
-    async def _acquire(self, blocking: bool, timeout: Duration | None, caller: object) -> bool:
+    async def _acquire(
+        self, blocking: bool, timeout: Duration | None, caller: object, attempt: Attempt
+    ) -> bool:
         owner = caller or self._owner()
-        try:
-            self._add(await self._grant(self._limit(blocking, timeout), owner), owner)
-        except LockTimeout:
-            return False
-        return True
+        with attempt:
+            attempt.waits = (limit := self._limit(blocking, timeout)) != 0
+            hold = self._add(await self._grant(limit, owner), owner)
+            if isinstance(owner, asyncio.Task) and not hold.unwatch:
+                self._tie_to_loop(hold, owner)
+        return not attempt.has_failed
 
+    def _tie_to_loop(self, hold: Hold[Held], task: asyncio.Task[Any]) -> None:
+        """Releases the hold if the loop is closed before `task` has ended."""
+        dispatcher = Dispatcher.of(asyncio.get_running_loop())
+        key = dispatcher.on_close(None, unless_done(task, lambda: self._abandon_with_loop(hold)))
+
+        def untie(error: BaseException | None) -> BaseException | None:
+            dispatcher.forget(key)
+            return error
+
+        hold.unwatch = untie
+
+    def _abandon_with_loop(self, hold: Hold[Held]) -> None:
+        # The collector ends the block some day, in whichever thread or task it runs.
+        was_held = self._empty(hold) if hold.entry else self._discard(hold)
+        _unwatch(hold, None)
+        hold.owner = object()  # no longer the task, which would keep its loop alive
+        if was_held:
+            hold.held._abandon_with_loop()
+
+    @_coroutine_function
     def release(self) -> Coroutine[Any, Any, None]:
         """Releases the lock. Raises `LockLost` if it was not held until now."""
-        return self._release(self._owner())
+        return self._release(self._owner(), Attempt.failed_in_caller(self))
 
-    async def _release(self, caller: object) -> None:
-        hold = self._take(caller or self._owner())
-        _unwatch(hold, None)
+    async def _release(self, caller: object, failed: Attempt | None) -> None:
+        if is_being_closed(sys.exc_info()[1]):
+            return  # the grant was released with its loop, and any other is not the caller's
+        hold = self._take(caller or self._owner(), failed)
+        if not hold.held._revocation:
+            _unwatch(hold, None)
         if held := self._to_release(hold):
             await held._release()
 
     async def locked(self) -> bool:
-        """Asks the servers whether any client holds the lock; for `lock_any`, each of them."""
+        """Asks the servers whether any client holds the lock.
+
+        For `lock_any`, each of its locks must be held, and for `lock_all` one.
+        """
         clerk = self._connection.clerk()
-        return all([lock_info(it, *await complete(clerk.show(it))).locked for it in self._names])
+        each = [lock_info(it, *await complete(clerk.show(it))).locked for it in self._names]
+        return type(self._ask).waits_if(each)
+
+    def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+        """Returns a function that awaits `function` in an `async with` block of this lock."""
+        check_decorated(function, is_async=True)
+
+        @functools.wraps(function)
+        async def run(*args: P.args, **kwargs: P.kwargs) -> T:
+            async with self:
+                return check_result(await function(*args, **kwargs))
+
+        return run
 
     async def __aenter__(self) -> Held:
         entry, owner = calling_site(), self._owner()
         held = await self._grant(self._timeout, owner)
-        return self._add(held, owner, entry, _CancelOnLoss(held._guard).stop)
+        watch = CancelOnLoss(held)
+        hold = self._add(held, owner, entry)
+        hold.unwatch = watch.stop
+        watch.on_abandonment(lambda: self._abandon_with_loop(hold))
+        return held
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         if is_collected_at_exit(error):
             return
         hold = self._of_block(calling_site())
-        with leaving_block(_unwatch(hold or self._last_watched(), error)):
+        with LeavingBlock(_unwatch(hold or self._last_watched(), error)):
             if not hold:
                 self._end_unmatched()
-            elif held := self._to_release(hold):
+            elif is_being_closed(error):
+                self._abandon(hold)
+            elif held := self._end_block(hold):
                 await held._release()
 
     def _last_watched(self) -> Hold[Held] | None:
         """A hold that is kept after its block must not cancel the task that has left it."""
         owner = self._owner()
-        return next((it for it in self._all()[::-1] if it.unwatch and it.owner is owner), None)
+        watched = (it for it in self._all()[::-1] if it.entry and it.unwatch)
+        return next((it for it in watched if it.owner is owner), None)
 
 
 def _unwatch(hold: Hold[Held] | None, error: BaseException | None) -> BaseException | None:
@@ -188,7 +199,8 @@ class RLock(Lock):
 @contextlib.asynccontextmanager
 async def _holding(held: Held) -> AsyncIterator[None]:
     """Releases at the end of the block. For a job, an end without an exception is a success."""
-    error, watch = None, _CancelOnLoss(held._guard)
+    error, watch = None, CancelOnLoss(held)
+    watch.on_abandonment(held._abandon_with_loop)
     try:
         yield
     except BaseException as raised:
@@ -196,8 +208,11 @@ async def _holding(held: Held) -> AsyncIterator[None]:
         raise
     finally:
         if not is_collected_at_exit(error):
-            with leaving_block(watch.stop(error)):
-                await held._release(has_succeeded=error is None)
+            with LeavingBlock(watch.stop(error)):
+                if held._revocation or is_being_closed(error):
+                    held._release_in_background()
+                else:
+                    await held._release(has_succeeded=error is None)
 
 
 class Once(BaseOnce):
@@ -205,8 +220,9 @@ class Once(BaseOnce):
 
     @contextlib.asynccontextmanager
     async def _run(self) -> AsyncIterator[Held | None]:
-        if guard := await complete(self._begin()):
+        if guard := await complete(self._begin(asyncio.current_task())):
             async with _holding(held := Held(guard)):
+                self._connection.own.note(asyncio.current_task(), held)
                 yield held
         else:
             yield None
@@ -215,12 +231,12 @@ class Once(BaseOnce):
         self, job: Callable[P, Awaitable[T]]
     ) -> Callable[P, Coroutine[Any, Any, T | None]]:
         """Returns a function that awaits `job` if it is due, and otherwise returns None."""
-        self._check_decorated(job, is_async=True)
+        check_decorated(job, is_async=True)
 
         @functools.wraps(job)
         async def run(*args: P.args, **kwargs: P.kwargs) -> T | None:
             async with self._run() as due:
-                return self._check_result(await job(*args, **kwargs)) if due else None
+                return check_result(await job(*args, **kwargs)) if due else None
 
         return run
 
@@ -250,8 +266,6 @@ class Observer(BaseObserver):
 
 class Client(BaseClient[Lock, RLock, Once]):
     """A client of the lock servers. It belongs to no event loop, and a forked child may use it."""
-
-    _lock_type, _rlock_type, _once_type = Lock, RLock, Once
 
     async def show(self, name: str) -> LockInfo:
         """Returns the holders and waiters of a lock."""
@@ -296,9 +310,16 @@ class Client(BaseClient[Lock, RLock, Once]):
         if call := self._connection.close():
             await complete(call)
 
-    async def __aenter__(self) -> Client:
+    async def __aenter__(self: C) -> C:
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        if not is_collected_at_exit(error):
+        if is_collected_at_exit(error):
+            return
+        if not is_being_closed(error):
             await self.close()
+        elif call := self._connection.close():
+            call.abandon()
+
+
+Client._specialize(Lock, RLock, Once)

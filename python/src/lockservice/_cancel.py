@@ -1,0 +1,171 @@
+"""Interrupts the task that runs an `async with` block when its lock is lost.
+
+The task is cancelled, and the end of the block turns that into `LockLost`, as `asyncio.timeout`
+does. That fails for a block in an async generator that is suspended at a `yield` (PEP 789): the
+cancellation would reach only the consumer, and a `TaskGroup` ignores a cancelled task. So the
+consumer gets `LockLost` itself, at its current `await`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import gc
+import inspect
+import sys
+from collections.abc import Callable, Iterator
+from types import FrameType
+from typing import Any
+from weakref import WeakKeyDictionary, WeakSet
+
+from ._errors import LockLost, NotHeld
+from ._held import BaseHeld
+from ._wait import Dispatcher
+
+_RESUMABLE = inspect.CO_COROUTINE | inspect.CO_ASYNC_GENERATOR | inspect.CO_GENERATOR
+
+# Before Python 3.11, tasks do not count their cancellations, and several merge into one. This
+# counts those for lost locks, so that an inner block passes on the cancellation of an outer one.
+_cancels: WeakKeyDictionary[asyncio.Task[Any], int] = WeakKeyDictionary()
+
+# Locks are often lost together, and a second `LockLost` would interrupt the handling of the first.
+_interrupted_consumers: WeakSet[asyncio.Task[Any]] = WeakSet()
+
+
+def _cancelling(task: asyncio.Task[Any]) -> int:
+    if sys.version_info >= (3, 11):
+        return task.cancelling()
+    return _cancels.get(task, 0)
+
+
+def unless_done(task: asyncio.Task[Any], give_up: Callable[[], object]) -> Callable[[], object]:
+    """A task that has ended may have passed its lock on, but one in a closed loop cannot."""
+    return lambda: task.done() or give_up()
+
+
+class CancelOnLoss:
+    """Interrupts the current task when `held` is lost, until `stop` is called."""
+
+    def __init__(self, held: BaseHeld) -> None:
+        task = asyncio.current_task()
+        if task is None:
+            raise RuntimeError("`async with` on a lock must run in a task")
+        self._task, self._held, self._earlier_cancels = task, held, _cancelling(task)
+        self._has_cancelled = self._has_raised = self._is_stopped = False
+        self._generator, self._consumers = _enclosing_generator(sys._getframe(1))
+        self._dispatcher, self._watch = Dispatcher.of(task.get_loop()), held._guard.watch(None)
+        self._key = self._dispatcher.start(self._watch, self._on_end)
+
+    def on_abandonment(self, give_up: Callable[[], object]) -> None:
+        """Calls `give_up` if the loop is closed before the task has ended."""
+        self._dispatcher.on_close(self._key, unless_done(self._task, give_up))
+
+    def _on_end(self) -> None:
+        try:
+            with contextlib.suppress(NotHeld):
+                self._watch.result()
+            with contextlib.suppress(NotHeld):
+                self._held.check()
+        except LockLost as loss:
+            self._interrupt(loss.with_traceback(None))
+
+    def _interrupt(self, loss: LockLost) -> None:
+        if self._is_stopped or self._task.done():
+            return
+        if self._generator and self._generator not in _awaiting(self._task.get_coro()):
+            self._interrupt_consumer(loss)
+            return
+        self._has_cancelled = self._task.cancel()
+        if sys.version_info < (3, 11):
+            _cancels[self._task] = _cancelling(self._task) + 1
+
+    def _interrupt_consumer(self, loss: LockLost) -> None:
+        task = self._task
+        if task in _interrupted_consumers or _cancelling(task) > self._earlier_cancels:
+            return
+        awaited = getattr(task, "_fut_waiter", None)
+        if awaited is None or awaited.done():
+            task.get_loop().call_soon(self._interrupt, loss)
+        elif not self._awaits_a_handler() and _raise_in(task, awaited, loss):
+            self._has_raised = True
+            _interrupted_consumers.add(task)
+        else:
+            awaited.add_done_callback(lambda _: self._interrupt(loss))
+
+    def _awaits_a_handler(self) -> bool:
+        """Whether the consumer awaits code that cleans up only for a `CancelledError`.
+
+        A `TaskGroup` would leave its tasks running after any other exception.
+        """
+        callees = (it for it in _awaiting(self._task.get_coro()) if it not in self._consumers)
+        return any("CancelledError" in it.f_code.co_names for it in callees)
+
+    def stop(self, error: BaseException | None) -> BaseException | None:
+        """Returns the error that ends the block; none if it is only this one's cancellation."""
+        self._is_stopped = True
+        self._dispatcher.forget(self._key)
+        self._watch.cancel()
+        if self._has_raised:
+            _interrupted_consumers.discard(self._task)
+        if not self._has_cancelled:
+            return error
+        if sys.version_info >= (3, 11):
+            self._task.uncancel()
+        else:
+            _cancels[self._task] -= 1
+        if _cancelling(self._task) > self._earlier_cancels:
+            return error
+        return None if isinstance(error, asyncio.CancelledError) else error
+
+
+def _enclosing_generator(frame: FrameType | None) -> tuple[FrameType | None, list[FrameType]]:
+    """The innermost async generator that awaits `frame`, and the frames that await the generator.
+
+    That of an `asynccontextmanager` does not count, as it gets the exceptions of its block.
+    """
+    generator, consumers = None, []
+    while frame and frame.f_code.co_flags & _RESUMABLE:
+        caller = frame.f_back
+        if generator:
+            consumers.append(frame)
+        elif frame.f_code.co_flags & inspect.CO_ASYNC_GENERATOR:
+            generator = None if caller and caller.f_globals is vars(contextlib) else frame
+        frame = caller
+    return generator, consumers
+
+
+def _awaiting(awaitable: object) -> Iterator[FrameType]:
+    """The frames that an exception passes if it is thrown into `awaitable`."""
+    for prefix, awaits in ("cr", "cr_await"), ("ag", "ag_await"), ("gi", "gi_yieldfrom"):
+        if frame := getattr(awaitable, f"{prefix}_frame", None):
+            yield frame
+            yield from _awaiting(getattr(awaitable, awaits))
+            return
+    # The awaitables of `async for`, `anext` and `__await__` have no attribute for what they wrap.
+    if type(awaitable).__module__ == "builtins" and hasattr(awaitable, "throw"):
+        for wrapped in gc.get_referents(awaitable):
+            yield from _awaiting(wrapped)
+
+
+def _raise_in(task: asyncio.Task[Any], awaited: asyncio.Future[Any], error: Exception) -> bool:
+    """Cancels what `task` awaits, as `task.cancel` does, but resumes the task with `error`.
+
+    asyncio has no public interface for that. Returns False if the private one does not fit.
+    """
+    callbacks = getattr(awaited, "_callbacks", None) or []
+    own = [it for it in callbacks if getattr(it[0], "__self__", None) is task]
+    if not own:
+        return False
+    (wake, context), cancels = own[0], _cancelling(task)
+
+    def resume(outcome: asyncio.Future[Any]) -> None:
+        if _cancelling(task) == cancels:
+            error.__context__ = None if outcome.cancelled() else outcome.exception()
+            outcome = task.get_loop().create_future()
+            outcome.set_exception(error)
+        wake(outcome)
+
+    awaited.remove_done_callback(wake)
+    awaited.add_done_callback(resume, context=context)
+    awaited.cancel()
+    return True

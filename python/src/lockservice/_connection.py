@@ -1,0 +1,86 @@
+"""Turns the settings of a client into a clerk, the Rust client, for each process that uses it.
+
+An unused client has no thread and no file descriptor, so a daemon can still close them all.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from . import _native, _process
+from ._errors import ClientClosed, InvalidArgument
+from ._own import OwnLocks
+
+# The arguments of a client, by the variable that each overrides.
+_ARGUMENTS = {
+    "LOCK_SERVERS": "servers",
+    "LOCK_TIMEOUT": "timeout",
+    "LOCK_NO_DISCOVERY": "discovery",
+    "LOCK_SESSION_NAME": "name",
+    "LOCK_TLS_CERT": "tls_cert",
+    "LOCK_TLS_KEY": "tls_key",
+    "LOCK_TLS_CA": "tls_ca",
+    "LOCK_ACCESS_TOKEN": "access_token_file",
+}
+
+
+class Connection:
+    """The settings of a client, and its clerk in the current process."""
+
+    def __init__(self, arguments: Mapping[str, str | None], lease: float) -> None:
+        self._lease = lease
+        self._variables = {name: it for name, it in os.environ.items() if name.startswith("LOCK_")}
+        self._given: dict[str, str] = {}
+        for variable, argument in _ARGUMENTS.items():
+            if (value := arguments[argument]) is not None:
+                # It would count as unset, and so select the default servers, or plaintext.
+                if not value.strip():
+                    raise InvalidArgument(f"`{argument}` must not be empty")
+                self._variables[variable], self._given[variable] = value, f"`{argument}`"
+        self._is_closed = False
+        self._clerk: _native.Clerk | None = None
+        self._settings: _native.Settings | None = self._read_settings()
+        self._hold_nothing()
+
+    def _hold_nothing(self) -> None:
+        self.own = OwnLocks()
+        self.reentrant_holds: list[Any] = []
+
+    def __getstate__(self) -> dict[str, object]:
+        """A copy in another process is a new client with the same settings."""
+        kept = "_lease", "_variables", "_given", "_is_closed"
+        return {key: vars(self)[key] for key in kept}
+
+    def __setstate__(self, state: dict[str, object]) -> None:
+        vars(self).update(state, _clerk=None, _settings=None)
+        self._hold_nothing()
+
+    def _read_settings(self) -> _native.Settings:
+        try:
+            return _native.Settings(self._variables, self._lease)
+        except InvalidArgument as error:
+            message = re.sub(r"LOCK_\w+", lambda it: self._given.get(it[0], it[0]), str(error))
+            raise InvalidArgument(message) from None
+
+    def _new_clerk(self) -> _native.Clerk:
+        if self._settings is None or self._settings.is_inherited:
+            self._settings = self._read_settings()
+        _process.current()
+        return _native.Clerk(self._settings)
+
+    def clerk(self) -> _native.Clerk:
+        if self._is_closed:
+            raise ClientClosed("the client is closed")
+        if (clerk := self._clerk) is None or clerk.is_inherited:
+            new = self._new_clerk()
+            if self._clerk is clerk:  # unless another thread was faster
+                self._clerk = new
+        assert self._clerk is not None
+        return self._clerk
+
+    def close(self) -> _native.Call[object] | None:
+        self._is_closed = True
+        return None if self._clerk is None or self._clerk.is_inherited else self._clerk.close()

@@ -1,0 +1,39 @@
+"""Refuses to decorate a function that returns before its work has run.
+
+The work would run without the lock, and a job would be recorded as a success.
+"""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from typing import TYPE_CHECKING, TypeVar
+
+if sys.version_info >= (3, 10):
+    from typing import ParamSpec
+elif TYPE_CHECKING:
+    from typing_extensions import ParamSpec
+else:
+    ParamSpec = TypeVar
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+def check_decorated(function: object, *, is_async: bool) -> None:
+    if not callable(function):
+        raise TypeError(f"expected a function to decorate, not {function!r}")
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError(f"{function!r} must not be a generator: use `with` inside it")
+    if inspect.iscoroutinefunction(function) != is_async:
+        needed = "lockservice.Client" if is_async else "lockservice.asyncio.Client"
+        raise TypeError(f"{function!r} must be decorated by a `{needed}`")
+
+
+def check_result(result: T) -> T:
+    """The same for a wrapper of such a function, which shows only in its result."""
+    if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        if inspect.iscoroutine(result):
+            result.close()
+        raise TypeError(f"the function must finish its work before it returns, but gave {result!r}")
+    return result

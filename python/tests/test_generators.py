@@ -1,0 +1,136 @@
+"""A lock that is lost in an async generator."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Any
+
+import pytest
+from support import Servers
+
+import lockservice
+from lockservice import LockLost
+
+AsyncClient = lockservice.asyncio.Client
+
+
+async def for_ever() -> None:
+    await asyncio.Event().wait()
+
+
+async def rows(lock: Any, pause: Callable[[], Awaitable[None]] | None = None) -> AsyncIterator[Any]:
+    async with lock as held:
+        while True:
+            yield held
+            if pause:
+                await pause()
+
+
+WAITS = {
+    "future": for_ever,
+    "task": lambda: asyncio.create_task(for_ever()),
+    "gather": lambda: asyncio.gather(for_ever(), for_ever()),
+}
+
+
+@pytest.mark.parametrize("wait", WAITS)
+@pytest.mark.parametrize("way", ["lock", "once"])
+def test_the_consumer_gets_the_loss_at_its_await(
+    aclient: AsyncClient, servers: Servers, name: str, way: str, wait: str
+) -> None:
+    async def consume() -> None:
+        async for held in rows(aclient.lock(name) if way == "lock" else aclient.once(name, "a")):
+            servers.break_lock(name, held.token)
+            await WAITS[wait]()
+
+    async def main() -> None:
+        consumer = asyncio.create_task(consume())
+        await asyncio.wait([consumer])
+        assert not consumer.cancelled() and isinstance(consumer.exception(), LockLost)
+        assert not [it for it in asyncio.all_tasks() if "for_ever" in repr(it.get_coro())]
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("form", ["running", "context manager"])
+def test_a_generator_that_gets_the_exception_is_cancelled(
+    aclient: AsyncClient, servers: Servers, name: str, form: str
+) -> None:
+    async def work() -> None:
+        try:
+            await for_ever()
+        except asyncio.CancelledError:
+            cancelled.append(form)
+            raise
+
+    async def main() -> None:
+        with pytest.raises(LockLost):
+            if form == "running":
+                async for held in rows(aclient.lock(name), work):
+                    servers.break_lock(name, held.token)
+            async with contextlib.asynccontextmanager(rows)(aclient.lock(name)) as held:
+                servers.break_lock(name, held.token)
+                await work()
+
+    cancelled: list[str] = []
+    asyncio.run(main())
+    assert cancelled == [form]
+
+
+def test_a_callee_that_handles_cancellations_is_awaited_first(
+    aclient: AsyncClient, servers: Servers, name: str
+) -> None:
+    async def handle(held: lockservice.asyncio.Held) -> None:
+        with contextlib.suppress(asyncio.CancelledError):
+            await held.wait_lost()
+            await aclient.show(name)
+        steps.append("handled")
+
+    async def main() -> None:
+        with pytest.raises(LockLost):
+            async for held in rows(aclient.lock(name)):
+                servers.break_lock(name, held.token)
+                await handle(held)
+                await for_ever()
+
+    steps: list[str] = []
+    asyncio.run(main())
+    assert steps == ["handled"]
+
+
+def test_two_losses_interrupt_the_consumer_once(
+    aclient: AsyncClient, servers: Servers, name: str
+) -> None:
+    async def main() -> None:
+        generators = [rows(aclient.lock(f"{name}/{index}")) for index in range(2)]
+        grants = [await it.__anext__() for it in generators]
+        with pytest.raises(LockLost):
+            for held in grants:
+                servers.break_lock(held.name, held.token)
+            await for_ever()
+        for held, _ in itertools.product(grants, range(2)):
+            assert await held.wait_lost() and await aclient.show(name)
+
+    asyncio.run(main())
+
+
+def test_the_consumer_is_still_cancelled_by_others(
+    aclient: AsyncClient, servers: Servers, name: str
+) -> None:
+    async def cancel_back(consumer: Any) -> None:
+        try:
+            await for_ever()
+        finally:
+            consumer.cancel()
+
+    async def main() -> None:
+        async for held in rows(aclient.lock(name)):
+            servers.break_lock(name, held.token)
+            await asyncio.create_task(cancel_back(asyncio.current_task()))
+
+    # Before Python 3.11, tasks do not count their cancellations.
+    with pytest.raises(asyncio.CancelledError if hasattr(asyncio.Task, "uncancel") else LockLost):
+        asyncio.run(main())
