@@ -1,0 +1,231 @@
+"""A driver of the contract's table in `programs/tests/contract`: `driver.py FORM WAY`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import logging
+import os
+import queue
+import signal
+import sys
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+import lockservice
+
+FORM, WAY = sys.argv[1:]
+LEASE = int(os.environ["CONTRACT_LEASE"])
+NAMES = os.environ["CONTRACT_NAMES"].split()
+POLL_SECONDS = 0.1
+
+
+class GiveUp(Exception):
+    """Leaves a block abruptly."""
+
+
+class SelfWait(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        if "waits for its own" in record.getMessage():
+            say("warned")
+
+
+def say(line: str) -> None:
+    if line:
+        os.write(1, f"{line}\n".encode())
+
+
+def read_orders(receive: Callable[[str], object]) -> None:
+    for line in sys.stdin:
+        receive(line.strip())
+    os._exit(0)
+
+
+def reply_when_idle(order: str) -> str:
+    return {"check": "idle", "cancel": "cancelled"}.get(order, "")
+
+
+def obey(order: str, held: Any) -> None:
+    """Executes an order during the work."""
+    if order == "check":
+        say("idle" if held.lost else "working")
+    elif order == "block":
+        block_thread()
+    else:
+        raise GiveUp(order)
+
+
+def block_thread() -> None:
+    say("blocked")
+    while not os.path.exists(os.environ["CONTRACT_UNBLOCK"]):
+        time.sleep(POLL_SECONDS)
+
+
+def limit(order: str) -> float | None:
+    return int(order.split()[1]) / 1000 if " " in order else None
+
+
+def lock(client: Any, timeout: float | None) -> Any:
+    if WAY == "once":
+        return client.once(NAMES[0], "key", timeout=timeout)
+    if WAY == "lock":
+        return client.lock(NAMES[0], timeout=timeout)
+    return getattr(client, f"lock_{WAY}")(NAMES, timeout=timeout)
+
+
+def report(error: BaseException) -> str:
+    if error.args == ("cancel-block",):
+        block_thread()
+        return ""
+    if isinstance(error, (GiveUp, asyncio.CancelledError)):
+        return "cancelled"
+    if isinstance(error, lockservice.LockLost):
+        return "lost"
+    if isinstance(error, lockservice.LockTimeout):
+        return "busy"
+    if isinstance(error, (lockservice.Unavailable, lockservice.NotRecorded)):
+        return f"unavailable {error}"
+    return f"failed {error!r}"
+
+
+class Blocking:
+    """Works in the main thread. A signal cancels a wait or a release, as Ctrl-C does."""
+
+    def __init__(self) -> None:
+        self.client = lockservice.Client(lease=LEASE)
+        self.orders: queue.SimpleQueue[str] = queue.SimpleQueue()
+        self.is_in_a_call = False
+
+    def run(self) -> None:
+        signal.signal(signal.SIGTERM, self.on_signal)
+        threading.Thread(target=read_orders, args=[self.receive], daemon=True).start()
+        while True:
+            order = self.orders.get()
+            say(self.attempt(order) if order.startswith("acquire") else reply_when_idle(order))
+
+    def receive(self, order: str) -> None:
+        if order == "cancel":
+            signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+        else:
+            self.orders.put(order)
+
+    def on_signal(self, *_: object) -> None:
+        if self.is_in_a_call:
+            raise GiveUp("cancel")
+        self.orders.put("cancel")
+
+    def enter(self, timeout: float | None) -> Any:
+        if WAY != "ticket":
+            return lock(self.client, timeout)
+        ticket = self.client.acquire_ticket(NAMES[0], lease=LEASE, timeout=timeout)
+        return self.client.resume_ticket(ticket)
+
+    def attempt(self, order: str) -> str:
+        try:
+            self.is_in_a_call = True
+            with self.enter(limit(order)) as held:
+                self.is_in_a_call = False
+                self.work(held)
+                self.is_in_a_call = True
+        except Exception as error:
+            return report(error)
+        finally:
+            self.is_in_a_call = False
+        return "released"
+
+    def work(self, held: lockservice.Held) -> None:
+        say(f"held {held.token}")
+        while True:
+            try:
+                order = self.orders.get(timeout=POLL_SECONDS)
+            except queue.Empty:
+                held.check()
+                continue
+            if order == "release":
+                return
+            if order == "again":
+                self.enter(None).__enter__()
+            obey(order, held)
+
+
+class Asyncio:
+    """Works in a task. Only the package tells it of a loss."""
+
+    def __init__(self) -> None:
+        self.client = lockservice.asyncio.Client(lease=LEASE)
+        self.task: asyncio.Task[None] | None = None
+        self.is_working = False
+
+    def run(self) -> None:
+        loop = self.loop = asyncio.new_event_loop()
+        loop.add_signal_handler(signal.SIGTERM, self.receive, "cancel")
+        reader = threading.Thread(
+            target=read_orders, args=[lambda it: loop.call_soon_threadsafe(self.receive, it)]
+        )
+        reader.start()
+        loop.run_forever()
+        loop.close()  # the task stays, so the collector frees nothing
+        say("cancelled")
+        reader.join()
+
+    def receive(self, order: str) -> None:
+        if order == "end":
+            self.loop.stop()
+        elif order.startswith("acquire"):
+            self.orders: asyncio.Queue[str] = asyncio.Queue()
+            self.task = asyncio.create_task(self.attempt(order))
+        elif not self.task or self.task.done():
+            say(reply_when_idle(order))
+        elif order == "cancel":
+            self.task.cancel()
+        elif self.is_working:
+            self.orders.put_nowait(order)
+        elif order == "block":
+            block_thread()
+        else:
+            say(reply_when_idle(order))
+
+    async def enter(self, timeout: float | None) -> Any:
+        if WAY != "ticket":
+            return lock(self.client, timeout)
+        ticket = await self.client.acquire_ticket(NAMES[0], lease=LEASE, timeout=timeout)
+        return self.client.resume_ticket(ticket)
+
+    async def attempt(self, order: str) -> None:
+        try:
+            async with await self.enter(limit(order)) as held:
+                await self.work(held)
+        except (Exception, asyncio.CancelledError) as error:
+            say(report(error))
+        else:
+            say("released")
+
+    async def work(self, held: lockservice.asyncio.Held) -> None:
+        self.is_working = True
+        say(f"held {held.token}")
+        try:
+            while (order := await self.orders.get()) != "release":
+                if order == "again":
+                    await (await self.enter(None)).__aenter__()
+                obey(order, held)
+        finally:
+            self.is_working = False
+            while not self.orders.empty():
+                say(reply_when_idle(self.orders.get_nowait()))
+
+
+def main() -> None:
+    logging.basicConfig(level=logging.INFO, handlers=[logging.StreamHandler(), SelfWait()])
+    driver: Blocking | Asyncio = Blocking() if FORM == "blocking" else Asyncio()
+    with contextlib.suppress(lockservice.LockError):
+        if inspect.iscoroutine(shown := driver.client.show(NAMES[0])):
+            asyncio.run(shown)
+    say("ready")
+    driver.run()
+
+
+if __name__ == "__main__":
+    main()
