@@ -23,7 +23,7 @@ impl Failure {
         }
     }
 
-    /// Names the lock. That of a ticket has no name.
+    /// Names the lock, if its name is known.
     pub(crate) fn about(mut self, name: &str) -> Self {
         if !name.is_empty() {
             self.message = format!("{name:?}: {}", self.message);

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use lockservice::clerk::{OnceGuard, TicketGuard};
-use lockservice::{Clerk, GuardState, LockGuard, LockGuards, LossReason};
+use lockservice::{Clerk, GuardState, LockGuard, LockGuards, LockName, LossReason};
 use pyo3::prelude::*;
 use tokio::sync::watch;
 use tokio::task::yield_now;
@@ -41,7 +41,10 @@ impl Kind {
         let named = |it: &LockGuard| (it.name().as_str().to_owned(), it.token().0);
         match self.locks() {
             Ok(guards) => guards.iter().map(named).collect(),
-            Err(guard) => vec![(String::new(), guard.token().0)],
+            Err(guard) => {
+                let name = guard.name().map_or("", LockName::as_str);
+                vec![(name.to_owned(), guard.token().0)]
+            }
         }
     }
 
@@ -83,9 +86,10 @@ impl Kind {
 /// Holds a lock until it is released or dropped.
 #[pyclass(frozen, module = "lockservice._native")]
 pub(crate) struct Guard {
-    /// The name and the token of each lock. The name of a ticket's is empty.
+    /// The name and the token of each lock. Servers before 0.4.0 do not name that of a ticket.
     #[pyo3(get)]
     tokens: Vec<(String, u64)>,
+    is_ticket: bool,
     #[pyo3(get)]
     period: Option<u64>,
     /// None once it is released.
@@ -97,6 +101,7 @@ impl Guard {
     pub(crate) fn new(clerk: Clerk, kind: Kind) -> Self {
         Self {
             tokens: kind.tokens(),
+            is_ticket: kind.locks().is_err(),
             period: match &kind {
                 Kind::Job(job) => job.period(),
                 Kind::Lock(_) | Kind::All(_) | Kind::Ticket(_) => None,
@@ -139,7 +144,11 @@ fn released() -> Failure {
 impl Guard {
     #[getter]
     fn name(&self) -> &str {
-        &self.tokens[0].0
+        if self.is_ticket {
+            ""
+        } else {
+            &self.tokens[0].0
+        }
     }
 
     #[getter]
@@ -202,7 +211,7 @@ impl Guard {
     /// Records the success of a job first. The lock is released even if the call is dropped.
     fn release(&self, has_succeeded: bool) -> PyResult<Call> {
         let mut shared = self.kind.get()?.send_replace(None).ok_or_else(released)?;
-        let (clerk, is_ticket) = (self.clerk.get()?.clone(), shared.locks().is_err());
+        let (clerk, is_ticket) = (self.clerk.get()?.clone(), self.is_ticket);
         let names = self.names();
         let name = names.join(", ");
         let call = Call::new(async move {

@@ -222,6 +222,7 @@ def test_a_resumed_ticket_is_renewed_and_released(client: Client, rival: Client,
     with client.resume_ticket(ticket) as held:
         assert not rival.lock(name).acquire(timeout=1.5 * SHORT_LEASE)
         assert (held.token, held.lost) == (ticket.token, False) and held.safe_for > 0
+        assert (held.name, held.tokens) == ("", {name: ticket.token})
     assert not rival.lock(name).locked()
 
 

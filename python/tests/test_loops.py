@@ -100,6 +100,17 @@ def test_a_lock_that_a_finished_task_has_passed_on_outlives_the_loop(
     asyncio.run(stack.aclose())
 
 
+def test_a_task_keeps_what_another_loop_has_acquired_for_it(
+    aclient: AsyncClient, name: str
+) -> None:
+    async def main() -> None:
+        lock = aclient.lock(name)
+        await asyncio.to_thread(asyncio.run, lock.acquire())
+        await lock.release()
+
+    asyncio.run(main())
+
+
 def test_the_exit_waits_for_the_release(
     servers: Servers, rival: Client, name: str, start: Start
 ) -> None:

@@ -201,10 +201,12 @@ class BaseClient(Generic[L, R, J]):
                 setattr(cls, name, _returning(method, types[method.__annotations__["return"]]))
 
     def _ticket(
-        self, terms: Terms, lease: Duration, timeout: Duration | None
+        self, terms: Terms, lease: Duration, timeout: Duration | None, owner: object
     ) -> _native.Call[tuple[str, int]]:
-        clerk = self._connection.clerk()
-        return clerk.acquire_ticket(terms.checked(), wait_limit(timeout), seconds("lease", lease))
+        clerk, limit = self._connection.clerk(), wait_limit(timeout)
+        if terms.checked().is_exclusive and limit != 0:
+            self._connection.own.warn(owner, [terms.name])
+        return clerk.acquire_ticket(terms, limit, seconds("lease", lease))
 
 
 def _returning(method: FunctionType, result: type) -> FunctionType:

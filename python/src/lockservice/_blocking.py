@@ -206,7 +206,7 @@ class Client(BaseClient[Lock, RLock, Once]):
     ) -> Ticket:
         """Acquires a lock for other processes. Nothing renews it: it ends after `lease`."""
         terms = Terms(name, value, shared, permits, weight)
-        return Ticket(*block(self._ticket(terms, lease, timeout)))
+        return Ticket(*block(self._ticket(terms, lease, timeout, threading.get_ident())))
 
     def renew_ticket(self, ticket: Ticket | str) -> int:
         """Restarts the lease of a ticket, and returns its token. `LockLost` if it has ended."""
@@ -221,6 +221,7 @@ class Client(BaseClient[Lock, RLock, Once]):
         """Holds and renews the lock of a ticket during a block, and then releases it."""
         held = Held(block(self._connection.clerk().resume_ticket(secret_of(ticket))))
         with _holding(held):
+            self._connection.own.note(threading.get_ident(), held)
             yield held
 
     def close(self) -> None:

@@ -104,7 +104,9 @@ class Lock(BaseLock[Held]):
 
     def _tie_to_loop(self, hold: Hold[Held], task: asyncio.Task[Any]) -> None:
         """Releases the hold if the loop is closed before `task` has ended."""
-        dispatcher = Dispatcher.of(asyncio.get_running_loop())
+        if task.get_loop() is not asyncio.get_running_loop():
+            return  # `run_coroutine_threadsafe`: the task outlives this loop
+        dispatcher = Dispatcher.of(task.get_loop())
         key = dispatcher.on_close(None, unless_done(task, lambda: self._abandon_with_loop(hold)))
 
         def untie(error: BaseException | None) -> BaseException | None:
@@ -288,7 +290,7 @@ class Client(BaseClient[Lock, RLock, Once]):
     ) -> Ticket:
         """Acquires a lock for other processes. Nothing renews it: it ends after `lease`."""
         terms = Terms(name, value, shared, permits, weight)
-        return Ticket(*await complete(self._ticket(terms, lease, timeout)))
+        return Ticket(*await complete(self._ticket(terms, lease, timeout, asyncio.current_task())))
 
     async def renew_ticket(self, ticket: Ticket | str) -> int:
         """Restarts the lease of a ticket, and returns its token. `LockLost` if it has ended."""
@@ -303,6 +305,7 @@ class Client(BaseClient[Lock, RLock, Once]):
         """Holds and renews the lock of a ticket during a block, and then releases it."""
         held = Held(await complete(self._connection.clerk().resume_ticket(secret_of(ticket))))
         async with _holding(held):
+            self._connection.own.note(asyncio.current_task(), held)
             yield held
 
     async def close(self) -> None:

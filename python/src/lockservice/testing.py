@@ -184,7 +184,7 @@ def _free_addresses() -> list[str]:
 def _find_lockd(given: File | None) -> Path:
     program = path("lockd", given) if given is not None else _installed_lockd() or "lockd"
     if not (found := shutil.which(program)):
-        advice = 'install the servers with `pip install "lockservice[testing]"`'
+        advice = "install the wheel `lockservice-server`, as the extra `lockservice[testing]` does"
         raise FileNotFoundError(f"there is no program {program!r}: {advice}")
     return Path(found).resolve()
 
