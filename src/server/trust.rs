@@ -111,7 +111,7 @@ impl Trust {
             None => pending().boxed(),
         };
         #[cfg(feature = "tls")]
-        if let (Some(tls), Some(Security::Tls { chain, helper })) = (&self.tls, security) {
+        if let (Some(tls), Some(Security::Tls { chain, helper, .. })) = (&self.tls, security) {
             let (tls, chain, helper) = (tls.clone(), chain.clone(), helper.clone());
             return Box::pin(async move {
                 tokio::select! {

@@ -47,12 +47,12 @@ pub(crate) use stream::Security;
 pub(crate) use stream::farewell;
 pub use stream::{Accept, Listener, Stream};
 pub use system::SystemNetwork;
-#[cfg(feature = "tls")]
-#[doc(hidden)]
-pub use tls::AccessToken;
 #[cfg(all(feature = "tls", feature = "server"))]
 #[doc(hidden)]
 pub use tls::serial_number;
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub use tls::{AccessToken, ClientCertificate};
 #[cfg(all(feature = "tls", feature = "server"))]
 pub(crate) use tls::{Detour, names_of};
 #[cfg(feature = "tls")]

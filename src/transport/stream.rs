@@ -45,6 +45,8 @@ pub(crate) enum Security {
         chain: Arc<[CertificateDer<'static>]>,
         /// Where to check them again.
         helper: Handle,
+        /// What to check them against.
+        tls: super::Tls,
     },
     /// TLS, and the dialer speaks HTTP and has no certificate.
     #[cfg(feature = "tls")]
@@ -106,7 +108,7 @@ impl Stream {
     }
 
     /// The same, for one who asks later.
-    #[cfg(all(feature = "server", feature = "tls"))]
+    #[cfg(feature = "tls")]
     pub(crate) fn shared_security(&self) -> Option<Arc<OnceLock<Security>>> {
         self.security.clone()
     }

@@ -16,6 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::failure::explained;
 use super::loaded::for_http;
+use super::recheck::until_revoked;
 use super::{AccessToken, Tls};
 use crate::transport::read_hook::with_read_hook;
 use crate::transport::stream::Security;
@@ -134,6 +135,7 @@ async fn open(
         let _ = security.set(Security::Plaintext);
         return Ok(Stream::new(stream));
     }
+    let reloads = tls.loaded.subscribe();
     let loaded = tls.loaded();
     let server = loaded.server.as_ref().expect("it listens");
     let config = if tls.accepts_tokens {
@@ -155,13 +157,18 @@ async fn open(
             return Err(explained(error, tls.source.proof()));
         }
     };
-    let chain = stream.get_ref().1.peer_certificates().map(Arc::from);
+    let chain: Option<Arc<[_]>> = stream.get_ref().1.peer_certificates().map(Arc::from);
+    // HTTP checks the certificate for each request, so that it can respond with the reason.
+    let rechecked = chain.clone().filter(|_| !tls.is_http);
     let _ = security.set(match chain {
-        Some(chain) => Security::Tls { chain, helper },
+        Some(chain) => Security::Tls { chain, helper, tls },
         None if tls.is_http => Security::Anonymous,
         None => Security::AccessToken(AccessToken::receive(&mut stream).await?),
     });
-    Ok(Stream::new(stream))
+    Ok(match rechecked {
+        Some(chain) => until_revoked(stream, chain, reloads),
+        None => Stream::new(stream),
+    })
 }
 
 /// An accepted connection. Whoever reads it also drives the handshake.

@@ -84,6 +84,13 @@ impl Loaded {
         }
     }
 
+    /// Whether a CRL revokes these certificates, of a client or a server, which were valid `at`
+    /// that time.
+    pub(super) fn has_revoked(&self, chain: &[CertificateDer<'_>], at: UnixTime) -> bool {
+        let server = self.server.as_ref();
+        server.is_some_and(|server| server.clients.has_revoked(chain, at))
+    }
+
     fn with_access_token(token: &Path, ca: &Path) -> Result<Self, TlsError> {
         let mut reader = Reader::default();
         let secret = AccessToken::read_with(&mut reader, token)?;

@@ -14,6 +14,7 @@ mod incoming;
 mod loaded;
 mod own;
 mod pem;
+mod recheck;
 mod revocation;
 mod verifier;
 mod x509;
@@ -40,6 +41,8 @@ use self::failure::explained;
 pub use self::files::{TlsError, TlsFiles};
 use self::incoming::{Handshakes, Incoming};
 use self::loaded::{Loaded, Source};
+pub use self::recheck::ClientCertificate;
+use self::recheck::until_revoked;
 use super::read_hook::with_read_hook;
 use super::{Addr, BoxFuture, Listener, Network, Stream};
 
@@ -125,7 +128,8 @@ impl Tls {
         self
     }
 
-    /// Reads the files again, for new connections. Returns whether they have changed.
+    /// Reads the files again, for new connections. Returns whether they have changed. An open
+    /// connection ends if the other end's certificate is revoked now.
     ///
     /// A server needs this when they are replaced. Clients do it when they connect.
     ///
@@ -284,6 +288,7 @@ impl Tls {
         let Some(name) = name_of(addr).filter(|_| self.mode != TlsMode::Allow) else {
             return Ok(stream);
         };
+        let reloads = self.loaded.subscribe();
         let loaded = self.loaded();
         let connector = TlsConnector::from(loaded.client.clone());
         let proof = self.source.proof();
@@ -292,6 +297,7 @@ impl Tls {
         if let Some(token) = &loaded.token {
             token.send(&mut stream).await?;
         }
+        let chain = Arc::from(stream.get_ref().1.peer_certificates().unwrap_or_default());
         // In TLS 1.3 the server verifies the client's certificate after the client has finished
         // the handshake, so a rejection arrives as an error of the first read.
         let proof = proof.to_owned();
@@ -299,7 +305,7 @@ impl Tls {
             let read = stream.poll_read(cx, buf);
             read.map_err(|error| explained(error, &proof))
         });
-        Ok(Stream::new(stream))
+        Ok(until_revoked(stream, chain, reloads))
     }
 }
 

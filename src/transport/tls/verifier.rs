@@ -66,6 +66,23 @@ impl Authorities {
         self.check(&path)
     }
 
+    /// Whether `chain`, which was valid `at` that time, has lost all its paths to a revocation. It
+    /// verifies no signature unless a CRL lists a certificate, as a whole fleet may ask at once.
+    pub(super) fn has_revoked(&self, chain: &[CertificateDer<'_>], at: UnixTime) -> bool {
+        let Some((cert, others)) = chain.split_first() else {
+            return false;
+        };
+        let presented: Vec<_> = chain
+            .iter()
+            .filter_map(|it| Certificate::parse(it))
+            .collect();
+        let mut all = presented.iter().chain(&*self.cas);
+        let has_no_path = |usage| self.verify(cert, others, usage, at).is_err();
+        all.any(|cert| self.revoked.contains(cert))
+            && has_no_path(KeyUsage::client_auth())
+            && has_no_path(KeyUsage::server_auth())
+    }
+
     fn check(&self, path: &VerifiedPath<'_>) -> Result<Expiry, webpki::Error> {
         let presented = once(&**path.end_entity()).chain(path.intermediate_certificates());
         let presented = presented.map(|cert| Certificate::parse(&cert.der()));

@@ -108,10 +108,16 @@ impl http::Site for Locks {
         connection.failed(error);
     }
 
+    /// Not 403: the client may have a new certificate for its next connection.
+    fn refuse_certificate() -> Answer {
+        Failure::Ended(http::INVALID_CERTIFICATE).answer()
+    }
+
     async fn answer(&self, connection: &GatewayConnection, request: Request<http::Body>) -> Answer {
         let answer = self.find_answer(connection, request).await;
+        let has_ended = matches!(answer, Err(Failure::Ended(_)));
         let answer = answer.unwrap_or_else(Failure::answer);
-        if connection.keep_idle() {
+        if !has_ended && connection.keep_idle() {
             answer
         } else {
             closing(answer)
@@ -150,9 +156,9 @@ impl Locks {
         let answer = request.answer(&head.method, head.uri.path(), parameters);
         tokio::select! {
             biased;
-            answer = answer => answer,
             // A client that waits for a lock may lose its rights meanwhile.
             why = request.client.ends() => Err(Failure::Ended(why)),
+            answer = answer => answer,
         }
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! Each listener has its own thread and runtime, so that HTTP requests never delay the lock
 //! servers.
+//!
+//! A connection outlives its handshake, so the client's certificate is checked again before each
+//! request, and while it waits.
 
 pub(super) mod answer;
 mod slots;
@@ -16,11 +19,11 @@ use std::thread;
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Limited};
-use hyper::Request;
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{self, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
+use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::runtime;
 use tokio::time::{sleep, timeout};
@@ -29,7 +32,7 @@ use self::answer::{Answer, closing};
 use self::slots::{Slot, Slots};
 use super::tls::OpenError;
 use crate::exit::Exit;
-use lockservice::transport::{Addr, Listener, Network, Stream};
+use lockservice::transport::{Addr, ClientCertificate, Listener, Network, Stream};
 
 /// How long a request may take to arrive. Also how long a connection may be idle.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -40,7 +43,7 @@ const MAX_BODY_BYTES: usize = 8 * 1024;
 /// How long a body may take to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a connection may last, so that changed certificates and rights apply soon.
+/// How long a connection may last, so that its client meets a replaced certificate soon.
 const CONNECTION_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How long connections wait for the servers to start. Later ones learn that these hang.
@@ -48,6 +51,9 @@ const START_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The pause after a connection could not be accepted.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// Why a connection is closed whose certificate has expired or was revoked.
+pub(super) const INVALID_CERTIFICATE: &str = "the client's certificate is not valid now";
 
 /// The body of a request, or why it could not be read.
 pub(super) type Body = Result<Bytes, String>;
@@ -72,6 +78,11 @@ pub(super) trait Site: Send + Sync + 'static {
 
     /// Notes that the stream of a connection has failed.
     fn failed(_: &Self::Connection, _: io::Error) {}
+
+    /// The response to a client whose certificate is no longer valid.
+    fn refuse_certificate() -> Answer {
+        answer::text(StatusCode::FORBIDDEN, format!("{INVALID_CERTIFICATE}\n"))
+    }
 
     /// Answers a request.
     fn answer(
@@ -169,10 +180,18 @@ async fn answer_all<S: Site>(stream: Stream, who: String, site: &S, slot: &Slot)
     let Some(connection) = &site.connect(&stream, who) else {
         return;
     };
+    let certificate = &ClientCertificate::of(&stream);
     let answer = |request: Request<Incoming>| async move {
         let (head, body) = request.into_parts();
         let request = Request::from_parts(head, read(body).await);
-        let answer = harden(slot.busy(site.answer(connection, request)).await);
+        let answer = harden(tokio::select! {
+            biased;
+            () = certificate.invalidated() => {
+                tracing::info!("closed an HTTP connection: {INVALID_CERTIFICATE}");
+                closing(S::refuse_certificate())
+            }
+            answer = slot.busy(site.answer(connection, request)) => answer,
+        });
         Ok::<_, Infallible>(if slot.is_wanted() {
             closing(answer)
         } else {
@@ -256,7 +275,6 @@ fn harden(mut answer: Answer) -> Answer {
 mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use hyper::StatusCode;
     use lockservice::transport::SystemNetwork;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::UnixStream;

@@ -40,7 +40,12 @@ impl Cluster {
         self.start_as(member, &identity, options).await;
     }
 
-    async fn start_as(&mut self, member: usize, identity: &Identity, options: &[String]) {
+    pub(super) async fn start_as(
+        &mut self,
+        member: usize,
+        identity: &Identity,
+        options: &[String],
+    ) {
         let lockd = self.lockd(member).args(identity.options()).args(options);
         self.serve(member, lockd).await;
     }

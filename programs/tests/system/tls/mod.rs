@@ -27,3 +27,4 @@ mod secrets;
 mod tokens;
 mod torture;
 mod watch;
+mod withdrawal;

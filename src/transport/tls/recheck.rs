@@ -1,0 +1,100 @@
+//! Checks the certificate of an open connection again, before its next message takes effect.
+//!
+//! A handshake proves only that a certificate was valid then. Closing the connection from another
+//! task is not enough, because a message that arrives first would still be executed.
+
+use std::future::pending;
+use std::io;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::task::{Poll, ready};
+
+use rustls::pki_types::{CertificateDer, UnixTime};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+use super::loaded::Loaded;
+use crate::transport::Stream;
+use crate::transport::read_hook::with_read_hook;
+use crate::transport::stream::Security;
+
+/// Returns a stream whose reads fail once a CRL revokes `chain`, the other end's certificates.
+/// `loaded` must have been subscribed to before the handshake.
+///
+/// It ignores expiry, so that a server's expired certificate does not stop replication.
+pub(super) fn until_revoked(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    chain: Arc<[CertificateDer<'static>]>,
+    mut loaded: watch::Receiver<Arc<Loaded>>,
+) -> Stream {
+    let (connected, mut is_revoked) = (UnixTime::now(), false);
+    Stream::new(with_read_hook(stream, move |stream, cx, buf| {
+        let filled = buf.filled().len();
+        ready!(stream.poll_read(cx, buf))?;
+        if !is_revoked && loaded.has_changed().unwrap_or(false) {
+            let now = loaded.borrow_and_update().clone();
+            is_revoked = now.has_revoked(&chain, connected);
+            if is_revoked {
+                tracing::info!("closed a connection: its certificate is not valid now (revoked)");
+            }
+        }
+        if !is_revoked {
+            return Poll::Ready(Ok(()));
+        }
+        buf.set_filled(filled);
+        let why = "the other end's certificate was revoked";
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, why)))
+    }))
+}
+
+/// The certificate that the client of an accepted connection has presented, if any.
+///
+/// It verifies on the caller's thread, which suits the HTTP listeners: they have their own.
+#[derive(Debug)]
+pub struct ClientCertificate {
+    security: Option<Arc<OnceLock<Security>>>,
+    /// The digest of the files by which it was last accepted, and until when.
+    accepted: Mutex<Option<(u64, Instant)>>,
+}
+
+impl ClientCertificate {
+    /// Returns that of `stream`, whose handshake may be yet to come.
+    #[must_use]
+    pub fn of(stream: &Stream) -> Self {
+        Self {
+            security: stream.shared_security(),
+            accepted: Mutex::default(),
+        }
+    }
+
+    /// Waits until it has expired or was revoked, or its CA is no longer trusted. If that is so
+    /// already, the first poll is ready. Call it once something was read from the stream.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    pub async fn invalidated(&self) {
+        let security = self.security.as_deref().and_then(OnceLock::get);
+        let Some(Security::Tls { chain, tls, .. }) = security else {
+            return pending().await;
+        };
+        let mut loaded = tls.loaded.subscribe();
+        loop {
+            let now = loaded.borrow_and_update().clone();
+            let Some(until) = self.valid_until(chain, &now) else {
+                return;
+            };
+            let _ = timeout_at(until, loaded.changed()).await;
+        }
+    }
+
+    fn valid_until(&self, chain: &[CertificateDer<'_>], loaded: &Loaded) -> Option<Instant> {
+        let now = Instant::now();
+        let mut accepted = self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
+        if !accepted.is_some_and(|(digest, until)| digest == loaded.digest && now < until) {
+            let left = loaded.server.as_ref()?.accepts_for(chain)?;
+            *accepted = Some((loaded.digest, now + left));
+        }
+        accepted.map(|(_, until)| until)
+    }
+}
