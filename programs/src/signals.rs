@@ -11,6 +11,16 @@ use tokio::signal::unix::{self, SignalKind, signal};
 use super::exit::Exit;
 use super::platform;
 
+/// The signals that people send to a program, and that end it unless it catches them.
+pub(super) const FATAL: [Signal; 6] = [
+    Signal::TERM,
+    Signal::INT,
+    Signal::HUP,
+    Signal::QUIT,
+    Signal::USR1,
+    Signal::USR2,
+];
+
 /// Receives signals to this process. Once caught, a signal no longer has its default effect.
 pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
 
@@ -64,21 +74,24 @@ pub(super) struct StopSignals(Signals);
 impl StopSignals {
     /// Catches SIGTERM and SIGINT.
     pub(super) fn catch() -> io::Result<Self> {
-        Self::catch_with([])
+        Self::of(&[Signal::TERM, Signal::INT])
     }
 
-    /// Catches SIGHUP as well, unless the program was started to ignore it, as by nohup(1).
+    /// Catches SIGHUP as well.
     pub(super) fn catch_with_hang_up() -> io::Result<Self> {
-        Self::catch_with(hang_up())
+        Self::of(&[Signal::TERM, Signal::INT, Signal::HUP])
     }
 
-    /// Catches the other signals that people send as well, for a program that must clean up.
+    /// Catches all [`FATAL`] signals, for a program that must clean up.
     pub(super) fn catch_all() -> io::Result<Self> {
-        Self::catch_with(hang_up().chain([Signal::QUIT, Signal::USR1, Signal::USR2]))
+        Self::of(&FATAL)
     }
 
-    fn catch_with(others: impl IntoIterator<Item = Signal>) -> io::Result<Self> {
-        Signals::catch([Signal::TERM, Signal::INT].into_iter().chain(others)).map(Self)
+    /// Leaves out SIGHUP if the program was started to ignore it, as by nohup(1).
+    fn of(signals: &[Signal]) -> io::Result<Self> {
+        let is_ignored = |signal| platform::not_ignored(&[signal]).is_ok_and(|it| it.is_empty());
+        let is_caught = |&signal: &Signal| signal != Signal::HUP || !is_ignored(signal);
+        Signals::catch(signals.iter().copied().filter(is_caught)).map(Self)
     }
 
     /// Waits for the next signal.
@@ -89,10 +102,4 @@ impl StopSignals {
     pub(super) async fn next(&mut self) -> StopSignal {
         StopSignal(self.0.next().await)
     }
-}
-
-/// SIGHUP, unless this process is known to ignore it.
-fn hang_up() -> impl Iterator<Item = Signal> {
-    let heeded = platform::not_ignored(&[Signal::HUP]);
-    heeded.unwrap_or_else(|_| vec![Signal::HUP]).into_iter()
 }

@@ -8,25 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::process::Process;
 use crate::platform;
-use crate::signals::Signals;
+use crate::signals::{FATAL, Signals};
 use rustix::process::{Signal, getpgid, getpgrp, getppid, getsid, kill_current_process_group};
 
-/// The signals that `lockc run` forwards to the command.
-const FORWARDED: [Signal; 9] = [
-    Signal::TERM,
-    Signal::INT,
-    Signal::HUP,
-    Signal::QUIT,
-    Signal::USR1,
-    Signal::USR2,
-    Signal::WINCH,
-    Signal::TSTP,
-    Signal::CONT,
-];
-
-/// Starts to catch the signals to forward.
+/// Starts to catch the signals that `lockc run` forwards to the command.
 pub(super) fn catch_forwarded() -> io::Result<Signals> {
-    Signals::catch(platform::not_ignored(&FORWARDED)?)
+    let of_terminal = [Signal::WINCH, Signal::TSTP, Signal::CONT];
+    Signals::catch(platform::not_ignored(&[&FATAL[..], &of_terminal].concat())?)
 }
 
 static IGNORES_BROKEN_PIPES: AtomicBool = AtomicBool::new(false);
