@@ -92,10 +92,9 @@ impl Members {
     /// Lists the running members. Returns true if there are only zombies; false also if all members
     /// are hidden.
     fn only_zombies_are_seen(&mut self) -> bool {
-        let number = self.group.leader().as_raw_pid();
         let mut any = false;
         self.known.clear();
-        for (pid, process) in process::list().filter(|(_, process)| process.group == number) {
+        for (pid, process) in process::list_group(self.group.leader()) {
             any = true;
             if self.runs(&process) {
                 self.known.push(pid);

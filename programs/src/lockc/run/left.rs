@@ -1,7 +1,7 @@
 //! Finds processes that have escaped the command's process group and outlive the command.
 //!
-//! `lockc run` does not wait for them: a daemon would hold the lock forever. The watchdog cannot
-//! kill them either, so the lock does not cover them. `lockc run` prints a warning.
+//! `lockc run` does not wait for them: a daemon would hold the lock forever. So the lock does not
+//! cover them, and `lockc run` prints a warning.
 
 use std::fmt;
 
@@ -9,9 +9,6 @@ use rustix::process::{Pid, WaitOptions, getpid, wait};
 
 use super::process::{self, Process};
 use super::watchdog;
-
-/// The most processes that the message names.
-const NAMED: usize = 3;
 
 /// Processes that continue without the lock. Their parents have ended, so they are children of this
 /// process.
@@ -44,13 +41,6 @@ impl LeftBehind {
 impl fmt::Display for LeftBehind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("left running without the lock, in a session or process group of its own: ")?;
-        for (at, (pid, process)) in self.0.iter().take(NAMED).enumerate() {
-            let comma = if at == 0 { "" } else { ", " };
-            write!(f, "{comma}{} (pid {pid})", process.name)?;
-        }
-        match self.0.len().saturating_sub(NAMED) {
-            0 => Ok(()),
-            more => write!(f, " and {more} more"),
-        }
+        process::names(&self.0).fmt(f)
     }
 }

@@ -8,15 +8,18 @@
 //! the command, leader of a process group with all that it starts
 //! ```
 //! `lockc run` or its watchdog may be killed, stopped, or hang: the other one ends the command
-//! before the lease can end. Processes that leave the command's group are not covered.
+//! before the lease can end. That covers the process groups that the command makes, but no new
+//! session.
 
 mod acquire;
 mod group;
+mod job;
 mod launch;
 mod left;
 mod options;
 mod process;
 mod signals;
+mod stragglers;
 mod supervise;
 mod terminal;
 mod watchdog;
@@ -29,7 +32,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::FutureExt as _;
 use rustix::process::Signal;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 pub(super) use self::options::{GRACE_IN_LEASE, RunOptions};
 pub(super) use self::signals::note_ignored as note_ignored_signals;
@@ -49,7 +52,7 @@ use crate::lockc::session_name::session_name;
 use crate::output::stderr;
 use crate::platform;
 use crate::signals::Signals;
-use lockservice::clerk::{Clerk, Once, OnceError, ReleaseError};
+use lockservice::clerk::{Clerk, Once, OnceError, OnceGuard, ReleaseError};
 use lockservice::types::LockName;
 
 /// The entry point of the subprocesses that `lockc run` starts from this executable: the watchdog,
@@ -134,7 +137,7 @@ async fn connect_and_run(
     // It needs no session but the one with the lease.
     let clerk = builder.connect_lazily();
     let clerk = clerk.map_err(|error| RequestError::Failed(error.into()))?;
-    let exit = acquire_and_run(&clerk, &mut signals, terms, options, begun).await;
+    let exit = acquire_and_run(&clerk, &mut signals, terms, options, begun, timeout).await;
     clerk.close().await;
     exit
 }
@@ -145,6 +148,7 @@ async fn acquire_and_run(
     terms: Terms,
     options: &RunOptions,
     begun: Instant,
+    timeout: Duration,
 ) -> Result<Exit, Unfinished> {
     let started = SystemTime::now();
     let wanted = Wanted::new(clerk, options, started)?;
@@ -156,7 +160,7 @@ async fn acquire_and_run(
         acquired = request.acquire(clerk, names, begun, attempt) => acquired,
     };
     match acquired {
-        Ok(Some(Once::Due(hold))) => run_under(hold, signals, terms, options).await,
+        Ok(Some(Once::Due(hold))) => run_under(hold, signals, terms, options, timeout).await,
         Ok(Some(Once::Done)) => Ok(skip(options, started)),
         Ok(None) => Ok(request.refuse(clerk, names, "not run").await),
         Err(error) if error.exit() == Exit::Denied && matches!(wanted, Wanted::Once(_)) => {
@@ -171,6 +175,7 @@ async fn run_under(
     signals: &mut Signals,
     terms: Terms,
     options: &RunOptions,
+    timeout: Duration,
 ) -> Result<Exit, Unfinished> {
     let guard = hold.guard();
     if let Some(time) = options.at_least {
@@ -185,6 +190,7 @@ async fn run_under(
     let Ended {
         exit,
         cut_short,
+        terminated,
         left,
     } = supervise(
         &options.command(),
@@ -194,6 +200,9 @@ async fn run_under(
         terms,
     )
     .await?;
+    if let Some(terminated) = terminated {
+        complain("lockc", &terminated);
+    }
     if !left.is_empty() {
         complain("lockc", &left);
     }
@@ -201,10 +210,7 @@ async fn run_under(
         return Err(cut.into());
     }
     let release = match hold {
-        // No signal interrupts this, or the job would run again. The timeout limits it.
-        Hold::Job(job) if exit == Exit::Code(0) => {
-            return Ok(job.succeed().await.map(|()| exit)?);
-        }
+        Hold::Job(job) if exit == Exit::Code(0) => return record(job, signals, timeout).await,
         Hold::Job(job) => job.release().left_future(),
         Hold::Lock(guard) => guard.release().right_future(),
     };
@@ -215,6 +221,23 @@ async fn run_under(
     };
     judge(released)?;
     Ok(exit)
+}
+
+/// Records the success of a job, which may take a whole lease. A signal ends that only after
+/// `timeout`, because without a record the job runs again.
+async fn record(
+    job: OnceGuard,
+    signals: &mut Signals,
+    timeout: Duration,
+) -> Result<Exit, Unfinished> {
+    tokio::select! {
+        biased;
+        exit = sleep(timeout).then(|()| interruption(signals)) => {
+            complain("lockc", &"the job has succeeded, but its record was not confirmed");
+            Ok(exit)
+        }
+        recorded = job.succeed() => Ok(recorded.map(|()| Exit::Code(0))?),
+    }
 }
 
 /// The variables that tell the command about its lock.

@@ -1,10 +1,20 @@
 //! Reads the state of processes from `/proc`. Without `/proc`, no process is found.
 
+use std::collections::HashMap;
+use std::fmt;
 use std::fs;
+use std::iter::successors;
 
+use nix::unistd::{getpgid, getsid};
 use rustix::process::Pid;
 
 use crate::platform::procfs;
+
+/// The most processes that a message names.
+const NAMED: usize = 3;
+
+/// Processes by their ids.
+pub(super) type Table = HashMap<Pid, Process>;
 
 /// A process, as `/proc/PID/stat` describes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,8 +24,14 @@ pub(super) struct Process {
     pub(super) parent: Option<Pid>,
     /// The number of its process group.
     pub(super) group: i32,
+    /// The number of its session, as `setsid` makes one.
+    pub(super) session: i32,
+    /// When it was started, in clock ticks since the boot.
+    pub(super) started: u64,
     /// Whether it has ended, and its parent has not waited for it yet.
     pub(super) is_zombie: bool,
+    /// Whether it runs, or waits only for a processor or a disk.
+    pub(super) is_busy: bool,
 }
 
 impl Process {
@@ -33,23 +49,76 @@ impl Process {
         let state = fields.next()?;
         let parent = fields.next()?.parse().ok()?;
         let group = fields.next()?.parse().ok()?;
-        let threads: u32 = fields.nth(14)?.parse().ok()?;
+        let session = fields.next()?.parse().ok()?;
+        let threads: u32 = fields.nth(13)?.parse().ok()?;
+        let started = fields.nth(1)?.parse().ok()?;
         Some(Self {
             name: name.to_owned(),
             parent: Pid::from_raw(parent),
             group,
+            session,
+            started,
+            is_busy: matches!(state, "R" | "D"),
             // The first thread of a process can end before the others.
             is_zombie: matches!(state, "Z" | "X") && threads <= 1,
         })
     }
 }
 
+/// Whether a process was started with this `NAME=value` in its environment.
+pub(super) fn has_variable(pid: Pid, variable: &str) -> bool {
+    let environment = procfs().and_then(|it| fs::read(it.join(format!("{pid}/environ"))).ok());
+    let environment = environment.unwrap_or_default();
+    let mut variables = environment.split(|byte| *byte == 0);
+    variables.any(|it| it == variable.as_bytes())
+}
+
+/// Returns a process and its ancestors, as far as they are in `table`.
+pub(super) fn lineage(table: &Table, pid: Pid) -> impl Iterator<Item = (Pid, &Process)> {
+    let find = |pid| Some((pid, table.get(&pid)?));
+    // The table is no snapshot: a reused id can make a cycle.
+    successors(find(pid), move |(_, process)| find(process.parent?)).take(table.len())
+}
+
+/// Shows the first of some processes by name and id.
+pub(super) fn names(processes: &[(Pid, Process)]) -> impl fmt::Display {
+    fmt::from_fn(move |f| {
+        for (at, (pid, process)) in processes.iter().take(NAMED).enumerate() {
+            let comma = if at == 0 { "" } else { ", " };
+            write!(f, "{comma}{} (pid {pid})", process.name)?;
+        }
+        match processes.len().saturating_sub(NAMED) {
+            0 => Ok(()),
+            more => write!(f, " and {more} more"),
+        }
+    })
+}
+
 /// Lists the processes. One that starts or ends meanwhile may be missing.
 pub(super) fn list() -> impl Iterator<Item = (Pid, Process)> {
+    list_if(|_| true)
+}
+
+/// The same for one process group.
+pub(super) fn list_group(leader: Pid) -> impl Iterator<Item = (Pid, Process)> {
+    let number = leader.as_raw_pid();
+    let listed = list_if(move |pid| getpgid(Some(pid)).is_ok_and(|it| it.as_raw() == number));
+    listed.filter(move |(_, process)| process.group == number)
+}
+
+/// The same for the session of this process, as `setsid` makes one.
+pub(super) fn list_session() -> impl Iterator<Item = (Pid, Process)> {
+    let own = getsid(None);
+    list_if(move |pid| getsid(Some(pid)) == own)
+}
+
+/// Reads only the `wanted` processes: to read all takes long, and a deadline may be near. The id is
+/// that of `nix`, because `rustix` cannot return the group or session 0 of a kernel thread.
+fn list_if(wanted: impl Fn(nix::unistd::Pid) -> bool) -> impl Iterator<Item = (Pid, Process)> {
     let entries = procfs().and_then(|procfs| fs::read_dir(procfs).ok());
-    entries.into_iter().flatten().filter_map(|entry| {
-        let name = entry.ok()?.file_name();
-        let pid = Pid::from_raw(name.to_str()?.parse().ok()?)?;
+    entries.into_iter().flatten().filter_map(move |entry| {
+        let number = entry.ok()?.file_name().to_str()?.parse().ok()?;
+        let pid = Pid::from_raw(number).filter(|_| wanted(nix::unistd::Pid::from_raw(number)))?;
         Some((pid, Process::read(pid)?))
     })
 }
@@ -68,15 +137,18 @@ mod tests {
         assert_eq!(this.group, getpgrp().as_raw_pid());
         assert!(!this.is_zombie, "{this:?}");
         assert!(list().any(|(pid, _)| pid == getpid()));
+        assert!(list_group(getpgrp()).any(|(pid, _)| pid == getpid()));
+        assert!(list_session().any(|(pid, _)| pid == getpid()));
     }
 
     #[test]
     fn a_name_may_hold_brackets_and_blanks() {
-        let process = Process::parse("7 (a) (b) c) S 3 5 5 0 -1 1 2 3 4 5 6 7 8 9 20 0 1 0 9");
+        let process = Process::parse("7 (a) (b) c) S 3 5 4 0 -1 1 2 3 4 5 6 7 8 9 20 0 1 0 77");
         let process = process.expect("it is one");
         assert_eq!(process.name, "a) (b) c");
         let parent = process.parent.map(Pid::as_raw_pid);
         assert_eq!((parent, process.group), (Some(3), 5));
+        assert_eq!((process.session, process.started), (4, 77));
     }
 
     #[test]

@@ -15,11 +15,13 @@ use rustix::thread::{Timespec, nanosleep};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep_until};
 
-use super::group::{Group, Members};
+use super::group::Group;
+use super::job::{Job, Origin, Reach};
 use super::launch::launch;
 use super::left::LeftBehind;
 use super::options::Terms;
 use super::signals::stop_job;
+use super::stragglers::{Stragglers, Terminated};
 use super::terminal::Terminal;
 use super::watchdog::{Moment, Report, Watchdog, WatchdogCommand};
 use crate::death::SignalDeath;
@@ -27,6 +29,9 @@ use crate::exit::Exit;
 use crate::platform;
 use crate::signals::Signals;
 use lockservice::clerk::{LockGuard, LossReason};
+
+/// The signals that ask a command to end. One that ends after such a signal was cut short.
+const ENDING: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
 
 /// How often to check whether the last process of a command has ended.
 const CHECK_EVERY: Duration = Duration::from_millis(5);
@@ -45,6 +50,8 @@ pub(super) struct Ended {
     pub(super) exit: Exit,
     /// Why it was ended early, if it was.
     pub(super) cut_short: Option<Cut>,
+    /// The processes that outlived it, and were ended.
+    pub(super) terminated: Option<Terminated>,
     /// The processes that have left its group, and continue without the lock.
     pub(super) left: LeftBehind,
 }
@@ -62,7 +69,8 @@ pub(super) enum Cut {
 
 /// Runs `command` with `environment` while `lock` is held.
 ///
-/// When it returns, also with an error, no process of the command's group is left.
+/// When it returns, also with an error, no process of the command's group is left. If the command
+/// was cut short, neither is any of the groups that it has made.
 ///
 /// # Errors
 ///
@@ -88,8 +96,11 @@ pub(super) async fn supervise(
         watchdog: Some(watchdog),
         reported_deadline: None,
         group,
-        members: Members::of(group),
+        job: Job::new(Origin::of(group, lock.session())),
         exit: None,
+        stragglers: None,
+        terminated: None,
+        has_forwarded_end: false,
         has_forwarded_stop: false,
         cut_short: None,
         kill_at: None,
@@ -131,9 +142,14 @@ struct Supervisor<'a> {
     /// Until when the lock is safe, as the watchdog was last told, and when it was told.
     reported_deadline: Option<(Instant, Instant)>,
     group: Group,
-    members: Members,
+    job: Job,
     /// How the command has ended, if it has. Other processes of its group may not have.
     exit: Option<Exit>,
+    /// The rest of its group, from its exit until the watchdog is told to end them.
+    stragglers: Option<Stragglers>,
+    terminated: Option<Terminated>,
+    /// Whether one of the signals [`ENDING`] was forwarded to the command.
+    has_forwarded_end: bool,
     /// Whether SIGTSTP, which a terminal sends at Ctrl-Z, was forwarded to the command.
     has_forwarded_stop: bool,
     cut_short: Option<Cut>,
@@ -142,23 +158,26 @@ struct Supervisor<'a> {
 }
 
 impl Supervisor<'_> {
-    /// Returns how the command ended, once its group is empty.
+    /// Returns how the command ended, once its job has.
     fn ended(&mut self) -> Option<Ended> {
         let exit = self.exit?;
-        if !self.members.have_ended() {
+        if !self.job.has_ended() {
             return None;
         }
-        let mut is_late = Instant::now() >= self.deadline();
+        let has_ended_it = self.watchdog.as_ref().is_some_and(Watchdog::has_ended_it);
+        if has_ended_it || Instant::now() >= self.deadline() {
+            self.cut(Cut::NotRenewed);
+            if !self.job.has_ended() {
+                return None;
+            }
+        }
         if let Some(watchdog) = self.watchdog.take() {
             watchdog.tell(WatchdogCommand::LetGo);
-            is_late |= watchdog.has_ended_it();
-        }
-        if is_late {
-            self.cut_short.get_or_insert(Cut::NotRenewed);
         }
         Some(Ended {
             exit,
             cut_short: self.cut_short.take(),
+            terminated: self.terminated.take(),
             left: LeftBehind::find(),
         })
     }
@@ -170,7 +189,7 @@ impl Supervisor<'_> {
 
     /// When to check again if nothing happens before.
     fn next_check(&self) -> Instant {
-        if self.kill_at.is_some() {
+        if self.kill_at.is_some() || self.exit.is_some() {
             return Instant::now() + CHECK_EVERY;
         }
         let pause = self.terms.lease / REPORTS_IN_LEASE;
@@ -207,7 +226,7 @@ impl Supervisor<'_> {
         if let Some(terminal) = &self.terminal {
             self.tell(WatchdogCommand::Home(terminal.home()));
         }
-        self.tell(WatchdogCommand::Hold(self.group));
+        self.tell(WatchdogCommand::Hold(self.job.origin()));
     }
 
     fn tell(&self, command: WatchdogCommand) {
@@ -219,14 +238,16 @@ impl Supervisor<'_> {
     /// Ends the command. The first reason counts.
     fn cut(&mut self, why: Cut) {
         self.cut_short.get_or_insert(why);
-        self.end();
+        self.end(Reach::AllGroups);
     }
 
-    /// Lets the watchdog end the rest of the group.
-    fn end(&mut self) {
+    /// Lets the watchdog end the rest of the job. The first reach counts.
+    fn end(&mut self, reach: Reach) {
         if self.kill_at.is_none() {
             self.kill_at = Some(Instant::now() + self.terms.grace);
-            self.tell(WatchdogCommand::End);
+            self.stragglers = None;
+            self.tell(WatchdogCommand::End(reach));
+            self.job.extend(reach);
         }
     }
 
@@ -241,7 +262,7 @@ impl Supervisor<'_> {
     async fn replace_watchdog(&mut self) {
         self.watchdog = None;
         if self.kill_at.is_some() {
-            return self.group.send(Signal::KILL);
+            return self.job.kill();
         }
         match Watchdog::start(self.terms.grace, self.deadline()).await {
             Ok(watchdog) => {
@@ -249,20 +270,25 @@ impl Supervisor<'_> {
                 self.brief_watchdog();
             }
             Err(error) => {
-                self.group.send(Signal::KILL);
                 self.cut(Cut::NoWatchdog(error));
+                self.job.kill();
             }
         }
     }
 
-    /// Kills the rest of the group when it must be gone, in case the watchdog has not.
+    /// Ends the stragglers when it is time. Kills the job when it must be gone, in case the
+    /// watchdog has not.
     fn enforce(&mut self) {
         let now = Instant::now();
         if now >= self.deadline() {
             self.cut(Cut::NotRenewed);
-            self.group.send(Signal::KILL);
+            self.job.kill();
         } else if self.kill_at.is_some_and(|kill_at| now >= kill_at) {
-            self.group.send(Signal::KILL);
+            self.job.kill();
+        } else if let Some(stragglers) = &mut self.stragglers
+            && stragglers.must_end(now, &mut self.terminated)
+        {
+            self.end(Reach::OwnGroup);
         }
     }
 
@@ -276,15 +302,29 @@ impl Supervisor<'_> {
                 None => self.has_ended(status),
             }
         }
-        if self.exit.is_some() && !self.members.have_ended() {
-            self.end();
-        }
         Ok(())
     }
 
     fn has_ended(&mut self, status: WaitStatus) {
         let had_terminal = self.terminal.as_mut().is_some_and(Terminal::take_back);
         self.exit = Some(exit(status, had_terminal));
+        if self.kill_at.is_some() {
+            return;
+        }
+        if self.has_forwarded_end || status.signaled() {
+            self.job.extend(Reach::AllGroups);
+            self.job.find_groups();
+            if !self.job.has_ended() {
+                // The user's signal or key has reached the command's own group already.
+                let is_told = self.has_forwarded_end || had_terminal;
+                let untold = |group| !is_told || group != self.group;
+                self.terminated = Terminated::of(self.job.processes(untold));
+                self.end(Reach::AllGroups);
+            }
+        } else {
+            let stragglers = Stragglers::of(self.group, Instant::now(), self.terms.grace);
+            self.stragglers = Some(stragglers);
+        }
     }
 
     /// Handles that the command was stopped: lends it the terminal, or stops the job.
@@ -316,14 +356,18 @@ impl Supervisor<'_> {
 
     fn forward_signal(&mut self, signal: Signal) {
         self.has_forwarded_stop |= signal == Signal::TSTP;
-        self.group.send(signal);
+        self.has_forwarded_end |= ENDING.contains(&signal);
+        self.job.send_to_own_group(signal);
     }
 }
 
 impl Drop for Supervisor<'_> {
     fn drop(&mut self) {
-        while !self.members.have_ended() {
-            self.group.send(Signal::KILL);
+        if self.exit.is_none() {
+            self.job.extend(Reach::AllGroups);
+        }
+        while !self.job.has_ended() {
+            self.job.kill();
             while let Ok(Some(_)) = next_change() {}
             let pause = Timespec::try_from(CHECK_EVERY).unwrap_or_default();
             let _ = nanosleep(&pause);

@@ -12,6 +12,7 @@ use rustix::process::{Pid, getpgrp};
 use rustix::termios::{tcgetpgrp, tcsetpgrp};
 
 use super::group::Group;
+use super::job::Job;
 
 /// The terminal of this process. Dropping it takes the terminal back.
 #[derive(Debug)]
@@ -65,10 +66,10 @@ impl Terminal {
     }
 }
 
-/// Gives the terminal to the group `home` if `group` has it. The caller must have blocked SIGTTOU.
-pub(super) fn give_back(group: Group, home: Pid) {
+/// Gives the terminal to the group `home` if `job` has it. The caller must have blocked SIGTTOU.
+pub(super) fn give_back(job: &Job, home: Pid) {
     let Ok(tty) = open() else { return };
-    if tcgetpgrp(&tty) == Ok(group.leader()) {
+    if tcgetpgrp(&tty).is_ok_and(|leader| job.has(Group::led_by(leader))) {
         // An error means that the group is gone.
         let _ = tcsetpgrp(&tty, home);
     }

@@ -42,7 +42,8 @@ async fn a_command_runs_under_its_lock_and_the_rest_of_its_group_is_killed() {
     let mut run = run(&pair, "--grace 100ms", script).await;
     assert!(is_held(&pair).await);
     run.tell("7").await;
-    assert_eq!(run.rest().await, (String::new(), String::new()));
+    let said = "lockc: terminated processes that outlived the command\n";
+    assert_eq!(run.rest().await, (String::new(), said.to_owned()));
     assert_eq!(run.exited().await.code(), Some(7));
     assert!(!is_held(&pair).await);
 }

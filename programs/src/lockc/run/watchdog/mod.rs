@@ -1,8 +1,8 @@
 //! The watchdog: a process that ends the command in time, whatever happens to `lockc run`.
 //!
-//! Through a pipe, `lockc run` tells it which process group to watch, and until when the group may
-//! run. If that deadline comes near without being postponed, or if the pipe breaks, the watchdog
-//! ends the group: by SIGTERM, and by SIGKILL after the grace or at the deadline, whichever comes
+//! Through a pipe, `lockc run` tells it which [`Job`] to watch, and until when the job may run. If
+//! that deadline comes near without being postponed, or if the pipe breaks, the watchdog ends all
+//! its groups: by SIGTERM, and by SIGKILL after the grace or at the deadline, whichever comes
 //! first. So a command is gone before the lease of its lock can end, even if `lockc run` was killed
 //! or stopped, or hangs.
 //!
@@ -20,7 +20,7 @@ use rustix::process::Pid;
 
 pub(super) use self::handle::{Report, Watchdog};
 pub(super) use self::watch::watch;
-use super::group::{Group, Members};
+use super::job::{Job, Origin, Reach};
 use super::terminal;
 use crate::platform;
 
@@ -51,25 +51,26 @@ impl Moment {
 /// A command to the watchdog, on a line of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WatchdogCommand {
-    /// Watch this group.
-    Hold(Group),
+    /// Watch this job.
+    Hold(Origin),
     /// Give the terminal back to this group.
     Home(Pid),
-    /// Let the group run until then.
+    /// Let the job run until then.
     Until(Moment),
-    /// End the group.
-    End,
-    /// Forget the group: it is gone.
+    /// End the job.
+    End(Reach),
+    /// Forget the job: it is gone.
     LetGo,
 }
 
 impl fmt::Display for WatchdogCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Hold(group) => write!(f, "hold {}", group.leader()),
+            Self::Hold(origin) => write!(f, "hold {origin}"),
             Self::Home(group) => write!(f, "home {group}"),
             Self::Until(Moment(since_start)) => write!(f, "until {}", since_start.as_nanos()),
-            Self::End => f.write_str("end"),
+            Self::End(Reach::OwnGroup) => f.write_str("end own"),
+            Self::End(Reach::AllGroups) => f.write_str("end all"),
             Self::LetGo => f.write_str("let go"),
         }
     }
@@ -85,18 +86,15 @@ impl FromStr for WatchdogCommand {
 
     fn from_str(line: &str) -> Result<Self, WatchdogCommandError> {
         let command = match line.split_once(' ') {
-            Some(("hold", number)) => number
-                .parse()
-                .ok()
-                .and_then(Group::from_raw)
-                .map(Self::Hold),
+            Some(("hold", origin)) => Origin::parse(origin).map(Self::Hold),
             Some(("home", number)) => number.parse().ok().and_then(Pid::from_raw).map(Self::Home),
             Some(("until", nanos)) => nanos
                 .parse()
                 .ok()
                 .map(|nanos| Self::Until(Moment(Duration::from_nanos(nanos)))),
             Some(("let", "go")) => Some(Self::LetGo),
-            None if line == "end" => Some(Self::End),
+            Some(("end", "own")) => Some(Self::End(Reach::OwnGroup)),
+            Some(("end", "all")) => Some(Self::End(Reach::AllGroups)),
             _ => None,
         };
         command.ok_or(WatchdogCommandError)
@@ -109,18 +107,26 @@ mod tests {
 
     #[test]
     fn an_order_is_understood_as_it_was_given() {
-        let group = Group::from_raw(17).expect("a number");
+        let origin = Origin::parse("17 16 900 5").expect("four numbers");
         for command in [
-            WatchdogCommand::Hold(group),
-            WatchdogCommand::Home(group.leader()),
+            WatchdogCommand::Hold(origin),
+            WatchdogCommand::Home(rustix::process::getpid()),
             WatchdogCommand::Until(Moment::now()),
-            WatchdogCommand::End,
+            WatchdogCommand::End(Reach::OwnGroup),
+            WatchdogCommand::End(Reach::AllGroups),
             WatchdogCommand::LetGo,
         ] {
             assert_eq!(command.to_string().parse(), Ok(command));
         }
         for line in [
-            "", "hold", "hold 0", "hold x", "home 0", "until ", "until -1", "end it",
+            "",
+            "hold",
+            "hold 0 1 1 1",
+            "hold x",
+            "home 0",
+            "until ",
+            "until -1",
+            "end it",
         ] {
             assert_eq!(
                 line.parse::<WatchdogCommand>(),

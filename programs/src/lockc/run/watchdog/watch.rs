@@ -12,11 +12,11 @@ use clap::Parser;
 use nix::sys::signal::SigSet;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal};
+use rustix::process::Pid;
 
 use super::countdown::{Countdown, Due};
 use super::terminal;
-use super::{Members, Moment, PROGRAM, WatchdogCommand};
+use super::{Job, Moment, PROGRAM, Reach, WatchdogCommand};
 use crate::exit::Exit;
 use crate::{options, platform};
 
@@ -47,7 +47,7 @@ pub(in crate::lockc::run) struct Grace {
 pub(in crate::lockc::run) fn watch(Grace { grace }: Grace) -> Exit {
     let mut watch = WatchdogLoop {
         countdown: Countdown::new(grace),
-        members: None,
+        job: None,
         home: None,
         is_connected: true,
         unread: Vec::new(),
@@ -55,8 +55,9 @@ pub(in crate::lockc::run) fn watch(Grace { grace }: Grace) -> Exit {
     if watch.run().is_ok() {
         return Exit::Yes;
     }
-    if let Some(members) = watch.members {
-        members.group().send(Signal::KILL);
+    if let Some(mut job) = watch.job {
+        job.extend(Reach::AllGroups);
+        job.kill();
     }
     Exit::Internal
 }
@@ -73,7 +74,7 @@ enum Next {
 
 struct WatchdogLoop {
     countdown: Countdown,
-    members: Option<Members>,
+    job: Option<Job>,
     /// The group that the terminal is given back to.
     home: Option<Pid>,
     /// Whether the pipe is open at the other end.
@@ -103,30 +104,29 @@ impl WatchdogLoop {
     /// Does what is due, and returns what to do next.
     fn act(&mut self) -> io::Result<Next> {
         let now = Moment::now();
-        let Some(members) = &mut self.members else {
+        let Some(job) = &mut self.job else {
             return Ok(if self.is_connected {
                 Next::Wait
             } else {
                 Next::End
             });
         };
-        let group = members.group();
         if !self.is_connected && self.countdown.end(now) {
-            group.terminate();
+            job.terminate(Reach::AllGroups);
         }
         Ok(match self.countdown.due(now) {
             Due::Terminate => {
                 self.countdown.end(now);
                 // First, so that `lockc run` knows the reason when the group is gone.
                 report(ENDS)?;
-                group.terminate();
+                job.terminate(Reach::AllGroups);
                 Next::WaitUntil(now)
             }
             Due::Kill => {
-                group.send(Signal::KILL);
+                job.kill();
                 Next::End
             }
-            Due::Nothing(_) if self.countdown.is_over() && members.have_ended() => Next::End,
+            Due::Nothing(_) if self.countdown.is_over() && job.has_ended() => Next::End,
             Due::Nothing(before) if self.countdown.is_over() => {
                 Next::WaitUntil(before.min(now.after(CHECK_EVERY)))
             }
@@ -153,25 +153,29 @@ impl WatchdogLoop {
     }
 
     /// Gives the terminal back to the shell, because `lockc run` no longer can.
-    fn give_terminal_back(&self) {
-        if let (Some(members), Some(home)) = (&self.members, self.home) {
-            terminal::give_back(members.group(), home);
+    fn give_terminal_back(&mut self) {
+        if let (Some(job), Some(home)) = (&mut self.job, self.home) {
+            if !self.countdown.is_over() {
+                job.extend(Reach::AllGroups);
+                job.find_groups();
+            }
+            terminal::give_back(job, home);
         }
     }
 
     fn execute(&mut self, command: WatchdogCommand) {
         match command {
-            WatchdogCommand::Hold(group) => self.members = Some(Members::of(group)),
+            WatchdogCommand::Hold(origin) => self.job = Some(Job::new(origin)),
             WatchdogCommand::Home(home) => self.home = Some(home),
             WatchdogCommand::Until(until) => self.countdown.postpone(until),
-            WatchdogCommand::End => {
-                if let Some(members) = &self.members
+            WatchdogCommand::End(reach) => {
+                if let Some(job) = &mut self.job
                     && self.countdown.end(Moment::now())
                 {
-                    members.group().terminate();
+                    job.terminate(reach);
                 }
             }
-            WatchdogCommand::LetGo => self.members = None,
+            WatchdogCommand::LetGo => self.job = None,
         }
     }
 }

@@ -297,6 +297,24 @@ async fn when_lockc_is_killed_its_shell_has_the_terminal_again() {
 }
 
 #[tokio::test]
+async fn when_lockc_is_killed_the_foreground_job_of_an_inner_shell_ends_too() {
+    let fixture = Fixture::new().await;
+    let witness = fixture.witness("witness");
+    let script = format!(
+        "{LOCKC} run --grace 100ms x sh -c 'export RUN=$PPID; exec sh -i'
+         until read b; do :; done 2>/dev/null; echo got $b $b"
+    );
+    let mut shell = Shell::carries_out(&fixture, "sh", &script);
+    shell.shows("READY> ").await;
+    let job = witness.of("trap \"\" HUP TERM; echo re\"\"ady; kill -KILL $RUN; exec sleep 1000");
+    shell.types(&format!("sh -c '{job}'\n")).await;
+    shell.shows("ready").await;
+    witness.is_freed().await;
+    shell.types("on\n").await;
+    shell.shows("got on on").await;
+}
+
+#[tokio::test]
 async fn it_says_what_it_waits_for_until_the_command_starts() {
     let fixture = Fixture::new().await;
     let clerk = fixture.pair.clerk().await;

@@ -185,6 +185,11 @@ pub(crate) fn children_of(parent: Pid) -> Vec<Pid> {
     processes.filter(is_child).collect()
 }
 
+/// Returns whether a process is gone, or a zombie.
+pub(crate) fn has_exited(process: Pid) -> bool {
+    stat(process).is_none_or(|(state, _)| state == 'Z')
+}
+
 /// Waits until the process with this id is stopped.
 pub(crate) async fn is_stopped(number: &str) {
     let number = number.parse().expect("a number");

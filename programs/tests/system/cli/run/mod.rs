@@ -6,16 +6,20 @@ mod death;
 mod fixture;
 mod loss;
 mod nested;
+mod stragglers;
+mod subgroups;
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 
+use lockservice::ServerId;
+use lockservice::testkit::wait_until;
 use rustix::process::{Pid, Signal, kill_process};
 
 use tokio::process::Command;
 
-use self::fixture::{Fixture, lockc};
-use crate::support::program::Program;
+use self::fixture::{Fixture, has_exited, lockc};
+use crate::support::program::{Program, TIMEOUT};
 
 #[tokio::test]
 async fn it_ends_as_its_command_does() {
@@ -293,6 +297,32 @@ async fn a_run_that_is_interrupted_while_it_waits_leaves_the_queue() {
         assert_eq!(waiter.rest().await, (String::new(), String::new()));
         guard.release().await.expect("it is held");
         assert_eq!(fixture.code(&name, "exit 5").await, Some(5));
+    }
+}
+
+#[tokio::test]
+async fn a_signal_ends_the_wait_for_the_record_of_a_job_only_after_the_timeout() {
+    let mut fixture = Fixture::new().await;
+    for (timeout, is_recorded) in [("1h", true), ("5s", false)] {
+        let words = format!("--timeout {timeout} --lease 1h --once key {timeout}");
+        let mut run = fixture.run(&words, "echo ready; read go");
+        run.says("ready").await;
+        let watchdog = run.watchdog().await;
+        for server in ServerId::BOTH {
+            fixture.pair.stop(server);
+        }
+        run.tell("go").await;
+        wait_until("the command ends", TIMEOUT, async || has_exited(watchdog)).await;
+        run.send(Signal::TERM);
+        if is_recorded {
+            for server in ServerId::BOTH {
+                fixture.pair.wake(server);
+            }
+            assert_eq!(run.exited().await.code(), Some(0));
+        } else {
+            assert_eq!(run.exited().await.signal(), Some(Signal::TERM.as_raw()));
+            assert!(run.rest().await.1.contains("record was not confirmed"));
+        }
     }
 }
 

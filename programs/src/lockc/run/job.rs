@@ -1,0 +1,289 @@
+//! The process groups of a command: its own, and those that it makes, as timeout(1) and job
+//! control do.
+//!
+//! The other groups count only if the run is cut short, so that no work goes on beside the next
+//! holder's. A process in a session of its own is a daemon, and never counts.
+//!
+//! Only `/proc` shows them. `lockc run` adopts orphans, so a process is the job's if it descends
+//! from `lockc run`. Once that is dead, its orphans are known by the `LOCK_SESSION` that they have
+//! inherited. A group with a member that is older than the command is never the job's: `lockc run`
+//! has its own group, and may have inherited children from a shell.
+
+use std::collections::{BTreeMap, HashSet};
+use std::fmt;
+
+use rustix::process::{Pid, Signal, getpid};
+
+use super::group::{Group, Members};
+use super::process::{self, Process, Table, lineage};
+use super::watchdog;
+use crate::lockc::nesting;
+use lockservice::types::SessionId;
+
+/// Which groups of a job must end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reach {
+    /// That of the command, which has exited by itself.
+    OwnGroup,
+    /// Also those that it has made: the run is cut short.
+    AllGroups,
+}
+
+/// What identifies the processes of a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Origin {
+    /// The command's own group.
+    group: Group,
+    /// The process of `lockc run`.
+    supervisor: Pid,
+    /// When the command was started, in clock ticks since the boot.
+    started: u64,
+    /// The session that holds the lock.
+    session: u64,
+}
+
+impl Origin {
+    /// That of a command that this process has started, and has not reaped.
+    pub(super) fn of(group: Group, session: SessionId) -> Self {
+        let supervisor = getpid();
+        // `/proc` may be missing, or be that of another pid namespace. Then no process counts as
+        // younger than the command.
+        let command = Process::read(group.leader()).filter(|it| it.parent == Some(supervisor));
+        Self {
+            group,
+            supervisor,
+            started: command.map_or(u64::MAX, |it| it.started),
+            session: session.0,
+        }
+    }
+
+    /// Reads what `Display` has written.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let mut numbers = text.split(' ');
+        Some(Self {
+            group: Group::from_raw(numbers.next()?.parse().ok()?)?,
+            supervisor: Pid::from_raw(numbers.next()?.parse().ok()?)?,
+            started: numbers.next()?.parse().ok()?,
+            session: numbers.next()?.parse().ok()?,
+        })
+    }
+
+    /// Whether a process was started before the command. Ids order those of one clock tick.
+    fn is_older(&self, pid: Pid, process: &Process) -> bool {
+        (process.started, pid.as_raw_pid()) < (self.started, self.group.leader().as_raw_pid())
+    }
+
+    /// Returns the job's groups in the process session `session`, each with whether a nested
+    /// `lockc run` supervises it. `is_known`: whether a process is the job's, whoever its parent.
+    fn groups(
+        &self,
+        table: &Table,
+        session: i32,
+        is_known: impl Fn(Pid, &Process) -> bool,
+    ) -> BTreeMap<i32, bool> {
+        let is_watchdog = |process: &Process| process.name == watchdog::PROGRAM;
+        let watchdogs = table.values().filter(|it| is_watchdog(it));
+        let supervisors: HashSet<_> = watchdogs.filter_map(|it| it.parent).collect();
+        let (older, younger): (Vec<_>, Vec<_>) = table
+            .iter()
+            .filter(|(_, process)| process.session == session && !process.is_zombie)
+            .partition(|(pid, process)| self.is_older(**pid, process));
+        // The id of a dead supervisor may be reused.
+        let supervisor = older.iter().find(|(pid, _)| **pid == self.supervisor);
+        let is_child = |it: &Process| supervisor.is_some_and(|(pid, _)| it.parent == Some(**pid));
+        let foreign: HashSet<_> = older.iter().map(|(_, process)| process.group).collect();
+        let mut groups = BTreeMap::new();
+        for (&pid, process) in younger {
+            // A watchdog ends by itself. To signal group 1 would be to signal every process.
+            if foreign.contains(&process.group) || is_watchdog(process) || process.group <= 1 {
+                continue;
+            }
+            let line = || lineage(table, pid).take_while(|(pid, it)| !self.is_older(*pid, it));
+            if line().any(|(_, it)| is_child(it)) || line().any(|(pid, it)| is_known(pid, it)) {
+                let is_nested = line().skip(1).any(|(pid, _)| supervisors.contains(&pid));
+                groups.insert(process.group, is_nested);
+            }
+        }
+        groups
+    }
+}
+
+impl fmt::Display for Origin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (leader, supervisor) = (self.group.leader(), self.supervisor);
+        write!(f, "{leader} {supervisor} {} {}", self.started, self.session)
+    }
+}
+
+/// The groups of a job that must end before its lock is released.
+#[derive(Debug)]
+pub(super) struct Job {
+    origin: Origin,
+    reach: Reach,
+    /// Those that are not known to have ended. The number of an ended one may be reused.
+    groups: Vec<Members>,
+    /// Those of them that a nested `lockc run` supervises.
+    nested: Vec<Group>,
+}
+
+impl Job {
+    pub(super) fn new(origin: Origin) -> Self {
+        Self {
+            origin,
+            reach: Reach::OwnGroup,
+            groups: vec![Members::of(origin.group)],
+            nested: Vec::new(),
+        }
+    }
+
+    pub(super) const fn origin(&self) -> Origin {
+        self.origin
+    }
+
+    pub(super) fn has(&self, group: Group) -> bool {
+        self.groups.iter().any(|members| members.group() == group)
+    }
+
+    /// From now on, the job has at least the groups within `reach`.
+    pub(super) fn extend(&mut self, reach: Reach) {
+        self.reach = self.reach.max(reach);
+    }
+
+    /// Signals the command's own group, unless that has ended.
+    pub(super) fn send_to_own_group(&self, signal: Signal) {
+        if self.has(self.origin.group) {
+            self.origin.group.send(signal);
+        }
+    }
+
+    /// Asks the groups within `reach` to end. A nested `lockc run` asks its own command, which
+    /// might take a second SIGTERM as an order to skip its cleanup.
+    pub(super) fn terminate(&mut self, reach: Reach) {
+        self.extend(reach);
+        // First, while the processes that made them are still their parents.
+        self.find_groups();
+        let groups = self.groups.iter().map(Members::group);
+        groups
+            .filter(|group| !self.nested.contains(group))
+            .for_each(Group::terminate);
+    }
+
+    /// Kills its groups, including any that they have made meanwhile.
+    pub(super) fn kill(&mut self) {
+        loop {
+            for members in &self.groups {
+                members.group().send(Signal::KILL);
+            }
+            if !self.find_groups() {
+                return;
+            }
+        }
+    }
+
+    /// Whether none of its processes runs any more. Call it only if the job may be killed.
+    pub(super) fn has_ended(&mut self) -> bool {
+        self.groups.retain_mut(|members| !members.have_ended());
+        self.groups.is_empty() && !self.find_groups()
+    }
+
+    /// Lists the running processes of those of its groups that are `wanted`.
+    pub(super) fn processes(&self, wanted: impl Fn(Group) -> bool) -> Vec<(Pid, Process)> {
+        let is_listed = |group| self.has(group) && !self.nested.contains(&group) && wanted(group);
+        process::list_session()
+            .filter(|(_, it)| !it.is_zombie && Group::from_raw(it.group).is_some_and(is_listed))
+            .collect()
+    }
+
+    /// Adds the groups within its reach that it lacks. Returns whether there were any.
+    pub(super) fn find_groups(&mut self) -> bool {
+        if self.reach == Reach::OwnGroup {
+            return false;
+        }
+        let table: Table = process::list_session().collect();
+        let Some(this) = table.get(&getpid()) else {
+            return false;
+        };
+        let variable = format!("{}={}", nesting::SESSION, self.origin.session);
+        let is_watchdog = getpid() != self.origin.supervisor;
+        let is_known = |pid, process: &Process| {
+            Group::from_raw(process.group).is_some_and(|group| self.has(group))
+                || (is_watchdog && process::has_variable(pid, &variable))
+        };
+        let (found, before) = (
+            self.origin.groups(&table, this.session, is_known),
+            self.groups.len(),
+        );
+        for (number, is_nested) in found {
+            if let Some(group) = Group::from_raw(number).filter(|group| !self.has(*group)) {
+                self.groups.push(Members::of(group));
+                self.nested.extend(is_nested.then_some(group));
+            }
+        }
+        self.groups.len() > before
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SESSION: i32 = 5;
+
+    /// Returns the groups of the command 20, which the supervisor 10 started in tick 2. Each row
+    /// has an id, a parent, a group, a session and a tick.
+    fn groups(rows: &[[i32; 5]], watchdogs: &[i32], marked: &[i32]) -> Vec<(i32, bool)> {
+        let process = |&[pid, parent, group, session, tick]: &[i32; 5]| {
+            let name = ["sh", watchdog::PROGRAM][usize::from(watchdogs.contains(&pid))];
+            let process = Process {
+                name: name.to_owned(),
+                parent: Pid::from_raw(parent),
+                group,
+                session,
+                started: tick.try_into().expect("not negative"),
+                is_zombie: false,
+                is_busy: false,
+            };
+            (Pid::from_raw(pid).expect("not zero"), process)
+        };
+        let origin = Origin::parse("20 10 2 0").expect("four numbers");
+        let is_marked = |pid: Pid, _: &Process| marked.contains(&pid.as_raw_pid());
+        let groups = origin.groups(&rows.iter().map(process).collect(), SESSION, is_marked);
+        groups.into_iter().collect()
+    }
+
+    #[test]
+    fn a_job_has_the_new_groups_of_its_descendants_in_its_session() {
+        let rows = [
+            [10, 5, 10, SESSION, 1],  // the supervisor
+            [15, 10, 15, SESSION, 2], // its inherited child, of the same tick as the command
+            [20, 10, 20, SESSION, 2], // the command
+            [21, 20, 21, SESSION, 3], // timeout(1)
+            [22, 10, 22, SESSION, 3], // an orphan
+            [23, 20, 23, 23, 3],      // a daemon
+            [24, 15, 24, SESSION, 3], // a child of the inherited child
+            [25, 20, 10, SESSION, 3], // it has joined the supervisor's group
+            [26, 5, 26, SESSION, 3],  // another job of the shell
+            [27, 10, 27, SESSION, 3], // a new watchdog
+            [28, 20, 1, SESSION, 3],  // it has joined the group of a hidden init
+            [30, 20, 20, SESSION, 3], // a nested run
+            [31, 30, 31, SESSION, 3], // its watchdog
+            [32, 30, 32, SESSION, 3], // its command
+        ];
+        let expected = [(20, false), (21, false), (22, false), (32, true)];
+        assert_eq!(groups(&rows, &[27, 31], &[]), expected);
+    }
+
+    #[test]
+    fn without_its_supervisor_a_job_has_the_processes_with_its_variable_and_their_descendants() {
+        let rows = [
+            [10, 5, 10, SESSION, 4],  // it has the dead supervisor's id
+            [11, 10, 11, SESSION, 4], // its child
+            [22, 1, 22, SESSION, 3],  // an orphan with the variable
+            [23, 22, 23, SESSION, 3], // its child, without
+            [24, 1, 24, 24, 3],       // a daemon with the variable
+            [25, 26, 25, SESSION, 3], // a cycle of reused ids
+            [26, 25, 26, SESSION, 3],
+        ];
+        assert_eq!(groups(&rows, &[], &[22, 24]), [(22, false), (23, false)]);
+    }
+}

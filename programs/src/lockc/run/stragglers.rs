@@ -1,0 +1,148 @@
+//! The processes that are still in the command's group when it exits by itself.
+//!
+//! They must end before the lock is released, but not all at once:
+//!
+//! 1. Busy ones get a moment. They may be dying of a signal from the command, or may not have set
+//!    up their pipes yet.
+//! 2. Those that read from a pipe get the grace to drain it, as `exec > >(gzip > log.gz)` needs.
+//!    All others get SIGTERM now, because they may keep that pipe open.
+//! 3. The watchdog ends the whole group.
+
+use std::collections::HashSet;
+use std::fmt;
+use std::fs;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, getpid, kill_process};
+use tokio::time::Instant;
+
+use super::group::Group;
+use super::process::{self, Process, Table, lineage};
+use crate::platform::procfs;
+
+/// How long busy processes may go on, unless the grace is shorter. 500 ms: by then a process has
+/// had its turn, even on an overloaded machine.
+const SETTLING: Duration = Duration::from_millis(500);
+
+/// The bit in the mode of `/proc/PID/fd/N` that is set if the descriptor is open for writing.
+const WRITABLE: u32 = 0o200;
+
+/// The rest of a group whose command has exited.
+#[derive(Debug)]
+pub(super) struct Stragglers {
+    group: Group,
+    grace: Duration,
+    phase: Phase,
+    /// The end of that phase.
+    until: Instant,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Settling,
+    Draining,
+}
+
+impl Stragglers {
+    pub(super) fn of(group: Group, now: Instant, grace: Duration) -> Self {
+        Self {
+            group,
+            grace,
+            phase: Phase::Settling,
+            until: now + SETTLING.min(grace),
+        }
+    }
+
+    /// Does what is due, and returns whether the whole group must be ended now. Notes in
+    /// `terminated` whom that hits.
+    pub(super) fn must_end(&mut self, now: Instant, terminated: &mut Option<Terminated>) -> bool {
+        let is_over = now >= self.until;
+        if self.phase == Phase::Draining && !is_over {
+            return false;
+        }
+        let members = process::list_group(self.group.leader());
+        let members: Table = members.filter(|(_, it)| !it.is_zombie).collect();
+        if self.phase == Phase::Draining {
+            Terminated::note(terminated, members);
+            return true;
+        }
+        if !is_over && members.values().any(|it| it.is_busy) {
+            return false;
+        }
+        let others = without_readers(&members);
+        // If none is visible, any may be a reader.
+        if !members.is_empty() && others.len() == members.len() {
+            Terminated::note(terminated, members);
+            return true;
+        }
+        for &pid in others.keys() {
+            // An error means that it has ended, or belongs to another user.
+            let _ = kill_process(pid, Signal::TERM).and_then(|()| kill_process(pid, Signal::CONT));
+        }
+        if !others.is_empty() {
+            Terminated::note(terminated, others);
+        }
+        (self.phase, self.until) = (Phase::Draining, now + self.grace);
+        false
+    }
+}
+
+/// Returns `members` without those that read from a pipe, and without their descendants.
+fn without_readers(members: &Table) -> Table {
+    // Such as the stdin of `lockc run`, which is no output of the job.
+    let inherited: HashSet<_> = pipes(getpid()).into_iter().map(|(pipe, _)| pipe).collect();
+    let is_reader = |pid: &Pid| {
+        let ends = pipes(*pid);
+        // An event loop has both ends of a pipe, by which it wakes itself.
+        let is_read = |pipe| !inherited.contains(pipe) && !ends.contains(&(*pipe, true));
+        ends.iter().any(|(pipe, _)| is_read(pipe))
+    };
+    let readers: HashSet<_> = members.keys().copied().filter(is_reader).collect();
+    let mut others = members.clone();
+    others.retain(|&pid, _| !lineage(members, pid).any(|(pid, _)| readers.contains(&pid)));
+    others
+}
+
+/// Returns the pipes and FIFOs that a process has open, by device and inode, each with whether it
+/// is open for writing.
+fn pipes(pid: Pid) -> HashSet<((u64, u64), bool)> {
+    let descriptors = procfs().and_then(|it| fs::read_dir(it.join(format!("{pid}/fd"))).ok());
+    let pipe = |descriptor: fs::DirEntry| {
+        let file = fs::metadata(descriptor.path()).ok()?;
+        let is_written = descriptor.metadata().ok()?.mode() & WRITABLE != 0;
+        let is_pipe = file.file_type().is_fifo();
+        is_pipe.then(|| ((file.dev(), file.ino()), is_written))
+    };
+    let descriptors = descriptors.into_iter().flatten().flatten();
+    descriptors.filter_map(pipe).collect()
+}
+
+/// The processes that outlived their command, and that `lockc run` has ended. Empty if they are not
+/// visible.
+#[derive(Debug, Default)]
+pub(super) struct Terminated(Vec<(Pid, Process)>);
+
+impl Terminated {
+    /// Returns none if there are no `processes`.
+    pub(super) fn of(processes: Vec<(Pid, Process)>) -> Option<Self> {
+        (!processes.is_empty()).then_some(Self(processes))
+    }
+
+    fn note(terminated: &mut Option<Self>, processes: Table) {
+        let Self(all) = terminated.get_or_insert_default();
+        all.extend(processes);
+        all.sort_by_key(|(pid, _)| pid.as_raw_pid());
+        all.dedup_by_key(|(pid, _)| *pid);
+    }
+}
+
+impl fmt::Display for Terminated {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("terminated processes that outlived the command")?;
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        write!(f, ": {}", process::names(&self.0))
+    }
+}

@@ -1,0 +1,216 @@
+//! The process groups that a command makes end if its run is cut short, and only then.
+
+use std::os::unix::process::ExitStatusExt as _;
+
+use lockservice::testkit::wait_until;
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::fixture::{Fixture, Witness, has_exited};
+use crate::support::program::{Program, TIMEOUT};
+
+const LOCKC: &str = env!("CARGO_BIN_EXE_lockc");
+
+/// Work that prints its process id, and ignores SIGTERM.
+const WORK: &str = "sh -c 'trap \"\" TERM; echo $$; exec sleep 1000 >&- 2>&-'";
+
+/// How a run is cut short.
+#[derive(Debug, Clone, Copy)]
+enum Cut {
+    /// `lockc` gets this signal.
+    Lockc(Signal),
+    CommandKilled,
+    Broken,
+}
+
+/// A run whose script has printed its process id and its token, and then the id of its work.
+struct Run {
+    lockc: Program,
+    command: Pid,
+    token: String,
+    work: Pid,
+    witness: Witness,
+}
+
+impl Run {
+    async fn start(fixture: &Fixture, words: &str, name: &str, script: &str) -> Self {
+        let witness = fixture.witness(name);
+        let script = witness.of(&format!("echo $$; echo $LOCK_TOKEN; {script}"));
+        let mut lockc = fixture.run(&format!("{words} {name}"), &script);
+        Self {
+            command: pid(&lockc.line().await),
+            token: lockc.line().await,
+            work: pid(&lockc.line().await),
+            lockc,
+            witness,
+        }
+    }
+
+    async fn cut(&self, fixture: &Fixture, name: &str, cut: Cut) {
+        match cut {
+            Cut::Lockc(signal) => self.lockc.send(signal),
+            Cut::CommandKilled => kill_process(self.command, Signal::KILL).expect("it runs"),
+            Cut::Broken => fixture.break_lock(name, &self.token).await,
+        }
+    }
+
+    /// Checks that the work is still alive, and kills it.
+    async fn kill_work(&self) {
+        assert!(!self.witness.is_free());
+        kill_process(self.work, Signal::KILL).expect("it runs");
+        self.witness.is_freed().await;
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        if !self.witness.is_free() {
+            let _ = kill_process(self.work, Signal::KILL);
+        }
+    }
+}
+
+fn pid(line: &str) -> Pid {
+    Pid::from_raw(line.parse().expect("a number")).expect("not zero")
+}
+
+const CUTS: [Cut; 4] = [
+    Cut::Lockc(Signal::TERM),
+    Cut::Lockc(Signal::KILL),
+    Cut::CommandKilled,
+    Cut::Broken,
+];
+
+const BRIEF_GRACE: &str = "--lease 1h --grace 100ms";
+
+#[tokio::test]
+async fn the_groups_of_a_run_that_is_cut_short_end_before_it_does() {
+    let fixture = Fixture::new().await;
+    let gate = fixture.path("gate").display().to_string();
+    let orphan = format!("(flock {gate} true; exec timeout 1h {WORK}) 8>&- &");
+    let scripts = [
+        format!("timeout 1h {WORK}; exit"),
+        format!("trap 'exit 0' TERM; env -i timeout 1h {WORK} & wait"),
+        // Its parent is gone before it starts.
+        format!("(exec 8>{gate}; flock 8; {orphan}); cat"),
+        format!("exec bash -c \"set -m; {} & wait\"", escaped(WORK)),
+        format!("{LOCKC} run --lease 1h inner-$$ -- {WORK}; exit"),
+    ];
+    for (number, script) in scripts.iter().enumerate() {
+        for (round, cut) in CUTS.into_iter().enumerate() {
+            let name = format!("{number}-{round}");
+            let mut run = Run::start(&fixture, BRIEF_GRACE, &name, script).await;
+            run.cut(&fixture, &name, cut).await;
+            run.lockc.exited().await;
+            if matches!(cut, Cut::Lockc(Signal::KILL)) {
+                run.witness.is_freed().await;
+            } else {
+                assert!(has_exited(run.work), "{cut:?}: {script}");
+            }
+        }
+    }
+}
+
+fn escaped(text: &str) -> String {
+    text.replace('"', "\\\"").replace('$', "\\$")
+}
+
+#[tokio::test]
+async fn the_groups_of_a_stopped_run_end_before_its_lease_does() {
+    let fixture = Fixture::new().await;
+    let script = format!("timeout 1h {WORK}; exit");
+    let mut run = Run::start(&fixture, "--lease 5s", "x", &script).await;
+    run.lockc.send(Signal::STOP);
+    assert_eq!(fixture.code("x", &run.witness.check()).await, Some(0));
+    run.lockc.send(Signal::CONT);
+    assert_eq!(run.lockc.exited().await.code(), Some(75));
+}
+
+#[tokio::test]
+async fn work_in_another_group_may_clean_up_and_its_end_is_reported() {
+    let fixture = Fixture::new().await;
+    let work = "trap \"trap '' TERM; echo bye; exit\" TERM; echo $$; while :; do sleep 0.1; done";
+    let script = format!("timeout 1h sh -c \"{}\" 2>&-; exit", escaped(work));
+    for (round, cut) in CUTS.into_iter().enumerate() {
+        let name = round.to_string();
+        let mut run = Run::start(&fixture, "--lease 1h", &name, &script).await;
+        run.cut(&fixture, &name, cut).await;
+        let (out, err) = run.lockc.rest().await;
+        assert_eq!(out, "bye\n", "{cut:?}");
+        let is_reported = err.contains("outlived the command: timeout (pid ");
+        let is_expected = matches!(cut, Cut::Lockc(Signal::TERM) | Cut::CommandKilled);
+        assert_eq!(is_reported, is_expected, "{cut:?}: {err}");
+    }
+}
+
+#[tokio::test]
+async fn a_daemon_in_a_session_of_its_own_outlives_a_run_that_is_cut_short() {
+    let fixture = Fixture::new().await;
+    for (round, cut) in CUTS.into_iter().enumerate() {
+        let (name, script) = (round.to_string(), format!("setsid {WORK} & wait"));
+        let mut run = Run::start(&fixture, BRIEF_GRACE, &name, &script).await;
+        let watchdog = run.lockc.watchdog().await;
+        run.cut(&fixture, &name, cut).await;
+        run.lockc.exited().await;
+        wait_until("the watchdog ends", TIMEOUT, async || has_exited(watchdog)).await;
+        run.kill_work().await;
+    }
+}
+
+#[tokio::test]
+async fn another_group_outlives_a_command_that_exits_by_itself() {
+    let fixture = Fixture::new().await;
+    let script = format!("timeout 1h {WORK} 2>&- & read go; exit 3");
+    let mut run = Run::start(&fixture, BRIEF_GRACE, "x", &script).await;
+    run.lockc.send(Signal::WINCH);
+    run.lockc.tell("go").await;
+    assert_eq!(run.lockc.exited().await.code(), Some(3));
+    run.kill_work().await;
+    let (_, err) = run.lockc.rest().await;
+    assert!(err.starts_with("lockc: left running without"), "{err}");
+}
+
+/// A process supervisor stops its children in its own order.
+#[tokio::test]
+async fn a_forwarded_signal_spares_the_other_groups_while_the_command_runs() {
+    let fixture = Fixture::new().await;
+    let script = "trap 'echo asked' TERM; timeout 1h sh -c 'echo $$; exec sleep 1000' & \
+                  wait; read go; kill -HUP $!; wait $!; echo $?";
+    let mut run = Run::start(&fixture, BRIEF_GRACE, "x", script).await;
+    run.lockc.send(Signal::TERM);
+    run.lockc.says("asked").await;
+    run.lockc.tell("go").await;
+    run.lockc.says("129").await;
+}
+
+#[tokio::test]
+async fn the_command_of_a_nested_run_is_asked_to_end_once() {
+    let fixture = Fixture::new().await;
+    let work = "trap \"echo asked\" TERM; echo $$; while :; do sleep 0.1; done 2>&-";
+    let script = format!("exec {LOCKC} run --lease 1h inner -- sh -c '{work}'");
+    let mut run = Run::start(&fixture, "--lease 1h --grace 3s", "x", &script).await;
+    run.cut(&fixture, "x", Cut::Broken).await;
+    assert_eq!(run.lockc.rest().await.0, "asked\n");
+}
+
+#[tokio::test]
+async fn a_child_that_lockc_has_inherited_from_a_shell_is_left_alone() {
+    let fixture = Fixture::new().await;
+    let witness = fixture.witness("witness");
+    let start = format!(
+        "({}) & read go; exec \"$@\"",
+        witness.of(&format!("exec timeout 1h {WORK}"))
+    );
+    let starter = ["sh", "-c", &start, "sh"];
+    let mut lockc = fixture.run_by(
+        &starter,
+        &format!("{BRIEF_GRACE} x"),
+        "echo ready; exec cat",
+    );
+    let work = pid(&lockc.line().await);
+    lockc.tell("go").await;
+    lockc.says("ready").await;
+    lockc.send(Signal::TERM);
+    assert_eq!(lockc.exited().await.signal(), Some(Signal::TERM.as_raw()));
+    assert!(!witness.is_free());
+    kill_process(work, Signal::KILL).expect("it runs");
+}
