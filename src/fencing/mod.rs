@@ -42,38 +42,48 @@
 //! The check and the write must be one step, or the holder can be paused between them. So the gates
 //! take the write as a closure, and offer no separate check.
 //!
+//! # Write the token before you read
+//!
+//! A resource admits the former holder until it has seen the new token. If both holders read 100,
+//! and the former one writes 110 before the new one writes 101, both are admitted, and a write is
+//! lost. So read inside a gate's `write`. In a store, first *claim* the resource: store the token,
+//! and read in the same step.
+//!
 //! # A database row
 //!
-//! Keep the token in the row (`token BIGINT NOT NULL DEFAULT 0` is large enough), and let one
-//! statement check and write:
+//! Keep the token in a `bigint` column of the row. In PostgreSQL, this claims the row, also if it
+//! is missing or its token is `NULL`:
 //!
 //! ```sql
-//! UPDATE reports SET value = ?, token = ? WHERE id = ? AND token <= ?
+//! INSERT INTO accounts (id, token) VALUES (:id, :token)
+//! ON CONFLICT (id) DO UPDATE SET token = excluded.token
+//!     WHERE coalesce(accounts.token, 0) <= excluded.token
+//! RETURNING balance;
 //! ```
 //!
-//! Pass the token twice. If no row changed, the writer is stale, or the row does not exist. For a
-//! row that may not exist yet, use `INSERT ... ON CONFLICT (id) DO UPDATE SET value =
-//! excluded.value, token = excluded.token WHERE reports.token <= excluded.token`. For several rows,
-//! start the transaction with such an update of the row that has the token, and roll back if it
-//! changes none. Never delete the row that has the token. MySQL only counts rows whose values
-//! change, unless its client asks for the rows found, so a holder that writes the same values twice
-//! would look stale.
+//! Then write only while the row has that token:
+//!
+//! ```sql
+//! UPDATE accounts SET balance = :balance WHERE id = :id AND token = :token RETURNING balance;
+//! ```
+//!
+//! If either returns no row, the holder is stale. Never delete the row. MySQL only counts rows
+//! whose values change, unless its client asks for the rows found, so there a holder that writes
+//! the same values twice would look stale.
 //!
 //! # An object in a store
 //!
-//! Keep the token in the object or its metadata. Read it together with the version (`ETag`,
-//! generation), and give up if the token is higher than yours. Then write on the condition that the
-//! version is unchanged (`If-Match`, or `If-None-Match: *` for the first write). If the store
-//! refuses, start again with reading.
+//! Keep the token in the object's body: an `ETag` of S3 does not cover the metadata. Read the
+//! object with its `ETag`, and give up if its token is higher than yours. Then write it with your
+//! token, on the condition that it is unchanged (`If-Match`, or `If-None-Match: *` for the first
+//! write). If the store refuses, start again with reading. To claim, write the value that you have
+//! read. `docs/leases.md` in the repository has the code.
 //!
 //! # What a token cannot do
 //!
 //! - It protects nothing from writers that avoid the gate.
 //! - It stops late writers, not late readers. It undoes nothing either: a new holder finds what the
 //!   last one left half done.
-//! - Until the new holder's first write, the resource does not know its token, and admits the last
-//!   holder. So a holder whose write depends on what it has read must read inside the write, or
-//!   first do an empty write and then read.
 //! - It does not choose between two holders. Partitioned servers can both grant a lock, with
 //!   different tokens. The holder with the lower token is admitted until the other one has written,
 //!   and never again.
