@@ -15,8 +15,7 @@ use std::fmt;
 use rustix::process::{Pid, Signal, getpid};
 
 use super::group::{Group, Members};
-use super::process::{self, Process, Table, lineage};
-use super::watchdog;
+use super::process::{self, Process, Table, WATCHDOG, lineage};
 use crate::lockc::nesting;
 use lockservice::types::SessionId;
 
@@ -81,7 +80,7 @@ impl Origin {
         session: i32,
         is_known: impl Fn(Pid, &Process) -> bool,
     ) -> BTreeMap<i32, bool> {
-        let is_watchdog = |process: &Process| process.name == watchdog::PROGRAM;
+        let is_watchdog = |process: &Process| process.name == WATCHDOG;
         let watchdogs = table.values().filter(|it| is_watchdog(it));
         let supervisors: HashSet<_> = watchdogs.filter_map(|it| it.parent).collect();
         let (older, younger): (Vec<_>, Vec<_>) = table
@@ -233,7 +232,7 @@ mod tests {
     /// has an id, a parent, a group, a session and a tick.
     fn groups(rows: &[[i32; 5]], watchdogs: &[i32], marked: &[i32]) -> Vec<(i32, bool)> {
         let process = |&[pid, parent, group, session, tick]: &[i32; 5]| {
-            let name = ["sh", watchdog::PROGRAM][usize::from(watchdogs.contains(&pid))];
+            let name = ["sh", WATCHDOG][usize::from(watchdogs.contains(&pid))];
             let process = Process {
                 name: name.to_owned(),
                 parent: Pid::from_raw(parent),

@@ -10,6 +10,9 @@ use rustix::process::Pid;
 
 use crate::platform::procfs;
 
+/// The name of this program as a watchdog.
+pub(super) const WATCHDOG: &str = "lock-watchdog";
+
 /// The most processes that a message names.
 const NAMED: usize = 3;
 

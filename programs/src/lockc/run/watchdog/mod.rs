@@ -21,11 +21,9 @@ use rustix::process::Pid;
 pub(super) use self::handle::{Report, Watchdog};
 pub(super) use self::watch::watch;
 use super::job::{Job, Origin, Reach};
+pub(super) use super::process::WATCHDOG as PROGRAM;
 use super::terminal;
 use crate::platform;
-
-/// The name of this program as a watchdog.
-pub(super) const PROGRAM: &str = "lock-watchdog";
 
 /// A moment, by a clock that all processes of this machine share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
