@@ -138,6 +138,7 @@ async fn only_an_administrator_changes_the_members() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_cluster_changes_to_tls_under_torture() {
     let mut cluster = Cluster::new();
     let client = cluster.ca.client("app");

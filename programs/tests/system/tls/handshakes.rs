@@ -20,6 +20,7 @@ use crate::support::edition;
 const AT_ONCE: usize = 256;
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn thousands_of_handshakes_cause_no_failover() {
     let pair = Pair::whole().await;
     let client = pair.ca.client("app");

@@ -72,6 +72,7 @@ async fn http_clients_prove_who_they_are_like_all_others() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn the_examples_use_the_certificates_of_lockc_or_name_what_fails() {
     let mut pair = Pair::new();
     let port = Reserved::tcp().expect("a free port");

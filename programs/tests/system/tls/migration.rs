@@ -43,6 +43,7 @@ async fn a_pair_changes_to_tls_under_torture() {
 
 /// Servers and clients get new certificates of the same CA, then of another one.
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn certificates_and_their_ca_are_replaced_under_torture() {
     let pair = Pair::whole().await;
     let client = pair.ca.client("app");

@@ -242,6 +242,7 @@ async fn removal_ends_the_connections_and_the_rights_of_a_member() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_member_that_slept_votes_for_one_that_joined_meanwhile() {
     let mut it = Guarded::start().await;
     it.cluster.kill(2);
