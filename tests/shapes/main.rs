@@ -121,6 +121,6 @@ fn main() -> ExitCode {
     }
     let mut arguments = Arguments::from_args();
     // Most programs wait most of the time.
-    arguments.test_threads.get_or_insert(6);
+    arguments.test_threads.get_or_insert(12);
     libtest_mimic::run(&arguments, trials).exit_code()
 }
