@@ -111,8 +111,8 @@ impl OnceRequest {
         Ok(output.map(Some))
     }
 
-    /// Like [`with_lock`](Self::with_lock), but returns none if the job was done. Prefer that: here,
-    /// the compiler does not warn if the job's error is discarded.
+    /// Like [`with_lock`](Self::with_lock), but returns none if the job was done. Prefer that:
+    /// here, the compiler does not warn if the job's error is discarded.
     ///
     /// # Errors
     ///

@@ -75,7 +75,7 @@ pub trait Network: fmt::Debug + Send + Sync + 'static {
     ///
     /// If so, a clerk renews its locks from a thread of its own while its runtime does not run. The
     /// default is false: everything stays on the caller's runtime, so that a simulation can repeat
-    /// a seed. A decorator must forward the call, or a blocked runtime costs its clerks their locks.
+    /// a seed. A decorator must forward the call, or a blocked runtime loses its locks.
     fn is_reached_from_any_runtime(&self) -> bool {
         false
     }

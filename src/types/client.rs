@@ -64,7 +64,7 @@ impl ClientId {
         Self::from_u128(self.as_u128() & !Self::VARIANT | variant)
     }
 
-    /// The lease that the id [of a ticket](Self::of_ticket) states; none for that of an older server.
+    /// The lease that the id [of a ticket](Self::of_ticket) states; none for an older server.
     pub(crate) fn lease(self) -> Option<Lease> {
         let stated = self.identity()?.0.get();
         let lease = Lease::try_from((stated >> 16) << 12 | stated & 0xfff).ok();
