@@ -13,6 +13,8 @@ export interface Timing {
   lease: number;
   /** How long a call waits for the servers. */
   timeout: number;
+  /** How long a waiter waits for the servers: a failover must not end a wait of hours. */
+  waiterTimeout: number;
   /** A holder's share of the lease. The rest is for clock drift and late timers. */
   safeFor: number;
   renewalInterval: number;
@@ -30,6 +32,7 @@ export function timing(lease: number, timeout: number): Timing {
   return {
     lease,
     timeout,
+    waiterTimeout: Math.max(lease, timeout),
     safeFor: (lease * 15) / 16,
     renewalInterval: Math.min(lease / 4, MAX_RENEWAL_INTERVAL_MS),
     hedgeDelay: Math.min(lease / 10, timeout / 4, 1000),

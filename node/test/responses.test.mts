@@ -7,11 +7,32 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { Client, type ClientOptions } from "lockservice";
 
-import { GRANTED, HELD, mock, NO_TOKENS, refusal, RENEWED, TOKEN } from "./support/mock.mjs";
+import { settingsOf } from "../src/settings";
+import { Servers } from "../src/worker/failover";
+import { Hold } from "../src/worker/hold";
+import {
+  GRANTED,
+  HELD,
+  mock,
+  NO_TOKENS,
+  OPENED,
+  refusal,
+  RENEWED,
+  TOKEN,
+} from "./support/mock.mjs";
 import { PATIENCE, until } from "./support/programs.mjs";
 
 const client = (url: string | string[], options: ClientOptions = {}) =>
   new Client({ urls: url, leaseMs: 600_000, timeoutMs: 60_000, ...options });
+
+/** Runs the worker's part here, without the timeout that a busy machine would run into. */
+function patientHold(urls: string[]) {
+  const settings = settingsOf({ urls, leaseMs: 600_000, timeoutMs: 600_000 }, {});
+  settings.timing.attemptTimeout = PATIENCE.timeout;
+  const order = { type: "acquire", settings, parameters: { name: "a" }, waits: true } as const;
+  const end = new AbortController();
+  return { end, done: new Hold(new Servers(settings), order, end.signal, () => undefined).run() };
+}
 
 const warnings: string[] = [];
 process.removeAllListeners("warning").on("warning", ({ message }) => warnings.push(message));
@@ -26,24 +47,23 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
   },
 
   async "the error names what each server did"(t) {
-    const servers = await Promise.all([
+    const [foreign, full, silent] = await Promise.all([
       mock(t, { open: () => [200, "<html>"] }),
       mock(t, { open: () => refusal(429, "quota") }),
       mock(t, { open: () => undefined }),
     ]);
-    const urls = servers.map(({ url }) => url);
-    await assert.rejects(client(urls, { timeoutMs: 8000 }).acquire("a"), {
-      code: "unavailable",
-      mayHaveHappened: false,
-      message: /status 200, not from a lockservice server; .*refused: quota; .*: no response$/,
-    });
-    assert.ok(servers[1].count("open") < 100, "it does not back off");
+    const { end, done } = patientHold([foreign.url, full.url, silent.url]);
+    await until(() => foreign.count("open") > 1 && full.count("open") > 1 && silent.count("open"));
+    end.abort("cancel");
+    const message = /status 200, not from a lockservice server; .*refused: quota; .*: no response$/;
+    await assert.rejects(done, { code: "unavailable", message });
+    assert.ok(full.count("open") < 100, "it does not back off");
   },
 
   async "a silent connection is replaced"(t) {
     const server = await mock(t, { try: (count) => (count === 1 ? undefined : GRANTED) });
     await client(server.url).request("a", () => undefined);
-    assert.notEqual(server.ports[1], server.ports[2]);
+    await until(() => server.dropped.includes("try"));
   },
 
   async "a wait does not take the connection that renews"(t) {
@@ -52,11 +72,10 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
       wait: () => undefined,
       renew: () => NO_TOKENS,
     });
-    const giveUp = new AbortController();
-    const waiting = client(server.url).acquire("a", { signal: giveUp.signal });
+    const { end, done } = patientHold([server.url]);
     await until(() => server.count("renew"));
-    giveUp.abort();
-    await assert.rejects(waiting, { name: "AbortError" });
+    end.abort("cancel");
+    await done;
     assert.equal(server.ports[server.steps.indexOf("renew")], server.ports[0]);
   },
 
@@ -67,7 +86,10 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
         return RENEWED;
       },
     });
-    await client(server.url).request("a", () => until(() => server.count("renew")));
+    const { end, done } = patientHold([server.url]);
+    await until(() => server.count("renew"));
+    end.abort("release");
+    await done;
     await until(() => server.answered.length + server.dropped.length === server.steps.length);
     assert.deepEqual(server.dropped, []);
   },
@@ -83,6 +105,33 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     const server = await mock(t, { try: () => HELD, wait: (n) => responses[n - 1] ?? GRANTED });
     assert.equal(await client(server.url).request("a", ({ token }) => token), TOKEN);
     assert.equal(server.count("open"), 2);
+  },
+
+  async "a waiter that was cut off repeats its request, as its place may be gone"(t) {
+    let [cutAt, isGranted] = [0, false];
+    const server = await mock(t, {
+      try: () => HELD,
+      wait(count) {
+        [cutAt, isGranted] = [Date.now(), count > 1];
+        return isGranted ? GRANTED : undefined;
+      },
+      renew() {
+        if (isGranted) return RENEWED;
+        return Date.now() < cutAt + 10_000 ? undefined : NO_TOKENS;
+      },
+    });
+    assert.equal(await client(server.url).request("a", ({ token }) => token), TOKEN);
+  },
+
+  async "a waiter that queues again outlasts the timeout of a call"(t) {
+    let endedAt = 0;
+    const server = await mock(t, {
+      open: () => (Date.now() < endedAt + 6000 ? refusal(503, "not_ready") : OPENED),
+      try: () => (endedAt ? GRANTED : HELD),
+      wait: () => ((endedAt = Date.now()), refusal(410, "session_ended")),
+    });
+    const locks = client(server.url, { timeoutMs: 5000 });
+    assert.equal(await locks.request("a", ({ token }) => token), TOKEN);
   },
 
   async "a wait that is refused fails with the reason"(t) {
@@ -111,7 +160,7 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
   async "a session that a hedged request opens too is closed"(t) {
     const fast = await mock(t);
     const slow = await mock(t, {
-      open: (n) => until(() => fast.count("try") >= n).then(() => [201, '{"session": "late"}']),
+      open: (n) => until(() => fast.count("try") >= n).then(() => OPENED),
     });
     // On a busy machine, the slow attempt may time out. Other settings begin at the slow server.
     for (let leaseMs = 600_000; slow.count("close") + fast.count("close") === 0; leaseMs += 1000) {

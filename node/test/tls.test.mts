@@ -5,7 +5,7 @@ import { createServer } from "node:https";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { test } from "node:test";
-import type { TLSSocket } from "node:tls";
+import { TLSSocket } from "node:tls";
 
 import { Client } from "lockservice";
 
@@ -74,7 +74,8 @@ for (const engine of ENGINES) {
         const proxy = createServer(
           { ...read("127.0.0.1"), requestCert: true },
           (request, reply) => {
-            const message = (request.socket as TLSSocket).getPeerCertificate().subjectaltname;
+            assert.ok(request.socket instanceof TLSSocket);
+            const message = request.socket.getPeerCertificate().subjectaltname;
             reply.writeHead(403, { connection: "close" });
             reply.end(JSON.stringify({ error: "denied", message }));
           },

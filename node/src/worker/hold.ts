@@ -47,7 +47,7 @@ export class Hold {
 
   /** Reports each step, and returns once the session is closed. */
   async run(): Promise<void> {
-    const { timeout } = this.#servers.timing;
+    const { timeout, waiterTimeout } = this.#servers.timing;
     for (let deadline = now() + timeout; ;) {
       const limits = { deadline, signal: this.#grace.signal };
       const session = await Session.open(this.#servers, this.#order.settings.name, limits);
@@ -62,7 +62,7 @@ export class Hold {
         }
         // The application has not seen this loss, so another session can queue again.
         void session.abandon();
-        if (this.#isContended) deadline = now() + timeout;
+        if (this.#isContended) deadline = now() + waiterTimeout;
         continue;
       }
       return token === undefined ? this.#withdraw(session) : this.#keep(session, token);
@@ -71,7 +71,7 @@ export class Hold {
 
   /** Tries before it waits, since only a try can tell a held lock from a silent server. */
   async #acquire(session: Session, deadline: number): Promise<bigint | undefined> {
-    const [signal, { lease, timeout }] = [this.#end, this.#servers.timing];
+    const [signal, { lease, waiterTimeout }] = [this.#end, this.#servers.timing];
     const request = session.acquireRequest(this.#order.parameters);
     this.#isContended = false;
     const { body, server } = await session.call(request, { deadline, signal: this.#grace.signal });
@@ -80,7 +80,7 @@ export class Hold {
     const token = BigInt(body.token ?? (await waitInQueue(session, request, server, signal)));
     // After a pause or an outage, the grant may be old.
     if (now() > session.renewedAt + lease / 2) {
-      await session.confirm(token, { deadline: now() + timeout, signal });
+      await session.confirm(token, { deadline: now() + waiterTimeout, signal });
     }
     return token;
   }

@@ -13,6 +13,9 @@ import { MAX_RENEWAL_INTERVAL_MS, now } from "../timing";
 import type { Request, Server } from "./server";
 import { checkAlive, type Session } from "./session";
 
+/** The servers take a waiter out of the queue after 10 s of silence. This has a margin. */
+const LONGEST_SILENCE_MS = 8000;
+
 /** Returns the token. Throws `lost` if the session has ended. */
 export async function waitInQueue(
   session: Session,
@@ -70,16 +73,16 @@ async function watch(session: Session, server: Server, signal: AbortSignal): Pro
   const { renewalInterval, queueWait } = session.servers.timing;
   const repeatAt = now() + queueWait / 2;
   for (;;) {
+    const heardAt = session.renewedAt;
     await sleep(renewalInterval, undefined, { signal });
     const reply = await renew(session, server, signal);
     // A token here means that the response with the grant may have been lost.
     const isGranted = Boolean(reply.body.tokens?.length);
-    if (reply.server !== server || isGranted || now() >= repeatAt) return reply.server;
+    const wasCutOff = now() - heardAt > LONGEST_SILENCE_MS;
+    if (reply.server !== server || isGranted || wasCutOff || now() >= repeatAt) return reply.server;
   }
 }
 
-/** A waiter outlasts an outage for as long as its session may. */
 function renew(session: Session, first: Server, signal: AbortSignal) {
-  const { lease, timeout } = session.servers.timing;
-  return session.renew({ deadline: now() + Math.max(lease, timeout), first, signal });
+  return session.renew({ deadline: now() + session.servers.timing.waiterTimeout, first, signal });
 }

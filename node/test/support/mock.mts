@@ -19,13 +19,14 @@ export const refusal = (status: number, error: string): Response => [
 /** Above 2^53, and odd. */
 export const TOKEN = 9223372036854775807n;
 
+export const OPENED: Response = [201, '{"session": "secret"}'];
 export const GRANTED: Response = [200, `{"token": ${TOKEN}, "already_held": false}`];
 export const RENEWED: Response = [200, `{"tokens": [${TOKEN}]}`];
 export const NO_TOKENS: Response = [200, '{"tokens": []}'];
 export const HELD = refusal(409, "held");
 
 const DEFAULTS: Record<Step, Response> = {
-  open: [201, '{"session": "secret"}'],
+  open: OPENED,
   try: GRANTED,
   wait: GRANTED,
   renew: RENEWED,

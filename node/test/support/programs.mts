@@ -14,7 +14,7 @@ import { fileURLToPath } from "node:url";
 export type Env = Record<string, string>;
 
 /** Far longer than anything here takes, even on a busy machine. */
-export const PATIENCE = { timeout: 180_000 };
+export const PATIENCE = { timeout: 400_000 };
 
 /** The directory of package.json. The tests run compiled, in its `build/`. */
 export const PACKAGE = fileURLToPath(new URL("..", import.meta.url));

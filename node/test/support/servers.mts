@@ -80,7 +80,11 @@ export class Servers {
   }
 
   async show(name: string): Promise<{ holders: Entry[]; queue: Entry[] }> {
-    return (await this.#json("show", name)) as { holders: Entry[]; queue: Entry[] };
+    // On a busy machine, `lockc` may time out.
+    return until(async () => {
+      const { holders, queue } = (await this.#json("show", name)) as Record<string, Entry[]>;
+      return holders && queue && { holders, queue };
+    });
   }
 
   /** Waits until the lock has `count` waiters, and returns them. */
