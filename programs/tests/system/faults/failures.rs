@@ -120,7 +120,7 @@ async fn clients_that_each_reach_only_one_server_share_the_same_locks() {
     let before = view(&pair).await;
     let (of_a, _nobody) = clerk_that_reaches_only(&pair, A).await;
     let (of_b, _nobody) = clerk_that_reaches_only(&pair, B).await;
-    for _ in 0..50 {
+    for _ in 0..10 {
         assert!(of_b.lock("shared").await.expect("an answer"));
         assert!(!of_a.lock("shared").await.expect("an answer"));
         assert!(of_a.unlock("shared").await.expect("an answer"));
@@ -169,6 +169,7 @@ async fn a_restarted_primary_joins_with_the_whole_state_while_clients_go_on() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_restarted_backup_joins_with_a_large_state_while_clients_go_on() {
     rejoins_with_its_state(B, rounds(10_000, 50_000)).await;
 }

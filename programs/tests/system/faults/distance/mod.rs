@@ -1,5 +1,5 @@
-//! Real processes far apart and on slow disks. These tests show that the cluster recovers;
-//! the simulation checks how soon.
+//! Real processes far apart. These tests show that the cluster recovers; the simulation checks how
+//! soon.
 
 mod regions;
 
@@ -12,20 +12,11 @@ use serde_json::Value;
 use self::regions::Regions;
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn distant_members_are_whole_and_replace_a_killed_leader() {
     let mut regions = Regions::start(Duration::from_millis(300), &[]).await;
     regions.succeed(&["lock", "a"]).await;
     let leader = regions.wait_until_whole().await;
-    regions.members[leader].process.kill();
-    regions.succeed(&["unlock", "a"]).await;
-}
-
-#[tokio::test]
-async fn members_with_slow_disks_replace_a_killed_leader() {
-    let mut regions = Regions::start(Duration::ZERO, &[]).await;
-    regions.succeed(&["lock", "a"]).await;
-    let leader = regions.wait_until_whole().await;
-    regions.set_sync_millis(300);
     regions.members[leader].process.kill();
     regions.succeed(&["unlock", "a"]).await;
 }

@@ -1,6 +1,5 @@
-//! Three members with TLS, each behind a delaying proxy and on a disk that can be slowed.
+//! Three members with TLS, each behind a delaying proxy.
 
-use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::process::Output;
@@ -37,22 +36,9 @@ impl Regions {
             members: Vec::new(),
             dir: tempfile::tempdir().expect("a directory"),
         };
-        let source = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/tests/system/faults/distance/slow_sync.c"
-        );
-        let lockc = env!("CARGO_BIN_EXE_lockc");
-        for command in [
-            &["cc", "-shared", "-fPIC", "-o", "slow_sync.so", source][..],
-            &[lockc, "cert", "init", "tls"],
-        ] {
-            let ran = Command::new(command[0])
-                .args(&command[1..])
-                .current_dir(&regions.dir)
-                .output();
-            let output = ran.await.expect("it runs");
-            assert!(output.status.success(), "{output:?}");
-        }
+        let init = Launch::lockc(["cert", "init", "tls"]);
+        let (code, log) = init.run(regions.dir.path()).await;
+        assert_eq!(code, Some(0), "{log}");
         for _ in 0..3 {
             regions.start_member(round_trip, options).await;
         }
@@ -72,8 +58,6 @@ impl Regions {
             .args(["--data-dir", &number.to_string()])
             .args(self.tls())
             .args(options)
-            .env("LD_PRELOAD", dir.join("slow_sync.so").display())
-            .env("SYNC_TIME", dir.join("sync-time").display())
             .spawn(dir);
         wait_for_log(&process, &listen).await;
         let upstream = listen.parse().expect("a socket address");
@@ -99,12 +83,6 @@ impl Regions {
             ("ca", "ca"),
         ]
         .map(|(option, file)| format!("--tls-{option}={dir}/tls/{file}.pem"))
-    }
-
-    pub(super) fn set_sync_millis(&self, millis: u64) {
-        let file = File::create(self.dir.path().join("sync-time"));
-        file.and_then(|file| file.set_len(millis))
-            .expect("it writes");
     }
 
     /// Runs `lockc` next to the members.

@@ -3,7 +3,6 @@
 use std::fs;
 
 use assert_cmd::Command;
-use lockservice::Clerk;
 use serde_json::Value;
 
 use super::small_disk::SmallDisk;
@@ -124,13 +123,6 @@ impl Cluster {
         let servers = [self.address(member), self.socket("nowhere")];
         lockc.env("LOCK_SERVERS", servers.join(","));
         lockc
-    }
-
-    /// A clerk that asks this server first.
-    pub(super) async fn clerk_from(&self, first: usize) -> Clerk {
-        let servers = self.servers_of(&[0, 1, 2].map(|place| (first + place) % 3));
-        let servers = servers.parse().expect("a list");
-        Clerk::connect(servers).await.expect("it is connected")
     }
 
     /// The server that leads.

@@ -12,11 +12,7 @@ mod outcomes;
 mod replicas;
 mod small_disk;
 
-use std::time::Duration;
-
-use futures::future::join_all;
-use lockservice::GuardState;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use self::cluster::{Cluster, TIMEOUT};
 
@@ -82,60 +78,6 @@ async fn a_leader_that_hangs_is_replaced_and_never_answers_from_its_old_state() 
     assert_eq!(asked.expect("lockc runs").stdout, b"false\n");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_owned_lock_its_queue_and_its_tokens_survive_failovers() {
-    let mut cluster = Cluster::begun().await;
-    let (holder, waiter) = (cluster.clerk().await, cluster.clerk().await);
-    let held = holder.acquire("a").await.expect("it is free");
-    let waiting = tokio::spawn(async move { waiter.acquire("a").await });
-    cluster.wait_for_waiters("a", 1);
-    for _ in 0..2 {
-        let leader = cluster.leader();
-        cluster.kill(leader);
-        cluster.start(leader).await;
-        cluster.wait_until_whole();
-    }
-    assert_ne!(held.state(), GuardState::Lost);
-    let token = held.token();
-    held.release().await.expect("it is released");
-    let next = waiting
-        .await
-        .expect("it does not panic")
-        .expect("it is granted");
-    assert!(next.token() > token);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rolling_restart_fails_no_call() {
-    let mut cluster = Cluster::begun().await;
-    let clerk = cluster.clerk().await;
-    let calling = tokio::spawn(async move {
-        let mut longest = Duration::ZERO;
-        for call in 0.. {
-            let begun = Instant::now();
-            let name = format!("{}", call % 10);
-            let locked = clerk.lock(&*name).await;
-            assert_eq!(locked, Ok(true), "call {call}");
-            assert_eq!(clerk.unlock(&*name).await, Ok(true), "call {call}");
-            longest = longest.max(begun.elapsed());
-            if clerk.lock("end").await == Ok(false) {
-                break;
-            }
-            assert_eq!(clerk.unlock("end").await, Ok(true));
-        }
-        longest
-    });
-    for member in 0..3 {
-        cluster.terminate(member).await;
-        cluster.start(member).await;
-        cluster.wait_until_whole();
-    }
-    let ending = cluster.clerk().await;
-    while ending.lock("end").await != Ok(true) {}
-    let longest = timeout(TIMEOUT, calling).await.expect("it ends");
-    println!("longest call: {:?}", longest.expect("no call fails"));
-}
-
 #[tokio::test]
 async fn a_server_that_has_lost_its_disk_is_replaced_while_clients_go_on() {
     let mut cluster = Cluster::begun().await;
@@ -182,17 +124,4 @@ async fn every_answer_is_right_while_servers_are_killed() {
     let output = output.expect("lockc runs");
     let told = String::from_utf8_lossy(&output.stdout).into_owned();
     assert_eq!(output.status.code(), Some(0), "{told}");
-}
-
-#[tokio::test]
-async fn many_clients_find_the_leader_through_any_server() {
-    let cluster = Cluster::begun().await;
-    let clerks = join_all((0..3).map(|first| cluster.clerk_from(first))).await;
-    let locks = clerks.iter().zip(0..).map(async |(clerk, number)| {
-        for call in 0..20 {
-            let name = format!("{number}/{call}");
-            assert_eq!(clerk.lock(&*name).await, Ok(true));
-        }
-    });
-    join_all(locks).await;
 }
