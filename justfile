@@ -52,11 +52,11 @@ simulate-clusters FROM="0" TO="20000":
 
 # Run the tests on real processes with the large numbers of rounds
 breaking *FILTER:
-    LONG_TESTS=1 cargo test --locked --release --test system -- {{ if FILTER == "" { "locks::torture faults::breaking cli::run tls:: admin::" } else { FILTER } }}
+    LONG_TESTS=1 cargo test --locked --release --test system -- --include-ignored {{ if FILTER == "" { "locks::torture faults::breaking cli::run tls:: admin::" } else { FILTER } }}
 
 # Run servers with little memory, in control groups (needs root)
 memory *FILTER:
-    cargo test --locked --test memory -- --ignored {{ FILTER }}
+    cargo test --locked --test memory -- {{ FILTER }}
 
 # Send a million malformed frames to live servers, and exhaust their resources
 hostile *FILTER:

@@ -1,9 +1,8 @@
 //! Servers with little memory, in control groups. Whatever clients do, a server refuses requests
 //! before the system would kill it, and it survives the return of its peer.
 //!
-//! Filling the memory takes long, so they run only with `--ignored`: in `just memory` and in CI.
-//! Where control groups cannot be made, as without root, each is still reported as ignored, with
-//! the reason.
+//! Where control groups cannot be made, as without root, each test is reported as ignored, with the
+//! reason.
 
 mod fixture;
 mod group;
@@ -43,6 +42,5 @@ macro_rules! trial {
                 Err(reason) => libtest_mimic::Completion::ignored_with(reason),
             })
         })
-        .with_ignored_flag(true)
     };
 }

@@ -242,6 +242,7 @@ async fn a_server_that_was_stopped_is_not_ready_until_it_is_confirmed() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn rare_events_are_counted_too() {
     let denying = Group::pair();
     let file = denying.path().join("access.toml");
@@ -364,6 +365,7 @@ async fn what_each_identity_uses_is_told() {
 
 /// The alert `LockdNearLimit` divides the usage by the limit.
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn usage_has_reached_the_limit_when_refusals_begin() {
     let limits = ["--max-locks=10", "--max-clients=6"].map(str::to_owned);
     // The primary has the default limits, and applies those of its backup.

@@ -41,6 +41,7 @@ async fn health_checks_tell_a_server_that_waits_from_one_that_serves() {
 
 /// Its admin listener is stopped too, so nobody gets a wrong answer. The other one notices.
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_server_that_hangs_makes_the_others_not_whole() {
     let mut cluster = Group::cluster();
     cluster.start_all().await;

@@ -77,6 +77,7 @@ async fn retained_for(clerk: &Clerk) -> Duration {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn only_a_dead_holder_loses_its_lock_while_the_leader_is_paused_again_and_again() {
     const PAUSE: Duration = Duration::from_millis(500);
     for group in [Group::pair(), Group::cluster()] {
@@ -154,6 +155,7 @@ async fn a_leader_that_stops_hands_over_the_remaining_time_of_a_retention() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_transfer_of_leadership_hands_over_the_remaining_time_of_a_retention() {
     assert_retention_continues(Group::cluster(), async |group, leader| {
         let next = &statuses(group)[(leader + 1) % 3]["member"]["id"];

@@ -50,6 +50,7 @@ fn the_first_byte_tells_tls_from_plaintext() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn servers_survive_what_strangers_and_false_servers_say() {
     replay("conversation", targets::conversation);
 }

@@ -459,7 +459,7 @@ async fn ask_and_never_read(addr: &Addr) -> TcpStream {
 }
 
 #[tokio::test]
-#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
+#[ignore = "needs /proc, and takes long: `.ci/run exhaustive` runs it"]
 async fn a_client_that_never_reads_does_not_grow_the_server_without_bound() {
     let directory = tempfile::tempdir().expect("a directory");
     let [own, other] = [(); 2].map(|()| Reserved::tcp().expect("a port"));

@@ -85,6 +85,7 @@ async fn a_pool_with_more_holders_than_a_listing_shows_fills_up_and_refuses() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn any_number_of_locks_of_a_session_can_be_broken() {
     for group in [Group::pair(), Group::cluster()] {
         let api = Api::start(group).await;

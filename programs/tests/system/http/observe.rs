@@ -49,6 +49,7 @@ async fn a_read_returns_when_the_holders_change_at_any_server_and_after_a_failov
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_read_has_all_holders_of_a_large_group() {
     for group in [Group::pair(), Group::cluster()] {
         let api = Api::start(group).await;

@@ -83,6 +83,7 @@ async fn a_client_that_hangs_up_continues_at_its_place_in_the_queue() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn who_has_waited_in_vain_is_not_in_the_queue() {
     let api = Api::start(Group::pair()).await;
     let [holder, other] = [api.open(0, "").await, api.open(1, "").await];

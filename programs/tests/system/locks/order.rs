@@ -111,6 +111,7 @@ async fn concurrent_calls_take_the_same_order_on_both_servers_however_slow_the_l
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn concurrent_calls_take_the_same_order_on_all_members_however_slow_the_links_are() {
     take_the_same_order(Replicas::cluster().await).await;
 }

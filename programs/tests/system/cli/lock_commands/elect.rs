@@ -142,6 +142,7 @@ async fn a_leader_that_is_cut_off_has_exited_when_its_successor_is_elected() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_candidate_whose_session_took_most_of_its_lease_to_open_still_leads() {
     let fixture = Fixture::new().await;
     let proxies = proxies_to(fixture.pair.servers()).await;

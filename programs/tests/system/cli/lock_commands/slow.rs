@@ -12,6 +12,7 @@ use crate::support::program::TIMEOUT;
 
 /// Each reply takes longer than a dial may before it is repeated, also the one after the grant.
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn run_gives_the_servers_the_whole_timeout_however_short_its_wait_for_the_lock() {
     let (pair, cluster) = tokio::join!(Pair::start(PairOptions::threads()), Cluster::start(3));
     let run = async |servers: &Servers, name: &str, wait: &str| {

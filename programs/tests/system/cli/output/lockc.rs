@@ -139,6 +139,7 @@ async fn a_watch_that_cannot_write_still_heeds_signals() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_watch_that_cannot_complain_goes_on() {
     let mut fixture = Fixture::new().await;
     for fault in [Blocked, Full, ReaderGone] {

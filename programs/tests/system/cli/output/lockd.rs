@@ -89,6 +89,7 @@ async fn a_server_whose_log_nobody_reads_any_more_serves_on() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn lines_that_were_lost_are_counted_and_that_is_told_once() {
     let mut pair = Pair::start(Fault::Blocked, &["--log-filter", "trace"]).await;
     let clerk = pair.clerk().await;

@@ -7,6 +7,7 @@ use crate::support::edition::rounds;
 use crate::support::load::{Load, processes};
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_server_that_hears_clients_and_is_not_heard_or_the_reverse_costs_them_nothing() {
     let pair = Pair::start(processes()).await;
     let before = pair.status(A).await.expect("it answers").view;

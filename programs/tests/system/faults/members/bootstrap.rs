@@ -132,6 +132,7 @@ async fn a_cluster_of_one_is_not_initialized_through_a_load_balancer() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn the_removed_first_server_of_a_grown_cluster_forms_no_second_cluster() {
     let mut cluster = Cluster::new();
     bootstrap(&mut cluster, 0, &[0]).await;

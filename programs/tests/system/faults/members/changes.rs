@@ -187,6 +187,7 @@ async fn moved() -> (Cluster, String) {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn members_that_have_all_moved_go_on_when_one_is_back_where_it_was() {
     let (mut cluster, _) = moved().await;
     // The others find it there.
@@ -211,6 +212,7 @@ async fn members_that_have_all_moved_go_on_when_they_are_told_where_the_others_a
 
 /// A leader that hands over takes no locks any more. Clients that read must not keep it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_transfer_that_fails_costs_a_moment_and_one_to_the_leader_nothing() {
     let cluster = Cluster::begun().await;
     let clerk = cluster.clerk().await;

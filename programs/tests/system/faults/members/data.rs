@@ -126,6 +126,7 @@ async fn data_that_cannot_be_used_is_refused_by_name_and_nothing_is_lost() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_server_with_an_older_copy_of_its_data_is_noticed_and_harms_no_other() {
     let mut cluster = Cluster::begun().await;
     let clerk = cluster.clerk().await;
@@ -169,6 +170,7 @@ async fn members_restart_on_volumes_that_the_kubelet_has_mounted_again() {
 const FIRST_FILES: u32 = (4 << 10) + 4 + 4;
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_server_whose_disk_is_full_ends_and_says_so_while_the_others_go_on() {
     if let Some(why) = missing_namespaces(&["--mount"]) {
         return say_skipped(format!("a server whose disk is full: {why}"));

@@ -9,6 +9,7 @@ use tokio::process::Child;
 use super::cluster::{Cluster, TIMEOUT};
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn every_command_fails_over_past_a_hung_server() {
     let mut cluster = Cluster::begun().await;
     let ids = [0, 1].map(|member| cluster.member_at(member));
@@ -35,6 +36,7 @@ async fn every_command_fails_over_past_a_hung_server() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn no_fixed_limit_undercuts_the_timeout() {
     let cluster = Cluster::begun().await;
     let follower = cluster.address((cluster.leader() + 1) % 3);
@@ -79,6 +81,7 @@ fn set_round_trip(proxies: &[Proxy], millis: u64) {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn changes_work_from_one_address_at_a_round_trip_of_300_ms() {
     let (cluster, proxies) = behind_proxies(4).await;
     let leader = cluster.leader();
@@ -136,6 +139,7 @@ async fn a_removal_across_a_leader_change_is_reported_as_done() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_removal_that_the_next_leader_completes_after_the_timeout_is_reported_as_unknown() {
     let (mut cluster, proxies) = behind_proxies(3).await;
     let (removing, leader) = interrupt_removal(&mut cluster, &proxies, "5s").await;

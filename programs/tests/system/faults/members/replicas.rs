@@ -79,6 +79,7 @@ async fn replicas_that_share_a_name_form_no_cluster() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn replicas_that_share_a_name_and_its_certificate_form_no_cluster() {
     let service = Service::new();
     Command::new(env!("CARGO_BIN_EXE_lockc"))

@@ -1,5 +1,5 @@
 //! Renewals and releases come first: with each limit and quota used up, at each entrance, at a
-//! leader and at a relay, on both engines.
+//! leader and at a relay, on a pair, and with `--include-ignored` also on a cluster.
 
 use std::fs;
 use std::sync::Arc;
@@ -25,6 +25,7 @@ use tokio::task::JoinSet;
 use tokio::time::{interval, timeout};
 
 use crate::http::api::Api;
+use crate::support::edition::is_exhaustive;
 use crate::support::group::{Group, TIMEOUT};
 
 /// Leaves 32 connections to HTTP, of which 24 may wait, and 96 to clerks.
@@ -209,7 +210,9 @@ async fn row<L>(
         }
     };
     engine(Group::pair()).await;
-    engine(Group::cluster()).await;
+    if is_exhaustive() {
+        engine(Group::cluster()).await;
+    }
 }
 
 /// Opens connections that send `text`, and read nothing.

@@ -13,6 +13,7 @@ async fn hold(group: &Group, number: usize) -> Result<LockGuard, Error> {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn newcomers_above_a_limit_get_overloaded_and_holders_keep_their_locks() {
     for limit in ["clients", "connections"] {
         for group in [Group::pair(), Group::cluster()] {
@@ -41,6 +42,7 @@ async fn newcomers_above_a_limit_get_overloaded_and_holders_keep_their_locks() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn the_status_of_full_servers_is_reported_as_unknown() {
     for group in [Group::pair(), Group::cluster()] {
         let mut group = group.with(&[format!("--max-connections={ROOM}")]);
