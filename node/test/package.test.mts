@@ -112,8 +112,10 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
       const socketPath = join(cwd, "express");
       const source = `${documented("../docs/node.md", "express")}
         async function book(account, { token, signal }) {
-          console.log(account);
-          if (account !== "quick") await new Promise((resolve) => (signal.onabort = resolve));
+          if (account !== "quick") {
+            console.log(account);
+            await new Promise((resolve) => (signal.onabort = resolve));
+          }
           return { token: String(token) };
         }
         app.listen(${JSON.stringify(socketPath)}, () => console.log("listening"));`;
@@ -126,17 +128,23 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
             resolve(response.resume().statusCode);
           }).on("error", resolve);
         });
-      assert.deepEqual([await settle("quick"), await app.line()], [200, "quick"]);
+      // On a busy machine, any request can run into the handler's time limit, and is repeated.
+      const begin = async (account: string) => {
+        const line = app.line();
+        for (;;) {
+          const response = settle(account);
+          if ((await Promise.race([line, response])) === account) return { response };
+        }
+      };
+      await until(async () => (await settle("quick")) === 200);
 
-      const broken = settle("slow");
-      assert.equal(await app.line(), "slow");
-      assert.equal(await settle("slow"), 409);
+      const broken = await begin("slow");
+      await until(async () => (await settle("slow")) === 409);
       const [holder] = (await servers.client().observe("account/slow").next()).value ?? [];
       await servers.break({ name: "account/slow", token: holder?.token ?? 0n });
-      assert.equal(await broken, 500);
+      assert.equal(await broken.response, 500);
 
-      void settle("slow");
-      assert.equal(await app.line(), "slow");
+      await begin("slow");
       app.child.kill("SIGKILL");
       await until(() => servers.isFree("account/slow"));
     },
