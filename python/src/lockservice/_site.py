@@ -21,8 +21,12 @@ class Site(NamedTuple):
     scope: object
     instruction: int | None = None
 
+    def weakened(self) -> Site:
+        """The same site, but it does not keep its scope, and the task in that, alive."""
+        return self._replace(scope=id(self.scope))
+
     def is_ended_by(self, end: Site) -> bool:
-        if self.scope is None or self.scope is not end.scope:
+        if self.scope is None or (self.scope is not end.scope and self.scope != id(end.scope)):
             return False
         # One instruction that makes both calls is the loop of a worker, which serves many blocks.
         return self.instruction is None or self.instruction != end.instruction

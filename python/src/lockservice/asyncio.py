@@ -116,10 +116,11 @@ class Lock(BaseLock[Held]):
         hold.unwatch = untie
 
     def _abandon_with_loop(self, hold: Hold[Held]) -> None:
-        # The collector ends the block some day, in whichever thread or task it runs.
+        # The collector ends the block some day, in whichever thread or task it runs. So the hold
+        # stays as an empty block, which must not keep its task, and so the loop, alive.
         was_held = self._empty(hold) if hold.entry else self._discard(hold)
         _unwatch(hold, None)
-        hold.owner = object()  # no longer the task, which would keep its loop alive
+        hold.owner, hold.entry = object(), hold.entry and hold.entry.weakened()
         if was_held:
             hold.held._abandon_with_loop()
 
