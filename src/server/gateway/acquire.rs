@@ -6,6 +6,10 @@
 //! **One request makes the entry.** Concurrent requests of a session send the same call, and a
 //! repeated call gets the reply of the first. So each sends a fence along, which makes the machine
 //! forget that reply.
+//!
+//! **A waiter that was taken for dead queues again.** The leader releases the entries of a silent
+//! session with a long lease. So an entry that is gone was withdrawn by the client only if this
+//! request has kept the session alive since a fence, which ends any release in flight.
 
 use std::cmp::min;
 use std::time::Duration;
@@ -14,6 +18,7 @@ use tokio::time::Instant;
 
 use super::GatewayClient;
 use super::session::{GatewayError, GatewaySession};
+use crate::config::WAITER_LEASE;
 use crate::engine::Permit;
 use crate::server::policy::Identity;
 use crate::service::{
@@ -103,8 +108,18 @@ impl<'a> Acquisition<'a> {
     pub(super) async fn run(&self, session: &GatewaySession<'_>) -> Result<Grant, GatewayError> {
         let (mut fenced, mut had_entry, mut has_left) = (Revision(0), false, false);
         let (mut own_call, mut has_called) = (None, false);
+        let mut last_read = None::<Instant>;
         loop {
-            let found = session.find(self.name).await?;
+            let (sent, found) = (Instant::now(), session.find(self.name).await?);
+            let was_silent =
+                (last_read.replace(sent)).is_none_or(|it| it.elapsed() > WAITER_LEASE / 2);
+            if was_silent && session.has_long_lease() && sent < self.deadline {
+                had_entry = false;
+                if found.answer.entry.is_some() {
+                    fenced = session.fence(&found.answer).await?;
+                    continue;
+                }
+            }
             match found.answer.entry {
                 Some(entry)
                     if entry.mode != self.mode || found.answer.attributes != *self.attributes =>

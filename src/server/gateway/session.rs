@@ -21,6 +21,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::{GatewayClient, Secret};
+use crate::config::WAITER_LEASE;
 use crate::service::{
     Answer, CallId, FoundEntry, HoldingState, Holdings, InView, LockInfo, Notifications, Opened,
     Refusal, Request, Revision, SessionEntry, SessionTerms,
@@ -182,6 +183,12 @@ impl<'a> GatewaySession<'a> {
         Ok(found.through)
     }
 
+    /// Whether the leader releases its entries while it waits in silence, before its lease ends.
+    pub(super) fn has_long_lease(&self) -> bool {
+        let lease = self.secret.client.lease();
+        lease.is_none_or(|it| it.duration() > WAITER_LEASE)
+    }
+
     /// Reads what the session has of a lock, and renews its lease.
     pub(super) async fn find(&self, name: &LockName) -> Result<Box<InView<FoundEntry>>, Refusal> {
         let Secret { client, session } = self.secret;
@@ -232,7 +239,9 @@ impl<'a> GatewaySession<'a> {
             since: found.answer.through,
             view: found.view,
         };
-        let Ok(answer) = timeout_at(deadline, self.client.step(poll)).await else {
+        // An older leader holds a poll for a quarter of any lease, which would look like silence.
+        let ends = min(deadline, Instant::now() + WAITER_LEASE / 3);
+        let Ok(answer) = timeout_at(ends, self.client.step(poll)).await else {
             return Ok(());
         };
         let notifications = Box::<InView<Notifications>>::try_from(answer?)?;

@@ -1,6 +1,7 @@
 //! How the requests of one session, and of several, share locks.
 
 use futures::future::join_all;
+use rustix::process::Signal;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
@@ -80,6 +81,24 @@ async fn a_client_that_hangs_up_continues_at_its_place_in_the_queue() {
     let (second, first) = tokio::join!(waits, retries);
     assert!(first.0 < second.0);
     assert_eq!((first.1, second.1), (204, 204));
+}
+
+#[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+async fn a_waiter_whose_server_was_paused_for_the_default_lease_queues_again() {
+    let api = Api::start(Group::cluster()).await;
+    let [holder, waiter] = [api.open(0, "lease=1h").await, api.open(0, "lease=1h").await];
+    let token = api.acquire(0, &holder, "name=job").await;
+    let pauses = async {
+        api.has_waiters(0, "job", 1).await;
+        api.group.signal(1, Signal::STOP);
+        api.has_waiters(0, "job", 0).await;
+        api.group.signal(1, Signal::CONT);
+        api.has_waiters(0, "job", 1).await;
+        api.release(0, &holder, "name=job").await
+    };
+    let (next, released) = tokio::join!(api.acquire(1, &waiter, "name=job&wait=2m"), pauses);
+    assert!(next > token && released == 204);
 }
 
 #[tokio::test]
