@@ -7,7 +7,6 @@ use futures::FutureExt as _;
 use tokio::sync::{mpsc, oneshot};
 
 use super::admission::{Admission, Batch, Permits};
-use super::inbox::ClientInbox;
 use super::{QuotaTable, RequestTrace, Usage, Via};
 use crate::config::Limits;
 use crate::machine::Machine;
@@ -156,10 +155,10 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    pub(super) fn new(limits: &Limits) -> (Self, ClientInbox) {
+    pub(super) fn new(limits: &Limits) -> (Self, mpsc::Receiver<FromClient>) {
         let (driver, inbox) = mpsc::channel(INBOX);
         let admission = Admission::new(limits);
-        (Self { driver, admission }, ClientInbox::new(inbox))
+        (Self { driver, admission }, inbox)
     }
 
     /// Submits a batch immediately; the future waits until all its answers are safe.
@@ -257,7 +256,7 @@ mod tests {
         watch.hold = WatchRequest::MAX_HOLD;
         let batch = vec![Ok(Request::Watch(watch)); 3];
         drop(requests.submit(Via::Client, batch, RequestTrace::default()));
-        let Some(FromClient::Requests(submitted)) = inbox.take(&mut 0) else {
+        let Ok(FromClient::Requests(submitted)) = inbox.try_recv() else {
             panic!("no batch");
         };
         let held: Vec<_> = submitted.into_requests().collect();
@@ -281,7 +280,7 @@ mod tests {
         let denied = Refusal::Denied(Denial::Unknown);
         let batch = vec![Err(denied), call(), call(), call(), renewal];
         let answers = requests.submit(Via::Client, batch, RequestTrace::default());
-        let Some(FromClient::Requests(submitted)) = inbox.take(&mut 0) else {
+        let Ok(FromClient::Requests(submitted)) = inbox.try_recv() else {
             panic!("no batch");
         };
         for (_, to) in submitted.into_requests().skip(1) {

@@ -64,7 +64,7 @@ impl Driver {
     pub(super) fn new(
         settings: Settings,
         peer: Peer,
-        clients: ClientInbox,
+        clients: mpsc::Receiver<FromClient>,
         peers: mpsc::Receiver<FromPeer>,
         inbox: PeerInbox,
         cluster: watch::Sender<Option<ClusterId>>,
@@ -74,7 +74,7 @@ impl Driver {
             core: Core::new(settings, Now::default()),
             effects: Vec::new(),
             clock: Clock::start(),
-            clients,
+            clients: ClientInbox::new(clients),
             peers,
             inbox,
             cluster,

@@ -63,6 +63,7 @@ use self::raft_state::{Addresses, RaftState};
 use self::status::Replicas;
 use self::storage::Compaction;
 pub(crate) use self::storage::Storage;
+use super::inbox::ClientInbox;
 use super::requests::Requests;
 use super::{Dialer, EngineFailure, QuotaTable};
 use crate::config::{Limits, Timing};
@@ -170,7 +171,7 @@ impl QuorumHandle {
         let (identity, identities) = watch::channel(identity);
         let consensus = Arc::<SetOnce<Consensus>>::default();
         let sources = Sources {
-            requests: from_clients,
+            requests: ClientInbox::new(from_clients),
             log: from_log,
             raft_state: raft_state.clone(),
             identity: identities.clone(),
