@@ -176,9 +176,11 @@ fn asynchronous() -> Vec<Way> {
         rust("rust-with-guard-blocking", &[task, &[End]]),
         rust("rust-all", &[task, &[Try, End, All]]).variant(),
         rust("rust-any", &[task, &[Try, End, Any]]),
+        rust("rust-any-on-thread", &[task, &[End, Any]]).variant(),
         rust("rust-once", &[task, &[End, Once]]),
         rust("rust-once-on-thread", &[task, &[End, Once]]).variant(),
         rust("rust-ticket", &[task, &[Try, End]]),
+        rust("rust-ticket-on-thread", &[task, &[Try, End]]).variant(),
     ]
 }
 

@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use lockservice::{Clerk, GuardState, LockGuard, OnceGuard, Token};
+use lockservice::{Clerk, GuardState, LockGuard, OnceGuard, TicketGuard, Token};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc;
 
@@ -146,9 +146,11 @@ async fn attempt(way: &str, it: Attempt) -> Outcome {
         "with-guard-blocking" => with_guard_blocking(it).await,
         "all" => all(it).await,
         "any" => any(it).await,
+        "any-on-thread" => any_on_thread(it).await,
         "once" => once(it).await,
         "once-on-thread" => once_on_thread(it).await,
         "ticket" => ticket(it).await,
+        "ticket-on-thread" => ticket_on_thread(it).await,
         _ => panic!("there is no way `rust-{way}`"),
     }
 }
@@ -215,27 +217,41 @@ async fn once(it: Attempt) -> Outcome {
 
 async fn once_on_thread(it: Attempt) -> Outcome {
     let request = limited!(it.clerk.once(name(), "key"), it.limit);
-    let job = async |job: &OnceGuard| {
-        let (token, watcher) = (job.token(), job.watcher());
-        let work = move || it.work_on_thread(token, || watcher.state());
-        tokio::task::spawn_blocking(work).await.expect("no panic");
+    let job = |job: &OnceGuard| -> Outcome {
+        it.work_on_thread(job.token(), || job.state());
         Ok(())
     };
-    request.run(job).await?.ok_or_else(not_due)?
+    request.with_guard_blocking(job).await??.ok_or_else(not_due)
 }
 
-async fn ticket(it: Attempt) -> Outcome {
+async fn any_on_thread(it: Attempt) -> Outcome {
+    let request = limited!(it.clerk.request_any(names()), it.limit);
+    let work = |guard: &LockGuard| it.work_on_thread(guard.token(), || guard.state());
+    Ok(request.with_guard_blocking(work).await?)
+}
+
+async fn resumed_ticket(it: &Attempt) -> Result<TicketGuard, Report> {
     let request = it.clerk.request(name());
     let (ticket, _) = match it.limit {
         Some(Duration::ZERO) => acquired(request.try_acquire_ticket(lease()).await?)?,
         limit => limited!(request, limit).acquire_ticket(lease()).await?,
     };
-    let guard = it.clerk.resume_ticket(&ticket).await?;
+    Ok(it.clerk.resume_ticket(&ticket).await?)
+}
+
+async fn ticket(it: Attempt) -> Outcome {
+    let guard = resumed_ticket(&it).await?;
     tokio::select! {
         biased;
         reason = guard.lost() => Err(reason.into()),
         () = it.work(guard.token(), || guard.state()) => Ok(guard.release().await?),
     }
+}
+
+async fn ticket_on_thread(it: Attempt) -> Outcome {
+    let guard = resumed_ticket(&it).await?;
+    let work = |guard: &TicketGuard| it.work_on_thread(guard.token(), || guard.state());
+    Ok(guard.with_guard_blocking(work).await?)
 }
 
 impl Attempt {

@@ -83,8 +83,8 @@ pub(super) fn report_of(status: ExitStatus, has_begun: bool, launcher: &Launcher
     match (status.code(), has_begun) {
         (Some(0), true) => Report::Released,
         (Some(1 | 75), true) => Report::Lost,
-        // `lock.sh` keeps the status of a command that it had to kill.
-        (Some(137), true) if launcher.stderr().contains("the lock was lost") => Report::Lost,
+        // `lock.sh` keeps the status of a command that its signals have ended.
+        (Some(128..), true) if launcher.stderr().contains("the lock was lost") => Report::Lost,
         (Some(69), _) => Report::Unavailable(status.to_string()),
         // `lock.sh` has one code for all its failures.
         (Some(1), false) => match launcher.stderr().rsplit_once("lock.sh: ") {
