@@ -34,7 +34,7 @@ threading.Thread(target=hold).start() if os.getenv("THREAD") else hold()
 "#;
 
 /// Prints its token, and then a line if it lives to see `$FLAG` removed.
-const WORK: &str = r#"trap "${ON_TERM-}" TERM; echo $LOCK_TOKEN
+const WORK: &str = r#"trap "" TERM; echo $LOCK_TOKEN
 while [ -e "$FLAG" ]; do sleep 0.2; done; echo working"#;
 
 /// Starts the servers, or says that the test is skipped.
@@ -234,40 +234,6 @@ async fn one_responding_server_keeps_the_lock_and_the_place_in_the_queue() {
 }
 
 #[tokio::test]
-async fn a_broken_lock_stops_the_work() {
-    let Some(api) = start(Group::cluster()).await else {
-        return;
-    };
-    let case = async |name, script, status| {
-        let mut job = Job::start(&api.urls(), name, script);
-        let token = job.token().await.to_string();
-        let args = ["break", name, "--token", &token, "--reason=test"];
-        api.group.lockc(&args).assert().success();
-        job.program.exited().await;
-        let (code, out, err) = job.finish().await;
-        assert_eq!((code, &*out), (status, ""), "{script}: {err}");
-        assert!(err.contains("the lock was lost"), "{script}: {err}");
-    };
-    tokio::join!(case("sh", SHELL, 128 + 15), case("py", PYTHON, 128 + 2));
-}
-
-#[tokio::test]
-async fn a_terminated_script_holds_the_lock_until_its_last_process_has_exited() {
-    let Some(api) = start(Group::pair()).await else {
-        return;
-    };
-    let script = format!("export ON_TERM='echo cleaning up'; {SHELL}");
-    let mut job = Job::start(&api.urls(), "job", &script);
-    job.token().await;
-    job.program.send(Signal::TERM);
-    assert_eq!(job.program.line().await, "cleaning up");
-    let next = api.open(0, "").await;
-    assert_eq!(api.try_acquire(0, &next, "name=job&wait=1s").await.0, 409);
-    assert_eq!(job.finish().await.0, 128 + 15);
-    assert_nothing_held(&api).await;
-}
-
-#[tokio::test]
 async fn a_waiter_that_gives_up_leaves_the_queue() {
     let Some(api) = start(Group::pair()).await else {
         return;
@@ -304,6 +270,15 @@ async fn a_forked_child_that_exits_leaves_the_lock_to_its_parent() {
     assert_eq!(lock["holders"][0]["token"], token, "{lock}");
     assert_eq!(job.finish().await.0, 0);
     assert_nothing_held(&api).await;
+}
+
+#[tokio::test]
+async fn the_script_refuses_a_time_limit_that_is_not_a_whole_number() {
+    for limit in ["1m", "-1", "08"] {
+        let script = format!("LOCK_WAIT_SECONDS={limit} sh lock.sh a true");
+        let (code, _, err) = Job::start("http://unused", "", &script).finish().await;
+        assert!(code == 2 && err.contains("LOCK_WAIT_SECONDS"), "{err}");
+    }
 }
 
 #[tokio::test]

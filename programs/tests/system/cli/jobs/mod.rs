@@ -1,4 +1,4 @@
-//! `lockc` for scheduled jobs and pipelines, and their recipes as `docs/recipes.md` has them. Each
+//! `lockc` for scheduled jobs and pipelines, beyond what the table in `tests/contract` covers. Each
 //! test runs on a pair and on a cluster at the same time.
 
 mod any;

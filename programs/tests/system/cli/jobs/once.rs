@@ -10,7 +10,7 @@ use lockservice::testkit::wait_until;
 use rustix::process::{Signal, getuid};
 use tokio::time::sleep;
 
-use super::{Ended, on_both_engines, recipe};
+use super::{Ended, on_both_engines};
 use crate::support::group::{Group, TIMEOUT};
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -57,37 +57,6 @@ async fn three_late_replicas_run_each_of_twenty_periods_once_through_a_leader_ch
         tokio::join!(join_all((0..3).map(replica)), failure);
         runs.borrow_mut().sort_unstable();
         assert_eq!(runs.take(), Vec::from_iter(tried.take()));
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn the_crontab_runs_each_job_on_one_machine_through_a_killed_leader() {
-    let jobs = recipe("A cron job on several machines").lines().skip(2);
-    let command = |line: &str| line.split_once("  ").expect(line).1.replace("\\%", "%");
-    let jobs: Vec<_> = jobs.map(command).collect();
-    assert_eq!(jobs.len(), 2);
-    on_both_engines(async |group| {
-        let report = "echo $LOCK_NAME ${LOCK_PERIOD:-$(date +%F)}; cat";
-        group.install("report", report).await;
-        let (mut runs, mut machines) = (Vec::new(), Vec::new());
-        for job in &jobs {
-            let mut first = group.start_script(job);
-            let run = first.line().await;
-            machines.extend([first, group.start_script(job)]);
-            let (name, _) = run.split_once(' ').expect("a name");
-            group.has_waiters(name, 1).await;
-            runs.push(run);
-        }
-        group.kill_leader().await;
-        machines.extend(jobs.iter().map(|job| group.start_script(job)));
-        for ended in join_all(machines.into_iter().map(Ended::of)).await {
-            // Only if the hour or the day has changed meanwhile.
-            for run in ended.expect(0, "").lines() {
-                assert!(!runs.iter().any(|it| it == run), "{run} ran twice");
-                runs.push(run.to_owned());
-            }
-        }
     })
     .await;
 }

@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::{Ended, on_both_engines, recipe};
+use super::{Ended, on_both_engines};
 use crate::http::api::Api;
 use crate::support::group::{Group, TIMEOUT};
 
@@ -18,27 +18,6 @@ async fn with_ticket(group: &Group, ticket: &str, words: &str) -> Ended {
     let secret = ticket.get(8..32).unwrap_or("a secret");
     assert!(!format!("{ended:?}").contains(secret), "{ended:?}");
     ended
-}
-
-#[tokio::test]
-async fn the_pipeline_holds_its_lock_between_its_steps_through_a_killed_leader() {
-    on_both_engines(async |group| {
-        group.install("migrate", "echo migrating; cat").await;
-        group.install("deploy", "echo deployed").await;
-        let pipeline = recipe("A lock across the steps of a pipeline");
-        let mut first = group.start_script(pipeline);
-        assert_eq!(first.line().await, "migrating");
-        let second = group.start_script(pipeline);
-        group.has_waiters("deploy/prod", 1).await;
-        group.kill_leader().await;
-        assert_eq!(Ended::of(first).await.expect(0, ""), "deployed\n");
-        assert_eq!(
-            Ended::of(second).await.expect(0, ""),
-            "migrating\ndeployed\n"
-        );
-        group.script("lockc show deploy/prod").await.expect(1, "");
-    })
-    .await;
 }
 
 #[tokio::test]

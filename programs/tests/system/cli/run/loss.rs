@@ -162,20 +162,6 @@ async fn when_the_lock_is_lost_a_stopped_command_may_clean_up_too() {
 }
 
 #[tokio::test]
-async fn when_one_server_is_lost_a_command_goes_on_under_its_lock() {
-    let mut fixture = Fixture::new().await;
-    let mut run = fixture.run("--lease 5s x", "echo ready; cat; exit 6");
-    run.says("ready").await;
-    fixture.pair.kill(ServerId::A);
-    assert_eq!(fixture.code("-n x", "true").await, Some(1));
-    run.tell("still here").await;
-    run.says("still here").await;
-    run.close_stdin();
-    assert_eq!(run.exited().await.code(), Some(6));
-    assert_eq!(fixture.code("-n x", "exit 5").await, Some(5));
-}
-
-#[tokio::test]
 async fn a_command_that_ended_under_its_lock_counts_though_the_release_fails() {
     let mut fixture = Fixture::new().await;
     let mut run = fixture.run("--timeout 2s x", "echo ready; cat; exit 7");

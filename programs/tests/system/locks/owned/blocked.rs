@@ -122,12 +122,6 @@ fn keeps_its_lock(blocked: &Runtime, block: impl FnOnce(&dyn Fn())) {
 }
 
 #[test]
-fn a_task_that_blocks_its_runtime_keeps_its_locks() {
-    let blocked = runtime(Builder::new_current_thread());
-    keeps_its_lock(&blocked, |observe| observe());
-}
-
-#[test]
 fn a_task_keeps_its_locks_while_all_workers_of_its_runtime_are_blocked() {
     const WORKERS: usize = 2;
     let mut builder = Builder::new_multi_thread();

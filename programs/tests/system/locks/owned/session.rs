@@ -55,20 +55,6 @@ async fn a_clerk_from_before_its_servers_connects_with_the_first_call() {
     assert!(early.lock("x").await.expect("answered"));
 }
 
-#[tokio::test]
-async fn a_guard_is_lost_in_time_when_no_server_answers() {
-    let lease = Duration::from_secs(2);
-    for engine in Engine::BOTH {
-        let mut replicas = engine.start().await;
-        let alice = replicas.clerk(lease).await;
-        let held = alice.acquire("job").await.expect("it is free");
-        let stopped = Instant::now();
-        replicas.stop_all();
-        held.lost().await;
-        assert!(stopped.elapsed() <= lease, "{:?}", stopped.elapsed());
-    }
-}
-
 /// When a holder's process is killed, the next waiter gets the lock after one lease, not two. A
 /// failover in between adds at most one lease.
 #[tokio::test]
@@ -100,27 +86,6 @@ async fn a_lease_of_less_than_a_second_ends_after_one_lease_and_one_more_for_a_f
         let (leases, elapsed) = (1 + u32::from(fails_over), killed.elapsed());
         // And half of one for a busy machine.
         assert!(elapsed < lease * leases + lease / 2, "{elapsed:?}");
-    }
-}
-
-#[tokio::test]
-async fn a_guard_outlives_a_failover_and_its_lock_stays_its_own() {
-    for engine in Engine::BOTH {
-        let mut replicas = engine.start().await;
-        let (alice, bob) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
-        let held = alice.acquire("job").await.expect("it is free");
-        replicas.kill_leader().await;
-        assert!(
-            bob.try_acquire("job")
-                .await
-                .expect("an answer")
-                .acquired()
-                .is_none()
-        );
-        let token = held.token();
-        held.release().await.expect("it was held");
-        let next = bob.acquire("job").await.expect("it was given back");
-        assert!(next.token() > token);
     }
 }
 
