@@ -195,6 +195,7 @@ async fn stops_in_time(api: &Api, name: String, script: &str) {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn with_silent_servers_all_work_stops_before_the_next_holder_starts() {
     let Some(api) = start(Group::pair()).await else {
         return;
@@ -212,6 +213,7 @@ async fn with_silent_servers_all_work_stops_before_the_next_holder_starts() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn one_responding_server_keeps_the_lock_and_the_place_in_the_queue() {
     let Some(api) = start(Group::pair()).await else {
         return;
@@ -319,6 +321,7 @@ async fn the_first_example_of_the_docs_holds_and_releases_a_lock() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn the_follow_loop_of_the_docs_outlasts_a_leader_that_hangs() {
     for group in [Group::pair(), Group::cluster()] {
         let Some(api) = start_if_installed(group, ["curl", "jq"]).await else {

@@ -13,6 +13,7 @@ const TURNS: u32 = 4;
 
 /// No worker pauses or stops before all have had their turns, so one that starved would be noticed.
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn eight_workers_share_the_three_slots_of_the_recipe_through_a_killed_leader() {
     on_both_engines(async |group| {
         let train = "mkdir busy-$2 && echo $2 && sleep 0.1 && rmdir busy-$2";

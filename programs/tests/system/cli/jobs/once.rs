@@ -33,6 +33,7 @@ async fn candidate(group: &Group) -> (u64, bool) {
 /// On a busy machine, a replica may miss a period. So each candidate says which period it had, and
 /// the schedule goes on until twenty have had one.
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn three_late_replicas_run_each_of_twenty_periods_once_through_a_leader_change() {
     on_both_engines(async |group| {
         let (tried, runs) = (RefCell::new(BTreeSet::new()), RefCell::new(Vec::new()));

@@ -211,6 +211,7 @@ impl Holder {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn guards_whose_runtimes_are_blocked_are_kept_or_lost_by_the_state_that_was_kept() {
     let pair = Pair::start(PairOptions::threads()).await;
     pair.wait_whole().await;

@@ -131,6 +131,7 @@ async fn an_observer_has_all_of_a_thousand_holders_with_the_largest_values() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn more_observers_than_a_connection_has_requests_leave_room_for_calls() {
     for engine in Engine::BOTH {
         let replicas = engine.start().await;

@@ -30,6 +30,7 @@ async fn wait_for_entries(clerk: &Clerk, name: &str, holders: usize, waiters: u6
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn one_more_than_there_are_permits_waits_until_a_holder_is_killed_also_through_a_failover() {
     for engine in Engine::BOTH {
         let mut replicas = engine.start().await;

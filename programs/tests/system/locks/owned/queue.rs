@@ -139,6 +139,7 @@ async fn clerks_that_acquire_the_same_locks_in_other_orders_never_deadlock() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn two_hundred_waiters_are_served_in_their_order_through_three_failovers() {
     const WAITERS: u64 = 200;
     for engine in Engine::BOTH {
