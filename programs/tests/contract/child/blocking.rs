@@ -116,7 +116,7 @@ impl Driver {
         Ok(guard.release()?)
     }
 
-    /// Works until an order ends that. After a loss it returns `Ok`, so that the way must report it.
+    /// Works until an order ends that. Returns `Ok` after a loss, so the way must report it.
     fn work(&mut self, token: Token, state: impl Fn() -> GuardState) -> Outcome {
         say(&Report::Held(Some(token)));
         while state() != GuardState::Lost {
