@@ -6,8 +6,8 @@
 # LOCK_WAIT_SECONDS   how long to wait for the lock: 30 by default, at most 3600
 # LOCK_TLS_CA, LOCK_TLS_CERT, LOCK_TLS_KEY  the certificates for https, as for lockc
 #
-# Exits with 1 if it does not get the lock. The command gets its fencing token in LOCK_TOKEN, and the
-# script exits with the command's status.
+# Exits with 1 if it does not get the lock. The command gets its fencing token in LOCK_TOKEN, and
+# the script exits with the command's status.
 #
 # If the lock is broken, or not renewed for two thirds of the lease, the command and the processes
 # that it started get SIGTERM, and SIGKILL a sixth of the lease later. A status of 0 becomes 75.

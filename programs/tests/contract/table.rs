@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::env::split_paths;
 use std::panic::AssertUnwindSafe;
 use std::process::ExitCode;
+use std::rc::Rc;
 use std::thread;
 
 use futures::FutureExt as _;
@@ -122,15 +123,16 @@ fn allow_all_descriptors() {
 async fn play_all(groups: Groups<'_>) {
     let start = groups.iter();
     let start = start.map(|(&(fault, engine), cells)| Servers::start(engine, fault, cells.len()));
-    let started = join_all(start).await;
+    // The last cell of a group stops its servers.
+    let started = join_all(start).await.into_iter().map(Rc::new);
     let starting = Semaphore::new(STARTING);
-    let mut cells: Vec<_> = (groups.into_values().zip(&started))
-        .flat_map(|(cells, servers)| cells.into_iter().map(move |cell| (cell, servers)))
+    let mut cells: Vec<_> = (groups.into_values().zip(started))
+        .flat_map(|(cells, servers)| cells.into_iter().map(move |cell| (cell, servers.clone())))
         .collect();
     cells.sort_by_key(|(cell, _)| (cell.situation.fault, cell.situation.is_quick));
-    let play = async |(cell, servers): (Cell<'_>, &Verdict<Servers>)| {
+    let play = async |(cell, servers): (Cell<'_>, Rc<Verdict<Servers>>)| {
         let played = async {
-            let servers = servers.as_ref().map_err(Clone::clone)?;
+            let servers = (*servers).as_ref().map_err(Clone::clone)?;
             Scene::play(&cell.name, cell.situation, cell.way, servers, &starting).await
         };
         let verdict = AssertUnwindSafe(played).catch_unwind().await;

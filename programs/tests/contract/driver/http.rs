@@ -104,7 +104,7 @@ impl Client {
             },
             connection: None,
             session: String::new(),
-            silence: PATIENCE.min(launcher.lease) / 6,
+            silence: LONGEST_WAIT.min(launcher.lease / 4),
         })
     }
 
@@ -130,7 +130,7 @@ impl Client {
                 Some((409, _)) if limit.is_some() => return Err(Report::Busy),
                 Some((409, _)) => answered = Instant::now(),
                 Some((_, error)) => return Err(Report::Failed(error.to_string())),
-                None if answered.elapsed() < limit.unwrap_or(LONGEST_WAIT * 3) => {}
+                None if answered.elapsed() < limit.unwrap_or(PATIENCE / 2) => {}
                 None => return Err(Report::Unavailable("no server responded".to_owned())),
             }
         }
@@ -150,13 +150,11 @@ impl Client {
     /// Returns a time before the renewal was sent.
     async fn renew(&mut self, token: u64, deadline: Instant) -> Result<Instant, Report> {
         let sent = Instant::now();
-        let (_, body) = self
-            .ask("POST /v1/sessions/renew", deadline)
-            .await
-            .ok_or(Report::Lost)?;
-        (body["tokens"][0] == token)
-            .then_some(sent)
-            .ok_or(Report::Lost)
+        match self.ask("POST /v1/sessions/renew", deadline).await {
+            Some((200, body)) if body["tokens"][0] == token => Ok(sent),
+            Some((200 | 410, _)) | None => Err(Report::Lost),
+            Some((_, error)) => Err(Report::Failed(error.to_string())),
+        }
     }
 
     /// Asks one server after the other.
