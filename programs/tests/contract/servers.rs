@@ -154,8 +154,12 @@ impl Servers {
 
 impl Site {
     async fn start(engine: Engine, fault: Fault, cells: usize) -> Verdict<Self> {
-        let size = [2, 3][engine as usize];
-        let ports = || (0..size).map(|_| Reserved::tcp()).collect::<Result<_, _>>();
+        let count = [2, 3][engine as usize];
+        let ports = || {
+            (0..count)
+                .map(|_| Reserved::tcp())
+                .collect::<Result<_, _>>()
+        };
         let mut site = Self {
             fault,
             processes: Vec::new(),
@@ -167,7 +171,7 @@ impl Site {
         if fault == Fault::Policy {
             site.create_policy().await?;
         }
-        for server in 0..size {
+        for server in 0..count {
             let words = site.command_line(engine, server, cells);
             let log = site.dir.path().join(format!("log{server}"));
             let process = Process::start("lockd", "env".as_ref(), words.split(' '), log)?;

@@ -124,7 +124,7 @@ impl Client {
         loop {
             match self.try_ask(&request, wait + margin).await {
                 Some((200, grant)) => {
-                    self.session = grant["session"].as_str().unwrap_or_default().to_owned();
+                    self.session = grant["session"].as_str().unwrap_or_default().into();
                     return Ok(grant["token"].as_u64().unwrap_or_default());
                 }
                 Some((409, _)) if limit.is_some() => return Err(Report::Busy),

@@ -20,8 +20,8 @@ pub(super) async fn relay(
     loop {
         tokio::select! {
             biased;
-            line = process.line() => match line {
-                Some(line) => link.say(Report::parse(&line)),
+            said = process.line() => match said {
+                Some(said) => link.say(Report::parse(&said)),
                 None => break,
             },
             order = link.order() => match order {

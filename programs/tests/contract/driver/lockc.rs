@@ -65,10 +65,10 @@ pub(super) async fn elect(launcher: &Launcher, link: &mut Link) -> Verdict<Repor
     let mut elect = launcher.command(LOCKC);
     let mut process =
         launcher.spawn(elect.args(["elect", &launcher.names[0], &lease(launcher)]))?;
-    let Some(line) = answer(&mut process, link).await else {
+    let Some(said) = answer(&mut process, link).await else {
         return ended(&mut process, false, launcher).await;
     };
-    link.say(Report::parse(&line.replace("leader", "held")));
+    link.say(Report::parse(&said.replace("leader", "held")));
     tokio::select! {
         biased;
         _ = process.exited() => {}
@@ -135,7 +135,7 @@ async fn answer(process: &mut Process, link: &mut Link) -> Option<String> {
     loop {
         tokio::select! {
             biased;
-            line = process.line() => return line,
+            said = process.line() => return said,
             order = link.order() => process.signal(order),
         }
     }
