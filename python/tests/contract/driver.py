@@ -68,12 +68,12 @@ def limit(order: str) -> float | None:
     return int(order.split()[1]) / 1000 if " " in order else None
 
 
-def lock(client: Any, timeout: float | None) -> Any:
+def lock(client: Any, names: list[str], timeout: float | None) -> Any:
     if WAY == "once":
-        return client.once(NAMES[0], "key", timeout=timeout)
+        return client.once(names[0], "key", timeout=timeout)
     if WAY == "lock":
-        return client.lock(NAMES[0], timeout=timeout)
-    return getattr(client, f"lock_{WAY}")(NAMES, timeout=timeout)
+        return client.lock(names[0], timeout=timeout)
+    return getattr(client, f"lock_{WAY}")(names, timeout=timeout)
 
 
 def report(error: BaseException) -> str:
@@ -117,16 +117,16 @@ class Blocking:
             raise GiveUp("cancel")
         self.orders.put("cancel")
 
-    def enter(self, timeout: float | None) -> Any:
+    def enter(self, names: list[str], timeout: float | None) -> Any:
         if WAY != "ticket":
-            return lock(self.client, timeout)
-        ticket = self.client.acquire_ticket(NAMES[0], lease=LEASE, timeout=timeout)
+            return lock(self.client, names, timeout)
+        ticket = self.client.acquire_ticket(names[0], lease=LEASE, timeout=timeout)
         return self.client.resume_ticket(ticket)
 
     def attempt(self, order: str) -> str:
         try:
             self.is_in_a_call = True
-            with self.enter(limit(order)) as held:
+            with self.enter(NAMES, limit(order)) as held:
                 self.is_in_a_call = False
                 self.work(held)
                 self.is_in_a_call = True
@@ -147,7 +147,7 @@ class Blocking:
             if order == "release":
                 return
             if order == "again":
-                self.enter(None).__enter__()
+                self.enter(list(held.tokens), None).__enter__()
             obey(order, held)
 
 
@@ -188,15 +188,15 @@ class Asyncio:
         else:
             say(reply_when_idle(order))
 
-    async def enter(self, timeout: float | None) -> Any:
+    async def enter(self, names: list[str], timeout: float | None) -> Any:
         if WAY != "ticket":
-            return lock(self.client, timeout)
-        ticket = await self.client.acquire_ticket(NAMES[0], lease=LEASE, timeout=timeout)
+            return lock(self.client, names, timeout)
+        ticket = await self.client.acquire_ticket(names[0], lease=LEASE, timeout=timeout)
         return self.client.resume_ticket(ticket)
 
     async def attempt(self, order: str) -> None:
         try:
-            async with await self.enter(limit(order)) as held:
+            async with await self.enter(NAMES, limit(order)) as held:
                 await self.work(held)
         except (Exception, asyncio.CancelledError) as error:
             say(report(error))
@@ -209,7 +209,7 @@ class Asyncio:
         try:
             while (order := await self.orders.get()) != "release":
                 if order == "again":
-                    await (await self.enter(None)).__aenter__()
+                    await (await self.enter(list(held.tokens), None)).__aenter__()
                 obey(order, held)
         finally:
             self.is_working = False
