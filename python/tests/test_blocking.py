@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
 import math
 import pickle
@@ -218,6 +219,13 @@ def test_a_lock_is_a_decorator(client: Client, aclient: Any, name: str) -> None:
         client.lock(name)(lambda: (yield))
     with pytest.raises(TypeError, match="finish its work"):
         client.lock(name)(lambda: awaited(1))()
+    with pytest.raises(TypeError, match="finish its work"):
+        client.lock(name)(contextlib.contextmanager(lambda: (yield)))()
+
+
+def test_a_pickle_of_the_first_release_loads(client: Client, name: str) -> None:
+    text = pickle.dumps(client, 0).replace(b"._connection\n", b"._settings\n")
+    assert not pickle.loads(text.replace(b"._blocking\n", b"\n")).show(name).locked
 
 
 def test_a_pickled_client_is_a_new_one(client: Client, name: str) -> None:

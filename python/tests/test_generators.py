@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
 import pytest
-from support import Servers
+from support import PATIENCE, Servers
 
 import lockservice
 from lockservice import LockLost
@@ -29,7 +29,22 @@ async def rows(lock: Any, pause: Callable[[], Awaitable[None]] | None = None) ->
                 await pause()
 
 
+async def in_a_group() -> None:
+    async with asyncio.TaskGroup() as group:
+        group.create_task(for_ever())
+
+
+async def with_cleanup() -> None:
+    try:
+        await for_ever()
+    finally:
+        await asyncio.sleep(0.01)
+
+
 WAITS = {
+    "cleanup": with_cleanup,
+    **({"group": in_a_group} if hasattr(asyncio, "TaskGroup") else {}),
+    "wait_for": lambda: asyncio.wait_for(for_ever(), 10 * PATIENCE),
     "future": for_ever,
     "task": lambda: asyncio.create_task(for_ever()),
     "gather": lambda: asyncio.gather(for_ever(), for_ever()),
@@ -80,25 +95,43 @@ def test_a_generator_that_gets_the_exception_is_cancelled(
     assert cancelled == [form]
 
 
-def test_a_callee_that_handles_cancellations_is_awaited_first(
+def test_a_callee_that_handles_cancellations_is_cancelled(
     aclient: AsyncClient, servers: Servers, name: str
 ) -> None:
-    async def handle(held: lockservice.asyncio.Held) -> None:
-        with contextlib.suppress(asyncio.CancelledError):
-            await held.wait_lost()
-            await aclient.show(name)
-        steps.append("handled")
+    async def handle() -> None:
+        try:
+            await for_ever()
+        except asyncio.CancelledError:
+            steps.extend([await aclient.show(name), await aclient.show(name)])
+            raise
 
     async def main() -> None:
-        with pytest.raises(LockLost):
-            async for held in rows(aclient.lock(name)):
+        async for held in rows(aclient.lock(name)):
+            servers.break_lock(name, held.token)
+            await handle()
+
+    steps: list[object] = []
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(main())
+    assert len(steps) == 2
+
+
+@pytest.mark.parametrize("expected", [LockLost, asyncio.CancelledError])
+def test_a_consumer_that_swallows_the_loss_is_stopped(
+    aclient: AsyncClient, servers: Servers, name: str, expected: type[BaseException]
+) -> None:
+    """Only a generator that awaits can turn the cancellation into `LockLost`."""
+
+    async def main() -> None:
+        pause = (lambda: asyncio.sleep(0)) if expected is LockLost else None
+        async for held in rows(aclient.lock(name), pause):
+            if not held.lost:
                 servers.break_lock(name, held.token)
-                await handle(held)
+            with contextlib.suppress(Exception):
                 await for_ever()
 
-    steps: list[str] = []
-    asyncio.run(main())
-    assert steps == ["handled"]
+    with pytest.raises(expected):
+        asyncio.run(main())
 
 
 def test_two_losses_interrupt_the_consumer_once(

@@ -49,6 +49,42 @@ def test_a_release_after_a_timeout_frees_nothing(
     assert lock.locked()
 
 
+def test_a_failure_counts_for_its_lock_and_its_call_only(
+    client: Client, name: str, other: ThreadPoolExecutor
+) -> None:
+    def handle(order: str) -> None:
+        if order != "unlock":
+            assert not lock.acquire(timeout=0.01) and second.acquire()
+            second.release()
+        if order != "lock":
+            lock.release()
+
+    lock, second = client.lock(name), client.lock(f"{name}/second")
+    lock.acquire()
+    assert isinstance(other.submit(handle, "both").exception(), NotHeld)
+    for order in "lock", "unlock":
+        other.submit(handle, order).result()
+    assert not lock.locked()
+
+
+def test_a_coroutine_that_is_closed_releases(aclient: AsyncClient, name: str) -> None:
+    async def work() -> None:
+        try:
+            await asyncio.sleep(0)
+        finally:
+            await lock.release()
+
+    async def main() -> None:
+        await lock.acquire()
+        coroutine = work()
+        coroutine.send(None)
+        coroutine.close()
+        assert await aclient.lock(name).acquire(timeout=PATIENCE)
+
+    lock = aclient.lock(name)
+    asyncio.run(main())
+
+
 def test_a_release_after_a_cancelled_wait_frees_nothing(aclient: AsyncClient, name: str) -> None:
     async def impatient() -> None:
         try:

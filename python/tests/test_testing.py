@@ -73,6 +73,12 @@ def test_it():
     assert "1 passed" in run_pytest(tmp_path, source)
 
 
+def test_pytest_can_start_after_the_import_of_the_package(tmp_path: Path) -> None:
+    (tmp_path / "test_it.py").write_text("def test_it(): assert True")
+    source = "import lockservice, pytest; raise SystemExit(pytest.main(['-q', '-Werror']))"
+    subprocess.run([sys.executable, "-c", source], cwd=tmp_path, check=True)
+
+
 def test_a_pair_fails_over_restarts_and_dies() -> None:
     name = "--help"
     with Pair(LOCKD) as pair, Client(pair.addresses, timeout=PATIENCE) as client:

@@ -6,6 +6,8 @@
 
 Native threads renew the leases, also while the interpreter is busy. `lockservice.asyncio` has the
 same client for asyncio.
+
+PYTEST_DONT_REWRITE: pytest would warn if the package is imported before its plugin.
 """
 
 from . import _native

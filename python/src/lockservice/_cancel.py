@@ -3,7 +3,8 @@
 The task is cancelled, and the end of the block turns that into `LockLost`, as `asyncio.timeout`
 does. That fails for a block in an async generator that is suspended at a `yield` (PEP 789): the
 cancellation would reach only the consumer, and a `TaskGroup` ignores a cancelled task. So the
-consumer gets `LockLost` itself, at its current `await`.
+consumer gets `LockLost` itself, at its current `await`. Where that cannot stop the work, it is
+cancelled all the same.
 """
 
 from __future__ import annotations
@@ -70,35 +71,84 @@ class CancelOnLoss:
             self._interrupt(loss.with_traceback(None))
 
     def _interrupt(self, loss: LockLost) -> None:
-        if self._is_stopped or self._task.done():
+        task = self._task
+        if self._is_stopped or task.done():
             return
-        if self._generator and self._generator not in _awaiting(self._task.get_coro()):
-            self._interrupt_consumer(loss)
+        if not self._generator or self._generator in _awaiting(task.get_coro()):
+            self._cancel()
+        elif task in _interrupted_consumers or _cancelling(task) > self._earlier_cancels:
             return
+        elif (awaited := _awaited(task)) is None:
+            task.get_loop().call_soon(self._interrupt, loss)
+        elif not (handlers := self._handlers()) and _resume_with(task, awaited, loss):
+            awaited.cancel()
+            self._note_raised()
+        else:
+            self._cancel()
+            awaited.add_done_callback(lambda _: self._raise_after(handlers, loss))
+
+    def _cancel(self) -> None:
         self._has_cancelled = self._task.cancel()
         if sys.version_info < (3, 11):
             _cancels[self._task] = _cancelling(self._task) + 1
 
-    def _interrupt_consumer(self, loss: LockLost) -> None:
-        task = self._task
-        if task in _interrupted_consumers or _cancelling(task) > self._earlier_cancels:
-            return
-        awaited = getattr(task, "_fut_waiter", None)
-        if awaited is None or awaited.done():
-            task.get_loop().call_soon(self._interrupt, loss)
-        elif not self._awaits_a_handler() and _raise_in(task, awaited, loss):
-            self._has_raised = True
-            _interrupted_consumers.add(task)
+    def _uncancel(self) -> None:
+        self._has_cancelled = False
+        if sys.version_info >= (3, 11):
+            self._task.uncancel()
         else:
-            awaited.add_done_callback(lambda _: self._interrupt(loss))
+            _cancels[self._task] -= 1
 
-    def _awaits_a_handler(self) -> bool:
-        """Whether the consumer awaits code that cleans up only for a `CancelledError`.
+    def _callees(self) -> list[FrameType]:
+        return [it for it in _awaiting(self._task.get_coro()) if it not in self._consumers]
 
-        A `TaskGroup` would leave its tasks running after any other exception.
-        """
-        callees = (it for it in _awaiting(self._task.get_coro()) if it not in self._consumers)
-        return any("CancelledError" in it.f_code.co_names for it in callees)
+    def _handlers(self) -> list[FrameType]:
+        """What the consumer awaits that cleans up only for a `CancelledError`, and so needs one."""
+        # From Python 3.12 on, `wait_for` starts no task that it would have to cancel.
+        harmless = asyncio.wait_for.__code__ if sys.version_info >= (3, 12) else None
+        callees = (it for it in self._callees() if it.f_code is not harmless)
+        return [it for it in callees if "CancelledError" in it.f_code.co_names]
+
+    def _raise_after(self, handlers: list[FrameType], loss: LockLost) -> None:
+        """A cancelled `wait_for` or `TaskGroup` waits for its tasks, and then has no more to do."""
+        task, awaited = self._task, _awaited(self._task)
+        if self._is_stopped or not awaited or _cancelling(task) != self._earlier_cancels + 1:
+            return
+        modules = [it.f_globals["__name__"] for it in handlers]
+        if modules in (["asyncio.tasks"], ["asyncio.taskgroups"]) and handlers == self._handlers():
+            self._uncancel()
+            if _resume_with(task, awaited, loss):
+                self._note_raised()
+            else:
+                self._cancel()
+
+    def _note_raised(self) -> None:
+        self._has_raised = True
+        _interrupted_consumers.add(self._task)
+        self._follow(self._positions(), self._callees())
+
+    def _positions(self) -> list[tuple[FrameType, int]]:
+        frames = _awaiting(self._task.get_coro())
+        return [(it, it.f_lasti) for it in frames if it in self._consumers]
+
+    def _follow(self, positions: list[tuple[FrameType, int]], callees: list[FrameType]) -> None:
+        """Cancels a consumer that has caught the `LockLost`, and goes on with the generator."""
+
+        def look(_: object = None) -> None:
+            if self._is_stopped or self._task.done():
+                return
+            now = self._callees()
+            is_unwinding = any(it in callees for it in now)
+            is_back = positions and self._positions() == positions and not is_unwinding
+            if is_back or any(it is self._generator for it in now):
+                self._cancel()
+            else:
+                self._follow(positions, callees)
+
+        if awaited := _awaited(self._task):
+            awaited.add_done_callback(look)
+        else:
+            self._task.get_loop().call_soon(look)
 
     def stop(self, error: BaseException | None) -> BaseException | None:
         """Returns the error that ends the block; none if it is only this one's cancellation."""
@@ -109,10 +159,7 @@ class CancelOnLoss:
             _interrupted_consumers.discard(self._task)
         if not self._has_cancelled:
             return error
-        if sys.version_info >= (3, 11):
-            self._task.uncancel()
-        else:
-            _cancels[self._task] -= 1
+        self._uncancel()
         if _cancelling(self._task) > self._earlier_cancels:
             return error
         return None if isinstance(error, asyncio.CancelledError) else error
@@ -147,8 +194,14 @@ def _awaiting(awaitable: object) -> Iterator[FrameType]:
             yield from _awaiting(wrapped)
 
 
-def _raise_in(task: asyncio.Task[Any], awaited: asyncio.Future[Any], error: Exception) -> bool:
-    """Cancels what `task` awaits, as `task.cancel` does, but resumes the task with `error`.
+def _awaited(task: asyncio.Task[Any]) -> asyncio.Future[Any] | None:
+    """The future that `task` waits for; none if the task is about to run."""
+    awaited: asyncio.Future[Any] | None = getattr(task, "_fut_waiter", None)
+    return None if awaited is None or awaited.done() else awaited
+
+
+def _resume_with(task: asyncio.Task[Any], awaited: asyncio.Future[Any], error: Exception) -> bool:
+    """Raises `error` in `task` when `awaited` is done, unless the task is cancelled meanwhile.
 
     asyncio has no public interface for that. Returns False if the private one does not fit.
     """
@@ -167,5 +220,4 @@ def _raise_in(task: asyncio.Task[Any], awaited: asyncio.Future[Any], error: Exce
 
     awaited.remove_done_callback(wake)
     awaited.add_done_callback(resume, context=context)
-    awaited.cancel()
     return True

@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from . import _native, _process
+from . import _native, _process, _settings
 from ._errors import ClientClosed, InvalidArgument
 from ._own import OwnLocks
 
@@ -84,3 +84,7 @@ class Connection:
     def close(self) -> _native.Call[object] | None:
         self._is_closed = True
         return None if self._clerk is None or self._clerk.is_inherited else self._clerk.close()
+
+
+# The pickles of 0.3.0 name the class there.
+vars(_settings)["Connection"] = Connection

@@ -5,6 +5,7 @@ The work would run without the lock, and a job would be recorded as a success.
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 import sys
 from typing import TYPE_CHECKING, TypeVar
@@ -32,7 +33,9 @@ def check_decorated(function: object, *, is_async: bool) -> None:
 
 def check_result(result: T) -> T:
     """The same for a wrapper of such a function, which shows only in its result."""
-    if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+    is_manager = type(result).__module__ == contextlib.__name__ and hasattr(result, "gen")
+    is_generator = is_manager or inspect.isgenerator(result) or inspect.isasyncgen(result)
+    if is_generator or inspect.isawaitable(result):
         if inspect.iscoroutine(result):
             result.close()
         raise TypeError(f"the function must finish its work before it returns, but gave {result!r}")

@@ -51,9 +51,11 @@ class Attempt:
     """
 
     def __init__(self, lock: object) -> None:
-        self.has_failed, self.waits = False, True
-        self._function, self._instruction = _origin(lock, sys._getframe(1).f_back)
-        _latest.set(self)
+        self.has_failed, self.waits, self._lock = False, True, id(lock)
+        self._frame: FrameType | None = sys._getframe(1).f_back
+        self._instruction = self._frame.f_lasti if self._frame else None
+        others = [it for it in _attempts.get() if it._frame is self._frame and it._lock != id(lock)]
+        _attempts.set((self, *others[: _MOST_ATTEMPTS - 1]))
 
     def __enter__(self) -> Attempt:
         return self
@@ -61,22 +63,20 @@ class Attempt:
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
         """Swallows a timeout, for which `acquire` returns False."""
         self.has_failed = error is not None
+        if not self.has_failed:
+            self._frame = None  # it would keep the function's variables alive
         return isinstance(error, LockTimeout)
 
     @staticmethod
     def failed_in_caller(lock: object) -> Attempt | None:
-        """The latest attempt, if the function that has called the caller made it, and it failed."""
-        latest = _latest.get()
-        if latest is None or not latest.has_failed:
-            return None
-        function, instruction = _origin(lock, sys._getframe(1).f_back)
-        is_same = function == latest._function and instruction != latest._instruction
-        return latest if is_same else None
+        """The latest attempt at `lock` of the function that has called the caller, if it failed."""
+        frame = sys._getframe(1).f_back
+        for it in _attempts.get():
+            if it.has_failed and it._lock == id(lock) and frame and it._frame is frame:
+                return it if it._instruction != frame.f_lasti else None
+        return None
 
 
-_latest: ContextVar[Attempt | None] = ContextVar("lockservice.attempt", default=None)
-
-
-def _origin(lock: object, frame: FrameType | None) -> tuple[object, int]:
-    """Unlike a `Site`, it does not keep the variables of the frame alive."""
-    return (id(lock), id(frame), frame and frame.f_code), frame.f_lasti if frame else -1
+# The attempts of the function that has last acquired in this thread or task, at different locks.
+_attempts: ContextVar[tuple[Attempt, ...]] = ContextVar("lockservice.attempts", default=())
+_MOST_ATTEMPTS = 16

@@ -74,6 +74,7 @@ class Lock(BaseLock[Held]):
     """
 
     _public_module = "lockservice.asyncio"
+    _has_abandoned = False
 
     def _owner(self) -> object:
         with contextlib.suppress(RuntimeError):  # no loop runs
@@ -118,6 +119,7 @@ class Lock(BaseLock[Held]):
     def _abandon_with_loop(self, hold: Hold[Held]) -> None:
         # The collector ends the block some day, in whichever thread or task it runs. So the hold
         # stays as an empty block, which must not keep its task, and so the loop, alive.
+        self._has_abandoned = True
         was_held = self._empty(hold) if hold.entry else self._discard(hold)
         _unwatch(hold, None)
         hold.owner, hold.entry = object(), hold.entry and hold.entry.weakened()
@@ -130,12 +132,16 @@ class Lock(BaseLock[Held]):
         return self._release(self._owner(), Attempt.failed_in_caller(self))
 
     async def _release(self, caller: object, failed: Attempt | None) -> None:
-        if is_being_closed(sys.exc_info()[1]):
+        is_closing = is_being_closed(sys.exc_info()[1])
+        if is_closing and self._has_abandoned:
             return  # the grant was released with its loop, and any other is not the caller's
         hold = self._take(caller or self._owner(), failed)
         if not hold.held._revocation:
             _unwatch(hold, None)
-        if held := self._to_release(hold):
+        if is_closing:
+            if not self._is_needed(hold.held):
+                hold.held._release_in_background()
+        elif held := self._to_release(hold):
             await held._release()
 
     async def locked(self) -> bool:
