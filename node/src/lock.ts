@@ -46,8 +46,10 @@ export class HeldLock implements Lock {
     this.#onEnd = onEnd;
     this.#safeUntil = grant.safeUntil;
     const onReport = (report: Report) => {
-      if (report.type === "held") this.#safeUntil = report.safeUntil;
-      else if (report.type === "failed") this.#lose(report.message);
+      if (report.type === "failed") this.#lose(report.message);
+      // The clock has beaten a renewal. The worker would go on renewing a lock that nobody uses.
+      else if (this.#loss.signal.aborted) task.send("cancel");
+      else if (report.type === "held") this.#safeUntil = report.safeUntil;
     };
     task.listen(onReport, { keepsAlive: false });
   }
@@ -97,7 +99,6 @@ export class HeldLock implements Lock {
 
   #lose(why: string): void {
     if (this.#loss.signal.aborted) return;
-    this.#task.detach();
     this.#onEnd();
     const message = `the lock "${this.name}" was lost: ${why}`;
     this.#loss.abort(new LockError("lost", message, { mayHaveHappened: true }));

@@ -20,7 +20,7 @@ export interface Timing {
   renewalInterval: number;
   /** How long a server may be silent before the next one is asked too. */
   hedgeDelay: number;
-  /** How long a server may be silent before its connections are replaced. */
+  /** How long a server may be silent before it is asked again, on a new connection. */
   attemptTimeout: number;
   /** The `wait` of a request in the queue: the longest that the API accepts. */
   queueWait: number;

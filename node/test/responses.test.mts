@@ -7,7 +7,10 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { Client, type ClientOptions } from "lockservice";
 
+import { HeldLock } from "../src/lock";
+import type { Command, Report } from "../src/messages";
 import { settingsOf } from "../src/settings";
+import type { Task } from "../src/task";
 import { Servers } from "../src/worker/failover";
 import { Hold } from "../src/worker/hold";
 import {
@@ -64,6 +67,27 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     const server = await mock(t, { try: (count) => (count === 1 ? undefined : GRANTED) });
     await client(server.url).request("a", () => undefined);
     await until(() => server.dropped.includes("try"));
+  },
+
+  async "a slow response counts, also after its request was repeated"(t) {
+    const server = await mock(t, {
+      async try(count) {
+        if (count > 1) return undefined;
+        await until(() => server.dropped.includes("try"));
+        return GRANTED;
+      },
+    });
+    assert.equal(await client(server.url).request("a", ({ token }) => token), TOKEN);
+  },
+
+  async "a time limit does not call a free lock held"(t) {
+    const limit = new AbortController();
+    const server = await mock(t, {
+      try: () => (limit.abort(new DOMException("timed out", "TimeoutError")), GRANTED),
+    });
+    const waiting = client(server.url).acquire("a", { signal: limit.signal });
+    await assert.rejects(waiting, { code: "unavailable" });
+    await until(() => server.count("close"));
   },
 
   async "a wait does not take the connection that renews"(t) {
@@ -236,4 +260,21 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
 
 test("responses", { ...PATIENCE, concurrency: true }, async (t) => {
   await Promise.all(Object.entries(CASES).map(([fact, body]) => t.test(fact, body)));
+});
+
+test("a renewal that comes after the holder was told of a loss is the last", () => {
+  const sent: Command[] = [];
+  let listener: ((report: Report) => void) | undefined;
+  const task: Partial<Task> = {
+    listen: (it) => (listener = it),
+    detach: () => (listener = undefined),
+    drain: () => undefined,
+    send: (command) => sent.push(command),
+  };
+  const grant = { type: "held", token: TOKEN, safeUntil: 0 } as const;
+  const lock = new HeldLock(task as Task, "a", "exclusive", grant, () => undefined);
+  assert.ok(lock.signal.aborted);
+  assert.deepEqual(sent, []);
+  listener?.({ ...grant, safeUntil: Infinity });
+  assert.deepEqual(sent, ["cancel"]);
 });

@@ -70,13 +70,18 @@ export class Servers {
   }
 }
 
-/** The attempts of one call: at most one at a time for each server. */
+/**
+ * The attempts of one call. A silent connection may be dead, or its server slow. So each server
+ * has at most two: an overdue one that stays open, and one that is replaced when it is overdue.
+ */
 class Failover {
   readonly #servers: Servers;
   readonly #call: Call;
-  /** The servers without an open attempt, in the order in which to ask them. */
+  /** The servers that are due for an attempt, in the order in which to ask them. */
   readonly #idle: Server[];
   readonly #causes = new Map<Server, string>();
+  /** What drops the overdue attempt of each server. */
+  readonly #overdue = new Map<Server, () => void>();
   readonly #dropping = new AbortController();
   /** Unset once the call has ended. */
   #settle: ((outcome: Reply | LockError) => void) | undefined;
@@ -101,6 +106,7 @@ class Failover {
     signal?.removeEventListener("abort", this.#giveUp);
     // Dropping an attempt closes its connection, which the next renewal may need.
     if (wait) this.#dropping.abort();
+    for (const drop of this.#overdue.values()) drop();
     if (outcome instanceof LockError) throw outcome;
     return outcome;
   }
@@ -120,16 +126,29 @@ class Failover {
 
   async #attempt(server: Server): Promise<void> {
     const sentAt = now();
+    let dropThis: (() => void) | undefined;
+    const onOverdue = (drop: () => void) => {
+      if (this.#settle && !this.#overdue.has(server)) {
+        this.#overdue.set(server, (dropThis = drop));
+        this.#retry(server, "no response");
+      } else drop();
+    };
     try {
-      const body = await server.send(this.#call, this.#dropping.signal);
+      const body = await server.send(this.#call, this.#dropping.signal, onOverdue);
       if (this.#settle) this.#end({ body, server, sentAt });
       else this.#call.onLate?.({ body, server, sentAt });
     } catch (error) {
-      this.#idle.push(server);
-      this.#causes.set(server, messageOf(error));
       if (error instanceof LockError && !this.#call.retriesDenied) this.#end(error);
-      else if (this.#settle) this.#askNextIn(this.#servers.backoff(++this.#failures));
+      else if (dropThis === undefined) this.#retry(server, messageOf(error));
+    } finally {
+      if (dropThis !== undefined) this.#overdue.delete(server);
     }
+  }
+
+  #retry(server: Server, cause: string): void {
+    this.#idle.push(server);
+    this.#causes.set(server, cause);
+    if (this.#settle) this.#askNextIn(this.#servers.backoff(++this.#failures));
   }
 
   readonly #giveUp = (): void => {

@@ -10,6 +10,7 @@ import { waitInQueue } from "./queue";
 import { isLoss, Session } from "./session";
 
 const SILENT: Failure = { type: "failed", code: "unavailable", message: "no server responded" };
+const TOO_LATE: Failure = { ...SILENT, message: "it was free, but the time limit ended first" };
 
 export function failure(error: unknown): Failure {
   const code = error instanceof LockError ? error.code : "unavailable";
@@ -125,11 +126,11 @@ export class Hold {
 
   /** Closes the session of a request that ends without its lock. */
   async #withdraw(session: Session): Promise<void> {
-    const busy: Report = { type: "busy" };
+    const outcome: Report = this.#isContended ? { type: "busy" } : TOO_LATE;
     // If a wait cannot be withdrawn, its servers have failed since they said that the lock is held.
-    const late = this.#order.waits ? SILENT : busy;
+    const late = this.#order.waits ? SILENT : outcome;
     const closed = session.close().then(
-      () => busy,
+      () => outcome,
       () => late,
     );
     await this.#reportWithin(CLEANUP_MS, late, closed);

@@ -56,15 +56,22 @@ export class Server {
   /**
    * Returns the body of a success, or of a refusal that the caller must decide on (409, 410).
    * Throws a `LockError` if the request is wrong, and any other error if it should be repeated.
+   * A request that is overdue is dropped, unless `onOverdue` leaves that for later.
    */
-  async send(request: Request, signal: AbortSignal): Promise<Body> {
+  async send(
+    request: Request,
+    signal: AbortSignal,
+    onOverdue = (drop: () => void) => {
+      drop();
+    },
+  ): Promise<Body> {
     const agent = this.#agents[request.wait ? "waiting" : "short"];
     const outgoing = this.#open(request, agent, signal);
     const timeout = this.#timing.attemptTimeout + (request.wait ?? 0);
     const timer = setTimeout(() => {
-      outgoing.destroy(new Error("no response"));
       // What has silenced this connection has probably silenced the idle ones too.
       for (const socket of Object.values(agent.freeSockets).flat()) socket?.destroy();
+      onOverdue(() => outgoing.destroy(new Error("no response")));
     }, timeout);
     try {
       // An error after the head of the response also fails the read of its body.
