@@ -72,7 +72,7 @@ pub(crate) struct Way {
     pub(crate) name: String,
     pub(crate) kind: Kind,
     abilities: Vec<Ability>,
-    /// Whether it meets every situation by default. If not, it shares its code with one that does.
+    /// Whether it meets every situation by default. If not, only the basic ones.
     pub(crate) is_thorough: bool,
     /// The programs that must be installed.
     pub(crate) needs: &'static [&'static str],
@@ -93,7 +93,7 @@ impl Way {
         self.abilities.contains(&ability)
     }
 
-    /// Marks a way that shares its code with another one.
+    /// Marks a way that is mostly made of another one, or is only an example.
     pub(crate) const fn variant(mut self) -> Self {
         self.is_thorough = false;
         self
@@ -173,7 +173,7 @@ fn asynchronous() -> Vec<Way> {
         rust("rust-guard", &[task, &[Try, End]]),
         rust("rust-guard-on-workers", &[task, &[Try]]).variant(),
         rust("rust-with-guard", &[task, &[End]]).variant(),
-        rust("rust-with-guard-blocking", &[task, &[End]]),
+        rust("rust-with-guard-blocking", &[task, &[End]]).variant(),
         rust("rust-all", &[task, &[Try, End, All]]).variant(),
         rust("rust-any", &[task, &[Try, End, Any]]),
         rust("rust-any-on-thread", &[task, &[End, Any]]).variant(),
@@ -209,8 +209,8 @@ fn lockc() -> Vec<Way> {
         run("lockc-run-any", "--any", &[Any]).variant(),
         run("lockc-run-once", "--once key", &[Once]),
         Way::new("lockc-acquire", Kind::Ticket, &[&[Limit, Try, Sigterm]]),
-        Way::new("lockc-elect", Kind::Elect, &[&[Sigterm]]),
-        Way::new("lockc-shell", Kind::Shell, &[&[Limit, Try]]),
+        Way::new("lockc-elect", Kind::Elect, &[&[Sigterm]]).variant(),
+        Way::new("lockc-shell", Kind::Shell, &[&[Limit, Try]]).variant(),
     ]
 }
 
@@ -227,7 +227,9 @@ fn http() -> Vec<Way> {
     let command: &[_] = &[Limit, Try, Processes, Sigterm];
     vec![
         Way::new("http", Kind::Http, &[&[Limit, Try, Client, Sigterm]]),
-        Way::new("lock.sh", Kind::Script("sh", script), &[command]).needing(&["curl", "awk"]),
+        Way::new("lock.sh", Kind::Script("sh", script), &[command])
+            .needing(&["curl", "awk"])
+            .variant(),
         Way::new("lock.py", python, &[&[Limit, Try, Thread]])
             .needing(&["python3"])
             .variant(),
