@@ -1,4 +1,6 @@
-//! Checks the packages: the minimum Rust version, and what a client is built of.
+//! Checks the packages: the minimum Rust version, and what a client and the tests are built of.
+
+use std::collections::BTreeSet;
 
 /// So every build and test also checks the minimum version.
 #[test]
@@ -55,7 +57,7 @@ fn a_client_brings_nothing_of_the_programs_and_the_server() {
     ];
     let brought: Vec<_> = unwanted
         .into_iter()
-        .filter(|unwanted| crates.iter().any(|name| name == unwanted))
+        .filter(|unwanted| crates.contains(*unwanted))
         .collect();
     assert!(brought.is_empty(), "a client builds {brought:?}");
     assert!(
@@ -63,22 +65,38 @@ fn a_client_brings_nothing_of_the_programs_and_the_server() {
         "a client builds {} crates, and each of its users waits for them",
         crates.len()
     );
-    assert!(crates_of("lockservice-programs").contains(&"clap".to_owned()));
+    assert!(crates_of("lockservice-programs").contains("clap"));
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "other systems have other features")]
+fn the_tests_reuse_what_cargo_run_has_compiled() {
+    let crates = |edges| tree(&["--edges", edges, "--format", "{lib} {f}"]);
+    let (of_run, of_tests) = (crates("normal,build"), crates("normal,build,dev"));
+    assert!(of_run.iter().any(|it| it.starts_with("tokio ")));
+    let rebuilt: Vec<_> = of_run.difference(&of_tests).collect();
+    assert!(
+        rebuilt.is_empty(),
+        "the tests add features to {rebuilt:#?}: add them to tests/workspace-hack too"
+    );
 }
 
 /// Returns the crates that `package` is built of without features.
-fn crates_of(package: &str) -> Vec<String> {
+fn crates_of(package: &str) -> BTreeSet<String> {
+    let lines = tree(&["--edges", "normal", "--format", "{p}", "--package", package]);
+    let names = lines.iter().filter_map(|line| line.split(' ').next());
+    names.map(str::to_owned).collect()
+}
+
+/// Returns the lines of `cargo tree`.
+fn tree(args: &[&str]) -> BTreeSet<String> {
     let tree = std::process::Command::new(env!("CARGO"))
-        .args(["tree", "--locked", "--offline", "--edges", "normal"])
-        .args(["--prefix", "none", "--format", "{p}", "--package", package])
+        .args(["tree", "--locked", "--offline", "--prefix", "none"])
+        .args(args)
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .output()
         .expect("cargo runs");
     assert!(tree.status.success(), "{tree:?}");
     let tree = String::from_utf8(tree.stdout).expect("names are text");
-    let names = tree.lines().filter_map(|line| line.split(' ').next());
-    let mut names: Vec<_> = names.map(str::to_owned).collect();
-    names.sort();
-    names.dedup();
-    names
+    tree.lines().map(|line| line.replace(" (*)", "")).collect()
 }
