@@ -10,3 +10,4 @@ mod programs;
 mod run;
 mod run_portable;
 mod tutorial;
+mod valgrind;
