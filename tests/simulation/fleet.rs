@@ -70,6 +70,7 @@ fn a_failover_of_a_cluster_costs_a_holder_little() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn a_holder_with_one_address_also_dials_the_other_members() {
     let limit = Cost {
         dials: 4,

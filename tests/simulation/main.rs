@@ -307,6 +307,7 @@ fn http_clients_of_a_pair_keep_their_grants() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn http_clients_of_a_cluster_keep_their_grants() {
     simulate(seeds(0..1), |seed| with_http(cluster(seed), seed));
 }
@@ -341,6 +342,7 @@ fn a_client_of_a_leader_that_hangs_is_soon_answered_by_another_member() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn a_client_of_a_leader_that_is_cut_off_is_soon_answered_by_another_member() {
     simulate(seeds(0..1), |seed| {
         missing_leader(&[Event::LeaderCutOff], seed)
