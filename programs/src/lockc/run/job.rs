@@ -5,14 +5,15 @@
 //! holder's. A process in a session of its own is a daemon, and never counts.
 //!
 //! Only `/proc` shows them. `lockc run` adopts orphans, so a process is the job's if it descends
-//! from `lockc run`. Once that is dead, its orphans are known by the `LOCK_SESSION` that they have
-//! inherited. A group with a member that is older than the command is never the job's: `lockc run`
-//! has its own group, and may have inherited children from a shell.
+//! from `lockc run`. If that is dead, or has inherited children from a shell and adopts their
+//! orphans too, the job's orphans are known by the `LOCK_SESSION` in their environment. A group
+//! with a member that is older than the command, such as that of `lockc run`, is never the job's.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 
-use rustix::process::{Pid, Signal, getpid};
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, getpid, test_kill_process};
 
 use super::group::{Group, Members};
 use super::process::{self, Process, Table, WATCHDOG, lineage};
@@ -39,11 +40,13 @@ pub(super) struct Origin {
     started: u64,
     /// The session that holds the lock.
     session: u64,
+    /// Whether `lockc run` had children before it started any, as after `helper & exec lockc run`.
+    has_inherited_children: bool,
 }
 
 impl Origin {
     /// That of a command that this process has started, and has not reaped.
-    pub(super) fn of(group: Group, session: SessionId) -> Self {
+    pub(super) fn of(group: Group, session: SessionId, has_inherited_children: bool) -> Self {
         let supervisor = getpid();
         // `/proc` may be missing, or be that of another pid namespace. Then no process counts as
         // younger than the command.
@@ -53,17 +56,19 @@ impl Origin {
             supervisor,
             started: command.map_or(u64::MAX, |it| it.started),
             session: session.0,
+            has_inherited_children,
         }
     }
 
     /// Reads what `Display` has written.
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let mut numbers = text.split(' ');
+        let mut fields = text.split(' ');
         Some(Self {
-            group: Group::from_raw(numbers.next()?.parse().ok()?)?,
-            supervisor: Pid::from_raw(numbers.next()?.parse().ok()?)?,
-            started: numbers.next()?.parse().ok()?,
-            session: numbers.next()?.parse().ok()?,
+            group: Group::from_raw(fields.next()?.parse().ok()?)?,
+            supervisor: Pid::from_raw(fields.next()?.parse().ok()?)?,
+            started: fields.next()?.parse().ok()?,
+            session: fields.next()?.parse().ok()?,
+            has_inherited_children: fields.next()?.parse().ok()?,
         })
     }
 
@@ -90,6 +95,9 @@ impl Origin {
         // The id of a dead supervisor may be reused.
         let supervisor = older.iter().find(|(pid, _)| **pid == self.supervisor);
         let is_child = |it: &Process| supervisor.is_some_and(|(pid, _)| it.parent == Some(**pid));
+        let is_root = |pid, it: &Process| {
+            is_child(it) && (pid == self.group.leader() || !self.has_inherited_children)
+        };
         let foreign: HashSet<_> = older.iter().map(|(_, process)| process.group).collect();
         let mut groups = BTreeMap::new();
         for (&pid, process) in younger {
@@ -98,7 +106,8 @@ impl Origin {
                 continue;
             }
             let line = || lineage(table, pid).take_while(|(pid, it)| !self.is_older(*pid, it));
-            if line().any(|(_, it)| is_child(it)) || line().any(|(pid, it)| is_known(pid, it)) {
+            if line().any(|(pid, it)| is_root(pid, it)) || line().any(|(pid, it)| is_known(pid, it))
+            {
                 let is_nested = line().skip(1).any(|(pid, _)| supervisors.contains(&pid));
                 groups.insert(process.group, is_nested);
             }
@@ -110,7 +119,9 @@ impl Origin {
 impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (leader, supervisor) = (self.group.leader(), self.supervisor);
-        write!(f, "{leader} {supervisor} {} {}", self.started, self.session)
+        let (started, session) = (self.started, self.session);
+        let inherited = self.has_inherited_children;
+        write!(f, "{leader} {supervisor} {started} {session} {inherited}")
     }
 }
 
@@ -188,8 +199,13 @@ impl Job {
     /// Lists the running processes of those of its groups that are `wanted`.
     pub(super) fn processes(&self, wanted: impl Fn(Group) -> bool) -> Vec<(Pid, Process)> {
         let is_listed = |group| self.has(group) && !self.nested.contains(&group) && wanted(group);
-        process::list_session()
-            .filter(|(_, it)| !it.is_zombie && Group::from_raw(it.group).is_some_and(is_listed))
+        running_in(is_listed).collect()
+    }
+
+    /// Lists its running processes that this process may not signal, such as those under sudo(8).
+    pub(super) fn unkillable(&self) -> Vec<(Pid, Process)> {
+        running_in(|group| self.has(group))
+            .filter(|(pid, _)| test_kill_process(*pid) == Err(Errno::PERM))
             .collect()
     }
 
@@ -204,9 +220,10 @@ impl Job {
         };
         let variable = format!("{}={}", nesting::SESSION, self.origin.session);
         let is_watchdog = getpid() != self.origin.supervisor;
+        let needs_variable = is_watchdog || self.origin.has_inherited_children;
         let is_known = |pid, process: &Process| {
             Group::from_raw(process.group).is_some_and(|group| self.has(group))
-                || (is_watchdog && process::has_variable(pid, &variable))
+                || (needs_variable && process::has_variable(pid, &variable))
         };
         let (found, before) = (
             self.origin.groups(&table, this.session, is_known),
@@ -220,6 +237,12 @@ impl Job {
         }
         self.groups.len() > before
     }
+}
+
+/// Lists the running processes of the `wanted` groups of this session.
+fn running_in(wanted: impl Fn(Group) -> bool) -> impl Iterator<Item = (Pid, Process)> {
+    process::list_session()
+        .filter(move |(_, it)| !it.is_zombie && Group::from_raw(it.group).is_some_and(&wanted))
 }
 
 #[cfg(test)]
@@ -244,7 +267,7 @@ mod tests {
             };
             (Pid::from_raw(pid).expect("not zero"), process)
         };
-        let origin = Origin::parse("20 10 2 0").expect("four numbers");
+        let origin = Origin::parse("20 10 2 0 false").expect("an origin");
         let is_marked = |pid: Pid, _: &Process| marked.contains(&pid.as_raw_pid());
         let groups = origin.groups(&rows.iter().map(process).collect(), SESSION, is_marked);
         groups.into_iter().collect()

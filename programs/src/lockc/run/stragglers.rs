@@ -8,7 +8,7 @@
 //!    All others get SIGTERM now, because they may keep that pipe open.
 //! 3. The watchdog ends the whole group.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::fs;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
@@ -89,24 +89,36 @@ impl Stragglers {
 }
 
 /// Returns `members` without those that read from a pipe, and without their descendants.
+///
+/// What a process reads from its own descendants, as in `x=$(sleep 9)`, is no output of the
+/// command, unless one of them reads that from elsewhere.
 fn without_readers(members: &Table) -> Table {
     // Such as the stdin of `lockc run`, which is no output of the job.
     let inherited: HashSet<_> = pipes(getpid()).into_iter().map(|(pipe, _)| pipe).collect();
-    let is_reader = |pid: &Pid| {
-        let ends = pipes(*pid);
+    let own: HashMap<_, _> = members.keys().map(|&pid| (pid, pipes(pid))).collect();
+    let mut with_descendants = own.clone();
+    for (&pid, ends) in &own {
+        for (ancestor, _) in lineage(members, pid).skip(1) {
+            with_descendants.entry(ancestor).or_default().extend(ends);
+        }
+    }
+    let has_input = |ends: &HashSet<(Pipe, bool)>| {
         // An event loop has both ends of a pipe, by which it wakes itself.
         let is_read = |pipe| !inherited.contains(pipe) && !ends.contains(&(*pipe, true));
         ends.iter().any(|(pipe, _)| is_read(pipe))
     };
+    let is_reader = |pid: &Pid| has_input(&own[pid]) && has_input(&with_descendants[pid]);
     let readers: HashSet<_> = members.keys().copied().filter(is_reader).collect();
     let mut others = members.clone();
     others.retain(|&pid, _| !lineage(members, pid).any(|(pid, _)| readers.contains(&pid)));
     others
 }
 
-/// Returns the pipes and FIFOs that a process has open, by device and inode, each with whether it
-/// is open for writing.
-fn pipes(pid: Pid) -> HashSet<((u64, u64), bool)> {
+/// A pipe or FIFO, by device and inode.
+type Pipe = (u64, u64);
+
+/// Returns the pipes that a process has open, each with whether it is open for writing.
+fn pipes(pid: Pid) -> HashSet<(Pipe, bool)> {
     let descriptors = procfs().and_then(|it| fs::read_dir(it.join(format!("{pid}/fd"))).ok());
     let pipe = |descriptor: fs::DirEntry| {
         let file = fs::metadata(descriptor.path()).ok()?;

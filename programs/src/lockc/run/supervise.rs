@@ -10,7 +10,7 @@ use std::mem;
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, wait};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatus, wait, waitid};
 use rustix::thread::{Timespec, nanosleep};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep_until};
@@ -20,18 +20,21 @@ use super::job::{Job, Origin, Reach};
 use super::launch::launch;
 use super::left::LeftBehind;
 use super::options::Terms;
+use super::process;
 use super::signals::stop_job;
 use super::stragglers::{Stragglers, Terminated};
 use super::terminal::Terminal;
 use super::watchdog::{Moment, Report, Watchdog, WatchdogCommand};
 use crate::death::SignalDeath;
-use crate::exit::Exit;
+use crate::exit::{Exit, complain};
 use crate::platform;
 use crate::signals::Signals;
 use lockservice::clerk::{LockGuard, LossReason};
 
-/// The signals that ask a command to end. One that ends after such a signal was cut short.
-const ENDING: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
+/// The signals that ask some commands to end, and others to reload, to cancel a query or to dump
+/// their threads. A command was cut short if it exits within the grace after one of them, or at any
+/// time after SIGTERM.
+const AMBIGUOUS: [Signal; 3] = [Signal::HUP, Signal::INT, Signal::QUIT];
 
 /// How often to check whether the last process of a command has ended.
 const CHECK_EVERY: Duration = Duration::from_millis(5);
@@ -85,6 +88,7 @@ pub(super) async fn supervise(
     // Orphans of the command become children of this process, which waits for them. Otherwise they
     // may stay zombies, and their group would seem to live on.
     platform::adopt_orphans()?;
+    let has_inherited_children = has_children();
     let mut children = signal(SignalKind::child())?;
     let watchdog = Watchdog::start(terms.grace, Instant::from_std(lock.safe_until())).await?;
     let (group, gate) = launch(command, environment)?;
@@ -96,14 +100,16 @@ pub(super) async fn supervise(
         watchdog: Some(watchdog),
         reported_deadline: None,
         group,
-        job: Job::new(Origin::of(group, lock.session())),
+        job: Job::new(Origin::of(group, lock.session(), has_inherited_children)),
         exit: None,
         stragglers: None,
         terminated: None,
-        has_forwarded_end: false,
+        has_forwarded_term: false,
+        forwarded_ambiguous_at: None,
         has_forwarded_stop: false,
         cut_short: None,
         kill_at: None,
+        has_killed: false,
     };
     watch.brief_watchdog();
     // This process may have been paused beyond the lease. From here on, the watchdog covers that.
@@ -148,13 +154,17 @@ struct Supervisor<'a> {
     /// The rest of its group, from its exit until the watchdog is told to end them.
     stragglers: Option<Stragglers>,
     terminated: Option<Terminated>,
-    /// Whether one of the signals [`ENDING`] was forwarded to the command.
-    has_forwarded_end: bool,
+    /// Whether SIGTERM was forwarded to the command.
+    has_forwarded_term: bool,
+    /// When one of the signals [`AMBIGUOUS`] was last forwarded to the command.
+    forwarded_ambiguous_at: Option<Instant>,
     /// Whether SIGTSTP, which a terminal sends at Ctrl-Z, was forwarded to the command.
     has_forwarded_stop: bool,
     cut_short: Option<Cut>,
     /// When the rest of the group is killed, if it must end.
     kill_at: Option<Instant>,
+    /// Whether it has killed the job, and has named the processes that it cannot kill.
+    has_killed: bool,
 }
 
 impl Supervisor<'_> {
@@ -282,13 +292,27 @@ impl Supervisor<'_> {
         let now = Instant::now();
         if now >= self.deadline() {
             self.cut(Cut::NotRenewed);
-            self.job.kill();
+            self.kill();
         } else if self.kill_at.is_some_and(|kill_at| now >= kill_at) {
-            self.job.kill();
+            self.kill();
         } else if let Some(stragglers) = &mut self.stragglers
             && stragglers.must_end(now, &mut self.terminated)
         {
             self.end(Reach::OwnGroup);
+        }
+    }
+
+    /// Kills the job. Says once which of its processes it can only wait for, perhaps for ever.
+    fn kill(&mut self) {
+        self.job.kill();
+        if mem::replace(&mut self.has_killed, true) {
+            return;
+        }
+        let unkillable = self.job.unkillable();
+        if !unkillable.is_empty() {
+            let names = process::names(&unkillable);
+            let message = format!("waiting for processes that it may not signal: {names}");
+            complain("lockc", &message);
         }
     }
 
@@ -311,12 +335,15 @@ impl Supervisor<'_> {
         if self.kill_at.is_some() {
             return;
         }
-        if self.has_forwarded_end || status.signaled() {
+        let is_recent = |at: Instant| at.elapsed() <= self.terms.grace;
+        let was_asked =
+            self.has_forwarded_term || self.forwarded_ambiguous_at.is_some_and(is_recent);
+        if was_asked || status.signaled() {
             self.job.extend(Reach::AllGroups);
             self.job.find_groups();
             if !self.job.has_ended() {
                 // The user's signal or key has reached the command's own group already.
-                let is_told = self.has_forwarded_end || had_terminal;
+                let is_told = was_asked || had_terminal;
                 let untold = |group| !is_told || group != self.group;
                 self.terminated = Terminated::of(self.job.processes(untold));
                 self.end(Reach::AllGroups);
@@ -356,7 +383,10 @@ impl Supervisor<'_> {
 
     fn forward_signal(&mut self, signal: Signal) {
         self.has_forwarded_stop |= signal == Signal::TSTP;
-        self.has_forwarded_end |= ENDING.contains(&signal);
+        self.has_forwarded_term |= signal == Signal::TERM;
+        if AMBIGUOUS.contains(&signal) {
+            self.forwarded_ambiguous_at = Some(Instant::now());
+        }
         self.job.send_to_own_group(signal);
     }
 }
@@ -373,6 +403,12 @@ impl Drop for Supervisor<'_> {
             let _ = nanosleep(&pause);
         }
     }
+}
+
+/// Whether this process has a child, be it a zombie.
+fn has_children() -> bool {
+    let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    waitid(WaitId::All, peek).is_ok()
 }
 
 /// Returns the next child that has ended or was stopped.

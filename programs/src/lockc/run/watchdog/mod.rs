@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn an_order_is_understood_as_it_was_given() {
-        let origin = Origin::parse("17 16 900 5").expect("four numbers");
+        let origin = Origin::parse("17 16 900 5 true").expect("an origin");
         for command in [
             WatchdogCommand::Hold(origin),
             WatchdogCommand::Home(rustix::process::getpid()),
@@ -119,7 +119,7 @@ mod tests {
         for line in [
             "",
             "hold",
-            "hold 0 1 1 1",
+            "hold 0 1 1 1 true",
             "hold x",
             "home 0",
             "until ",

@@ -33,6 +33,19 @@ async fn a_background_child_is_terminated_at_once_and_named() {
 }
 
 #[tokio::test]
+async fn a_background_child_that_reads_from_its_own_descendants_is_terminated_at_once() {
+    let fixture = Fixture::new().await;
+    for child in [
+        "(x=$(sleep 1000); :)",
+        "(x=$(sleep 1000 | cat); :)",
+        "(read x < <(sleep 1000); :)",
+    ] {
+        let (_, err) = outputs(&fixture, "--lease 1h x", &format!("{child} &")).await;
+        assert!(err.starts_with(TERMINATED), "{child}: {err}");
+    }
+}
+
+#[tokio::test]
 async fn a_child_that_the_command_has_killed_is_not_reported() {
     let fixture = Fixture::new().await;
     let outputs = outputs(&fixture, "x", "sleep 1000 & kill -KILL $!; disown").await;
@@ -51,6 +64,10 @@ async fn a_reader_of_the_output_drains_it() {
         (format!("exec > >(cat | ({reader}))"), ""),
         (
             format!("mkfifo {fifo}; (exec 3<{fifo}; {reader} <&3) & exec >{fifo}"),
+            "",
+        ),
+        (
+            format!("mkfifo {fifo}2; echo \"$(exec <{fifo}2; {reader})\" & exec >{fifo}2"),
             "",
         ),
     ] {

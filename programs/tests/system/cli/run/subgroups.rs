@@ -2,11 +2,13 @@
 
 use std::os::unix::process::ExitStatusExt as _;
 
+use futures::future::join_all;
 use lockservice::testkit::wait_until;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, geteuid, kill_process};
 
 use super::fixture::{Fixture, Witness, has_exited};
-use crate::support::program::{Program, TIMEOUT};
+use crate::support::program::{Program, TIMEOUT, next_line};
+use crate::support::say_skipped;
 
 const LOCKC: &str = env!("CARGO_BIN_EXE_lockc");
 
@@ -169,6 +171,59 @@ async fn another_group_outlives_a_command_that_exits_by_itself() {
     assert!(err.starts_with("lockc: left running without"), "{err}");
 }
 
+/// Returns a script that starts `work` in another group, and exits some `seconds` after a signal.
+fn exit_after_signal(work: &str, seconds: u32) -> String {
+    format!("trap 'sleep {seconds}; exit 0' HUP INT QUIT TERM; timeout 1h {work} 2>&- & wait")
+}
+
+#[tokio::test]
+async fn only_sigterm_cuts_short_a_run_whose_command_outlasts_the_grace() {
+    let fixture = Fixture::new().await;
+    let script = exit_after_signal(WORK, 1);
+    let check = async |signal: Signal| {
+        let name = signal.as_raw().to_string();
+        let mut run = Run::start(&fixture, BRIEF_GRACE, &name, &script).await;
+        run.lockc.send(signal);
+        assert_eq!(run.lockc.exited().await.code(), Some(0), "{signal:?}");
+        assert_eq!(has_exited(run.work), signal == Signal::TERM, "{signal:?}");
+    };
+    join_all([Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM].map(check)).await;
+}
+
+#[tokio::test]
+async fn a_command_that_exits_within_the_grace_after_a_signal_was_cut_short() {
+    let fixture = Fixture::new().await;
+    let script = exit_after_signal("sh -c 'echo $$; exec sleep 1000'", 0);
+    for signal in [Signal::HUP, Signal::INT, Signal::QUIT] {
+        let mut run = Run::start(&fixture, "--lease 1h", "x", &script).await;
+        run.lockc.send(signal);
+        assert_eq!(run.lockc.exited().await.code(), Some(0), "{signal:?}");
+        assert!(has_exited(run.work), "{signal:?}");
+    }
+}
+
+#[tokio::test]
+async fn work_that_lockc_may_not_signal_is_named_and_keeps_the_lock() {
+    if !geteuid().is_root() {
+        return say_skipped("it needs root, to start a process of another user");
+    }
+    let fixture = Fixture::new().await;
+    let starter = ["setpriv", "--bounding-set=-kill", "--inh-caps=-kill"];
+    let script = "timeout 1h setpriv --reuid=65534 sh -c 'echo $$; read go'; exit";
+    let mut lockc = fixture.run_by(&starter, &format!("{BRIEF_GRACE} x"), script);
+    let work = lockc.line().await;
+    lockc.send(Signal::TERM);
+    assert_eq!(
+        next_line(&mut lockc.stderr).await,
+        format!("lockc: waiting for processes that it may not signal: sh (pid {work})")
+    );
+    assert_eq!(fixture.code("-n x", "true").await, Some(1));
+    lockc.tell("go").await;
+    assert_eq!(lockc.exited().await.signal(), Some(Signal::TERM.as_raw()));
+    let (_, err) = lockc.rest().await;
+    assert!(!err.contains("waiting"), "{err}");
+}
+
 /// A process supervisor stops its children in its own order.
 #[tokio::test]
 async fn a_forwarded_signal_spares_the_other_groups_while_the_command_runs() {
@@ -213,4 +268,22 @@ async fn a_child_that_lockc_has_inherited_from_a_shell_is_left_alone() {
     assert_eq!(lockc.exited().await.signal(), Some(Signal::TERM.as_raw()));
     assert!(!witness.is_free());
     kill_process(work, Signal::KILL).expect("it runs");
+}
+
+#[tokio::test]
+async fn of_the_orphans_that_lockc_adopts_only_those_of_the_command_are_ended() {
+    let fixture = Fixture::new().await;
+    // The id is printed when the subshell that has started the work is gone.
+    let orphan = format!("echo $( (timeout 1h {WORK} 2>&- &) | head -n 1)");
+    let start = format!("exec 3<&0; (read go <&3; {orphan}) & exec \"$@\"");
+    let (starter, script) = (["sh", "-c", &start, "sh"], format!("{orphan}; sleep 1000"));
+    let mut lockc = fixture.run_by(&starter, &format!("{BRIEF_GRACE} x"), &script);
+    let own = pid(&lockc.line().await);
+    lockc.tell("go").await;
+    let foreign = pid(&lockc.line().await);
+    lockc.send(Signal::TERM);
+    lockc.exited().await;
+    let ended = [own, foreign].map(has_exited);
+    let _ = kill_process(foreign, Signal::KILL);
+    assert_eq!(ended, [true, false]);
 }
