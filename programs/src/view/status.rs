@@ -288,7 +288,9 @@ impl ServerLine {
         let server = &self.server;
         let left = self.state.as_ref()?.certificate_seconds?;
         match left / DAY {
-            _ if left == 0 => Some(format!("The certificate of {server} has expired.")),
+            _ if left == 0 => Some(format!(
+                "The certificate of {server} has expired or was revoked."
+            )),
             days @ ..=WARNING_DAYS => Some(format!(
                 "The certificate of {server} expires in {days} days."
             )),

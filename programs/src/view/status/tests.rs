@@ -414,7 +414,10 @@ fn a_certificate_that_expires_soon_is_told() {
         (None, None),
         (days(22), None),
         (days(21), Some("The certificate of A expires in 21 days.")),
-        (days(0), Some("The certificate of A has expired.")),
+        (
+            days(0),
+            Some("The certificate of A has expired or was revoked."),
+        ),
     ] {
         let status = ClusterStatus::new(&pair(|primary, _| primary.certificate = left));
         let table = status.table(None);
