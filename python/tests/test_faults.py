@@ -87,14 +87,16 @@ def test_an_unconfirmed_release_is_an_error_of_release_but_not_of_a_block(
 
 
 def test_a_success_without_a_record_is_an_error(own_servers: Servers, name: str) -> None:
-    client = Client(lease=LONG_LEASE, timeout=1)
+    """The record is retried until the lease ends, which either error may report."""
+    client = Client(lease=5 * SHORT_LEASE, timeout=1)
 
     def enter() -> object:
         with contextlib.suppress(Unavailable):  # a busy machine can take longer than the timeout
             return stack.enter_context(client.once(name, "a"))
         return None
 
-    with pytest.raises(lockservice.NotRecorded) as raised, contextlib.ExitStack() as stack:
+    errors = LockLost, lockservice.NotRecorded
+    with pytest.raises(errors) as raised, contextlib.ExitStack() as stack:
         wait_until(enter)
         own_servers.send(signal.SIGSTOP)
     assert raised.value.may_have_happened
