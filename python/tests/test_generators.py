@@ -167,3 +167,20 @@ def test_the_consumer_is_still_cancelled_by_others(
     # Before Python 3.11, tasks do not count their cancellations.
     with pytest.raises(asyncio.CancelledError if hasattr(asyncio.Task, "uncancel") else LockLost):
         asyncio.run(main())
+
+
+def test_a_later_generator_interrupts_the_consumer_again(
+    aclient: AsyncClient, servers: Servers, name: str
+) -> None:
+    async def main() -> None:
+        first, second = rows(aclient.lock(name)), rows(aclient.lock(f"{name}/second"))
+        held = await first.__anext__()
+        with pytest.raises(LockLost):
+            servers.break_lock(held.name, held.token)
+            await for_ever()
+        held = await second.__anext__()
+        with pytest.raises(LockLost):
+            servers.break_lock(held.name, held.token)
+            await for_ever()
+
+    asyncio.run(main())

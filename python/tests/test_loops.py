@@ -133,3 +133,24 @@ def test_the_exit_waits_for_the_release(
     assert program.process.wait() == 0
     assert program.stderr().count("\n") == 1 and "event loop was closed" in program.stderr()
     wait_until(lambda: not rival.show(name).locked)
+
+
+def test_the_collection_of_a_waiter_frees_no_other_grant(
+    aclient: AsyncClient, rival: Client, name: str
+) -> None:
+    async def wait() -> None:
+        try:
+            await lock.acquire()
+        finally:
+            await lock.release()
+
+    async def collect_under_the_lock() -> None:
+        await lock.acquire()
+        tasks.clear()
+        gc.collect()
+        await lock.release()
+
+    lock = aclient.lock(name)
+    with rival.lock(name):
+        tasks = [abandon(wait(), lambda: rival.show(name).waiting)]
+    asyncio.run(collect_under_the_lock())

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import weakref
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
@@ -217,3 +218,17 @@ def test_only_a_wait_for_the_same_thread_is_a_warning(
         pass
     with client.lock(name):
         assert caplog.text.count("waits for its own") == 1 and not released.lost
+
+
+def test_a_failed_try_keeps_no_variable_of_a_function_that_cannot_release(
+    client: Client, name: str
+) -> None:
+    def poll(variable: object) -> bool:
+        return client.lock(name).acquire(False)
+
+    variable = threading.Event()
+    reference = weakref.ref(variable)
+    with client.lock(name):
+        assert not poll(variable)
+    del variable
+    assert reference() is None

@@ -53,6 +53,7 @@ class CancelOnLoss:
             raise RuntimeError("`async with` on a lock must run in a task")
         self._task, self._held, self._earlier_cancels = task, held, _cancelling(task)
         self._has_cancelled = self._has_raised = self._is_stopped = False
+        _interrupted_consumers.discard(task)  # it has got over any earlier loss
         self._generator, self._consumers = _enclosing_generator(sys._getframe(1))
         self._dispatcher, self._watch = Dispatcher.of(task.get_loop()), held._guard.watch(None)
         self._key = self._dispatcher.start(self._watch, self._on_end)

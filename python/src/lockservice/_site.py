@@ -63,8 +63,9 @@ class Attempt:
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
         """Swallows a timeout, for which `acquire` returns False."""
         self.has_failed = error is not None
-        if not self.has_failed:
-            self._frame = None  # it would keep the function's variables alive
+        # The frame keeps the function's variables alive, and only its `release` needs it.
+        if not (self.has_failed and self._frame and "release" in self._frame.f_code.co_names):
+            self._frame = None
         return isinstance(error, LockTimeout)
 
     @staticmethod

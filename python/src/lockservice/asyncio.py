@@ -98,7 +98,12 @@ class Lock(BaseLock[Held]):
         owner = caller or self._owner()
         with attempt:
             attempt.waits = (limit := self._limit(blocking, timeout)) != 0
-            hold = self._add(await self._grant(limit, owner), owner)
+            dispatcher = Dispatcher.of(asyncio.get_running_loop())
+            key = dispatcher.on_close(None, self._note_abandonment)
+            try:
+                hold = self._add(await self._grant(limit, owner), owner)
+            finally:
+                dispatcher.forget(key)
             if isinstance(owner, asyncio.Task) and not hold.unwatch:
                 self._tie_to_loop(hold, owner)
         return not attempt.has_failed
@@ -116,10 +121,14 @@ class Lock(BaseLock[Held]):
 
         hold.unwatch = untie
 
+    def _note_abandonment(self) -> None:
+        """From now on, the collector may run the `finally` of a holder or waiter in any task."""
+        self._has_abandoned = True
+
     def _abandon_with_loop(self, hold: Hold[Held]) -> None:
         # The collector ends the block some day, in whichever thread or task it runs. So the hold
         # stays as an empty block, which must not keep its task, and so the loop, alive.
-        self._has_abandoned = True
+        self._note_abandonment()
         was_held = self._empty(hold) if hold.entry else self._discard(hold)
         _unwatch(hold, None)
         hold.owner, hold.entry = object(), hold.entry and hold.entry.weakened()
