@@ -45,6 +45,21 @@ def holds(client: Client, held: Any) -> bool:
     return held.token in [it.token for it in client.show(held.name).holders]
 
 
+def test_a_wrapper_that_ends_in_another_thread_releases_its_own(client: Client, name: str) -> None:
+    lock = client.lock(name)
+    lock.__enter__()
+    lock.release()
+    early, late = Wrapper(lock), Wrapper(lock)
+    early.__enter__()
+    lock.release()
+    held = late.__enter__()
+    with ThreadPoolExecutor(1) as other:
+        other.submit(early.__exit__, None, None, None).result()
+        assert holds(client, held)
+        other.submit(late.__exit__, None, None, None).result()
+    assert not lock.locked()
+
+
 @pytest.mark.parametrize("kind", ["any", "permits"])
 def test_overlapping_generators_release_their_own(client: Client, name: str, kind: str) -> None:
     names = [f"{name}/0", f"{name}/1"]

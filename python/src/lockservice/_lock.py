@@ -186,7 +186,9 @@ class BaseLock(Generic[H]):
                 return hold
         owner = self._owner()
         # To take the block for an empty one frees nothing.
-        guesses = [it for it in holds if it.owner == owner] or empty
+        guesses = [it for it in holds if it.owner == owner] or [
+            it for it in empty if not (it.entry and it.entry.is_of_another_wrapper(end))
+        ]
         if guesses and guesses[-1] in empty:
             return guesses[-1]
         hold = self._require(owner)

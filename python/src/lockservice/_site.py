@@ -31,6 +31,12 @@ class Site(NamedTuple):
         # One instruction that makes both calls is the loop of a worker, which serves many blocks.
         return self.instruction is None or self.instruction != end.instruction
 
+    def is_of_another_wrapper(self, end: Site) -> bool:
+        """Whether the two calls are known not to come from methods of one object."""
+        if not (isinstance(self.scope, FrameType) and isinstance(end.scope, FrameType)):
+            return False
+        return self.scope.f_locals.get("self") is not end.scope.f_locals.get("self")
+
 
 def calling_site() -> Site:
     """Returns the site that has called the caller."""
