@@ -9,10 +9,10 @@ mod member;
 mod pattern;
 mod server;
 mod session;
+mod text;
 mod ticket;
 mod value;
 
-use std::borrow::Cow;
 use std::convert::Infallible;
 use std::fmt;
 use std::num::{NonZeroU32, ParseIntError};
@@ -33,6 +33,7 @@ pub use self::member::{MemberId, MemberIdError, Term};
 pub use self::pattern::{LockPattern, LockPatterns, PatternError};
 pub use self::server::{ServerId, ServerIdError};
 pub use self::session::{ClientAddress, Retention, RetentionError, SessionName, SessionNameError};
+use self::text::text_type;
 pub use self::ticket::{ParseTicketError, Ticket};
 pub use self::value::{LockValue, ValueError};
 
@@ -59,51 +60,9 @@ impl LockName {
             _ => Ok(Self(name.into())),
         }
     }
-
-    /// The name as text.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
 }
 
-impl FromStr for LockName {
-    type Err = NameError;
-
-    fn from_str(name: &str) -> Result<Self, NameError> {
-        Self::new(name)
-    }
-}
-
-/// Implements `TryFrom` for each type of string, by `new`.
-macro_rules! try_from_strings {
-    ($name:ident, $error:ident) => {
-        try_from_strings!($name, $error: &str, String, Box<str>, Arc<str>, Cow<'_, str>);
-
-        impl TryFrom<&String> for $name {
-            type Error = $error;
-
-            fn try_from(text: &String) -> Result<Self, $error> {
-                Self::new(text.as_str())
-            }
-        }
-    };
-    ($name:ident, $error:ident: $($string:ty),*) => {
-        $(
-            impl TryFrom<$string> for $name {
-                type Error = $error;
-
-                fn try_from(text: $string) -> Result<Self, $error> {
-                    Self::new(text)
-                }
-            }
-        )*
-    };
-}
-
-use try_from_strings;
-
-try_from_strings!(LockName, NameError);
+text_type!(LockName, NameError);
 
 /// For the items of a `&[&str]`.
 impl TryFrom<&&str> for LockName {
@@ -120,27 +79,9 @@ impl From<&Self> for LockName {
     }
 }
 
-impl From<LockName> for Arc<str> {
-    fn from(name: LockName) -> Self {
-        name.0
-    }
-}
-
-impl AsRef<str> for LockName {
-    fn as_ref(&self) -> &str {
-        &self.0
-    }
-}
-
 impl fmt::Display for LockName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for LockName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
     }
 }
 

@@ -1,13 +1,48 @@
 //! The guard of an owned lock, for threads.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-
-use tokio::time::timeout;
+use std::time::Duration;
 
 use super::runtime::RuntimeThread;
 use crate::clerk::{self, GuardState, LossReason, ReleaseError, WithLockError};
 use crate::types::{LockName, SessionId, Token};
+
+/// The methods that every blocking guard has, over its fields `guard` and `runtime`.
+macro_rules! status_methods {
+    () => {
+        /// The session that holds the lock.
+        #[must_use]
+        pub fn session(&self) -> SessionId {
+            self.guard.session()
+        }
+
+        /// Until when the lock is certainly held, unless it is broken, lost when a partition
+        /// heals, or released by another bearer of its ticket. Each renewal extends this time.
+        #[must_use]
+        pub fn safe_until(&self) -> std::time::Instant {
+            self.guard.safe_until()
+        }
+
+        /// The guard's state now.
+        #[must_use]
+        pub fn state(&self) -> GuardState {
+            self.guard.state()
+        }
+
+        /// Waits until the guard is lost, for at most `limit`. Returns none if it is still held.
+        ///
+        /// # Panics
+        ///
+        /// In a task of Tokio.
+        #[must_use]
+        pub fn lost_within(&self, limit: Duration) -> Option<LossReason> {
+            let lost = async { tokio::time::timeout(limit, self.guard.lost()).await };
+            self.runtime.block_on(lost).ok()
+        }
+    };
+}
+
+pub(super) use status_methods;
 
 /// An owned lock. It is held until the guard is released, dropped or lost.
 ///
@@ -40,35 +75,7 @@ impl LockGuard {
         self.guard.token()
     }
 
-    /// The session that holds the lock.
-    #[must_use]
-    pub fn session(&self) -> SessionId {
-        self.guard.session()
-    }
-
-    /// Until when the lock is certainly held, unless it is broken, or lost when a partition heals.
-    /// Each renewal extends this time.
-    #[must_use]
-    pub fn safe_until(&self) -> Instant {
-        self.guard.safe_until()
-    }
-
-    /// The guard's state now.
-    #[must_use]
-    pub fn state(&self) -> GuardState {
-        self.guard.state()
-    }
-
-    /// Waits until the guard is lost, for at most `limit`. Returns none if it is still held.
-    ///
-    /// # Panics
-    ///
-    /// In a task of Tokio.
-    #[must_use]
-    pub fn lost_within(&self, limit: Duration) -> Option<LossReason> {
-        let lost = async { timeout(limit, self.guard.lost()).await };
-        self.runtime.block_on(lost).ok()
-    }
+    status_methods!();
 
     /// Keeps the lock held for at least `time` from now on, whatever happens to this guard and this
     /// process. See [`clerk::LockGuard::retain`].

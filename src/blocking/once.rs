@@ -1,11 +1,10 @@
 //! A job that succeeds once for each key or period, for threads.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
-
-use tokio::time::timeout;
+use std::time::{Duration, SystemTime};
 
 use super::Clerk;
+use super::guard::status_methods;
 use super::runtime::RuntimeThread;
 use crate::clerk::{
     self, GuardState, IntoLockName, LossReason, Once, OnceError, ReleaseError, TryAcquired,
@@ -164,34 +163,7 @@ impl OnceGuard {
         self.guard.token()
     }
 
-    /// The session that holds the lock.
-    #[must_use]
-    pub fn session(&self) -> SessionId {
-        self.guard.session()
-    }
-
-    /// Until when the lock is certainly held, unless it is broken, or lost when a partition heals.
-    #[must_use]
-    pub fn safe_until(&self) -> Instant {
-        self.guard.safe_until()
-    }
-
-    /// The guard's state now.
-    #[must_use]
-    pub fn state(&self) -> GuardState {
-        self.guard.state()
-    }
-
-    /// Waits until the guard is lost, for at most `limit`. Returns none if it is still held.
-    ///
-    /// # Panics
-    ///
-    /// In a task of Tokio.
-    #[must_use]
-    pub fn lost_within(&self, limit: Duration) -> Option<LossReason> {
-        let lost = async { timeout(limit, self.guard.lost()).await };
-        self.runtime.block_on(lost).ok()
-    }
+    status_methods!();
 
     /// Records the success, and then releases the lock.
     ///

@@ -1,11 +1,10 @@
 //! Locks that outlive the process that acquired them, for threads.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-
-use tokio::time::timeout;
+use std::time::Duration;
 
 use super::Clerk;
+use super::guard::status_methods;
 use super::runtime::RuntimeThread;
 use crate::clerk::{
     self, AcquireError, GuardState, IntoLockName, LossReason, ReleaseError, TicketError,
@@ -97,35 +96,7 @@ impl TicketGuard {
         self.guard.token()
     }
 
-    /// The session that holds the lock.
-    #[must_use]
-    pub fn session(&self) -> SessionId {
-        self.guard.session()
-    }
-
-    /// The moment until which the lock is certainly held, unless it is broken, or released by
-    /// another bearer of the ticket.
-    #[must_use]
-    pub fn safe_until(&self) -> Instant {
-        self.guard.safe_until()
-    }
-
-    /// The guard's state now.
-    #[must_use]
-    pub fn state(&self) -> GuardState {
-        self.guard.state()
-    }
-
-    /// Waits until the guard is lost, for at most `limit`. Returns none if it is still held.
-    ///
-    /// # Panics
-    ///
-    /// In a task of Tokio.
-    #[must_use]
-    pub fn lost_within(&self, limit: Duration) -> Option<LossReason> {
-        let lost = async { timeout(limit, self.guard.lost()).await };
-        self.runtime.block_on(lost).ok()
-    }
+    status_methods!();
 
     /// Stops renewing, and returns the ticket. The lock stays held until its lease ends.
     pub fn detach(self) -> Ticket {

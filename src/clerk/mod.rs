@@ -49,6 +49,8 @@ mod driven;
 mod error;
 mod exit;
 mod guard;
+#[cfg(doctest)]
+mod must_use;
 mod orphans;
 mod own;
 mod releases;

@@ -248,7 +248,10 @@ impl Engine {
                 Purpose::Peer { .. } if !dialer.speaks_for([pair.peer_address()]) => {
                     Some(Rejection::NotThatServer)
                 }
-                _ => pair.refuse(&purpose, version),
+                Purpose::Client
+                | Purpose::Peer { .. }
+                | Purpose::Member { .. }
+                | Purpose::Administration => pair.refuse(&purpose, version),
             },
             #[cfg(feature = "quorum")]
             Self::Quorum(quorum) => quorum.refuse(purpose, &dialer).boxed().await,

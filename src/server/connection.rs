@@ -223,6 +223,17 @@ fn cost(message: &LockServiceRequest) -> Cost {
             [request] if request.class() == Class::Held => Cost::Poll,
             requests => Cost::Requests(requests.len()),
         },
-        _ => Cost::Requests(1),
+        LockServiceRequest::OpenSession { .. }
+        | LockServiceRequest::Lock { .. }
+        | LockServiceRequest::Unlock { .. }
+        | LockServiceRequest::Acquire { .. }
+        | LockServiceRequest::Release { .. }
+        | LockServiceRequest::BreakLock { .. }
+        | LockServiceRequest::KeepAlive { .. }
+        | LockServiceRequest::CloseSession { .. }
+        | LockServiceRequest::Status { .. }
+        | LockServiceRequest::Retain { .. }
+        | LockServiceRequest::Holdings { .. }
+        | LockServiceRequest::FindEntry { .. } => Cost::Requests(1),
     }
 }

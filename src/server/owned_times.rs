@@ -54,7 +54,20 @@ impl OwnedRequest {
             Request::Poll { session, .. } | Request::LongPoll { session, .. } => {
                 (*session, Kind::Poll)
             }
-            _ => return None,
+            Request::Break { .. }
+            | Request::Call { .. }
+            | Request::CloseSession { .. }
+            | Request::FindEntry { .. }
+            | Request::HeldName { .. }
+            | Request::Holdings { .. }
+            | Request::IsHeld { .. }
+            | Request::KeepAlive { .. }
+            | Request::List { .. }
+            | Request::OpenSession { .. }
+            | Request::Retain { .. }
+            | Request::SetValue { .. }
+            | Request::Show { .. }
+            | Request::Watch { .. } => return None,
         };
         Some(Self { session, kind })
     }

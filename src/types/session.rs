@@ -1,6 +1,5 @@
 //! The names, addresses and retentions of sessions.
 
-use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -8,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::try_from_strings;
+use super::text::text_type;
 
 /// The name of a session, for people: 1 to 256 bytes of UTF-8, with any characters.
 ///
@@ -52,46 +51,14 @@ impl SessionName {
             _ => Ok(Self(name.into())),
         }
     }
-
-    /// The name as text.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
 }
 
-impl FromStr for SessionName {
-    type Err = SessionNameError;
-
-    fn from_str(name: &str) -> Result<Self, SessionNameError> {
-        Self::new(name)
-    }
-}
-
-try_from_strings!(SessionName, SessionNameError);
-
-impl From<SessionName> for Arc<str> {
-    fn from(name: SessionName) -> Self {
-        name.0
-    }
-}
-
-impl AsRef<str> for SessionName {
-    fn as_ref(&self) -> &str {
-        &self.0
-    }
-}
+text_type!(SessionName, SessionNameError);
 
 /// Escapes unprintable characters, because another client chose the name.
 impl fmt::Display for SessionName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&self.0.escape_debug().to_string())
-    }
-}
-
-impl fmt::Debug for SessionName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
     }
 }
 
@@ -112,13 +79,9 @@ impl ClientAddress {
         let end = address.floor_char_boundary(Self::MAX_BYTES);
         Self(address[..end].into())
     }
-
-    /// The address as text.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
 }
+
+text_type!(ClientAddress);
 
 impl From<Arc<str>> for ClientAddress {
     fn from(address: Arc<str>) -> Self {
@@ -129,21 +92,9 @@ impl From<Arc<str>> for ClientAddress {
     }
 }
 
-impl From<ClientAddress> for Arc<str> {
-    fn from(address: ClientAddress) -> Self {
-        address.0
-    }
-}
-
 impl fmt::Display for ClientAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for ClientAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
     }
 }
 

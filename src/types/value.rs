@@ -1,6 +1,5 @@
 //! The value that a holder publishes with its lock.
 
-use std::borrow::Cow;
 use std::fmt;
 use std::ops::Deref;
 use std::str::FromStr;
@@ -8,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::try_from_strings;
+use super::text::text_type;
 
 /// A holder's value, such as a leader's address: up to 1,024 bytes of UTF-8, with any characters.
 ///
@@ -48,29 +47,9 @@ impl LockValue {
             _ => Ok(Self(value.into())),
         }
     }
-
-    /// The value as text.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
 }
 
-impl FromStr for LockValue {
-    type Err = ValueError;
-
-    fn from_str(value: &str) -> Result<Self, ValueError> {
-        Self::new(value)
-    }
-}
-
-try_from_strings!(LockValue, ValueError);
-
-impl From<LockValue> for Arc<str> {
-    fn from(value: LockValue) -> Self {
-        value.0
-    }
-}
+text_type!(LockValue, ValueError);
 
 impl Deref for LockValue {
     type Target = str;
@@ -80,21 +59,9 @@ impl Deref for LockValue {
     }
 }
 
-impl AsRef<str> for LockValue {
-    fn as_ref(&self) -> &str {
-        &self.0
-    }
-}
-
 impl fmt::Display for LockValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(&self.0)
-    }
-}
-
-impl fmt::Debug for LockValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
     }
 }
 

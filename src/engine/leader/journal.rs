@@ -90,7 +90,7 @@ impl Journal {
                 self.since(from.next).len() > machine.holders_of(name)
                     && self.page_end(from.next).is_some()
             }
-            _ => false,
+            Scope::Holders(_) | Scope::Prefix { .. } => false,
         };
         from.scan.is_some() || (from.next >= self.start && !skips)
     }

@@ -257,11 +257,8 @@ fn max_bytes(limits: &Limits) -> usize {
 
 fn watch_bytes(scope: &Scope) -> usize {
     let visible = match scope {
-        Scope::Prefix {
-            visible: Some(visible),
-            ..
-        } => visible.max_encoded_bytes(),
-        _ => 0,
+        Scope::Prefix { visible, .. } => visible.as_ref().map_or(0, |it| it.max_encoded_bytes()),
+        Scope::Holders(_) => 0,
     };
     WATCH_BYTES + 2 * (scope.prefix().len() + visible)
 }

@@ -305,18 +305,8 @@ fn after_the_last_chunk_a_receiver_expects_a_new_snapshot() {
 #[test]
 fn sessions_with_the_longest_numbers_are_cut_to_fit() {
     let mut machine = Machine::new(OpNumber(u64::MAX / 4));
-    let lease = Some(Lease::new(Lease::MAX).expect("a lease"));
     for client in 0..1_000 {
-        let client = ClientId::from_u128(u128::MAX - client);
-        let Outcome::Opened(session_id) = machine.apply(
-            &Command::OpenSession {
-                client,
-                terms: lease.map(SessionTerms::nameless),
-            },
-            ServerId::A,
-        ) else {
-            panic!("no session");
-        };
+        let (client, session_id) = longest_session(&mut machine, client);
         // The last call of a word, so that the highest bits are set.
         let seq = Seq(u64::MAX - 32);
         let id = CallId {
@@ -333,8 +323,8 @@ fn sessions_with_the_longest_numbers_are_cut_to_fit() {
     assert_eq!(received(machine.snapshot()), machine);
 }
 
-/// Opens a session with many calls and the maximum of broken locks.
-fn broken_session(machine: &mut Machine, client: u128, calls: u64) {
+/// Opens a session whose numbers take the most bytes.
+fn longest_session(machine: &mut Machine, client: u128) -> (ClientId, SessionId) {
     let lease = Some(Lease::new(Lease::MAX).expect("a lease"));
     let client = ClientId::from_u128(u128::MAX - client);
     let Outcome::Opened(session_id) = machine.apply(
@@ -346,6 +336,12 @@ fn broken_session(machine: &mut Machine, client: u128, calls: u64) {
     ) else {
         panic!("no session");
     };
+    (client, session_id)
+}
+
+/// Opens a session with many calls and the maximum of broken locks.
+fn broken_session(machine: &mut Machine, client: u128, calls: u64) {
+    let (client, session_id) = longest_session(machine, client);
     let mut admin = Caller::open(machine, ALICE);
     let first = Seq(u64::MAX - CALL_WINDOW - 1);
     let options = AcquireOptions {

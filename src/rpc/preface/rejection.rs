@@ -79,33 +79,23 @@ pub enum Rejection {
 const QUOTA_USED_UP: u8 = 12;
 
 impl Rejection {
-    const fn code(self) -> u8 {
-        match self {
-            Self::Version { .. } => 1,
-            Self::Busy => 2,
-            Self::OtherServers => 3,
-            Self::SameServer => 4,
-            Self::Itself => 5,
-            Self::OtherMember => 6,
-            Self::OtherCluster => 7,
-            Self::OtherKind => 8,
-            Self::Plaintext => 9,
-            Self::NotThatServer => 10,
-            Self::NotAdmin => 11,
-            Self::QuotaUsedUp { .. } => QUOTA_USED_UP,
-            Self::UnknownToken => 13,
-        }
-    }
-
     /// Its verdict, with what follows.
     pub(super) fn to_bytes(self) -> Vec<u8> {
-        let mut bytes = vec![self.code()];
         match self {
-            Self::Version { theirs } => bytes.extend(theirs.oldest.to_be_bytes()),
-            Self::QuotaUsedUp { quota } => bytes.extend(quota.to_be_bytes()),
-            _ => {}
+            Self::Version { theirs } => [&[1][..], &theirs.oldest.to_be_bytes()].concat(),
+            Self::Busy => vec![2],
+            Self::OtherServers => vec![3],
+            Self::SameServer => vec![4],
+            Self::Itself => vec![5],
+            Self::OtherMember => vec![6],
+            Self::OtherCluster => vec![7],
+            Self::OtherKind => vec![8],
+            Self::Plaintext => vec![9],
+            Self::NotThatServer => vec![10],
+            Self::NotAdmin => vec![11],
+            Self::QuotaUsedUp { quota } => [&[QUOTA_USED_UP][..], &quota.to_be_bytes()].concat(),
+            Self::UnknownToken => vec![13],
         }
-        bytes
     }
 }
 

@@ -81,7 +81,9 @@ impl<T> Core<T> {
                 self.check_peer_timeout(theirs, effects);
                 return self.out_stream_closed(now, stream, effects);
             }
-            _ => return self.out_stream_closed(now, stream, effects),
+            FrameAnswer::HigherView { .. } | FrameAnswer::Closed => {
+                return self.out_stream_closed(now, stream, effects);
+            }
         };
         let bytes = queue.bytes_of(frame);
         let acked = queue.acknowledge(stream, frame, op, now);

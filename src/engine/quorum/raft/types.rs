@@ -150,7 +150,7 @@ pub(super) fn entry_of(at: Position, body: Bytes) -> Result<RaftEntry, Unreadabl
     let payload = if Entry::concerns_consensus(&body) {
         match Entry::decode(&body)? {
             Entry::Membership(membership) => EntryPayload::Membership(membership.try_into()?),
-            _ => EntryPayload::Blank,
+            Entry::Blank | Entry::Genesis { .. } | Entry::Batch(_) => EntryPayload::Blank,
         }
     } else {
         EntryPayload::Normal(Data(body))

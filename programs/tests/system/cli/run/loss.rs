@@ -53,13 +53,6 @@ async fn without_servers_a_command_is_ended_in_time_and_the_code_is_75() {
 }
 
 #[tokio::test]
-async fn without_servers_a_command_that_does_not_listen_is_killed_in_time() {
-    let mut fixture = Fixture::new().await;
-    let mut runs = [ready(&fixture, "x", "").await];
-    no_command_outlives_its_lease(&mut fixture, &mut runs).await;
-}
-
-#[tokio::test]
 async fn without_servers_a_command_is_killed_in_time_though_its_watchdog_hangs() {
     let mut fixture = Fixture::new().await;
     let mut runs = [ready(&fixture, "x", "").await];

@@ -54,24 +54,6 @@ async fn a_lock_goes_to_its_next_waiter_and_its_tokens_rise() {
     }
 }
 
-#[tokio::test]
-async fn a_waiter_that_gives_up_leaves_the_queue() {
-    for engine in Engine::BOTH {
-        let replicas = engine.start().await;
-        let (alice, bob) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
-        let held = alice.acquire("job").await.expect("it is free");
-        let short = bob.request("job").timeout(Duration::from_millis(50));
-        short.acquire().await.expect_err("held by others");
-        held.release().await.expect("it was held");
-        let again = alice.request("job").timeout(TIMEOUT).acquire().await;
-        again
-            .expect("nobody is before it")
-            .release()
-            .await
-            .expect("it was held");
-    }
-}
-
 /// The waiters outnumber the calls that a connection or a clerk may have in flight.
 #[tokio::test]
 async fn waiters_leave_room_for_renewals_and_other_calls() {

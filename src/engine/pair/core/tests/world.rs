@@ -256,6 +256,10 @@ impl World {
 
     /// Passes an input to a server, and carries out the effects.
     pub(super) fn input(&mut self, server: ServerId, input: Input<Caller>) {
+        self.step(server, input, None);
+    }
+
+    fn step(&mut self, server: ServerId, input: Input<Caller>, pending: Option<&Envelope>) {
         let now = Now(self.now);
         let host = &mut self.hosts[server.index()];
         let Some(core) = &mut host.core else { return };
@@ -268,7 +272,7 @@ impl World {
         );
         core.flush(now, &mut effects);
         for effect in effects {
-            self.perform(server, effect, None);
+            self.perform(server, effect, pending);
         }
     }
 
@@ -515,19 +519,7 @@ impl World {
             Message::RelayResult { relay, result } => Input::Relayed { relay, result },
             Message::AnnounceView { view } => Input::ViewAnnounced { view },
         };
-        let now = Now(self.now);
-        let core = self.hosts[to.index()].core.as_mut().expect("it runs");
-        let only_ticks = matches!(input, Input::Wake) && now < core.next_timeout();
-        let mut effects = Vec::new();
-        core.step(now, input, &mut effects);
-        assert!(
-            !only_ticks || effects.iter().all(leaves_the_peer_alone),
-            "the driver reads what has arrived only before a verdict is due: {effects:?}"
-        );
-        core.flush(now, &mut effects);
-        for effect in effects {
-            self.perform(to, effect, Some(&envelope));
-        }
+        self.step(to, input, Some(&envelope));
     }
 
     /// Removes the matching messages from the network, in order.
