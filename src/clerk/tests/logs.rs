@@ -1,11 +1,12 @@
 //! What a clerk logs about its locks and its servers.
 
 use std::fmt::Write as _;
+use std::sync::OnceLock;
 
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::{DefaultGuard, set_default};
-use tracing::{Event, Level, Metadata, Subscriber};
+use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 
 use super::fake::Kind;
 use super::*;
@@ -18,6 +19,10 @@ pub(super) struct Log(Level, Arc<Mutex<Vec<String>>>);
 
 impl Log {
     pub(super) fn keep(level: Level) -> (Self, DefaultGuard) {
+        // While there is only one subscriber, tracing asks the default of the thread that first
+        // reaches an event whether to disable it for all threads. That may be another test's.
+        static SECOND: OnceLock<Dispatch> = OnceLock::new();
+        SECOND.get_or_init(|| Dispatch::new(Self(Level::TRACE, Arc::default())));
         let log = Self(level, Arc::default());
         (log.clone(), set_default(log))
     }

@@ -11,7 +11,6 @@
 
 use std::time::Duration;
 
-use super::sessions::has_long_lease;
 use super::{Leader, Now};
 use crate::config::WAITER_LEASE;
 use crate::machine::{Command, Machine, SessionInfo};
@@ -69,4 +68,8 @@ impl<T> Leader<T> {
 /// The tickets of release 0.3.0 are stateless too, but send no fence. They make a single call.
 pub(super) fn waits_briefly_at_gateway(info: SessionInfo) -> bool {
     info.client.is_stateless() && info.next_seq > Seq(1) && has_long_lease(info)
+}
+
+pub(super) fn has_long_lease(info: SessionInfo) -> bool {
+    info.lease.is_some_and(|it| it.duration() > WAITER_LEASE)
 }

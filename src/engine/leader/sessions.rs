@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use super::abandoned::waits_briefly_at_gateway;
+use super::abandoned::{has_long_lease, waits_briefly_at_gateway};
 use super::{Leader, Now};
 use crate::config::WAITER_LEASE;
 use crate::machine::{Machine, SessionInfo};
@@ -147,8 +147,4 @@ pub(super) fn lease_for_polls(machine: &Machine, session: SessionId, lease: Leas
 /// Whether the lease of a session is shorter while it only waits.
 fn waits_briefly(info: SessionInfo) -> bool {
     info.client.confirms_grants() && has_long_lease(info)
-}
-
-pub(super) fn has_long_lease(info: SessionInfo) -> bool {
-    info.lease.is_some_and(|it| it.duration() > WAITER_LEASE)
 }
