@@ -35,6 +35,7 @@ fn a_replica() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn ids_rise_through_the_loss_of_any_leader_and_of_all_servers() {
     let (pair, cluster) = tokio::join!(Pair::start(PairOptions::threads()), Cluster::start(3));
     let primary = async |pair: &Pair| pair.primary().await.expect("a primary");

@@ -130,6 +130,7 @@ fn rows_of_top(group: &Group, rows: &Rows) -> Rows {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn the_api_top_and_status_say_the_same() {
     for mut group in [Group::pair(), Group::cluster()] {
         group.start_all().await;

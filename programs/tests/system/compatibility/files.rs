@@ -105,6 +105,7 @@ fn assert_job_is_remembered(site: &Site, source: &str) {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn the_limits_and_quotas_of_released_files_apply() {
     for release in Release::all() {
         assert_limits_apply(release).await;

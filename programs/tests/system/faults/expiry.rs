@@ -100,6 +100,7 @@ async fn only_a_dead_holder_loses_its_lock_while_the_leader_is_paused_again_and_
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_retention_ends_although_it_is_renewed_while_its_session_closes() {
     for group in [Group::pair(), Group::cluster()] {
         let (group, leader) = start(group).await;

@@ -5,6 +5,7 @@ use lockservice::{Clerk, Servers};
 use crate::support::group::Group;
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_server_stops_without_waiting_for_the_polls_of_its_holders() {
     for mut group in [Group::pair(), Group::cluster()] {
         group.start_all().await;

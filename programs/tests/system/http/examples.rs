@@ -152,6 +152,7 @@ async fn assert_nothing_held(api: &Api) {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn the_examples_get_past_dead_servers_and_proxy_errors() {
     let Some(api) = start(Group::cluster()).await else {
         return;
@@ -236,6 +237,7 @@ async fn one_responding_server_keeps_the_lock_and_the_place_in_the_queue() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_waiter_that_gives_up_leaves_the_queue() {
     let Some(api) = start(Group::pair()).await else {
         return;

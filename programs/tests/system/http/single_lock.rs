@@ -22,6 +22,7 @@ async fn has_sessions(api: &Api, count: u64) {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn handlers_without_a_session_exclude_each_other() {
     for group in [Group::pair(), Group::cluster()] {
         let api = Api::start(group).await;
@@ -68,6 +69,7 @@ async fn a_refusal_and_an_abandoned_wait_leave_no_session() {
 
 /// Otherwise a rolling restart would leave a waiter that nobody knows, and it would get the lock.
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_server_that_is_stopped_closes_the_sessions_of_its_waiting_requests() {
     for stopped in [0, 1] {
         for group in [Group::pair(), Group::cluster()] {

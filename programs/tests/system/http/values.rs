@@ -54,6 +54,7 @@ async fn an_invalid_value_or_weight_is_refused_and_changes_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_holder_changes_its_value_and_keeps_its_token() {
     for group in [Group::pair(), Group::cluster()] {
         let api = Api::start(group).await;
@@ -87,6 +88,7 @@ async fn a_holder_changes_its_value_and_keeps_its_token() {
 
 /// The values are so long that a listing of the lock shows only some of its holders.
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_try_that_does_not_fit_keeps_nobody_out_and_writes_nothing() {
     for group in [Group::pair(), Group::cluster()] {
         let api = Api::start(group).await;
@@ -112,6 +114,7 @@ async fn a_try_that_does_not_fit_keeps_nobody_out_and_writes_nothing() {
 
 /// A renewal uses up the number of a call, which then has the reply of a try that has failed.
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_try_gets_a_free_lock_while_its_session_is_renewed() {
     let api = Api::start(Group::cluster()).await;
     let session = api.open(0, "").await;

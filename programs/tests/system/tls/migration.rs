@@ -22,6 +22,7 @@ async fn change_to(
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_pair_changes_to_tls_under_torture() {
     let mut pair = Pair::new();
     let identities = HOSTS.map(|host| pair.ca.server(host));

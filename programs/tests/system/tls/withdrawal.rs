@@ -248,6 +248,7 @@ const OF_CERTIFICATE_HOLDERS: [Withdrawal; 4] = [
 ];
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn an_open_connection_to_the_admin_listener_shows_nothing_more() {
     join_all(OF_CERTIFICATE_HOLDERS.map(async |withdrawal| {
         let site = Site::start(withdrawal).await;
@@ -260,6 +261,7 @@ async fn an_open_connection_to_the_admin_listener_shows_nothing_more() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn the_connection_of_a_clerk_is_closed() {
     join_all(OF_CERTIFICATE_HOLDERS.map(async |withdrawal| {
         let site = Site::start(withdrawal).await;
@@ -318,6 +320,7 @@ async fn a_pair_stops_replicating_with_a_revoked_server_until_it_has_a_new_certi
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn replication_outlives_an_expired_certificate_and_the_revocation_of_others() {
     let (pair, app) = whole_pair(expire_soon).await;
     expiry().await;

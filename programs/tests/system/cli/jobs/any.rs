@@ -42,6 +42,7 @@ async fn eight_workers_share_the_three_slots_of_the_recipe_through_a_killed_lead
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_command_is_refused_if_all_names_are_held_by_others_or_around_it() {
     on_both_engines(async |group| {
         let inner = "lockc run --any a b -- sh -c 'echo $LOCK_NAME; cat'";

@@ -93,6 +93,7 @@ async fn the_next_candidate_runs_after_a_failure_a_death_or_a_loss() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_job_needs_only_the_right_to_lock_a_prefix_and_is_refused_before_it_runs() {
     for group in [Group::pair(), Group::cluster()] {
         let policy = format!(

@@ -21,6 +21,7 @@ async fn with_ticket(group: &Group, ticket: &str, words: &str) -> Ended {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn an_acquire_that_is_refused_interrupted_or_unheard_leaves_nothing() {
     on_both_engines(async |group| {
         #[cfg(target_os = "linux")]
@@ -99,6 +100,7 @@ async fn a_ticket_ends_with_its_lease_and_is_never_repeated() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_ticket_and_the_secret_of_an_http_acquire_are_valid_as_each_other() {
     for group in [Group::pair(), Group::cluster()] {
         let api = Api::start(group).await;

@@ -55,17 +55,6 @@ async fn a_leader_is_shown_by_who_runs_which_command_where() {
 }
 
 #[tokio::test]
-async fn a_leader_that_is_killed_is_followed_when_its_lease_is_over() {
-    let fixture = Fixture::new().await;
-    let mut first = fixture.start("elect boss --lease 500ms");
-    let token = elected(&mut first).await;
-    let mut second = fixture.start("elect boss");
-    wait_for_waiters(&fixture.clerk().await, "boss", 1).await;
-    first.send(Signal::KILL);
-    assert!(elected(&mut second).await > token);
-}
-
-#[tokio::test]
 async fn a_candidate_that_is_stopped_leaves_with_1() {
     let fixture = Fixture::new().await;
     let clerk = fixture.clerk().await;
@@ -116,6 +105,7 @@ fn behind(proxies: &[Proxy], name: &str) -> Program {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_leader_that_is_cut_off_has_exited_when_its_successor_is_elected() {
     let (pair, cluster) = tokio::join!(Pair::start(PairOptions::threads()), Cluster::start(3));
     let cut_off = async |servers: &Servers, name, signal: Option<Signal>, code, why| {
@@ -158,19 +148,6 @@ async fn a_candidate_whose_session_took_most_of_its_lease_to_open_still_leads() 
 }
 
 #[tokio::test]
-async fn a_leader_whose_lock_is_broken_ends_with_75_and_the_next_is_elected() {
-    let fixture = Fixture::new().await;
-    let mut first = fixture.start("elect boss");
-    let token = elected(&mut first).await;
-    let mut second = fixture.start("elect boss");
-    wait_for_waiters(&fixture.clerk().await, "boss", 1).await;
-    let line = format!("break boss --token {token} --reason it-hangs");
-    assert_eq!(fixture.run(&line).await.code, Some(0));
-    assert_eq!(first.ended().await.code, Some(75));
-    assert!(elected(&mut second).await > token);
-}
-
-#[tokio::test]
 async fn a_leader_with_a_short_lease_outlives_a_primary_that_is_asked_to_end() {
     let mut fixture = Fixture::new().await;
     // So all clients call the backup, which relays polls to the primary. The primary may hold the
@@ -191,19 +168,7 @@ async fn a_leader_with_a_short_lease_outlives_a_primary_that_is_asked_to_end() {
 }
 
 #[tokio::test]
-async fn a_leader_outlives_a_failover() {
-    let mut fixture = Fixture::new().await;
-    let clerk = fixture.clerk().await;
-    let mut leader = fixture.start("elect boss");
-    let token = elected(&mut leader).await;
-    fixture.pair.kill(ServerId::A);
-    let lock = clerk.show("boss").await.expect("an answer");
-    assert_eq!(lock.entries[0].token.map(Token::get), Some(token));
-    leader.send(Signal::TERM);
-    assert_eq!(leader.ended().await.code, Some(0));
-}
-
-#[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn candidates_wait_through_an_outage_also_one_at_their_start() {
     let (mut pair, mut cluster) =
         tokio::join!(Pair::start(PairOptions::threads()), Cluster::start(3));

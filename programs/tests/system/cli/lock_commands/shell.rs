@@ -258,6 +258,7 @@ async fn a_shell_watches_each_prefix_from_where_it_was_asked_last() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_shell_that_sees_nothing_change_says_so_and_one_that_sees_nothing_at_all_says_that() {
     let mut fixture = Fixture::new().await;
     let mut shell = fixture.start("--timeout 2s shell");

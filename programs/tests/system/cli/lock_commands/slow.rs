@@ -66,6 +66,7 @@ async fn a_waiter_does_not_wait_for_the_poll_at_a_leader_that_hangs_or_is_cut_of
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn no_command_waits_out_its_timeout_for_a_first_server_that_hangs() {
     let (mut pair, mut cluster) =
         tokio::join!(Pair::start(PairOptions::threads()), Cluster::start(3));

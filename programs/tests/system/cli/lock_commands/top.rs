@@ -8,6 +8,7 @@ use crate::support::group::Group;
 use crate::support::terminal::Terminal;
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_small_terminal_shows_the_deadlock_a_full_pool_and_how_many_locks_are_hidden() {
     for mut group in [Group::pair(), Group::cluster()] {
         group.start_all().await;

@@ -38,6 +38,7 @@ async fn every_view_shows_a_value_escaped_and_json_has_it_unchanged() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn run_takes_its_weight_and_does_not_wait_for_permits_that_it_holds_itself() {
     for mut group in [Group::pair(), Group::cluster()] {
         group.start_all().await;

@@ -101,6 +101,7 @@ async fn it_goes_on_when_the_servers_are_back() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn brief_holds_and_new_values_are_pushed() {
     for mut group in [Group::pair(), Group::cluster()] {
         group.start_all().await;

@@ -60,6 +60,7 @@ async fn when_lockc_is_killed_its_command_is_gone_before_the_lease_ends() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn lockc_that_is_paused_beyond_its_lease_at_the_launch_starts_no_command() {
     let fixture = Fixture::new().await;
     let mut paused = Vec::new();

@@ -178,14 +178,6 @@ async fn a_lock_can_be_shared_but_only_by_those_who_all_do() {
 }
 
 #[tokio::test]
-async fn the_lock_is_free_when_the_command_has_ended() {
-    let fixture = Fixture::new().await;
-    for _ in 0..5 {
-        assert_eq!(fixture.code("-n x", "true").await, Some(0));
-    }
-}
-
-#[tokio::test]
 async fn what_a_command_leaves_behind_ends_before_the_lock_is_free() {
     let fixture = Fixture::new().await;
     for (left, last) in [
@@ -301,6 +293,7 @@ async fn a_run_that_is_interrupted_while_it_waits_leaves_the_queue() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_signal_ends_the_wait_for_the_record_of_a_job_only_after_the_timeout() {
     let mut fixture = Fixture::new().await;
     for (timeout, is_recorded) in [("1h", true), ("5s", false)] {

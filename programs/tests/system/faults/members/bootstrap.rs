@@ -74,6 +74,7 @@ async fn concurrent_inits_with_differently_ordered_lists_form_one_cluster() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_cluster_of_one_serves_and_grows_to_three() {
     let mut cluster = Cluster::new();
     bootstrap(&mut cluster, 0, &[0]).await;

@@ -142,6 +142,7 @@ async fn a_list_of_two_clusters_changes_neither() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn members_are_removed_as_long_as_the_others_can_go_on() {
     let mut cluster = Cluster::begun().await;
     let clerk = cluster.clerk().await;
@@ -197,6 +198,7 @@ async fn members_that_have_all_moved_go_on_when_one_is_back_where_it_was() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn members_that_have_all_moved_go_on_when_they_are_told_where_the_others_are() {
     let (cluster, there) = moved().await;
     let at = |command: &[&str]| cluster.lockc(&[&["--servers", &there], command].concat());

@@ -21,6 +21,7 @@ async fn elected(candidate: &mut Program) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn elections_shells_measurements_and_limits_work_on_a_cluster_too() {
     let mut cluster = Cluster::new();
     for member in 0..3 {

@@ -208,6 +208,7 @@ async fn a_server_whose_disk_is_full_ends_and_says_so_while_the_others_go_on() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_member_of_another_cluster_is_named_and_neither_cluster_loses_a_lock() {
     let (mut one, mut other) = (Cluster::begun().await, Cluster::begun().await);
     for cluster in [&one, &other] {

@@ -124,6 +124,7 @@ async fn interrupt_removal(
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_removal_across_a_leader_change_is_reported_as_done() {
     let (mut cluster, proxies) = behind_proxies(4).await;
     cluster

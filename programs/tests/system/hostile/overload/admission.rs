@@ -303,6 +303,7 @@ async fn with_too_many_http_waiters() {
 
 /// They are silent, have sent half a request, or have had their response.
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn with_too_many_idle_http_connections() {
     let exhaust = async |api: &Api, server| {
         let mut streams = Vec::new();
@@ -372,6 +373,7 @@ async fn flood(
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn with_too_many_watches() {
     let watch = |last| {
         let (from, hold) = match last {

@@ -142,6 +142,7 @@ async fn ask_and_never_read(addr: &Addr, asked: &LockServiceRequest) -> Stream {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn clients_that_never_read_cost_little() {
     // With `LONG_TESTS=1`, the default limit.
     let most = rounds(1_000, 16_384).to_string();

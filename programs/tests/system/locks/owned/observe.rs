@@ -104,6 +104,7 @@ async fn an_observer_reports_lost_contact_and_then_the_same_holders_again() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn an_observer_has_all_of_a_thousand_holders_with_the_largest_values() {
     for engine in Engine::BOTH {
         let replicas = engine.start().await;
@@ -160,6 +161,7 @@ async fn more_observers_than_a_connection_has_requests_leave_room_for_calls() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_watch_reports_the_shortest_holds_and_says_what_a_failover_hid() {
     for engine in Engine::BOTH {
         let mut replicas = engine.start().await;

@@ -101,6 +101,7 @@ async fn periods_neither_overlap_nor_hide_each_other() {
 
 /// The holder's runtime is blocked during the break, so only the servers can tell it.
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_holder_that_has_lost_its_lock_unawares_never_shows_a_record() {
     for mut group in [Group::pair(), Group::cluster()] {
         group.start_all().await;

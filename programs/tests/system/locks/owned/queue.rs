@@ -99,6 +99,7 @@ async fn waiters_leave_room_for_renewals_and_other_calls() {
 
 /// Clerks that took the locks in the order of their lists would deadlock.
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn clerks_that_acquire_the_same_locks_in_other_orders_never_deadlock() {
     const ROUNDS: usize = 15;
     for engine in Engine::BOTH {

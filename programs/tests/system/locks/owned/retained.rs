@@ -12,6 +12,7 @@ use super::fixture::{Engine, LONG};
 const TIME: Duration = Duration::from_secs(2);
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_lock_stays_held_for_its_time_though_its_clerk_is_gone_and_a_server_as_well() {
     for engine in Engine::BOTH {
         let mut replicas = engine.start().await;

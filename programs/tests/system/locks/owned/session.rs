@@ -58,6 +58,7 @@ async fn a_clerk_from_before_its_servers_connects_with_the_first_call() {
 /// When a holder's process is killed, the next waiter gets the lock after one lease, not two. A
 /// failover in between adds at most one lease.
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_lease_of_less_than_a_second_ends_after_one_lease_and_one_more_for_a_failover() {
     let lease = Duration::from_millis(900);
     for fails_over in [false, true] {

@@ -90,6 +90,7 @@ async fn a_request_without_a_ticket_leaves_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_guard_renews_the_tickets_own_lease_until_it_is_detached() {
     let check = async |engine: Engine| {
         let replicas = engine.start().await;

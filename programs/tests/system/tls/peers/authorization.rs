@@ -211,6 +211,7 @@ async fn a_new_server_admits_only_the_hosts_of_its_list() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn removal_ends_the_connections_and_the_rights_of_a_member() {
     let it = Guarded::start().await;
     let (first, id) = (&it.cluster.addresses[0], it.describe(2).await.member);
@@ -271,11 +272,13 @@ async fn strangers(policy: Option<&str>) -> Guarded {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn without_a_policy_a_member_that_knows_no_running_one_rejoins_by_itself() {
     strangers(None).await.expect(&[2, 3], &["lock", "x"], 1);
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn under_a_policy_a_member_that_knows_no_running_one_needs_an_introduction() {
     let it = strangers(Some(POLICY)).await;
     it.cluster
@@ -286,6 +289,7 @@ async fn under_a_policy_a_member_that_knows_no_running_one_needs_an_introduction
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_member_moves_to_another_host_once_an_administrator_names_it() {
     let mut it = Guarded::start().await;
     it.cluster.kill(2);
