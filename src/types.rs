@@ -393,6 +393,8 @@ impl fmt::Display for Digest {
 
 #[cfg(test)]
 mod tests {
+    use std::borrow::Cow;
+
     use super::*;
 
     #[test]

@@ -67,6 +67,7 @@ impl OwnedRequest {
             | Request::Retain { .. }
             | Request::SetValue { .. }
             | Request::Show { .. }
+            | Request::ShowReleased { .. }
             | Request::Watch { .. } => return None,
         };
         Some(Self { session, kind })
