@@ -13,6 +13,7 @@ mod batch;
 mod detailed;
 mod dispatch;
 mod extensible;
+mod history;
 mod limits;
 mod listing;
 mod obstacle;
@@ -44,6 +45,10 @@ pub use self::detailed::{Detailed, HasAttributes};
 pub(crate) use self::dispatch::tests::exchanges;
 pub use self::dispatch::{Dispatch, RequestHandler};
 pub use self::extensible::Extensible;
+pub(crate) use self::history::read_history;
+#[cfg(feature = "server")]
+pub(crate) use self::history::read_own_history;
+pub use self::history::{EndedGrant, GrantEnd, History, HistoryPage, HistoryRequest};
 pub use self::limits::{DifferentLimits, LimitUsage, StateLimits};
 pub(crate) use self::listing::find_locks;
 pub use self::obstacle::Obstacle;

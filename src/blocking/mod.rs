@@ -25,6 +25,7 @@
 
 mod any;
 mod guard;
+mod history;
 mod observe;
 mod once;
 mod request;

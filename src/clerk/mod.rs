@@ -49,6 +49,7 @@ mod driven;
 mod error;
 mod exit;
 mod guard;
+mod history;
 #[cfg(doctest)]
 mod must_use;
 mod orphans;

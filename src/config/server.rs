@@ -134,6 +134,10 @@ pub struct Limits {
     /// and [`Self::locks`]. Too low: calls are refused although there is memory. Too high: the
     /// system kills one server, and then the other. Default `None`.
     pub memory: Option<u64>,
+    /// How much memory the history of ended grants may take, in bytes; 0 to keep none. At most 1
+    /// GiB is used, and at most a 64th of [`Self::memory`]. Too low: grants are forgotten sooner.
+    /// Default 16 MiB: some 35,000 grants.
+    pub history: u64,
 }
 
 impl Limits {
@@ -145,6 +149,7 @@ impl Limits {
         Self {
             connections: self.connections.min(count(self.share(2), CONNECTION_BYTES)),
             calls: self.calls.min(count(self.share(1), CALL_BYTES)),
+            history: self.history.min(self.share(1) / 4),
             ..self
         }
     }
@@ -164,10 +169,12 @@ impl Limits {
         self.state_bytes() / 8 * 7
     }
 
-    /// How much memory the unacknowledged commands may take, in bytes.
+    /// How much memory the unacknowledged commands may take, in bytes. They share an eighth with
+    /// the history.
     #[must_use]
     pub(crate) fn unacked_bytes(&self) -> u64 {
-        self.share(2)
+        let history = self.memory.map_or(0, |_| self.within_memory().history);
+        self.share(2) - history
     }
 
     /// Returns a number of sixteenths of the memory that the program itself does not use.
@@ -212,6 +219,7 @@ impl Default for Limits {
             clients: 100_000,
             locks: 4_000_000,
             memory: None,
+            history: 16 * 1024 * 1024,
         }
     }
 }
@@ -258,6 +266,7 @@ mod tests {
             let clients =
                 counted(limits.connections, CONNECTION_BYTES) + counted(limits.calls, CALL_BYTES);
             let taken = limits.state_bytes() + copy + limits.unacked_bytes() + clients;
+            let taken = taken + limits.history;
             assert!(taken + PROGRAM_BYTES <= memory, "{memory}: {limits:?}");
             assert!(limits.lock_bytes() < limits.state_bytes(), "{limits:?}");
             assert!(limits.calls > 0 && limits.connections > 0, "{limits:?}");

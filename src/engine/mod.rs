@@ -9,6 +9,7 @@ mod budget;
 mod busy_poll;
 mod dialer;
 mod episode;
+mod history;
 mod inbox;
 pub mod leader;
 mod now;

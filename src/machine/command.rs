@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::footprint;
+use super::{BreakNote, footprint};
 use crate::service::{
     AcquireAttributes, AcquireOptions, Acquired, CallId, Refusal, SessionTerms, Verb,
 };
@@ -57,6 +57,9 @@ pub enum Command {
         name: LockName,
         /// The token of the grant.
         token: Token,
+        /// Who broke it and why. [`BreakNotes`](super::BreakNotes) carry it separately.
+        #[serde(skip)]
+        note: Option<Arc<BreakNote>>,
     },
     /// Closes a session for its client. The locks that it owns are released.
     CloseSession {
@@ -143,8 +146,11 @@ impl Command {
     pub(crate) fn queued_bytes(&self) -> u64 {
         const ENTRY: u64 = 2 * size_of::<Command>() as u64;
         match self {
-            Self::Call { name, .. } | Self::Acquire { name, .. } | Self::Break { name, .. } => {
+            Self::Call { name, .. } | Self::Acquire { name, .. } => {
                 ENTRY + footprint::of_name(name)
+            }
+            Self::Break { name, note, .. } => {
+                ENTRY + footprint::of_name(name) + note.as_deref().map_or(0, footprint::of_note)
             }
             Self::AcquireWith {
                 name, attributes, ..
@@ -171,8 +177,11 @@ impl Command {
     pub(crate) fn max_encoded_bytes(&self) -> usize {
         const NUMBERS: usize = 80;
         match self {
-            Self::Call { name, .. } | Self::Acquire { name, .. } | Self::Break { name, .. } => {
-                NUMBERS + name.as_str().len()
+            Self::Call { name, .. } | Self::Acquire { name, .. } => NUMBERS + name.as_str().len(),
+            Self::Break { name, note, .. } => {
+                NUMBERS
+                    + name.as_str().len()
+                    + note.as_deref().map_or(0, BreakNote::max_encoded_bytes)
             }
             Self::AcquireWith {
                 name, attributes, ..

@@ -4,6 +4,8 @@
 //! below the real size, by the measurements in `docs/performance.md` and the sizes of the entries.
 //! So a server refuses too early rather than too late.
 
+use super::BreakNote;
+use crate::service::SessionTerms;
 use crate::types::{IdentityHash, LockName, LockValue};
 
 /// A held lock without its name: an entry of 40 bytes in a table that may be a quarter empty, and
@@ -36,6 +38,22 @@ pub(crate) fn of_name(name: &LockName) -> u64 {
 /// The size of a value. Its table entry is as large as a lock's.
 pub(crate) fn of_value(value: &LockValue) -> u64 {
     LOCK_BYTES + of_text(value)
+}
+
+/// The size of a structure that shares up to two texts, of `bytes` together.
+const fn of_two_texts(bytes: usize) -> u64 {
+    const SHARED_BYTES: u64 = 80;
+    SHARED_BYTES + 2 * of_text("") + bytes as u64 / 4 * 5
+}
+
+/// The size of the terms of a session, which the history may keep after the session.
+pub(crate) fn of_terms(terms: &SessionTerms) -> u64 {
+    of_two_texts(terms.text_bytes())
+}
+
+/// The size of the note of a break.
+pub(crate) fn of_note(note: &BreakNote) -> u64 {
+    of_two_texts(note.max_encoded_bytes())
 }
 
 /// What an unowned lock takes in addition, if it counts against the quota of an identity.

@@ -14,10 +14,12 @@
 
 #![cfg_attr(not(test), warn(clippy::wildcard_enum_match_arm))]
 
+mod break_note;
 mod client_table;
 mod command;
 mod digest;
 pub(crate) mod footprint;
+mod history;
 mod listing;
 mod locks;
 mod outcomes;
@@ -36,18 +38,21 @@ mod values;
 
 use std::fmt;
 
-use crate::service::{AcquireAttributes, CallId, Refusal, Revision, SessionTerms, Verb};
+use crate::service::{AcquireAttributes, CallId, GrantEnd, Refusal, Revision, SessionTerms, Verb};
 use crate::types::{
     ClusterId, Digest, IdentityHash, LockName, OpNumber, Retention, ServerId, SessionId, Token,
     UnixTime,
 };
 use client_table::ClientTable;
+use history::LocalHistory;
 use locks::{Locks, Unlocked};
 use retained::Retained;
 use session_index::SessionIndex;
 use values::Values;
 
+pub use break_note::{BreakNote, BreakNotes};
 pub use command::{Command, Outcome, Touched};
+pub use history::{HistorySettings, Unlogged};
 #[cfg(test)]
 pub(crate) use locks::Queue;
 pub use session::{DuplicateLookup, SessionInfo};
@@ -72,6 +77,8 @@ pub struct Machine {
     retained: Retained,
     values: Values,
     required_version: Option<u16>,
+    /// No part of the state: see `history.rs`.
+    history: LocalHistory,
 }
 
 impl Machine {
@@ -210,12 +217,19 @@ impl Machine {
                 acquired,
                 retention,
             } => self.retain(id, *acquired, *retention, step),
-            Command::Break { id, name, token } => self.break_lock(id, name, *token, step),
+            Command::Break {
+                id,
+                name,
+                token,
+                note,
+            } => self.break_lock(id, name, *token, note.as_ref(), step),
             Command::CloseSession { client, session } => {
-                self.close(*session, |info| info.client.is_same(*client), step)
+                let is_own = |info: SessionInfo| info.client.is_same(*client);
+                self.close(*session, is_own, GrantEnd::Released, step)
             }
             Command::Expire { session, seen } => {
-                self.close(*session, |info| info.next_seq == *seen, step)
+                let is_silent = |info: SessionInfo| info.next_seq == *seen;
+                self.close(*session, is_silent, GrantEnd::Expired, step)
             }
             Command::Elapse { token, left } => self.elapse(*token, *left, step),
             Command::Clock { time } => {

@@ -4,14 +4,17 @@
 //! what another call has acquired since, and a repeated call finds its entry. Every command that
 //! may free a lock then grants it to the next waiters.
 
+use std::sync::Arc;
+
 use super::command::{Command, Outcome, Touched};
+use super::history::Ending;
 use super::owned::{AcquireRequest, Grant, Holder, Owner, QueueEntry, RetainedLock, Ticket};
 use super::session::SessionInfo;
 use super::session_index::EntryRef;
-use super::{DuplicateLookup, Machine, Step};
+use super::{BreakNote, DuplicateLookup, Machine, Step};
 use crate::service::{
-    AcquireAttributes, AcquireOptions, Acquired, CallId, Change, FoundEntry, Holding, HoldingState,
-    Holdings, Notifications, Refusal, Resource, Revision, SessionEntry, Verb,
+    AcquireAttributes, AcquireOptions, Acquired, CallId, Change, FoundEntry, GrantEnd, Holding,
+    HoldingState, Holdings, Notifications, Refusal, Resource, Revision, SessionEntry, Verb,
 };
 use crate::types::{
     ClientId, LockName, LockValue, OpNumber, Retention, Seq, ServerId, SessionId, Token,
@@ -56,6 +59,7 @@ impl Machine {
         let entry = (name.clone(), ticket);
         self.sessions.insert(id.session, id.seq, entry, grant);
         let Some(Grant { token, .. }) = grant else {
+            self.record_waiter();
             // This grants nothing, but notifies the holders that others wait.
             self.grant_and_notify(name, step);
             return Outcome::Acquired(Acquired::Queued);
@@ -79,7 +83,8 @@ impl Machine {
         let mut was_held = false;
         self.clients.forget_broken(id.session, acquired);
         if let Some(entry) = self.sessions.remove(id.session, acquired) {
-            was_held = self.leave(&entry, |machine| machine.owner(id.client, id.session), step);
+            let owner = |machine: &Self| machine.owner(id.client, id.session);
+            was_held = self.leave(&entry, owner, GrantEnd::Released, step);
             self.grant_and_notify(&entry.name, step);
         } else {
             // The call that acquires may still arrive. Its client has given it up, so it must not
@@ -177,7 +182,8 @@ impl Machine {
             self.retained.count_down(token, left);
         } else if let Some(lock) = self.retained.remove(token) {
             if lock.left_by.is_some() {
-                self.remove_entry(&lock.name, lock.ticket, step);
+                let ending = GrantEnd::RetentionEnded.into();
+                self.remove_entry(&lock.name, lock.ticket, |_| lock.left_by, ending, step);
                 self.grant_and_notify(&lock.name, step);
             } else {
                 (step.touch)(&lock.name, Touched::Holder(lock.ticket));
@@ -191,6 +197,7 @@ impl Machine {
         id: &CallId,
         name: &LockName,
         token: Token,
+        note: Option<&Arc<BreakNote>>,
         step: &mut Step<'_>,
     ) -> Outcome {
         if let Some(known) = self.known(id) {
@@ -211,8 +218,12 @@ impl Machine {
                 self.sessions.remove(session, seq);
                 (step.notify)(session);
             }
-            self.retained.remove(token);
-            self.remove_entry(name, ticket, step);
+            let left_by = self.retained.remove(token).and_then(|lock| lock.left_by);
+            let open =
+                |machine: &Self| Some(machine.owner(machine.session(session)?.client, session));
+            let owner = |machine: &Self| left_by.or_else(|| open(machine));
+            let end = GrantEnd::Broken;
+            self.remove_entry(name, ticket, owner, Ending { end, note }, step);
             self.grant_and_notify(name, step);
         }
         let was_held = holder.is_some();
@@ -224,7 +235,8 @@ impl Machine {
     fn leave(
         &mut self,
         entry: &EntryRef,
-        owner: impl FnOnce(&Self) -> Owner,
+        owner: impl Fn(&Self) -> Owner,
+        end: GrantEnd,
         step: &mut Step<'_>,
     ) -> bool {
         let EntryRef { name, ticket, .. } = entry;
@@ -236,16 +248,27 @@ impl Machine {
             (step.touch)(name, Touched::Holder(*ticket));
             return true;
         }
-        self.remove_entry(name, *ticket, step)
+        self.remove_entry(name, *ticket, |it| Some(owner(it)), end.into(), step)
     }
 
     /// Removes a queue entry with its value. Returns whether it held the lock.
-    fn remove_entry(&mut self, name: &LockName, ticket: Ticket, step: &mut Step<'_>) -> bool {
+    fn remove_entry(
+        &mut self,
+        name: &LockName,
+        ticket: Ticket,
+        owner: impl FnOnce(&Self) -> Option<Owner>,
+        ending: Ending<'_>,
+        step: &mut Step<'_>,
+    ) -> bool {
         let Some(entry) = self.locks.remove(name, ticket) else {
             return false;
         };
         self.values.set(&entry.request, None);
         (step.touch)(name, entry.touched(ticket));
+        match entry.grant {
+            Some(grant) => self.record_end(name, (ticket, entry.request, grant), owner, ending),
+            None => self.forget_waiter(ticket),
+        }
         entry.grant.is_some()
     }
 
@@ -260,6 +283,7 @@ impl Machine {
         &mut self,
         session: SessionId,
         condition: impl FnOnce(SessionInfo) -> bool,
+        end: GrantEnd,
         step: &mut Step<'_>,
     ) -> Outcome {
         let Some(SessionInfo { client, .. }) = self.session(session) else {
@@ -270,7 +294,7 @@ impl Machine {
         if closed {
             let entries = self.sessions.close(session);
             for entry in &entries {
-                self.leave(entry, |_| owner.clone(), step);
+                self.leave(entry, |_| owner.clone(), end, step);
             }
             for EntryRef { name, .. } in &entries {
                 self.grant_and_notify(name, step);

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub use self::histogram::Histogram;
 pub(crate) use self::requests::Timer;
 pub use self::requests::{MethodMetrics, RequestMetrics};
-use crate::service::{Denial, Refusal, Right};
+use crate::service::{Denial, EndedGrant, Refusal, Right};
 
 /// Something that is counted.
 #[derive(Debug, Default)]
@@ -86,6 +86,10 @@ pub struct Metrics {
     pub refused_connections: Counters,
     /// Requests that the access policy denied, by the missing right.
     pub denials: Counters,
+    /// If set, the engine's task calls it with each grant that ends. It must not block.
+    pub grant_log: OnceLock<fn(&EndedGrant)>,
+    /// Grants that ended in too great a number at once to be passed to `grant_log`.
+    pub grants_unlogged: Counter,
 }
 
 impl Default for Metrics {
@@ -103,6 +107,8 @@ impl Default for Metrics {
             tls_handshakes: Histogram::of_calls(),
             refused_connections: Counters::new(&["busy", "quota", "tls", "version", "other"]),
             denials: Counters::new(&["lock", "look", "break", "unknown_client"]),
+            grant_log: OnceLock::new(),
+            grants_unlogged: Counter::default(),
         }
     }
 }

@@ -15,7 +15,8 @@ use crate::config::Limits;
 use crate::engine::{Budget, RequestTrace};
 use crate::metrics::Metrics;
 use crate::service::{
-    AccessStatus, Answer, LockInfo, Page, Refusal, Request, ServerStatus, find_locks,
+    AccessStatus, Answer, History, LockInfo, Page, Refusal, Request, Scope, ServerStatus,
+    find_locks, read_own_history,
 };
 use crate::transport::Addr;
 use crate::types::LockName;
@@ -171,6 +172,20 @@ impl Observer {
     pub async fn show(&self, name: LockName) -> Result<LockInfo, Refusal> {
         let lock = self.request(Request::Show { name }).await?;
         Ok(*Box::<LockInfo>::try_from(lock)?)
+    }
+
+    /// The last `most` ended grants of `scope`.
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal`] if the server cannot answer now.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    #[doc(hidden)]
+    pub async fn history(&self, scope: Scope, most: usize) -> Result<History, Refusal> {
+        read_own_history(|request| self.request(request), scope, most).await
     }
 
     async fn request(&self, request: Request) -> Result<Answer, Refusal> {

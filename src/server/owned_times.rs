@@ -59,6 +59,7 @@ impl OwnedRequest {
             | Request::CloseSession { .. }
             | Request::FindEntry { .. }
             | Request::HeldName { .. }
+            | Request::History(_)
             | Request::Holdings { .. }
             | Request::IsHeld { .. }
             | Request::KeepAlive { .. }

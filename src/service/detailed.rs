@@ -94,6 +94,7 @@ macro_rules! without_attributes {
             | Answer::Holdings(_)
             | Answer::Updates(_)
             | Answer::Name(_)
+            | Answer::History(_)
     };
 }
 

@@ -374,6 +374,7 @@ returned! {
     Box<InView<FoundEntry>>: Answer::Entry(entry) => entry,
     Box<super::Updates>: Answer::Updates(updates) => updates,
     Option<LockName>: Answer::Name(name) => name,
+    Box<super::HistoryPage>: Answer::History(page) => page,
     (): Answer::Done => (),
 }
 

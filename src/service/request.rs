@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 #[cfg(doc)]
 use super::LockService;
 use super::{
-    AcquireAttributes, AcquireOptions, Acquired, CallId, Cursor, FoundEntry, Holdings, InView,
-    LockInfo, Notifications, Opened, Page, Revision, SessionTerms, Updates, Verb, WatchRequest,
+    AcquireAttributes, AcquireOptions, Acquired, CallId, Cursor, FoundEntry, HistoryPage,
+    HistoryRequest, Holdings, InView, LockInfo, Notifications, Opened, Page, Revision,
+    SessionTerms, Updates, Verb, WatchRequest,
 };
 use crate::types::{
     ClientAddress, ClientId, LockName, LockPatterns, LockValue, Retention, Seq, SessionId, Token,
@@ -186,6 +187,8 @@ pub enum Request {
         /// The call that acquired.
         acquired: Seq,
     },
+    /// Returns a page of the ended grants that the leading server remembers.
+    History(Box<HistoryRequest>),
 }
 
 impl Request {
@@ -262,4 +265,6 @@ pub enum Answer {
     Updates(Box<Updates>),
     /// To `HeldName`.
     Name(Option<LockName>),
+    /// To `History`.
+    History(Box<HistoryPage>),
 }

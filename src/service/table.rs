@@ -111,6 +111,8 @@ table! {
         14     "is_held"        Call      Small  Call           Some((Right::Lock, name));
     Self::HeldName { client, .. } => Client(client),
         14     "held_name"      Exempt    Large  Name           None;
+    Self::History(history) => history.scope.sender(),
+        14     "history"        Call      Large  History        history.scope.right();
 }
 
 /// The part of a request that depends on who sends it. The client's server overwrites it.
@@ -199,7 +201,7 @@ mod tests {
                 0..=11 => 11,
                 12 => 12,
                 13..=17 => 13,
-                18..=19 => 14,
+                18..=20 => 14,
                 index => panic!("which version added variant {index}?"),
             };
             assert_eq!(request.since(), added_in, "{request:?}");

@@ -545,6 +545,7 @@ impl AnyCommand {
                 id: call.id(known),
                 name: name.name(),
                 token: Token(*token),
+                note: None,
             },
             Self::Release(call, acquired) => Command::Release {
                 id: call.id(known),
@@ -610,7 +611,9 @@ impl AnyCommand {
                 value,
             },
             Command::Release { id, acquired } => Request::Release { id, acquired },
-            Command::Break { id, name, token } => Request::Break {
+            Command::Break {
+                id, name, token, ..
+            } => Request::Break {
                 id,
                 name,
                 token,

@@ -14,7 +14,8 @@ use super::cert::CertOptions;
 use super::complete::CompleteOptions;
 use super::health::HealthOptions;
 use super::locks::{
-    BreakOptions, ElectOptions, LsOptions, ObserveOptions, ShowOptions, WatchOptions, WhyOptions,
+    BreakOptions, ElectOptions, HistoryOptions, LsOptions, ObserveOptions, ShowOptions,
+    WatchOptions, WhyOptions,
 };
 use super::members::MembersOptions;
 use super::run::RunOptions;
@@ -207,7 +208,15 @@ pub(super) enum Command {
     /// A cycle is only a possible deadlock. The servers know sessions, not the tasks in them: a
     /// session that holds a lock in one task and waits in another may still continue. A session
     /// that waits for a lock of its own is shown, but does not count as a cycle.
+    ///
+    /// It ends with the last grants of the lock, and the last success of a job with that name.
     Why(WhyOptions),
+    /// List the ended grants of owned locks, the oldest first
+    ///
+    /// A row says who held the lock, how long it waited and held, and how the grant ended:
+    /// `released`, `expired`, `broken` or `retention_ended`. The servers keep a bounded history in
+    /// memory; the last line says since when it is complete.
+    History(HistoryOptions),
     /// Force-release a lock: prints true, or false if the token does not hold it
     ///
     /// The holder is notified, and the lock is granted to the next waiter. That does not stop the

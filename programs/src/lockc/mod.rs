@@ -88,6 +88,7 @@ async fn run(cli: Cli) -> Exit {
         Command::Ls(options) => locks::ls(client, &options).await,
         Command::Show(options) => locks::show(client, &options).await,
         Command::Why(options) => locks::why(client, &options).await,
+        Command::History(options) => locks::history(client, &options).await,
         Command::Break(options) => locks::break_lock(client, &options).await,
         Command::Watch(options) => locks::watch(client, &options).await,
         Command::Observe(options) => locks::observe(&client, &options).await,

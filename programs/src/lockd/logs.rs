@@ -1,6 +1,6 @@
-//! Logs to stderr, as text or JSON, and writes the audit log to a file.
+//! Logs to stderr, as text or JSON, and writes the audit log and the history log to files.
 //!
-//! Only the writer threads of [`stderr`] and of the file do I/O. If a write fails or blocks, lines
+//! Only the writer threads of [`stderr`] and of the files do I/O. If a write fails or blocks, lines
 //! are dropped, and the server continues.
 
 use std::fmt;
@@ -24,6 +24,8 @@ use crate::exit::Panicked;
 use crate::options;
 use crate::output::file::{self, Reports};
 use crate::output::stderr;
+use crate::view::history::GrantView;
+use lockservice::inspect::EndedGrant;
 use lockservice::server::{AUDIT, AUDITED};
 
 /// The default log filter. tarpc has a span for each request at `info`, and logs broken channels at
@@ -68,6 +70,18 @@ pub(super) struct LogOptions {
         help_heading = options::GLOBAL
     )]
     pub(super) audit: Option<PathBuf>,
+    /// A file for each ended grant, to keep the history for longer than memory does
+    ///
+    /// It has a JSON object on each line, as in `lockc history --json`, and is opened again after
+    /// it was moved.
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "LOCK_HISTORY_LOG",
+        global = true,
+        help_heading = options::GLOBAL
+    )]
+    pub(super) history_log: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -95,6 +109,8 @@ pub(super) enum LogError {
     Thread(#[from] io::Error),
     #[error("cannot write the audit log to {}: {source}", .path.display())]
     Audit { path: PathBuf, source: io::Error },
+    #[error("cannot write the history log to {}: {source}", .path.display())]
+    History { path: PathBuf, source: io::Error },
     #[cfg(feature = "otel")]
     #[error(transparent)]
     Traces(#[from] super::traces::TraceError),
@@ -104,7 +120,7 @@ pub(super) enum LogError {
 ///
 /// # Errors
 ///
-/// If the system starts no thread, the file of the audit log cannot be opened, or the address of
+/// If the system starts no thread, the file of a log cannot be opened, or the address of
 /// the collector for traces is wrong.
 pub(super) fn init(options: &LogOptions, keeps_events: bool) -> Result<(), LogError> {
     stderr::start(|lost| tracing::error!(lost, "log lines were lost: stderr did not take them"))?;
@@ -124,8 +140,19 @@ pub(super) fn init(options: &LogOptions, keeps_events: bool) -> Result<(), LogEr
             failing: |error| tracing::error!("the audit log loses lines: {error}"),
             lost: |lost| tracing::error!(target: AUDIT, lost, "lines of the audit log were lost"),
         };
-        let opened = file::open(path, reports);
+        let opened = file::AUDIT.open(path, reports);
         opened.map_err(|source| LogError::Audit {
+            path: path.clone(),
+            source,
+        })?;
+    }
+    if let Some(path) = &options.history_log {
+        let reports = Reports {
+            failing: |error| tracing::error!("the history log loses lines: {error}"),
+            lost: |lost| tracing::error!(lost, "lines of the history log were lost"),
+        };
+        let opened = file::HISTORY.open(path, reports);
+        opened.map_err(|source| LogError::History {
             path: path.clone(),
             source,
         })?;
@@ -134,7 +161,7 @@ pub(super) fn init(options: &LogOptions, keeps_events: bool) -> Result<(), LogEr
     let _ = FILTER.set(handle);
     let mut layers = vec![stderr.with_filter(filter).boxed()];
     if options.audit.is_some() {
-        layers.push(for_operators(file::append));
+        layers.push(for_operators(|line| file::AUDIT.append(line)));
     }
     if keeps_events {
         layers.push(for_operators(events::note));
@@ -147,6 +174,13 @@ pub(super) fn init(options: &LogOptions, keeps_events: bool) -> Result<(), LogEr
     let _ = tracing_subscriber::registry().with(layers).try_init();
     set_hook(Box::new(|panic| tracing::error!("{}", Panicked(panic))));
     Ok(())
+}
+
+/// Queues the line of an ended grant for the history log.
+pub(super) fn log_grant(grant: &EndedGrant) {
+    let mut line = serde_json::to_vec(&GrantView::new(grant)).expect("all keys are strings");
+    line.push(b'\n');
+    file::HISTORY.append(line);
 }
 
 /// Writes the events for the audit log and the status page, as JSON.

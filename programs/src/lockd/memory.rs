@@ -1,4 +1,4 @@
-//! The value of `--max-memory`.
+//! The values of `--max-memory` and `--max-history`.
 
 use bytesize::ByteSize;
 
@@ -33,6 +33,15 @@ impl MaxMemory {
             Self::Bytes(bytes) => Some(bytes),
         }
     }
+}
+
+/// Parses the value of `--max-history`.
+pub(super) fn max_history(text: &str) -> Result<u64, &'static str> {
+    let size = text.trim().parse::<ByteSize>().ok();
+    let size = size.filter(|size| *size <= ByteSize::gib(1));
+    Ok(size
+        .ok_or("expected a size from 0 to 1GiB, such as 64MiB")?
+        .as_u64())
 }
 
 /// Parses `512MiB`, `auto` and `none`.

@@ -153,6 +153,10 @@ async fn serve(cli: &Cli, mut servers: Vec<ServerOptions>, trust: TrustFiles) ->
         return Exit::Usage;
     }
     let observers: Vec<_> = servers.iter().map(Server::observer).collect();
+    // The servers of `lockd dev` all see the same grants.
+    if let (Some(_), Some(first)) = (&cli.logs.history_log, observers.first()) {
+        first.metrics().grant_log.get_or_init(|| logs::log_grant);
+    }
     if let Some(address) = &cli.admin.address {
         let observers = observers.clone();
         if let Err(error) = admin::start(address.clone(), observers, trust.trust()) {

@@ -15,6 +15,7 @@ pub(super) use self::answer::Unwritten;
 
 /// Waits a moment until everything is written, at the end of a program.
 pub(super) fn finish() {
-    file::finish();
+    file::AUDIT.finish();
+    file::HISTORY.finish();
     stderr::finish();
 }

@@ -79,13 +79,13 @@ pub(crate) struct QueueEntryView {
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
-const fn is_false(value: &bool) -> bool {
+pub(super) const fn is_false(value: &bool) -> bool {
     !*value
 }
 
 /// How many may hold a lock at once.
 #[derive(Debug, Serialize)]
-struct ModeView {
+pub(super) struct ModeView {
     mode: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     permits: Option<NonZeroU32>,
@@ -96,16 +96,22 @@ struct ModeView {
 
 impl ModeView {
     fn new(entry: &QueueEntryInfo) -> Self {
-        let (mode, permits) = match entry.mode {
+        Self {
+            weight: (entry.weight != 1).then_some(entry.weight),
+            ..Self::of(entry.mode)
+        }
+    }
+
+    pub(super) const fn of(mode: LockMode) -> Self {
+        let (mode, permits) = match mode {
             LockMode::Exclusive => ("exclusive", None),
             LockMode::Shared => ("shared", None),
             LockMode::Permits(most) => ("permits", Some(most)),
         };
-        let weight = (entry.weight != 1).then_some(entry.weight);
         Self {
             mode,
             permits,
-            weight,
+            weight: None,
         }
     }
 }

@@ -406,6 +406,7 @@ impl Fake {
             | Request::Show { .. }
             | Request::ShowReleased { .. }
             | Request::IsHeld { .. }
+            | Request::History(_)
             | Request::List { .. } => script.unleased,
             Request::OpenSession { terms: Some(_), .. } => script.leased,
             // So a watch lists the locks. Real servers test the pushed one.
@@ -610,6 +611,7 @@ fn kind_of(request: &Request) -> Option<Kind> {
         | Request::List { .. }
         | Request::KeepAlive { .. }
         | Request::Watch(_)
+        | Request::History(_)
         | Request::IsHeld { .. }
         | Request::CloseSession { .. } => return None,
     })

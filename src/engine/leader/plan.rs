@@ -14,7 +14,7 @@ use super::reads::notifications;
 use super::sessions::{lease_for_polls, lease_of, owned_by};
 use super::{Hold, Leader, Now, QuotaTable};
 use crate::config::{Limits, MAX_HOLDINGS};
-use crate::machine::{Command, DuplicateLookup, Machine, footprint};
+use crate::machine::{BreakNote, Command, DuplicateLookup, Machine, footprint};
 use crate::service::{
     AcquireAttributes, AcquireOptions, Answer, CallId, InView, Notifications, Outdated,
     PeerVersion, Refusal, Request, Resource, SessionTerms, Verb,
@@ -119,11 +119,16 @@ impl<T> Leader<T> {
                 retention,
             } => self.retain(context, *id, *acquired, *retention),
             Request::Break {
-                id, name, token, ..
+                id,
+                name,
+                token,
+                reason,
+                address,
             } => self.call(context, id, 0, || Command::Break {
                 id: *id,
                 name: name.clone(),
                 token: *token,
+                note: Some(BreakNote::new(reason, address.clone()).into()),
             }),
             Request::Show { name } => self.show(now, machine.show(name)),
             Request::ShowReleased { name } => self.show(now, machine.show_without_attributes(name)),
@@ -131,13 +136,9 @@ impl<T> Leader<T> {
                 prefix,
                 from,
                 visible,
-            } => {
-                let is_listed = |name: &LockName| {
-                    name.as_str().starts_with(prefix.as_str())
-                        && visible.as_ref().is_none_or(|it| it.matches(name))
-                };
-                let page = self.list(now, machine, &is_listed, from);
-                Plan::Read(Ok(Answer::Page(page.into())))
+            } => self.list(context, prefix, visible.as_ref(), from),
+            Request::History(request) => {
+                Plan::Read(Ok(Answer::History(machine.history(request).into())))
             }
             Request::Watch(request) => self.watch(context, request),
             Request::Poll {

@@ -8,10 +8,10 @@ use super::{Leader, Now, Plan, PlanContext};
 use crate::config::MAX_NOTIFICATIONS;
 use crate::machine::Machine;
 use crate::service::{
-    Answer, Cursor, EntryState, InView, LockInfo, Notifications, Page, QueueEntryInfo, Refusal,
+    Answer, Cursor, EntryState, InView, LockInfo, Notifications, QueueEntryInfo, Refusal,
     WatchRequest,
 };
-use crate::types::{LockName, View};
+use crate::types::{LockName, LockPatterns, View};
 
 /// Returns the answer to a poll that does not wait, or has waited long enough.
 pub(crate) fn poll_answer(
@@ -56,15 +56,18 @@ impl<T> Leader<T> {
 
     pub(super) fn list(
         &self,
-        now: Now,
-        machine: &Machine,
-        is_listed: &impl Fn(&LockName) -> bool,
+        context: PlanContext<'_>,
+        prefix: &str,
+        visible: Option<&LockPatterns>,
         from: &Cursor,
-    ) -> Page {
-        let mut page = machine.list(is_listed, from);
+    ) -> Plan {
+        let is_listed = |name: &LockName| {
+            name.as_str().starts_with(prefix) && visible.is_none_or(|it| it.matches(name))
+        };
+        let mut page = context.machine.list(&is_listed, from);
         let locks = page.locks.iter_mut();
-        locks.for_each(|lock| self.update_remaining_time(now, lock));
-        page
+        locks.for_each(|lock| self.update_remaining_time(context.now, lock));
+        Plan::Read(Ok(Answer::Page(page.into())))
     }
 
     pub(super) fn watch(&mut self, context: PlanContext<'_>, request: &WatchRequest) -> Plan {

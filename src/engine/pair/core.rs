@@ -50,7 +50,7 @@ use self::roles::Retired;
 use super::protocol::{Dropped, PeerState};
 use crate::engine::leader::{PendingRequest, limit_usage};
 use crate::engine::{Now, QuotaTable, Via};
-use crate::machine::Machine;
+use crate::machine::{HistorySettings, Machine, Unlogged};
 use crate::service::{
     Answer, Obstacle, Refusal, Request, Resource, RoleName, ServerStatus, StateLimits,
 };
@@ -308,6 +308,15 @@ impl<T> Core<T> {
             Role::Starting(_) | Role::Retired(_) => None,
             Role::Primary(primary) => Some(&primary.machine),
             Role::Backup(backup) => Some(&backup.machine),
+        }
+    }
+
+    /// See [`Machine::keep_history`]. The history ends with the state, when a server steps down.
+    pub(crate) fn keep_history(&mut self, settings: HistorySettings) -> Unlogged {
+        match &mut self.role {
+            Role::Starting(_) | Role::Retired(_) => Unlogged::default(),
+            Role::Primary(primary) => primary.machine.keep_history(settings, self.clock),
+            Role::Backup(backup) => backup.machine.keep_history(settings, self.clock),
         }
     }
 

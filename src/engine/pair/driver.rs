@@ -30,12 +30,13 @@ use super::relay::RelayQueue;
 use super::report::Reporter;
 use crate::engine::Now;
 use crate::engine::busy_poll::busy_poll;
+use crate::engine::history::HistoryKeeper;
 use crate::engine::inbox::{ClientInbox, LINGER, MAX_ROUND, YIELDS};
 use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo, ReplicationClient};
 use crate::engine::requests::{FromClient, ReplyTo};
 use crate::rpc::without_deadline;
 use crate::service::Request;
-use crate::types::{ClusterId, View};
+use crate::types::{ClusterId, UnixTime, View};
 
 pub(super) struct Driver {
     core: Core<ReplyTo>,
@@ -56,6 +57,7 @@ pub(super) struct Driver {
     small_relays: bool,
     probe: Option<AbortHandle>,
     reporter: Reporter,
+    history: HistoryKeeper,
     /// Notified when this server has handed over to its peer.
     handed_over: Option<oneshot::Sender<()>>,
 }
@@ -71,6 +73,11 @@ impl Driver {
     ) -> Self {
         let relay_capacity = settings.limits.relays();
         Self {
+            history: HistoryKeeper {
+                bytes: settings.limits.history,
+                logs_from: UnixTime(0),
+                metrics: peer.metrics.clone(),
+            },
             core: Core::new(settings, Now::default()),
             effects: Vec::new(),
             clock: Clock::start(),
@@ -280,6 +287,8 @@ impl Driver {
 
     fn flush(&mut self) {
         let now = self.now();
+        // First, because a server that retires in the flush drops its state.
+        self.history.attend(|it| self.core.keep_history(it));
         self.core.flush(now, &mut self.effects);
         self.announce_cluster();
         self.peer

@@ -17,11 +17,15 @@ use super::core::{FrameNumber, OutStream};
 use super::inbox::{FromPeer, PeerInbox};
 use super::peer::Peer;
 use crate::engine::pair::protocol::{Frame, ReplicationRequest, ReplicationResponse};
+use crate::machine::BreakNotes;
 use crate::metrics::Metrics;
 use crate::rpc::{Pipeline, without_deadline};
 
 /// The core has at most one payload and one heartbeat in flight, so this queue always has room.
 const FRAMES_IN_FLIGHT: usize = 4;
+
+/// The first version of the protocol that has `append_noted`.
+const NOTES_SINCE: u16 = 14;
 
 /// The driver's handle to a stream. Dropping it closes the stream.
 #[derive(Debug)]
@@ -35,15 +39,9 @@ impl Forwarder {
     pub(super) fn spawn(peer: Peer, stream: OutStream, inbox: PeerInbox) -> Self {
         let (frames, queue) = mpsc::channel(FRAMES_IN_FLIGHT);
         let task = tokio::spawn(async move {
-            if let Ok((connection, _)) = peer.dial().await {
-                let ended = run(
-                    &peer.metrics,
-                    stream,
-                    Pipeline::new(connection),
-                    queue,
-                    &inbox,
-                )
-                .await;
+            if let Ok((connection, version)) = peer.dial().await {
+                let (pipeline, metrics) = (Pipeline::new(connection), &peer.metrics);
+                let ended = run(metrics, (stream, version), pipeline, queue, &inbox).await;
                 peer.warn_of_end("replication", ended);
             }
             inbox.send(FromPeer::OutStreamClosed { stream }).await;
@@ -63,7 +61,7 @@ impl Forwarder {
 /// Calls `Replication::append` at the peer for each frame, until the connection ends.
 async fn run(
     metrics: &Metrics,
-    stream: OutStream,
+    (stream, version): (OutStream, u16),
     mut pipeline: Pipeline<ReplicationRequest, ReplicationResponse, (FrameNumber, Instant)>,
     mut queue: mpsc::Receiver<(FrameNumber, Frame)>,
     inbox: &PeerInbox,
@@ -72,7 +70,7 @@ async fn run(
         let response = poll_fn(|cx| {
             // The core limits the frames in flight, and so the size of the write buffer.
             while let Poll::Ready(Some((number, frame))) = queue.poll_recv(cx) {
-                let append = ReplicationRequest::Append { frame };
+                let append = append(frame, version);
                 let sent = pipeline.send(without_deadline(), append, (number, Instant::now()));
                 sent.map_err(|(_, error)| io::Error::other(error))?;
             }
@@ -83,7 +81,9 @@ async fn run(
             return Ok(());
         };
         let answer = match response {
-            Ok(ReplicationResponse::Append(answer)) => answer,
+            Ok(ReplicationResponse::Append(answer) | ReplicationResponse::AppendNoted(answer)) => {
+                answer
+            }
             Err(RpcError::Server(error)) => return Err(io::Error::other(error)),
             other => return Err(io::Error::other(format!("unexpected response: {other:?}"))),
         };
@@ -97,6 +97,16 @@ async fn run(
     }
 }
 
+/// The call that carries `frame` on a connection with this version of the protocol.
+fn append(frame: Frame, version: u16) -> ReplicationRequest {
+    if let Frame::Forward { commands, .. } = &frame
+        && let Some(notes) = BreakNotes::of(commands).filter(|_| version >= NOTES_SINCE)
+    {
+        return ReplicationRequest::AppendNoted { frame, notes };
+    }
+    ReplicationRequest::Append { frame }
+}
+
 #[cfg(test)]
 mod tests {
     use futures::{SinkExt as _, StreamExt as _};
@@ -104,9 +114,36 @@ mod tests {
 
     use super::*;
     use crate::config::MAX_FRAME_BYTES;
+    use crate::machine::{BreakNote, Command};
     use crate::rpc::server_transport;
+    use crate::service::Kind as _;
     use crate::transport::Stream;
-    use crate::types::{OpNumber, ServerId, View};
+    use crate::types::{ClientId, OpNumber, Seq, ServerId, SessionId, Token, View};
+
+    #[test]
+    fn an_older_backup_is_sent_no_notes() {
+        let id = crate::service::CallId {
+            client: ClientId::from_u128(1),
+            session: SessionId(1),
+            seq: Seq(0),
+            first_incomplete: Seq(0),
+        };
+        let (name, token) = ("a".parse().expect("a name"), Token(1));
+        let note = Some(BreakNote::new("why", None).into());
+        let frame = Frame::Forward {
+            view: View::first(ServerId::A),
+            first_op: OpNumber(1),
+            commands: vec![Command::Break {
+                id,
+                name,
+                token,
+                note,
+            }],
+            digest: None,
+        };
+        let methods = [13, 14].map(|version| append(frame.clone(), version).kind());
+        assert_eq!(methods, ["Append", "AppendNoted"]);
+    }
 
     #[tokio::test]
     async fn an_error_of_the_backup_is_not_a_clean_close() {
@@ -137,7 +174,13 @@ mod tests {
         frames.try_send(frame).expect("there is room");
         let (metrics, inbox) = (Metrics::default(), PeerInbox(inbox));
         let pipeline = Pipeline::new(Stream::new(near));
-        let running = run(&metrics, OutStream(0), pipeline, queue, &inbox);
+        let running = run(
+            &metrics,
+            (OutStream(0), NOTES_SINCE),
+            pipeline,
+            queue,
+            &inbox,
+        );
         let (ended, ()) = tokio::join!(running, backup);
         let error = ended.expect_err("the caller logs an error");
         assert_eq!(error.to_string(), "Other: a panic");

@@ -12,6 +12,7 @@ use super::core::InStream;
 use super::inbox::FromPeer;
 use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES};
 use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo, Replication};
+use crate::machine::BreakNotes;
 use crate::rpc::serve::{AdmissionControl, Cost, Idle, answer_requests};
 use crate::rpc::{accept, server_transport};
 use crate::service::{Answer, Answers, Detailed, Refusal, Request, sole_answer};
@@ -99,6 +100,18 @@ impl Replication for ReplicationRpc {
         let frame = FromPeer::Frame { stream, frame, to };
         self.pair.peers.send(frame).await;
         answer.await.unwrap_or(FrameAnswer::Closed)
+    }
+
+    async fn append_noted(
+        self,
+        context: Context,
+        mut frame: Frame,
+        notes: BreakNotes,
+    ) -> FrameAnswer {
+        if let Frame::Forward { commands, .. } = &mut frame {
+            notes.restore(commands);
+        }
+        self.append(context, frame).await
     }
 
     async fn announce_view(self, _: Context, view: View) {

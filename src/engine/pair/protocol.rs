@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Limits;
-use crate::machine::{Chunk, Command};
+use crate::machine::{BreakNotes, Chunk, Command};
 use crate::service::{Answer, Answers, Detailed, Refusal, Request, StateLimits, kinds, relays};
 use crate::types::{ClusterId, Digest, OpNumber, View};
 
@@ -25,11 +25,13 @@ pub trait Replication {
     async fn dismiss(view: View) -> PeerInfo;
     /// Relays several requests, and answers them together.
     async fn relay_batch(requests: Vec<Request>) -> Detailed<Answers>;
+    /// `append` for a frame whose commands break locks, from version 14 on.
+    async fn append_noted(frame: Frame, notes: BreakNotes) -> FrameAnswer;
 }
 
 kinds!(
     ReplicationRequest, ReplicationResponse:
-    Probe, Append, AnnounceView, Relay, Dismiss, RelayBatch
+    Probe, Append, AnnounceView, Relay, Dismiss, RelayBatch, AppendNoted
 );
 relays!(ReplicationRequest, ReplicationResponse);
 

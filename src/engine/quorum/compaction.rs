@@ -171,7 +171,7 @@ mod tests {
     fn the_log_grows_only_as_far_as_memory_and_restart_time_allow() {
         let longest = |memory| trigger(memory).threshold(u64::MAX, 0) / MIB;
         assert_eq!(longest(None), 512);
-        assert_eq!(longest(Some(1_036 * MIB)), 128);
+        assert_eq!(longest(Some(1_036 * MIB)), 128 - 16, "less the history");
         assert_eq!(longest(Some(512 * MIB)), 64);
     }
 

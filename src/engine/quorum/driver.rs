@@ -20,6 +20,7 @@ use super::raft::{Consensus, FromLog, Stopped};
 use super::raft_state::{RaftRole, RaftState};
 use crate::engine::Now;
 use crate::engine::busy_poll::busy_poll;
+use crate::engine::history::HistoryKeeper;
 use crate::engine::inbox::{ClientInbox, LINGER, MAX_ROUND, YIELDS};
 use crate::engine::leader::limit_usage;
 use crate::engine::report::report_leader;
@@ -51,6 +52,7 @@ pub(super) struct Driver {
     tell: mpsc::Sender<Input<ReplyTo>>,
     poll_window: Duration,
     metrics: Arc<Metrics>,
+    history: HistoryKeeper,
     /// Notified when another member leads.
     handing_over: Option<(Instant, oneshot::Sender<()>)>,
     /// Notified when the core's checkpoint is complete.
@@ -74,8 +76,18 @@ impl Driver {
         metrics: Arc<Metrics>,
     ) -> Self {
         let (tell, told) = mpsc::channel(MAX_ROUND);
+        let history = HistoryKeeper {
+            bytes: settings.limits.history,
+            // An earlier process has logged the grants that a restart replays.
+            logs_from: SystemTime::now().into(),
+            metrics: metrics.clone(),
+        };
+        let mut core = Core::new(settings);
+        core.set_wall_clock(history.logs_from);
+        history.attend(|settings| core.keep_history(settings));
         Self {
-            core: Core::new(settings),
+            core,
+            history,
             effects: Vec::new(),
             started: Instant::now(),
             sources,
@@ -123,6 +135,7 @@ impl Driver {
         }
         self.core.flush(&mut self.effects);
         self.perform().await?;
+        self.history.attend(|it| self.core.keep_history(it));
         if !self.core.is_checkpointing() {
             for done in self.checkpointed.drain(..) {
                 let _ = done.send(());

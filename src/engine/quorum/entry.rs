@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::machine::Command;
+use crate::machine::{BreakNotes, Command};
 use crate::transport::Addr;
 use crate::types::{ClusterId, Digest, MemberId, OpNumber, UnixTime};
 
@@ -107,15 +107,68 @@ impl Entry {
             Some(version) => postcard::to_stdvec(&(REQUIRES, version, self)),
             None => postcard::to_stdvec(self),
         };
+        // Older releases read no further than the end of the entry.
+        let bytes = match BreakNotes::of(commands) {
+            Some(notes) => bytes.and_then(|bytes| postcard::to_extend(&notes, bytes)),
+            None => bytes,
+        };
         bytes.expect("memory takes everything").into()
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, UnreadableEntry> {
         let bytes = split_version(bytes).map_or(bytes, |(_, rest)| rest);
-        postcard::from_bytes(bytes).map_err(|_| UnreadableEntry)
+        let (mut entry, rest) = postcard::take_from_bytes(bytes).map_err(|_| UnreadableEntry)?;
+        if let Self::Batch(batch) = &mut entry
+            && let Ok(notes) = postcard::from_bytes::<BreakNotes>(rest)
+        {
+            notes.restore(&mut batch.commands);
+        }
+        Ok(entry)
     }
 }
 
 fn split_version(bytes: &[u8]) -> Option<(u16, &[u8])> {
     postcard::take_from_bytes(bytes.strip_prefix(&[REQUIRES])?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::BreakNote;
+    use crate::service::CallId;
+    use crate::types::{ClientId, Seq, SessionId, Token};
+
+    #[test]
+    fn the_note_of_a_break_follows_the_entry_where_older_releases_ignore_it() {
+        let entry = |note: Option<BreakNote>| {
+            let id = CallId {
+                client: ClientId::from_u128(1),
+                session: SessionId(1),
+                seq: Seq(0),
+                first_incomplete: Seq(0),
+            };
+            let (name, token) = ("a".parse().expect("a name"), Token(1));
+            let (time, note) = (UnixTime(1), note.map(Into::into));
+            Entry::Batch(Batch {
+                round: Round(0),
+                time,
+                checkpoint: (OpNumber(0), Digest(0)),
+                commands: vec![
+                    Command::Clock { time },
+                    Command::Break {
+                        id,
+                        name,
+                        token,
+                        note,
+                    },
+                ],
+            })
+        };
+        let noted = entry(Some(BreakNote::new("why", None)));
+        let bytes = noted.encode();
+        assert_eq!(Entry::decode(&bytes), Ok(noted));
+        assert_eq!(Entry::required_version(&bytes), None);
+        // This is how releases up to 0.3.0 decode an entry.
+        assert_eq!(postcard::from_bytes(&bytes), Ok(entry(None)));
+    }
 }

@@ -366,7 +366,15 @@ fn broken_session(machine: &mut Machine, client: u128, calls: u64) {
         {
             let id = admin.id;
             admin.id.seq = id.seq.next();
-            let broken = machine.apply(&Command::Break { id, name, token }, ServerId::A);
+            let broken = machine.apply(
+                &Command::Break {
+                    id,
+                    name,
+                    token,
+                    note: None,
+                },
+                ServerId::A,
+            );
             assert_eq!(broken, Outcome::Call(true));
         }
     }

@@ -160,7 +160,9 @@ impl Model {
                 Err(refusal) => Outcome::Refused(refusal),
             },
             Command::Elapse { token, left } => self.elapse(token.0, *left),
-            Command::Break { id, name, token } => match self.break_lock(id, name, *token) {
+            Command::Break {
+                id, name, token, ..
+            } => match self.break_lock(id, name, *token) {
                 Ok(outcome) => Outcome::Call(outcome),
                 Err(refusal) => Outcome::Refused(refusal),
             },

@@ -353,7 +353,15 @@ fn a_lock_is_broken_by_its_token_and_its_holder_is_notified() {
         let id = admin.id;
         admin.id.seq = id.seq.next();
         let name = name("job");
-        machine.apply(&Command::Break { id, name, token }, ServerId::A)
+        machine.apply(
+            &Command::Break {
+                id,
+                name,
+                token,
+                note: None,
+            },
+            ServerId::A,
+        )
     };
     let (first, _) = alice.acquire(&mut machine, "job", WAITS);
     let (second, _) = bob.acquire(&mut machine, "job", WAITS);
@@ -393,7 +401,15 @@ fn the_broken_locks_of_a_session_are_limited() {
         let (seq, _) = alice.acquire(&mut machine, "job", WAITS);
         let id = admin.id;
         let (name, token) = (name("job"), alice.token(&machine, seq));
-        let outcome = machine.apply(&Command::Break { id, name, token }, ServerId::A);
+        let outcome = machine.apply(
+            &Command::Break {
+                id,
+                name,
+                token,
+                note: None,
+            },
+            ServerId::A,
+        );
         if at < MAX_BROKEN {
             assert_eq!(outcome, Outcome::Call(true));
             admin.id.seq = id.seq.next();

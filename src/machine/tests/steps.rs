@@ -146,6 +146,7 @@ impl Step {
                         id,
                         name: name(&lock),
                         token,
+                        note: None,
                     },
                     Action::Retain(before, retention) => Command::Retain {
                         id,

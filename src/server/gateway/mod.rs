@@ -31,8 +31,8 @@ use super::rpc::ClientHandler;
 use crate::engine::{Permit, RequestTrace};
 use crate::rpc::Rejection;
 use crate::service::{
-    Answer, LockInfo, Mirror, Priority, QueueEntryInfo, Refusal, Request, RequestHandler as _,
-    Resource, Scope, Updates,
+    Answer, History, LockInfo, Mirror, Priority, QueueEntryInfo, Refusal, Request,
+    RequestHandler as _, Resource, Scope, Updates, read_own_history,
 };
 use crate::transport::{AccessToken, Security, Stream};
 use crate::types::{ClientAddress, LockName};
@@ -257,6 +257,19 @@ impl GatewayClient {
     /// Safe.
     pub async fn list(&self, prefix: &str, most: usize) -> Result<SomeLocks, Refusal> {
         list(|request| self.request(request), prefix, most).await
+    }
+
+    /// The last `most` ended grants of `scope`.
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    pub async fn history(&self, scope: Scope, most: usize) -> Result<History, Refusal> {
+        read_own_history(|request| self.request(request), scope, most).await
     }
 
     /// Returns the version of a lock, and the lock with all its holders and no waiters, once the

@@ -44,7 +44,7 @@ fn each_request_needs_its_right_to_its_lock() {
         for right in [None].into_iter().chain(Right::ALL.map(Some)) {
             for (mut request, _) in exchanges(&name(lock)) {
                 let method = match &request {
-                    Request::Watch(_) => "Observe",
+                    Request::Watch(_) | Request::History(_) => "Observe",
                     Request::SetValue { .. } => "SetValue",
                     Request::IsHeld { .. } => "IsHeld",
                     Request::HeldName { .. } => "HeldName",
@@ -169,4 +169,22 @@ fn policies_that_say_the_same_have_the_same_digest() {
     let (all, some) = (("*", Right::Look), ("a", Right::Look));
     assert_eq!(policy(&[all, some]), policy(&[all]));
     assert_ne!(policy(&[some]), policy(&[all]));
+}
+
+#[test]
+fn a_history_has_only_what_its_client_may_look_at() {
+    let (prefix, visible) = (String::new(), None);
+    let request = crate::service::HistoryRequest {
+        scope: crate::service::Scope::Prefix { prefix, visible },
+        before: None,
+        most: 1,
+    };
+    let mut request = Request::History(request.into());
+    let rules = [("a", Right::Look), ("b", Right::Lock)];
+    let checked = identity("client", &rules).check(&mut request);
+    let (Ok(()), Request::History(request)) = (checked, request) else {
+        panic!("anyone may ask");
+    };
+    let is_included = ["a", "b"].map(|it| request.scope.includes(&name(it)));
+    assert_eq!(is_included, [true, false]);
 }

@@ -75,6 +75,23 @@ fn held_name(name: LockName) -> (Request, Answer) {
     (request, Answer::Name(Some(name)))
 }
 
+fn history(name: LockName) -> (Request, Answer) {
+    let request = crate::service::HistoryRequest {
+        scope: Scope::Holders(name),
+        before: None,
+        most: 1,
+    };
+    let page = crate::service::HistoryPage {
+        grants: Vec::new(),
+        next: None,
+        complete_since: crate::types::UnixTime(1),
+    };
+    (
+        Request::History(request.into()),
+        Answer::History(page.into()),
+    )
+}
+
 fn watched(name: LockName) -> (Request, Answer) {
     let request = WatchRequest {
         scope: Scope::Holders(name),
@@ -224,6 +241,7 @@ pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
         value_set(),
         (Request::IsHeld { name: name.clone() }, Answer::Call(true)),
         held_name(name.clone()),
+        history(name.clone()),
         (Request::Show { name }, Answer::Lock(free("x").into())),
         (list, Answer::Page(page.into())),
         polled,

@@ -2,6 +2,7 @@
 
 mod changes;
 mod elect;
+mod history;
 mod observe;
 mod options;
 mod view;
@@ -10,10 +11,11 @@ mod why;
 
 pub(super) use self::changes::changes_json;
 pub(super) use self::elect::elect;
+pub(super) use self::history::Explanation;
 pub(super) use self::observe::observe;
 pub(super) use self::options::{
-    BreakOptions, ElectOptions, LsOptions, ObserveOptions, Reason, ReasonError, ShowOptions,
-    WatchOptions, WhyOptions,
+    BreakOptions, ElectOptions, HistoryOptions, LsOptions, ObserveOptions, Reason, ReasonError,
+    ShowOptions, WatchOptions, WhyOptions,
 };
 pub(super) use self::view::{HolderName, listing_table, overview_table};
 pub(super) use self::watch::watch;
@@ -22,12 +24,14 @@ use std::time::SystemTime;
 
 use serde_json::to_string_pretty;
 
+use self::history::history_text;
 use self::view::{not_broken, show_text};
 use self::why::why_text;
 use super::lazy_client::LazyClient;
 use super::{broken, conclude, exit_after, print_either, print_outcome};
 use crate::exit::{Exit, complain};
-use crate::view::locks::{Listing, LockView, WhyView};
+use crate::view::history::HistoryView;
+use crate::view::locks::{Listing, LockView};
 use crate::view::table::terminal_width;
 use lockservice::clerk::BreakOutcome;
 
@@ -57,16 +61,32 @@ pub(super) async fn show(mut client: LazyClient, options: &ShowOptions) -> Exit 
     .await
 }
 
-/// Prints who waits for whom.
+/// Prints the ended grants.
+pub(super) async fn history(mut client: LazyClient, options: &HistoryOptions) -> Exit {
+    let prefix = &options.prefix;
+    let answer = client
+        .inspect(async |clerk| clerk.history(prefix).await)
+        .await;
+    conclude(client, answer, async |history| {
+        let json = || to_string_pretty(&HistoryView::new(history));
+        let text = || history_text(history, terminal_width());
+        let printed = print_either(options.json, json, text);
+        exit_after(printed.await, Exit::Yes)
+    })
+    .await
+}
+
+/// Prints who waits for whom, and the past of the lock.
 pub(super) async fn why(mut client: LazyClient, options: &WhyOptions) -> Exit {
     let name = options.name.as_str();
     let answer = client
-        .inspect(async |clerk| clerk.wait_graph(name).await)
+        .inspect(async |clerk| Explanation::ask(clerk, name).await)
         .await;
-    conclude(client, answer, async |graph| {
-        let json = || to_string_pretty(&WhyView::new(graph));
-        let printed = print_either(options.json, json, || why_text(graph, SystemTime::now()));
-        exit_after(printed.await, yes_or_no(!graph.is_deadlock()))
+    conclude(client, answer, async |it| {
+        let (json, now) = (|| to_string_pretty(&it.view()), SystemTime::now());
+        let text = || why_text(&it.graph, now) + &it.past_text(now, terminal_width());
+        let printed = print_either(options.json, json, text);
+        exit_after(printed.await, yes_or_no(!it.graph.is_deadlock()))
     })
     .await
 }

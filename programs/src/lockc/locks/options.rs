@@ -27,7 +27,33 @@ Print JSON
 { \"deadlock\": bool, \"locks\": [ as those of `ls` ], \"waits\": [ { \"client\", \"session\", \
 \"mode\", \"holds\", \"waits_for\", \"place\" } ], \"cycle\": [ { \"client\", \"session\", \
 \"waits_for\", \"held_by\", \"token\" } ] }. If known, also \"session_name\", and in \"inside\" \
-the holder, or the sessions, that it runs inside";
+the holder, or the sessions, that it runs inside. \"history\" has the last grants, as `history` \
+prints them. \"last_success\" is { \"record\", \"at\", \"session_name\", \"retained_seconds\" }, \
+if the lock is a job that has succeeded";
+
+const JSON_OF_HISTORY: &str = "\
+Print JSON
+
+{ \"grants\": [ { \"name\", \"client\", \"session\", \"mode\", \"token\", \"since\", \"until\", \
+\"held_seconds\", \"contended\", \"end\" } ], \"complete_since\" }; times are in seconds since \
+1970. If known, also \"session_name\", \"address\" and \"waited_seconds\", and for a break \
+\"reason\" and \"broken_by\"";
+
+/// The options of `lockc history`.
+#[derive(Debug, Args)]
+pub(in crate::lockc) struct HistoryOptions {
+    /// Only locks with this name prefix
+    #[arg(
+        value_name = "PREFIX",
+        default_value = "",
+        hide_default_value = true,
+        value_parser = prefix
+    )]
+    pub(super) prefix: String,
+    /// Print JSON
+    #[arg(long, long_help = JSON_OF_HISTORY)]
+    pub(super) json: bool,
+}
 
 /// The options of `lockc ls`.
 #[derive(Debug, Args)]

@@ -219,7 +219,7 @@ fn retention(entry: &QueueEntryInfo) -> String {
 }
 
 /// Formats a span in the largest unit that fits into it twice.
-fn roughly(span: Duration) -> String {
+pub(super) fn roughly(span: Duration) -> String {
     let seconds = span.as_secs();
     let (count, unit) = match seconds {
         0..=119 => (seconds, "second"),
@@ -262,7 +262,7 @@ fn since(since: UnixTime, now: SystemTime) -> String {
     format!("{ago} ago, {stamp}")
 }
 
-fn stamp(time: SystemTime) -> String {
+pub(super) fn stamp(time: SystemTime) -> String {
     let stamp = humantime::format_rfc3339_seconds(time).to_string();
     stamp.replace('T', " ").replace('Z', " UTC")
 }

@@ -7,7 +7,8 @@ use super::refused::Refused;
 use super::watches::Watches;
 use crate::exit::Exit;
 use crate::lockc::lazy_client::{Failure, LazyClient};
-use crate::view::locks::{Listing, LockView, WhyView};
+use crate::lockc::locks::Explanation;
+use crate::view::locks::{Listing, LockView};
 use lockservice::clerk::{AcquireError, Clerk, GuardState, LockGuard, LockRequest, TryAcquired};
 use lockservice::types::LockName;
 
@@ -98,8 +99,8 @@ impl Executor {
                 let name = name.as_str();
                 let asked = self
                     .client
-                    .inspect(async |clerk| clerk.wait_graph(name).await);
-                Ok(serde_json::to_string(&WhyView::new(&asked.await?))?)
+                    .inspect(async |clerk| Explanation::ask(clerk, name).await);
+                Ok(serde_json::to_string(&asked.await?.view())?)
             }
             ShellCommand::Break(name, token, reason) => {
                 let (name, reason) = (name.as_str(), reason.as_str());

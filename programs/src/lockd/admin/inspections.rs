@@ -21,7 +21,7 @@ use crate::view::locks::{CycleEdgeView, prefix};
 use crate::view::status::ClusterStatus;
 use lockservice::clerk::{ServerReport, status};
 use lockservice::server::{Observer, SomeLocks};
-use lockservice::service::{LockInfo, Refusal};
+use lockservice::service::{LockInfo, Refusal, Scope};
 use lockservice::transport::{Network, Servers};
 use lockservice::types::{LockName, ServerId};
 
@@ -37,6 +37,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Among how many locks to look for deadlocks, and for those that most wait for.
 const MAX_LOCKS_SEARCHED: usize = 20_000;
+
+/// How many ended grants the status page shows.
+const MAX_GRANTS: usize = 30;
 
 /// How many questions may wait.
 const MAX_WAITING: usize = 100;
@@ -54,6 +57,11 @@ pub(super) enum Question {
         name: String,
     },
     Deadlocks,
+    /// The last grants of the lock `name`, or else of the locks with `prefix`.
+    History {
+        name: String,
+        prefix: String,
+    },
 }
 
 impl Question {
@@ -76,6 +84,10 @@ impl Question {
                 name: argument("name"),
             },
             "/api/v1/deadlocks" => Self::Deadlocks,
+            "/api/v1/history" => Self::History {
+                name: argument("name"),
+                prefix: argument("prefix"),
+            },
             _ => return None,
         })
     }
@@ -186,6 +198,16 @@ impl Inspector {
                     .map_or_else(refused, |it| answer::lock(&it)),
                 Err(error) => text(StatusCode::BAD_REQUEST, format!("name: {error}\n")),
             },
+            Question::History {
+                name,
+                prefix: begin,
+            } => {
+                let name = (!name.is_empty()).then(|| name.parse()).transpose();
+                match name.and_then(|name| Ok(answer::scope(name, prefix(begin)?))) {
+                    Ok(scope) => self.history(scope).await,
+                    Err(error) => text(StatusCode::BAD_REQUEST, format!("{error}\n")),
+                }
+            }
             Question::Deadlocks => match self.deadlocks().await {
                 Ok(deadlocks) => json(StatusCode::OK, &deadlocks),
                 Err(refusal) => refused(refusal),
@@ -222,15 +244,29 @@ impl Inspector {
     }
 
     /// Asks the first server that can answer.
-    async fn list(&self, prefix: &str, most: usize) -> Result<SomeLocks, Refusal> {
+    async fn ask_any<'a, T, F>(&'a self, ask: impl Fn(&'a Observer) -> F) -> Result<T, Refusal>
+    where
+        F: Future<Output = Result<T, Refusal>>,
+    {
         let mut answer = Err(Refusal::NotReady);
         for observer in &self.observers {
-            answer = observer.list(prefix, most).await;
+            answer = ask(observer).await;
             if answer.is_ok() {
                 break;
             }
         }
         answer
+    }
+
+    async fn list(&self, prefix: &str, most: usize) -> Result<SomeLocks, Refusal> {
+        self.ask_any(|it| it.list(prefix, most)).await
+    }
+
+    async fn history(&self, scope: Scope) -> Answer {
+        let history = self.ask_any(|it| it.history(scope.clone(), MAX_GRANTS));
+        history
+            .await
+            .map_or_else(refused, |it| answer::history(&it))
     }
 
     /// The locks whose names begin with `prefix`. If there are too many, those that most wait for.
@@ -248,16 +284,8 @@ impl Inspector {
         }
     }
 
-    /// Asks the first server that can answer.
     async fn show(&self, name: &LockName) -> Result<LockInfo, Refusal> {
-        let mut answer = Err(Refusal::NotReady);
-        for observer in &self.observers {
-            answer = observer.show(name.clone()).await;
-            if answer.is_ok() {
-                break;
-            }
-        }
-        answer
+        self.ask_any(|it| it.show(name.clone())).await
     }
 
     async fn deadlocks(&self) -> Result<DeadlocksView, Refusal> {

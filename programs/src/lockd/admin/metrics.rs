@@ -433,10 +433,19 @@ fn process_metrics(output: &mut Output<'_, '_>) -> fmt::Result {
         "New versions of certificates, the access policy and the configuration file.",
         labelled("result", RELOADS.iter()),
     )?;
+    let unlogged = output
+        .servers
+        .iter()
+        .map(|it| it.metrics.grants_unlogged.count());
+    let lost = [
+        ("stderr", stderr::lost()),
+        ("audit", file::AUDIT.lost()),
+        ("history", file::HISTORY.lost() + unlogged.sum::<u64>()),
+    ];
     output.encode_counters(
         "lockd_log_lines_lost",
         "Lines of logs that could not be written.",
-        labelled("log", [("stderr", stderr::lost()), ("audit", file::lost())]),
+        labelled("log", lost),
     )
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::RangedU64ValueParser;
 
-use crate::lockd::memory::{MaxMemory, max_memory};
+use crate::lockd::memory::{MaxMemory, max_history, max_memory};
 use crate::options;
 use lockservice::config::{Limits, Timing};
 use lockservice::server::ServerConfig;
@@ -138,6 +138,17 @@ pub(super) struct LimitOptions {
         value_parser = clap::value_parser!(u64).range(1..)
     )]
     max_locks: u64,
+    /// Memory for the history of ended grants, up to 1GiB; 0 keeps none
+    ///
+    /// 16MiB hold some 35,000 grants. At most a 64th of --max-memory is used.
+    #[arg(
+        long,
+        value_name = "SIZE",
+        env = "LOCK_MAX_HISTORY",
+        default_value = "16MiB",
+        value_parser = max_history
+    )]
+    max_history: u64,
 }
 
 impl TuningOptions {
@@ -159,6 +170,7 @@ impl LimitOptions {
         limits.calls = self.max_calls;
         limits.clients = self.max_clients;
         limits.locks = self.max_locks;
+        limits.history = self.max_history;
     }
 }
 

@@ -39,8 +39,12 @@ enum CheckError {
     Admin(#[from] OpenError),
     #[error("--http: {0}")]
     Http(#[source] TrustError),
-    #[error("cannot write the audit log to {}: {source}", .path.display())]
-    Audit { path: PathBuf, source: io::Error },
+    #[error("cannot write the {log} log to {}: {source}", .path.display())]
+    Log {
+        log: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
     #[cfg(feature = "otel")]
     #[error(transparent)]
     Traces(#[from] super::traces::TraceError),
@@ -96,8 +100,13 @@ async fn check(cli: &Cli, server: &ServerOptions, trust: &TrustFiles) -> Result<
         let reach = cli.check_reach(trust, &[local(http).await?]);
         reach.map_err(CheckError::Http)?;
     }
-    if let Some(path) = &cli.logs.audit {
-        check_writable(path).map_err(|errno| CheckError::Audit {
+    for (log, path) in [
+        ("audit", &cli.logs.audit),
+        ("history", &cli.logs.history_log),
+    ] {
+        let Some(path) = path else { continue };
+        check_writable(path).map_err(|errno| CheckError::Log {
+            log,
             path: path.clone(),
             source: errno.into(),
         })?;

@@ -25,6 +25,9 @@ const SESSION: HeaderName = HeaderName::from_static("lock-session");
 /// busy machine, and a lock whose holder has crashed is soon free.
 const LEASE: Duration = Duration::from_secs(30);
 
+/// How many ended grants to return: some 400 KiB of JSON. To see older ones, give a longer prefix.
+const MAX_GRANTS: usize = 1_000;
+
 /// The description of everything here.
 const OPENAPI: &str = include_str!("openapi.json");
 
@@ -195,10 +198,12 @@ impl LockRequest {
             ("GET" | "HEAD", "/v1/locks") => self.list(parameters).await,
             ("GET" | "HEAD", "/v1/lock") => self.show(parameters).await,
             ("GET" | "HEAD", "/v1/locks/observe") => self.observe(parameters).await,
+            ("GET" | "HEAD", "/v1/history") => self.history(parameters).await,
             ("GET" | "HEAD", "/openapi.json") => Ok(typed(StatusCode::OK, JSON, OPENAPI)),
-            (_, "/v1/locks" | "/v1/lock" | "/v1/locks/observe" | "/openapi.json") => {
-                Err(Failure::Method("GET, HEAD"))
-            }
+            (
+                _,
+                "/v1/locks" | "/v1/lock" | "/v1/locks/observe" | "/v1/history" | "/openapi.json",
+            ) => Err(Failure::Method("GET, HEAD")),
             _ => Err(Failure::NoPath),
         }
     }
@@ -289,6 +294,21 @@ impl LockRequest {
         parameters.end()?;
         let prefix = prefix.unwrap_or_default();
         Ok(answer::locks(&self.client.list(&prefix, MAX_LOCKS).await?))
+    }
+
+    async fn history(&self, mut parameters: Parameters) -> Result<Answer, Failure> {
+        let name = parameters.take("name", str::parse)?;
+        let prefix = parameters.take("prefix", prefix)?;
+        parameters.end()?;
+        if name.is_some() && prefix.is_some() {
+            return Err(Failure::Invalid(
+                "`name` conflicts with `prefix`".to_owned(),
+            ));
+        }
+        let scope = answer::scope(name, prefix.unwrap_or_default());
+        Ok(answer::history(
+            &self.client.history(scope, MAX_GRANTS).await?,
+        ))
     }
 
     async fn observe(&self, mut parameters: Parameters) -> Result<Answer, Failure> {

@@ -6,9 +6,11 @@ use hyper::header::{self, HeaderValue};
 use hyper::{Response, StatusCode};
 use serde::Serialize;
 
+use crate::view::history::HistoryView;
 use crate::view::locks::{Listing, LockView};
 use lockservice::server::SomeLocks;
-use lockservice::service::LockInfo;
+use lockservice::service::{History, LockInfo, Scope};
+use lockservice::types::LockName;
 
 /// How many locks to list, about. To see others, give a longer prefix.
 pub(in crate::lockd) const MAX_LOCKS: usize = 1_000;
@@ -52,6 +54,16 @@ pub(in crate::lockd) fn locks(found: &SomeLocks) -> Answer {
 
 pub(in crate::lockd) fn lock(lock: &LockInfo) -> Answer {
     json(StatusCode::OK, &LockView::whole(lock))
+}
+
+pub(in crate::lockd) fn history(history: &History) -> Answer {
+    json(StatusCode::OK, &HistoryView::new(history))
+}
+
+/// The locks of a request for the history: the one with `name`, or else those with `prefix`.
+pub(in crate::lockd) fn scope(name: Option<LockName>, prefix: String) -> Scope {
+    let visible = None;
+    name.map_or(Scope::Prefix { prefix, visible }, Scope::Holders)
 }
 
 /// An answer without a body.

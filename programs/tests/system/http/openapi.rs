@@ -94,6 +94,8 @@ async fn the_openapi_document_describes_every_request_and_answer() {
         ("post", "/v1/locks/release", "", one, "name=a&token=1"),
         ("post", "/v1/locks/release", "", one, "name=a"),
         ("post", "/v1/locks/release", "", one, "name=a"),
+        ("get", "/v1/history", "?name=a", "", ""),
+        ("get", "/v1/history", "?name=a&prefix=a", "", ""),
         ("delete", "/v1/sessions", "", one, ""),
         ("post", "/v1/sessions/renew", "", one, ""),
     ] {
@@ -143,6 +145,7 @@ async fn the_openapi_document_describes_every_request_and_answer() {
         "tokens",
         "lock",
         "truncated",
+        "end",
         "value",
         "weight",
     ] {

@@ -35,7 +35,7 @@ use super::entry::{Entry, Round, UnreadableEntry};
 use crate::config::Limits;
 use crate::engine::leader::LeaderEvent;
 use crate::engine::{Now, QuotaTable};
-use crate::machine::{Command, Machine};
+use crate::machine::{Command, HistorySettings, Machine, Unlogged};
 use crate::service::{Answer, PeerVersion, Refusal, Request};
 use crate::types::{ClusterId, Digest, OpNumber, ServerId, Term, UnixTime, View};
 
@@ -191,9 +191,14 @@ impl<T> Core<T> {
 
     /// Replaces the state by that of a snapshot, whose last entry is of `term`.
     pub(super) fn restore(&mut self, machine: Machine, term: Term) {
-        self.machine = machine;
+        self.machine.replace_state(machine);
         self.last_term = term;
         self.digests = RecentDigests::default();
+    }
+
+    /// See [`Machine::keep_history`].
+    pub(super) fn keep_history(&mut self, settings: HistorySettings) -> Unlogged {
+        self.machine.keep_history(settings, self.clock)
     }
 
     /// Sets the genesis that this member proposes if it is elected and the state has no cluster id.
@@ -401,7 +406,8 @@ impl<T> Core<T> {
             // Successive leaders may each propose a genesis. Only the first counts.
             Entry::Genesis { cluster, base } => {
                 if self.machine.cluster() == ClusterId::default() {
-                    self.machine = Machine::new(base).of_cluster(cluster);
+                    self.machine
+                        .replace_state(Machine::new(base).of_cluster(cluster));
                 }
             }
             Entry::Batch(batch) => {

@@ -108,7 +108,15 @@ fn notifications_that_are_cut_off_continue_where_they_stopped() {
         .collect();
     let Caller { id } = Caller::open(&mut machine, BOB);
     let (name, token) = (name("three"), alice.token(&machine, calls[2]));
-    machine.apply(&Command::Break { id, name, token }, ServerId::A);
+    machine.apply(
+        &Command::Break {
+            id,
+            name,
+            token,
+            note: None,
+        },
+        ServerId::A,
+    );
 
     let (mut since, mut acquired) = (Revision(0), Vec::new());
     for _ in 0..3 {
@@ -179,7 +187,15 @@ fn holdings_come_page_by_page_in_the_order_of_their_calls() {
     bob.acquire(&mut machine, "four", WAITS);
     let Caller { id } = Caller::open(&mut machine, BOB);
     let (name, token) = (name("three"), alice.token(&machine, calls[2]));
-    machine.apply(&Command::Break { id, name, token }, ServerId::A);
+    machine.apply(
+        &Command::Break {
+            id,
+            name,
+            token,
+            note: None,
+        },
+        ServerId::A,
+    );
 
     let held = |token, contended| HoldingState::Held { token, contended };
     let expected = [

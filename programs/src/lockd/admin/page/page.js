@@ -58,6 +58,8 @@ const span = (seconds) => {
 };
 
 const since = (moment) => (moment == null ? "-" : span(Date.now() / 1000 - moment));
+const date = (moment) => new Date(moment * 1000).toLocaleString();
+const askedAt = (grant) => grant.since - (grant.waited_seconds ?? 0);
 const micros = (us) => (us < 1000 ? `${us.toFixed(0)} us` : `${(us / 1000).toFixed(1)} ms`);
 const who = (entry) => entry.session_name ?? `${entry.client}/${entry.session}`;
 const retention = (entry) => (
@@ -138,6 +140,15 @@ const showStatus = (status) => {
   }));
 };
 
+// A button that shows the queue and the recent holders of a lock.
+const opener = (name) => {
+  const open = document.createElement("button");
+  open.type = "button";
+  open.textContent = escaped(name);
+  open.dataset.name = name;
+  return open;
+};
+
 const showLocks = ({ locks, truncated }) => {
   const deadlocked = new Set(search.deadlocks.flat().map((it) => it.waits_for));
   const isDeadlocked = (lock) => deadlocked.has(lock.name);
@@ -146,17 +157,13 @@ const showLocks = ({ locks, truncated }) => {
     ? `The ${locks.length} most contended. Enter a name prefix to see others.`
     : `${locks.length} held`;
   byId("locks").tBodies[0].replaceChildren(...locks.map((lock) => {
-    const open = document.createElement("button");
-    open.type = "button";
-    open.textContent = escaped(lock.name);
-    open.dataset.name = lock.name;
     const [first, ...others] = lock.holders;
     const isPartial = lock.holders.length >= LISTED_HOLDERS;
     const count = isPartial ? `at least ${others.length}` : others.length;
     const more = others.length ? ` and ${count} more` : "";
     const holder = first ? who(first) + more : "nobody, by `lock`";
     return lockRow([
-      open, lock.waiters, holder, first?.value && abridged(first.value),
+      opener(lock.name), lock.waiters, holder, first?.value && abridged(first.value),
       usage(lock.holders, isPartial) ?? first?.mode, since(first?.since), first?.token,
     ], isDeadlocked(lock), first);
   }));
@@ -176,6 +183,36 @@ const showLock = (lock) => {
   ], edges.some((edge) => (place ? edge.token === it.token : edge.session === it.session)), it);
   const rows = [...lock.holders.map(entry("holds")), ...lock.queue.map(entry())];
   byId("lock").querySelector("tbody").replaceChildren(...rows);
+};
+
+// A dotted line for the wait, and a bar for the grant, on an axis from `start` to `end`.
+const track = (grant, start, end) => {
+  const share = (seconds) => `${(100 * seconds) / Math.max(1, end - start)}%`;
+  const [made, waited, held] = ["track", "waited", "held"].map((name) => (
+    Object.assign(document.createElement("div"), { className: name })
+  ));
+  waited.style.marginLeft = share(askedAt(grant) - start);
+  waited.style.width = share(grant.waited_seconds ?? 0);
+  held.style.width = share(grant.held_seconds);
+  made.ariaHidden = "true"; // the other cells have its figures
+  made.append(waited, held);
+  return made;
+};
+
+const showHistory = ({ grants, complete_since: complete }, note) => {
+  const start = Math.min(...grants.map(askedAt));
+  const end = Math.max(...grants.map((it) => it.until));
+  const title = chosen == null ? "Recent holders" : `Recent holders of ${escaped(chosen)}`;
+  byId("history-title").textContent = title;
+  byId("history-note").textContent = note ?? (grants.length
+    ? `The newest first, complete since ${date(complete)}. Dotted line: waiting. Bar: holding.`
+    : `No grant has ended since ${date(complete)}.`);
+  byId("history").hidden = !grants.length;
+  byId("history-range").textContent = grants.length ? span(end - start) : "";
+  byId("history").tBodies[0].replaceChildren(...grants.toReversed().map((it) => row([
+    opener(it.name), who(it), track(it, start, end), span(it.waited_seconds), span(it.held_seconds),
+    date(it.until), it.end.replace("_", " ") + (it.reason ? `: ${abridged(it.reason)}` : ""),
+  ], ["expired", "broken"].includes(it.end) && "degraded")));
 };
 
 // Names the holders, as the table of locks does: a waiter may be a process inside the holder.
@@ -223,10 +260,25 @@ const showEvents = (events) => {
 // Replacing a row takes the focus away, so it is put back.
 const keepFocus = async (show) => {
   const name = document.activeElement?.dataset?.name;
+  const table = document.activeElement?.closest("table");
   show();
   if (name == null) return;
-  const same = [...document.querySelectorAll("#locks button")].find((it) => it.dataset.name === name);
+  const same = [...table.querySelectorAll("button")].find((it) => it.dataset.name === name);
   same?.focus({ preventScroll: true });
+};
+
+// The history of the chosen lock, or else of the locks with the prefix.
+const refreshHistory = async () => {
+  const query = () => new URLSearchParams(
+    chosen == null ? { prefix: byId("prefix").value } : { name: chosen },
+  ).toString();
+  const asked = query();
+  try {
+    const history = await ask(`/api/v1/history?${asked}`);
+    if (asked === query()) keepFocus(() => showHistory(history));
+  } catch (error) {
+    showHistory({ grants: [] }, `The history is not shown: ${error.message}`);
+  }
 };
 
 const refreshLock = async () => {
@@ -273,19 +325,23 @@ const refreshLocks = async () => {
       (error) => last && hideLocks(error.message),
     ),
     refreshLock(),
+    refreshHistory(),
   ]);
 };
 
-byId("locks").addEventListener("click", async (event) => {
+const choose = async (event) => {
   if (event.target.dataset.name == null) return;
   chosen = event.target.dataset.name;
-  await refreshLock();
+  await Promise.all([refreshLock(), refreshHistory()]);
   byId("lock-title").focus();
-});
+};
+byId("locks").addEventListener("click", choose);
+byId("history").addEventListener("click", choose);
 byId("close").addEventListener("click", () => {
   const name = chosen;
   chosen = null;
   showLock(null);
+  refreshHistory();
   const open = [...document.querySelectorAll("#locks button")].find((it) => it.dataset.name === name);
   (open ?? byId("prefix")).focus();
 });

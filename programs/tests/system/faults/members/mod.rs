@@ -7,6 +7,7 @@ mod cluster;
 mod commands;
 mod data;
 mod dev;
+mod history;
 mod outcomes;
 #[cfg(target_os = "linux")]
 mod replicas;

@@ -74,6 +74,7 @@ pub(super) fn deliver_answer(
             | Answer::Holdings(_)
             | Answer::Entry(_)
             | Answer::Name(_)
+            | Answer::History(_)
             | Answer::Lock(_)
             | Answer::Page(_)
             | Answer::Updates(_),

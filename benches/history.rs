@@ -1,0 +1,66 @@
+//! Shows that the history's memory stays flat through grants to distinct names, and measures what
+//! it adds to the time of a grant.
+//!
+//! `cargo bench --bench history`, or with another number of grants: `-- 300000`. Linux only.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use lockservice::config::Limits;
+use lockservice::machine::{Command, HistorySettings, Machine};
+use lockservice::service::{AcquireOptions, CallId, LockMode, SessionTerms};
+use lockservice::types::{ClientId, Lease, LockName, Seq, ServerId, SessionId, UnixTime};
+
+/// Grants are made in so many steps, and the memory is read after each.
+const STEPS: u64 = 10;
+
+fn main() {
+    let grants = std::env::args().find_map(|it| it.parse().ok());
+    let grants = grants.unwrap_or(10_000_000);
+    for bytes in [0, Limits::default().history] {
+        let (took, resident) = run(bytes, grants / STEPS);
+        let nanos = took.as_nanos() / u128::from(grants);
+        println!("history of {bytes} bytes: {nanos} ns a grant; resident KiB: {resident:?}");
+    }
+}
+
+/// Returns the time of all steps, and the resident memory after each.
+fn run(bytes: u64, grants_in_step: u64) -> (Duration, Vec<u64>) {
+    let (mut machine, logs_from) = (Machine::default(), None);
+    machine.keep_history(HistorySettings { bytes, logs_from }, UnixTime(0));
+    let client = ClientId::from_u128(1);
+    let terms = Lease::new(Lease::MIN).ok().map(SessionTerms::nameless);
+    machine.apply(&Command::OpenSession { client, terms }, ServerId::A);
+    let session = SessionId(machine.op().0);
+    let id = |seq| CallId {
+        client,
+        session,
+        seq: Seq(seq),
+        first_incomplete: Seq(seq),
+    };
+    let (mode, waits) = (LockMode::Exclusive, true);
+    let options = AcquireOptions { mode, waits };
+    let (begun, mut resident) = (Instant::now(), Vec::new());
+    for grant in 0..STEPS * grants_in_step {
+        let name = LockName::new(format!("orders/{grant}")).expect("a short name");
+        let (first, id) = (id(2 * grant), id(2 * grant + 1));
+        let acquire = Command::Acquire {
+            id: first,
+            name,
+            options,
+        };
+        machine.apply(&acquire, ServerId::A);
+        let acquired = first.seq;
+        machine.apply(&Command::Release { id, acquired }, ServerId::A);
+        if (grant + 1) % grants_in_step == 0 {
+            resident.extend(resident_kibibytes());
+        }
+    }
+    (begun.elapsed(), resident)
+}
+
+fn resident_kibibytes() -> Option<u64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let line = status.lines().find(|line| line.starts_with("VmRSS:"))?;
+    line.split_whitespace().nth(1)?.parse().ok()
+}

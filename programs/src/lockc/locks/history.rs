@@ -1,0 +1,195 @@
+//! The past of locks: `lockc history`, and the end of `lockc why`.
+
+use std::time::{Duration, SystemTime};
+
+use serde::Serialize;
+
+use super::view::{roughly, stamp};
+use crate::escape::escaped;
+use crate::view::history::HistoryView;
+use crate::view::locks::WhyView;
+use crate::view::table::{Column, table};
+use lockservice::clerk::{Clerk, InspectError};
+use lockservice::inspect::{EndedGrant, GrantEnd, History, WaitGraph};
+use lockservice::types::{LockName, SessionName, UnixTime};
+
+/// How many grants `lockc why` shows.
+const LAST_GRANTS: usize = 5;
+
+/// What follows the name of a job in the names of its records of success.
+const RECORDS: [&str; 2] = ["/.once/", "/.once-per/"];
+
+/// The answer to `lockc why`.
+pub(in crate::lockc) struct Explanation {
+    pub(super) graph: WaitGraph,
+    /// `None` if the servers cannot tell, as those before 0.4.0.
+    history: Option<History>,
+    last_success: Option<Success>,
+}
+
+/// A record of the success of a job.
+#[derive(Debug, Serialize)]
+struct Success {
+    record: LockName,
+    /// In seconds since 1970.
+    at: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    session_name: Option<SessionName>,
+    /// How much longer the record makes the job skip; `None` if it has ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retained_seconds: Option<u64>,
+}
+
+#[derive(Serialize)]
+struct ExplanationView<'a> {
+    #[serde(flatten)]
+    graph: WhyView,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history: Option<HistoryView<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_success: Option<&'a Success>,
+}
+
+impl Explanation {
+    pub(in crate::lockc) async fn ask(clerk: &Clerk, name: &str) -> Result<Self, InspectError> {
+        let graph = clerk.wait_graph(name).await?;
+        // The past is an addition: without it, the verdict on deadlocks still stands.
+        let (history, last_success) = tokio::join!(
+            clerk.last_grants(name, LAST_GRANTS),
+            last_success(clerk, name)
+        );
+        Ok(Self {
+            graph,
+            history: history.ok(),
+            last_success,
+        })
+    }
+
+    pub(in crate::lockc) fn view(&self) -> impl Serialize {
+        ExplanationView {
+            graph: WhyView::new(&self.graph),
+            history: self.history.as_ref().map(HistoryView::new),
+            last_success: self.last_success.as_ref(),
+        }
+    }
+
+    /// The paragraphs after the verdict. Empty for a lock without a past.
+    pub(super) fn past_text(&self, now: SystemTime, width: Option<usize>) -> String {
+        let mut text = String::new();
+        if let Some(history) = self.history.as_ref().filter(|it| !it.grants.is_empty()) {
+            text.extend(["\n\nLast grants:\n", &grants_table(&history.grants, width)]);
+        }
+        if let Some(success) = &self.last_success {
+            text.extend(["\n\n", &success.text(now)]);
+        }
+        text
+    }
+}
+
+/// Finds the newest record of a job: among those that are retained, or else in the history.
+async fn last_success(clerk: &Clerk, job: &str) -> Option<Success> {
+    let prefix = format!("{job}/.once");
+    let is_record = |name: &LockName| {
+        let rest = name.as_str().strip_prefix(job).unwrap_or_default();
+        RECORDS.iter().any(|it| rest.starts_with(it))
+    };
+    let locks = clerk.list(&prefix).await.ok()?;
+    let records = locks.iter().filter(|lock| is_record(&lock.name));
+    let holders = records.flat_map(|lock| lock.holders().map(move |holder| (lock, holder)));
+    let retained = holders.filter(|(_, holder)| holder.retained_for.is_some());
+    if let Some((lock, holder)) = retained.max_by_key(|(_, holder)| holder.token) {
+        return Some(Success {
+            record: lock.name.clone(),
+            at: holder.since?.0,
+            session_name: holder.name.clone(),
+            retained_seconds: holder.retained_for.map(|it| it.as_secs()),
+        });
+    }
+    let grants = clerk.history(&prefix).await.ok()?.grants.into_iter();
+    let ended = grants.filter(|it| it.end == GrantEnd::RetentionEnded && is_record(&it.name));
+    ended.max_by_key(|it| it.token).map(|grant| Success {
+        record: grant.name,
+        at: grant.since.0,
+        session_name: grant.session_name,
+        retained_seconds: None,
+    })
+}
+
+impl Success {
+    fn text(&self, now: SystemTime) -> String {
+        let (at, record) = (UnixTime(self.at).time(), escaped(self.record.as_str()));
+        let ago = roughly(now.duration_since(at).unwrap_or_default());
+        let by = self.session_name.as_ref();
+        let by = by.map_or_else(String::new, |it| format!(", by {}", escaped(it.as_str())));
+        let effect = match self.retained_seconds.map(Duration::from_secs) {
+            Some(left) => format!(
+                "skips runs for the same key or period for {}",
+                roughly(left)
+            ),
+            None => "has ended".to_owned(),
+        };
+        let at = stamp(at);
+        format!("Last success: {ago} ago, {at}{by}.\nIts record {record} {effect}.")
+    }
+}
+
+/// The grants, and since when they are complete, for a terminal with `width` columns.
+pub(super) fn history_text(history: &History, width: Option<usize>) -> String {
+    let since = stamp(history.complete_since.time());
+    if history.grants.is_empty() {
+        return format!("No grant has ended since {since}.");
+    }
+    let grants = grants_table(&history.grants, width);
+    format!("{grants}\n\nComplete since {since}.")
+}
+
+fn grants_table(grants: &[EndedGrant], width: Option<usize>) -> String {
+    let row = |grant: &EndedGrant| {
+        let holder = match &grant.session_name {
+            Some(name) => escaped(name.as_str()).to_string(),
+            None => format!("{}/{}", grant.client, grant.session),
+        };
+        [
+            stamp(grant.until.time()).replace(" UTC", ""),
+            escaped(grant.name.as_str()).to_string(),
+            holder,
+            grant.token.to_string(),
+            grant.waited.map_or_else(|| "-".to_owned(), span),
+            span(grant.held()),
+            grant.end.to_string(),
+            escaped(grant.reason.as_deref().unwrap_or_default()).to_string(),
+        ]
+    };
+    let columns = [
+        Column::Whole("ENDED (UTC)"),
+        Column::Shrinks("NAME"),
+        Column::Shrinks("HOLDER"),
+        Column::Shrinks("TOKEN"),
+        Column::Whole("WAITED"),
+        Column::Whole("HELD"),
+        Column::Whole("END"),
+        Column::Optional("REASON"),
+    ];
+    table(&columns, grants.iter().map(row).collect(), width)
+}
+
+/// Formats a span as one word, in at most two units: `0s`, `4m05s`, `26h03m`.
+fn span(span: Duration) -> String {
+    match span.as_secs() {
+        seconds @ 0..60 => format!("{seconds}s"),
+        seconds @ 60..3_600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
+        seconds => format!("{}h{:02}m", seconds / 3_600, seconds / 60 % 60),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_span_is_one_word() {
+        let spans = [0, 59, 60, 245, 3_599, 3_600, 93_780].map(Duration::from_secs);
+        let expected = ["0s", "59s", "1m00s", "4m05s", "59m59s", "1h00m", "26h03m"];
+        assert_eq!(spans.map(span), expected);
+    }
+}

@@ -1,0 +1,413 @@
+//! The history of ended grants, which each server keeps for itself.
+//!
+//! It follows from the commands that the server applies, so it needs no replication, and survives a
+//! failover. It is no part of the state: snapshots, digests, clones and comparisons leave it out,
+//! and no outcome depends on it.
+//!
+//! **Fairness.** Every grant enters the queue of recent grants. When it leaves that queue, the
+//! grants that came after it decide its fate ([`census`]):
+//!
+//! | the recent grants have | the grant |
+//! |---|---|
+//! | many of the same lock | is forgotten |
+//! | many of similar names, such as `orders/17` and `orders/18` | moves to the queue of families |
+//! | neither | moves to the queue of rare grants |
+//!
+//! So a busy lock displaces only recent grants, and a stream of new names displaces no rare grant.
+//! The three queues have fixed sizes, so recording takes constant time and allocates nothing.
+
+mod census;
+mod horizon;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use self::census::{Census, Frequency, Keys};
+use self::horizon::Horizons;
+use super::owned::{AcquireRequest, Grant, Owner, Ticket};
+use super::{BreakNote, Machine, footprint};
+use crate::config::MAX_SHOWN_BYTES;
+use crate::service::{
+    EndedGrant, GrantEnd, HistoryPage, HistoryRequest, LockMode, Position, Scope, SessionTerms,
+};
+use crate::types::{ClientPrefix, LockName, OpNumber, SessionId, Token, UnixTime};
+
+/// The most memory that a history uses, whatever its settings say. Its queues are reserved at once.
+const MAX_BYTES: u64 = 1 << 30;
+
+/// How many grants a page visits at most, so that a read delays calls by less than a millisecond.
+const MAX_VISITED: usize = 8_192;
+
+/// How many grants may wait for the log: about as many lines as its writer queues.
+const MAX_UNLOGGED: usize = 4_096;
+
+/// The memory of an entry of [`Grants::queued`] in a tree that is half full, in bytes.
+const WAITER_BYTES: usize = 48;
+
+/// How a server keeps its history.
+#[derive(Debug, Clone, Copy)]
+pub struct HistorySettings {
+    /// The memory for it, in bytes.
+    pub bytes: u64,
+    /// Grants that end at this time or later are handed out for a log; `None` without a log.
+    pub logs_from: Option<UnixTime>,
+}
+
+/// The grants that have ended since the last call of [`Machine::keep_history`].
+#[derive(Debug, Default)]
+pub struct Unlogged {
+    /// The first of them.
+    pub grants: Vec<EndedGrant>,
+    /// How many more there were.
+    pub dropped: u64,
+}
+
+/// The history in a machine; empty until the server asks to keep one.
+#[derive(Default)]
+pub(super) struct LocalHistory(Option<Box<Grants>>);
+
+impl Clone for LocalHistory {
+    fn clone(&self) -> Self {
+        Self(None)
+    }
+}
+
+impl PartialEq for LocalHistory {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for LocalHistory {}
+
+/// Why a queue entry is removed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Ending<'a> {
+    pub(super) end: GrantEnd,
+    pub(super) note: Option<&'a Arc<BreakNote>>,
+}
+
+impl From<GrantEnd> for Ending<'_> {
+    fn from(end: GrantEnd) -> Self {
+        Self { end, note: None }
+    }
+}
+
+struct Grants {
+    recent: Queue,
+    families: Queue,
+    rare: Queue,
+    /// Counts the grants in `recent`.
+    census: Census,
+    horizons: Horizons,
+    /// When each entry that had to wait has joined its queue.
+    queued: BTreeMap<Ticket, UnixTime>,
+    max_queued: usize,
+    /// An entry with a later ticket was granted at once, unless it is in `queued`.
+    queued_after: Ticket,
+    /// The position of the last grant.
+    last: Position,
+    logs_from: Option<UnixTime>,
+    unlogged: Unlogged,
+}
+
+/// An ended grant. It shares its texts with the state, and with other rows.
+struct Row {
+    position: Position,
+    name: LockName,
+    client: ClientPrefix,
+    session: SessionId,
+    terms: Option<Arc<SessionTerms>>,
+    mode: LockMode,
+    token: Token,
+    since: UnixTime,
+    until: UnixTime,
+    waited_seconds: Option<u32>,
+    contended: bool,
+    end: GrantEnd,
+    note: Option<Arc<BreakNote>>,
+    keys: Keys,
+    /// The memory of its texts, as if it shared none.
+    text_bytes: u32,
+}
+
+/// Rows in the order of their positions, within a fixed amount of memory.
+struct Queue {
+    rows: VecDeque<Row>,
+    max_rows: usize,
+    text_bytes: usize,
+    max_text_bytes: usize,
+}
+
+impl Machine {
+    /// Begins to keep a history, unless it does already, and returns the grants for the log. `now`
+    /// is the server's wall clock.
+    pub fn keep_history(&mut self, settings: HistorySettings, now: UnixTime) -> Unlogged {
+        if self.history.0.is_none() && (settings.bytes > 0 || settings.logs_from.is_some()) {
+            let mut grants = Box::new(Grants::new(settings.bytes, now));
+            grants.skip_to(self.op, self.clock);
+            self.history.0 = Some(grants);
+        }
+        let Some(grants) = &mut self.history.0 else {
+            return Unlogged::default();
+        };
+        grants.logs_from = settings.logs_from;
+        std::mem::take(&mut grants.unlogged)
+    }
+
+    /// Becomes the later state `machine`. The history stays, with a gap up to that state.
+    pub fn replace_state(&mut self, mut machine: Self) {
+        machine.history.0 = self.history.0.take();
+        if let Some(grants) = &mut machine.history.0 {
+            grants.skip_to(machine.op, machine.clock);
+        }
+        *self = machine;
+    }
+
+    /// Returns a page of the history.
+    #[must_use]
+    pub fn history(&self, request: &HistoryRequest) -> HistoryPage {
+        let without_history = || HistoryPage {
+            grants: Vec::new(),
+            next: None,
+            complete_since: UnixTime(self.clock.0.saturating_add(1)),
+        };
+        let grants = self.history.0.as_ref();
+        grants.map_or_else(without_history, |grants| grants.page(request))
+    }
+
+    /// Notes that the current command has added a waiter.
+    pub(super) fn record_waiter(&mut self) {
+        match &mut self.history.0 {
+            Some(grants) if grants.queued.len() < grants.max_queued => {
+                grants.queued.insert(self.op, self.clock);
+            }
+            Some(grants) => grants.queued_after = self.op,
+            None => {}
+        }
+    }
+
+    /// Notes that a waiter has left its queue without the lock.
+    pub(super) fn forget_waiter(&mut self, ticket: Ticket) {
+        if let Some(grants) = &mut self.history.0 {
+            grants.queued.remove(&ticket);
+        }
+    }
+
+    /// Notes that the current command has ended a grant.
+    pub(super) fn record_end(
+        &mut self,
+        name: &LockName,
+        (ticket, request, grant): (Ticket, AcquireRequest, Grant),
+        owner: impl FnOnce(&Self) -> Option<Owner>,
+        Ending { end, note }: Ending<'_>,
+    ) {
+        let owner = self.history.0.as_ref().and_then(|_| owner(self));
+        let (Some(grants), Some(Owner { client, terms })) = (&mut self.history.0, owner) else {
+            return;
+        };
+        let texts = footprint::of_name(name)
+            + terms.as_deref().map_or(0, footprint::of_terms)
+            + note.map_or(0, |note| footprint::of_note(note));
+        let row = Row {
+            position: grants.next_position(self.op),
+            name: name.clone(),
+            client: client.prefix(),
+            session: request.session,
+            terms,
+            mode: request.mode,
+            token: grant.token,
+            since: grant.since,
+            until: self.clock,
+            waited_seconds: grants.take_wait(ticket, grant.since),
+            contended: grant.contended.is_some(),
+            end,
+            note: note.cloned(),
+            keys: grants.census.add(name),
+            text_bytes: u32::try_from(texts).unwrap_or(u32::MAX),
+        };
+        grants.push(row);
+    }
+}
+
+impl Grants {
+    fn new(bytes: u64, now: UnixTime) -> Self {
+        let sixteenth = usize::try_from(bytes.min(MAX_BYTES) / 16).unwrap_or(0);
+        let recent = Queue::new(5 * sixteenth);
+        // These two tables take less than the last sixteenth.
+        let (census, horizons) = (
+            Census::new(recent.max_rows),
+            Horizons::new(sixteenth / 4, now),
+        );
+        Self {
+            recent,
+            families: Queue::new(2 * sixteenth),
+            rare: Queue::new(6 * sixteenth),
+            census,
+            horizons,
+            queued: BTreeMap::new(),
+            max_queued: 2 * sixteenth / WAITER_BYTES,
+            queued_after: Ticket::default(),
+            last: Position {
+                op: OpNumber(0),
+                index: 0,
+            },
+            logs_from: None,
+            unlogged: Unlogged::default(),
+        }
+    }
+
+    /// Notes that the commands up to `op` were not seen. `clock` is the machine's after them.
+    fn skip_to(&mut self, op: OpNumber, clock: UnixTime) {
+        self.queued.clear();
+        self.queued_after = op;
+        // The clock is set before each grant, so without a time no grant was missed.
+        if clock != UnixTime(0) {
+            self.horizons.missed_all_until(clock);
+        }
+    }
+
+    const fn next_position(&mut self, op: OpNumber) -> Position {
+        let is_same_command = op.0 == self.last.op.0;
+        self.last.index = if is_same_command {
+            self.last.index.saturating_add(1)
+        } else {
+            0
+        };
+        self.last.op = op;
+        self.last
+    }
+
+    /// Returns how many seconds an entry has waited for its grant, if that is known.
+    fn take_wait(&mut self, ticket: Ticket, granted: UnixTime) -> Option<u32> {
+        match self.queued.remove(&ticket) {
+            Some(queued) => u32::try_from(granted.0.saturating_sub(queued.0)).ok(),
+            None => (ticket > self.queued_after).then_some(0),
+        }
+    }
+
+    fn push(&mut self, row: Row) {
+        if self.logs_from.is_some_and(|from| row.until >= from) {
+            if self.unlogged.grants.len() < MAX_UNLOGGED {
+                self.unlogged.grants.push(row.grant());
+            } else {
+                self.unlogged.dropped += 1;
+            }
+        }
+        self.horizons.saw(row.since);
+        self.recent.push(row);
+        while let Some(row) = self.recent.pop_excess() {
+            let queue = match self.census.remove(row.keys, self.recent.rows.len()) {
+                Frequency::BusyLock => {
+                    self.horizons.forget(&row.name, row.keys, row.until);
+                    continue;
+                }
+                Frequency::BusyFamily => &mut self.families,
+                Frequency::Rare => &mut self.rare,
+            };
+            queue.push(row);
+            while let Some(row) = queue.pop_excess() {
+                self.horizons.forget(&row.name, row.keys, row.until);
+            }
+        }
+    }
+
+    fn page(&self, request: &HistoryRequest) -> HistoryPage {
+        let HistoryRequest { scope, most, .. } = request;
+        let mut page = HistoryPage {
+            grants: Vec::new(),
+            next: None,
+            complete_since: self.horizons.complete_since(revealed_prefix(scope)),
+        };
+        let mut bytes = 0;
+        for (visited, row) in (1..).zip(self.newest_first(request.before)) {
+            if scope.includes(&row.name) {
+                // A row takes more memory than bytes on the wire.
+                bytes += size_of::<Row>() + row.text_bytes as usize;
+                page.grants.push(row.grant());
+            }
+            let is_full = page.grants.len() as u64 >= *most || bytes >= MAX_SHOWN_BYTES;
+            if is_full || visited == MAX_VISITED {
+                page.next = Some(row.position);
+                break;
+            }
+        }
+        page
+    }
+
+    /// Merges the queues.
+    fn newest_first(&self, before: Option<Position>) -> impl Iterator<Item = &Row> {
+        let mut queues =
+            [&self.recent, &self.families, &self.rare].map(|Queue { rows, .. }| {
+                let end = rows.partition_point(|row| before.is_none_or(|it| row.position < it));
+                rows.range(..end).rev().peekable()
+            });
+        std::iter::from_fn(move || {
+            let heads = queues.iter_mut();
+            let heads = heads.filter_map(|rows| Some((rows.peek()?.position, rows)));
+            heads.max_by_key(|(position, _)| *position)?.1.next()
+        })
+    }
+}
+
+/// The prefix whose horizon a reader is told. One who may not see all locks gets the horizon of all
+/// names, or it could guess the names of busy locks by the horizons of their prefixes.
+fn revealed_prefix(scope: &Scope) -> &str {
+    match scope {
+        Scope::Holders(_) | Scope::Prefix { visible: None, .. } => scope.prefix(),
+        Scope::Prefix { .. } => "",
+    }
+}
+
+impl Queue {
+    /// A third of `bytes` is for rows, and the rest for their texts.
+    fn new(bytes: usize) -> Self {
+        let max_rows = bytes / 3 / size_of::<Row>();
+        Self {
+            rows: VecDeque::with_capacity(max_rows + 1),
+            max_rows,
+            text_bytes: 0,
+            max_text_bytes: bytes / 3 * 2,
+        }
+    }
+
+    fn push(&mut self, row: Row) {
+        self.text_bytes += row.text_bytes as usize;
+        self.rows.push_back(row);
+    }
+
+    /// Removes the oldest row if the queue is too large.
+    fn pop_excess(&mut self) -> Option<Row> {
+        if self.rows.len() <= self.max_rows && self.text_bytes <= self.max_text_bytes {
+            return None;
+        }
+        let row = self.rows.pop_front()?;
+        self.text_bytes -= row.text_bytes as usize;
+        Some(row)
+    }
+}
+
+impl Row {
+    fn grant(&self) -> EndedGrant {
+        let (terms, note) = (self.terms.as_deref(), self.note.as_deref());
+        EndedGrant {
+            name: self.name.clone(),
+            client: self.client,
+            session: self.session,
+            session_name: terms.and_then(|terms| terms.name.clone()),
+            address: terms.and_then(|terms| terms.address.clone()),
+            mode: self.mode,
+            token: self.token,
+            since: self.since,
+            until: self.until,
+            waited: self.waited_seconds.map(|it| Duration::from_secs(it.into())),
+            contended: self.contended,
+            end: self.end,
+            reason: note.map(|note| note.reason.clone()),
+            broken_by: note.and_then(|note| note.address.clone()),
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! The history of ended grants, and the messages that read it page by page, the newest first.
+
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+#[cfg(feature = "server")]
+use super::{Answer, Refusal};
+use super::{LockMode, Position, Request, Scope};
+use crate::types::{
+    ClientAddress, ClientPrefix, LockName, SessionId, SessionName, Token, UnixTime,
+};
+
+/// Ended grants of owned locks, as the leading server remembers them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct History {
+    /// The grants in the order in which they ended, the oldest first.
+    pub grants: Vec<EndedGrant>,
+    /// No grant that ended at this time or later is missing. Earlier ones may be.
+    pub complete_since: UnixTime,
+    /// Whether the server remembers older grants than the number that was asked for.
+    pub is_truncated: bool,
+}
+
+/// A grant of an owned lock that has ended. Times are whole seconds, by the leader's wall clock.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct EndedGrant {
+    /// The name of the lock.
+    pub name: LockName,
+    /// The client that held it.
+    pub client: ClientPrefix,
+    /// The client's session.
+    pub session: SessionId,
+    /// The name that the client gave to its session.
+    pub session_name: Option<SessionName>,
+    /// The address from which the client opened the session.
+    pub address: Option<ClientAddress>,
+    /// How many holders the lock could have at once.
+    pub mode: LockMode,
+    /// The fencing token.
+    pub token: Token,
+    /// When the lock was granted.
+    pub since: UnixTime,
+    /// When the grant ended.
+    pub until: UnixTime,
+    /// How long the holder waited for it; `None` if it asked before the server's history began.
+    pub waited: Option<Duration>,
+    /// Whether others waited for the lock during the grant.
+    pub contended: bool,
+    /// How the grant ended.
+    pub end: GrantEnd,
+    /// The reason for a break: its first 1,024 bytes. `None` if a server before 0.4.0 led then.
+    pub reason: Option<String>,
+    /// The address of the client that broke the lock.
+    pub broken_by: Option<ClientAddress>,
+}
+
+impl EndedGrant {
+    /// How long the lock was held, a retention included.
+    #[must_use]
+    pub const fn held(&self) -> Duration {
+        Duration::from_secs(self.until.0.saturating_sub(self.since.0))
+    }
+}
+
+/// How a grant ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum GrantEnd {
+    /// The holder released the lock, or closed its session.
+    Released,
+    /// The holder's lease expired.
+    Expired,
+    /// A client broke the lock.
+    Broken,
+    /// The holder had gone, and a retention held the lock until now.
+    RetentionEnded,
+}
+
+impl GrantEnd {
+    /// Its name in JSON: `released`, `expired`, `broken` or `retention_ended`.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Released => "released",
+            Self::Expired => "expired",
+            Self::Broken => "broken",
+            Self::RetentionEnded => "retention_ended",
+        }
+    }
+}
+
+impl fmt::Display for GrantEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+/// Asks for a page of the history.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct HistoryRequest {
+    /// The locks.
+    pub scope: Scope,
+    /// The `next` of the last page; `None` at first. It is valid at every server.
+    pub before: Option<Position>,
+    /// The maximum number of grants.
+    pub most: u64,
+}
+
+/// The answer to a [`HistoryRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct HistoryPage {
+    /// Some grants, the newest first.
+    pub grants: Vec<EndedGrant>,
+    /// Where the next page begins; `None` after the oldest grant.
+    pub next: Option<Position>,
+    /// See [`History::complete_since`].
+    pub complete_since: UnixTime,
+}
+
+/// Reads the newest `most` grants of `scope`.
+///
+/// # Errors
+///
+/// The first error of `ask`.
+pub(crate) async fn read_history<F, E>(
+    ask: impl Fn(Request) -> F,
+    scope: Scope,
+    most: usize,
+) -> Result<History, E>
+where
+    F: Future<Output = Result<Box<HistoryPage>, E>>,
+{
+    let (mut grants, mut before, mut complete_since) = (Vec::new(), None, UnixTime(0));
+    // One more than `most` tells whether there are more.
+    while let Some(missing) = most.checked_sub(grants.len()) {
+        let (scope, most) = (scope.clone(), (missing as u64).saturating_add(1));
+        let request = HistoryRequest {
+            scope,
+            before,
+            most,
+        };
+        let page = ask(Request::History(request.into())).await?;
+        grants.extend(page.grants);
+        complete_since = complete_since.max(page.complete_since);
+        before = page.next;
+        if before.is_none() {
+            break;
+        }
+    }
+    let left_out = grants.get(most).map(|it| it.until.0.saturating_add(1));
+    grants.truncate(most);
+    grants.reverse();
+    Ok(History {
+        grants,
+        complete_since: complete_since.max(UnixTime(left_out.unwrap_or(0))),
+        is_truncated: left_out.is_some(),
+    })
+}
+
+/// Like [`read_history`], within a server.
+#[cfg(feature = "server")]
+pub(crate) async fn read_own_history<F>(
+    ask: impl Fn(Request) -> F,
+    scope: Scope,
+    most: usize,
+) -> Result<History, Refusal>
+where
+    F: Future<Output = Result<Answer, Refusal>>,
+{
+    let page = |request| {
+        let answer = ask(request);
+        async { answer.await?.try_into() }
+    };
+    read_history(page, scope, most).await
+}
