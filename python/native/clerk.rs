@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::ffi::OsString;
 use std::sync::Mutex;
 
+use lockservice::inspect::EndedGrant;
 use lockservice::types::Lease;
 use lockservice::{ClerkBuilder, ConnectError, InspectError, LockMode, QueueEntryInfo, Ticket};
 use pyo3::prelude::*;
@@ -136,6 +137,15 @@ impl Clerk {
         }))
     }
 
+    fn history(&self, prefix: String) -> PyResult<Call> {
+        let clerk = self.0.get()?.clone();
+        Ok(Call::new(async move {
+            let history = clerk.history(&prefix).await?;
+            let grants: Vec<_> = history.grants.into_iter().map(Ended::from).collect();
+            Ok((grants, history.complete_since.0))
+        }))
+    }
+
     fn observe(&self, name: String) -> PyResult<Observation> {
         Ok(Observation::new(self.0.get()?.observe(name)))
     }
@@ -204,4 +214,40 @@ fn entries<'a>(all: impl Iterator<Item = &'a QueueEntryInfo>) -> Vec<Entry> {
         )
     };
     all.map(entry).collect()
+}
+
+/// The fields of `EndedGrant` in `_info.py`.
+#[derive(IntoPyObject)]
+struct Ended {
+    name: String,
+    token: u64,
+    session: u64,
+    session_name: Option<String>,
+    address: Option<String>,
+    since: u64,
+    until: u64,
+    waited: Option<f64>,
+    contended: bool,
+    end: &'static str,
+    reason: Option<String>,
+    broken_by: Option<String>,
+}
+
+impl From<EndedGrant> for Ended {
+    fn from(it: EndedGrant) -> Self {
+        Self {
+            name: it.name.as_str().to_owned(),
+            token: it.token.0,
+            session: it.session.0,
+            session_name: it.session_name.map(|name| name.as_str().to_owned()),
+            address: it.address.map(|it| it.as_str().to_owned()),
+            since: it.since.0,
+            until: it.until.0,
+            waited: it.waited.map(|waited| waited.as_secs_f64()),
+            contended: it.contended,
+            end: it.end.as_str(),
+            reason: it.reason,
+            broken_by: it.broken_by.map(|it| it.as_str().to_owned()),
+        }
+    }
 }

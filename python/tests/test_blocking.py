@@ -123,6 +123,25 @@ def test_show_has_holders_and_waiters(client: Client, name: str) -> None:
     assert (waiter.token, waiter.since, waiter.permits, waiter.weight) == (None, None, 1, 1)
 
 
+def test_the_history_says_how_each_grant_ended(
+    client: Client, aclient: Any, servers: Servers, name: str
+) -> None:
+    with Client(name="web-3") as named, named.lock(f"{name}/a") as first:
+        pass
+    with pytest.raises(LockLost), client.lock(f"{name}/b") as second:
+        servers.lockc("break", f"{name}/b", "--token", str(second.token), "--reason", "it hängs")
+    history = client.history(f"{name}/")
+    assert [(it.name, it.token, it.end, it.reason) for it in history.grants] == [
+        (f"{name}/a", first.token, "released", None),
+        (f"{name}/b", second.token, "broken", "it hängs"),
+    ]
+    released = history.grants[0]
+    assert (released.session_name, released.waited, released.contended) == ("web-3", 0, False)
+    assert history.complete_since <= released.since <= released.until
+    assert abs(datetime.now(timezone.utc) - released.until) < timedelta(hours=1)
+    assert asyncio.run(aclient.history(f"{name}/b")).grants == history.grants[1:]
+
+
 def test_an_unowned_lock_is_locked(client: Client, servers: Servers, name: str) -> None:
     servers.lockc("lock", name)
     assert client.show(name).unowned and client.lock(name).locked()

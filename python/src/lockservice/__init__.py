@@ -24,7 +24,7 @@ from ._errors import (
     NotRecorded,
     Unavailable,
 )
-from ._info import Entry, LockInfo, Ticket
+from ._info import EndedGrant, Entry, History, LockInfo, Ticket
 
 __version__: str = _native.VERSION
 
@@ -33,8 +33,10 @@ __all__ = [
     "AccessDenied",
     "Client",
     "ClientClosed",
+    "EndedGrant",
     "Entry",
     "Held",
+    "History",
     "InvalidArgument",
     "Lock",
     "LockError",

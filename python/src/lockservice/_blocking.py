@@ -13,7 +13,7 @@ from ._base import BaseClient, BaseObserver, BaseOnce
 from ._decorator import P, check_decorated, check_result
 from ._errors import LockLost, NotHeld
 from ._held import BaseHeld
-from ._info import Entry, LockInfo, Ticket, lock_info, secret_of
+from ._info import Entry, History, LockInfo, Ticket, history_of, lock_info, secret_of
 from ._lock import BaseLock, LeavingBlock, is_collected_at_exit
 from ._settings import Duration, Terms, wait_limit
 from ._site import Attempt, calling_site
@@ -188,6 +188,10 @@ class Client(BaseClient[Lock, RLock, Once]):
     def show(self, name: str) -> LockInfo:
         """Returns the holders and waiters of a lock."""
         return lock_info(name, *block(self._connection.clerk().show(name)))
+
+    def history(self, prefix: str = "") -> History:
+        """Returns the ended grants of the locks whose names begin with `prefix`."""
+        return history_of(*block(self._connection.clerk().history(prefix)))
 
     def observe(self, name: str) -> Observer:
         """Yields the holders of a lock: as they are now, and after each change."""

@@ -39,6 +39,36 @@ class LockInfo:
 
 
 @dataclass(frozen=True)
+class EndedGrant:
+    """Who held a lock, and how that ended: `released`, `expired`, `broken` or `retention_ended`.
+
+    `waited` is in seconds. `contended` says whether others waited during the grant. A break has a
+    `reason`, and the address of its client in `broken_by`.
+    """
+
+    name: str
+    token: int
+    session: int
+    session_name: Optional[str]
+    address: Optional[str]
+    since: datetime
+    until: datetime
+    waited: Optional[float]
+    contended: bool
+    end: str
+    reason: Optional[str]
+    broken_by: Optional[str]
+
+
+@dataclass(frozen=True)
+class History:
+    """Ended grants, the oldest first. None that ended at `complete_since` or later is missing."""
+
+    grants: list[EndedGrant]
+    complete_since: datetime
+
+
+@dataclass(frozen=True)
 class Ticket:
     """A lock for other processes. Whoever has the `secret` can renew, resume and release it."""
 
@@ -69,3 +99,10 @@ def lock_info(
     count: int,
 ) -> LockInfo:
     return LockInfo(name, unowned, entries(holders), entries(queue), count)
+
+
+def history_of(grants: list[dict[str, Any]], complete_since: int) -> History:
+    dated = ({**it, "since": utc(it["since"]), "until": utc(it["until"])} for it in grants)
+    return History(
+        [EndedGrant(**it) for it in dated], datetime.fromtimestamp(complete_since, timezone.utc)
+    )
