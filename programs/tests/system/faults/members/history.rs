@@ -101,6 +101,7 @@ fn check_history(servers: &Servers) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_cluster_explains_each_end_after_a_busy_lock_and_the_death_of_its_leader() {
     let mut cluster = Cluster::new();
     let logs = [0, 1, 2].map(|member| cluster.path().join(format!("grants-{member}")));
