@@ -150,6 +150,33 @@ def test_two_losses_interrupt_the_consumer_once(
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("awaits", [False, True])
+def test_a_consumer_that_goes_on_with_the_second_lost_generator_is_told(
+    aclient: AsyncClient, servers: Servers, name: str, awaits: bool
+) -> None:
+    async def numbered(lock: Any) -> AsyncIterator[Any]:
+        async with lock as held:
+            for number in itertools.count():
+                yield held, number
+                if awaits:
+                    await asyncio.sleep(0)
+
+    async def main() -> None:
+        first, second = (numbered(aclient.lock(f"{name}/{index}")) for index in range(2))
+        grants = [(await it.__anext__())[0] for it in (first, second)]
+        with pytest.raises(LockLost):
+            servers.break_lock(grants[0].name, grants[0].token)
+            await for_ever()
+        servers.break_lock(grants[1].name, grants[1].token)
+        assert await grants[1].wait_lost() and await aclient.show(name)
+        with pytest.raises(LockLost, match="/1"):
+            async for _, number in second:
+                assert number < 3
+                await asyncio.sleep(0.01)
+
+    asyncio.run(main())
+
+
 def test_the_consumer_is_still_cancelled_by_others(
     aclient: AsyncClient, servers: Servers, name: str
 ) -> None:

@@ -67,10 +67,17 @@ pub(crate) fn run() -> ExitCode {
         let checked = page.check_lists(&situations, &ways);
         trials.push(Trial::test("the_manual_lists_the_table", || checked));
     }
+    // A reload makes all its clients do a TLS handshake at once, for which the other cells of the
+    // whole table leave too little processor time.
+    let is_whole = arguments.ignored || arguments.include_ignored;
+    let (late, early): (Groups<'_>, _) =
+        (groups.into_iter()).partition(|((fault, _), _)| is_whole && *fault == Fault::Policy);
     let harness = thread::spawn(move || libtest_mimic::run(&arguments, trials).exit_code());
     allow_all_descriptors();
     let runtime = Builder::new_current_thread().enable_all().build();
-    runtime.expect("a runtime").block_on(play_all(groups));
+    let runtime = runtime.expect("a runtime");
+    runtime.block_on(play_all(early));
+    runtime.block_on(play_all(late));
     harness.join().expect("the harness does not panic")
 }
 

@@ -77,8 +77,10 @@ class CancelOnLoss:
             return
         if not self._generator or self._generator in _awaiting(task.get_coro()):
             self._cancel()
-        elif task in _interrupted_consumers or _cancelling(task) > self._earlier_cancels:
+        elif _cancelling(task) > self._earlier_cancels:
             return
+        elif task in _interrupted_consumers:
+            self._interrupt_if_resumed(self._generator, loss)
         elif (awaited := _awaited(task)) is None:
             task.get_loop().call_soon(self._interrupt, loss)
         elif not (handlers := self._handlers()) and _resume_with(task, awaited, loss):
@@ -87,6 +89,29 @@ class CancelOnLoss:
         else:
             self._cancel()
             awaited.add_done_callback(lambda _: self._raise_after(handlers, loss))
+
+    def _interrupt_if_resumed(self, generator: FrameType, loss: LockLost) -> None:
+        """Interrupts a consumer that has caught another loss, if it goes on with this generator."""
+        instruction, variables = generator.f_lasti, _variables(generator)
+
+        def look() -> None:
+            if self._is_stopped or self._task.done():
+                return
+            # A generator that never awaits is only seen at its `yield`, with other variables.
+            has_yielded = generator.f_lasti == instruction and _variables(generator) != variables
+            if has_yielded or generator in self._callees():
+                _interrupted_consumers.discard(self._task)
+                self._interrupt(loss)
+            else:
+                self._after_next_step(look)
+
+        self._after_next_step(look)
+
+    def _after_next_step(self, callback: Callable[[], None]) -> None:
+        if awaited := _awaited(self._task):
+            awaited.add_done_callback(lambda _: callback())
+        else:
+            self._task.get_loop().call_soon(callback)
 
     def _cancel(self) -> None:
         self._has_cancelled = self._task.cancel()
@@ -135,7 +160,7 @@ class CancelOnLoss:
     def _follow(self, positions: list[tuple[FrameType, int]], callees: list[FrameType]) -> None:
         """Cancels a consumer that has caught the `LockLost`, and goes on with the generator."""
 
-        def look(_: object = None) -> None:
+        def look() -> None:
             if self._is_stopped or self._task.done():
                 return
             now = self._callees()
@@ -146,10 +171,7 @@ class CancelOnLoss:
             else:
                 self._follow(positions, callees)
 
-        if awaited := _awaited(self._task):
-            awaited.add_done_callback(look)
-        else:
-            self._task.get_loop().call_soon(look)
+        self._after_next_step(look)
 
     def stop(self, error: BaseException | None) -> BaseException | None:
         """Returns the error that ends the block; none if it is only this one's cancellation."""
@@ -180,6 +202,10 @@ def _enclosing_generator(frame: FrameType | None) -> tuple[FrameType | None, lis
             generator = None if caller and caller.f_globals is vars(contextlib) else frame
         frame = caller
     return generator, consumers
+
+
+def _variables(frame: FrameType) -> list[int]:
+    return [id(it) for it in frame.f_locals.values()]
 
 
 def _awaiting(awaitable: object) -> Iterator[FrameType]:

@@ -90,11 +90,12 @@ fn counter(table: &mut [u32], key: u32) -> &mut u32 {
     &mut table[key as usize & (table.len() - 1)]
 }
 
-/// Hashes the first word of a name, and whether the name has a digit. Generated names, such as
-/// `orders/17` or a UUID, nearly always have one, and so differ from `orders/cleanup`.
+/// Hashes the first word of a name, and whether the name has many digits. Generated names, such as
+/// `orders/1742` or a UUID, nearly always do, and so differ from `orders/cleanup` and `db1/backup`.
 fn family_of(name: &[u8]) -> u64 {
     let first_digit = name.iter().position(u8::is_ascii_digit);
     let head = &name[..first_digit.unwrap_or(name.len())];
     let word = head.iter().position(u8::is_ascii_punctuation).unwrap_or(0);
-    xxh3_64_with_seed(&head[..word], first_digit.is_some().into())
+    let digits = name.iter().filter(|it| it.is_ascii_digit()).take(3).count();
+    xxh3_64_with_seed(&head[..word], digits.div_ceil(2) as u64)
 }

@@ -217,9 +217,10 @@ fn neither_a_busy_lock_nor_a_stream_of_names_displaces_a_rare_grant() {
     ];
     for (index, flood) in floods.into_iter().enumerate() {
         let mut world = World::new(SMALLEST);
-        world.run(["jobs/nightly"]);
+        world.run(["jobs/nightly", "db1/backup"]);
         world.at(2_000);
         world.run((0..2_000).map(flood));
+        assert_eq!(world.read("db1/backup").0.len(), 1, "flood {index}");
         assert_eq!(world.read("jobs/nightly").0.len(), 1, "flood {index}");
         let (all, complete_since) = world.read("");
         assert_eq!(all.last().map(|it| &it.name), Some(&name(&flood(1_999))));

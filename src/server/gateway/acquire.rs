@@ -113,7 +113,10 @@ impl<'a> Acquisition<'a> {
             let (sent, found) = (Instant::now(), session.find(self.name).await?);
             let was_silent =
                 (last_read.replace(sent)).is_none_or(|it| it.elapsed() > WAITER_LEASE / 2);
-            if was_silent && session.has_long_lease() && sent < self.deadline {
+            let may_seem_dead = was_silent && session.has_long_lease();
+            if may_seem_dead && sent >= self.deadline {
+                has_left |= had_entry;
+            } else if may_seem_dead {
                 had_entry = false;
                 if found.answer.entry.is_some() {
                     fenced = session.fence(&found.answer).await?;

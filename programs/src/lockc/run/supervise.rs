@@ -335,9 +335,10 @@ impl Supervisor<'_> {
         if self.kill_at.is_some() {
             return;
         }
-        let is_recent = |at: Instant| at.elapsed() <= self.terms.grace;
+        let has_failed = status.exit_status() != Some(0);
+        let is_cause = |at: Instant| has_failed || at.elapsed() <= self.terms.grace;
         let was_asked =
-            self.has_forwarded_term || self.forwarded_ambiguous_at.is_some_and(is_recent);
+            self.has_forwarded_term || self.forwarded_ambiguous_at.is_some_and(is_cause);
         if was_asked || status.signaled() {
             self.job.extend(Reach::AllGroups);
             self.job.find_groups();

@@ -99,6 +99,16 @@ async fn a_waiter_whose_server_was_paused_for_the_default_lease_queues_again() {
     };
     let (next, released) = tokio::join!(api.acquire(1, &waiter, "name=job&wait=2m"), pauses);
     assert!(next > token && released == 204);
+
+    // A pause that outlasts the wait ends it like any other.
+    let pauses = async {
+        api.has_waiters(0, "job", 1).await;
+        api.group.signal(1, Signal::STOP);
+        api.has_waiters(0, "job", 0).await;
+        api.group.signal(1, Signal::CONT);
+    };
+    let ((_, refused), ()) = tokio::join!(api.try_acquire(1, &holder, "name=job&wait=8s"), pauses);
+    assert_eq!(refused["error"], "held", "{refused}");
 }
 
 #[tokio::test]

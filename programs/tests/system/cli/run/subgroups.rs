@@ -191,6 +191,16 @@ async fn only_sigterm_cuts_short_a_run_whose_command_outlasts_the_grace() {
 }
 
 #[tokio::test]
+async fn a_command_that_fails_long_after_a_signal_was_cut_short() {
+    let fixture = Fixture::new().await;
+    let script = exit_after_signal(WORK, 1).replace("exit 0", "exit 3");
+    let mut run = Run::start(&fixture, BRIEF_GRACE, "x", &script).await;
+    run.lockc.send(Signal::INT);
+    assert_eq!(run.lockc.exited().await.code(), Some(3));
+    assert!(has_exited(run.work));
+}
+
+#[tokio::test]
 async fn a_command_that_exits_within_the_grace_after_a_signal_was_cut_short() {
     let fixture = Fixture::new().await;
     let script = exit_after_signal("sh -c 'echo $$; exec sleep 1000'", 0);
