@@ -14,7 +14,7 @@ use super::{Now, PendingRequest, PlanContext};
 use crate::config::Limits;
 use crate::machine::{Machine, Touched};
 use crate::service::{Answer, Refusal, Request, Resource, Scope, Updates, WatchRequest};
-use crate::types::LockName;
+use crate::types::{LockName, LockPatterns};
 
 /// How long a journal outlives the last request for it. 30 s: a client may pause that long without
 /// missing changes.
@@ -257,7 +257,9 @@ fn max_bytes(limits: &Limits) -> usize {
 
 fn watch_bytes(scope: &Scope) -> usize {
     let visible = match scope {
-        Scope::Prefix { visible, .. } => visible.as_ref().map_or(0, |it| it.max_encoded_bytes()),
+        Scope::Prefix { visible, .. } => {
+            visible.as_ref().map_or(0, LockPatterns::max_encoded_bytes)
+        }
         Scope::Holders(_) => 0,
     };
     WATCH_BYTES + 2 * (scope.prefix().len() + visible)
