@@ -54,7 +54,8 @@ def test_a_wrapper_that_ends_in_another_thread_releases_its_own(client: Client, 
     lock.release()
     held = late.__enter__()
     with ThreadPoolExecutor(1) as other:
-        other.submit(early.__exit__, None, None, None).result()
+        with pytest.raises(lockservice.NotHeld):
+            other.submit(early.__exit__, None, None, None).result()
         assert holds(client, held)
         other.submit(late.__exit__, None, None, None).result()
     assert not lock.locked()
