@@ -8,7 +8,7 @@ use crate::clerk::session::GuardState;
 use crate::types::{LockName, SessionId, Ticket, Token};
 
 /// The lock of a [`Ticket`], renewed until the guard is released, dropped, lost or
-/// [detached](Self::detach). [`Clerk::resume_ticket`] creates it.
+/// [detached](Self::detach). [`resume_ticket`](crate::Clerk::resume_ticket) creates it.
 ///
 /// As for a [`LockGuard`], dropping it or closing its clerk releases the lock,
 /// and a blocked runtime does not stop the renewals. If the shutdown of a runtime drops it with its
