@@ -16,7 +16,9 @@ const STEPS: u64 = 10;
 
 fn main() {
     let grants = std::env::args().find_map(|it| it.parse().ok());
-    let grants = grants.unwrap_or(10_000_000);
+    // Only `cargo bench` passes this. Any other run just checks that the bench works.
+    let is_measured = std::env::args().any(|it| it == "--bench");
+    let grants = grants.unwrap_or(if is_measured { 10_000_000 } else { 10_000 });
     for bytes in [0, Limits::default().history] {
         let (took, resident) = run(bytes, grants / STEPS);
         let nanos = took.as_nanos() / u128::from(grants);
