@@ -67,7 +67,7 @@ impl Clerk {
     /// In a task of Tokio.
     pub fn resume_ticket(&self, ticket: &Ticket) -> Result<TicketGuard, TicketError> {
         let mut guard = self.block_on(self.clerk.resume_ticket(ticket))?;
-        guard.lock.note_blocking_task();
+        guard.note_blocking_task();
         let runtime = self.runtime.clone();
         Ok(TicketGuard { guard, runtime })
     }

@@ -321,7 +321,7 @@ impl TicketGuard {
         work: impl AsyncFnOnce(&Self) -> T,
     ) -> Result<T, WithLockError> {
         let output = unless(self.lost(), work(&self)).await?;
-        self.lock.release_after_work().await.map(|()| output)
+        self.into_lock().release_after_work().await.map(|()| output)
     }
 
     /// Runs `work` on one of Tokio's blocking threads, and releases the lock when `work` returns.
@@ -342,7 +342,7 @@ impl TicketGuard {
         self,
         work: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> Result<T, WithLockError> {
-        on_thread(self.lock.acquisition.shared().clone(), self, work).await
+        on_thread(self.lock().acquisition.shared().clone(), self, work).await
     }
 }
 
@@ -374,11 +374,11 @@ impl Guards for LockGuard {
 
 impl Guards for TicketGuard {
     fn guards(&self) -> &[LockGuard] {
-        self.lock.guards()
+        self.lock().guards()
     }
 
     fn into_guards(self) -> LockGuards {
-        self.lock.into_guards()
+        self.into_lock().into_guards()
     }
 }
 

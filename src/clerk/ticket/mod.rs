@@ -163,7 +163,7 @@ impl Clerk {
         let entry =
             PendingAcquisition::resume(handle.ok_or(TicketError::Closed)?, acquired, logged, token);
         let lock = LockGuard::new(entry, token, LockMode::Exclusive, 1, tokio::task::try_id());
-        Ok(TicketGuard { lock, name })
+        Ok(TicketGuard::new(lock, name))
     }
 
     /// Closes the clerk, and waits for the release of abandoned tickets as long as a call may take.
