@@ -5,6 +5,7 @@
 
 mod access_token;
 mod client;
+mod lifetime;
 mod member;
 mod pattern;
 mod server;
@@ -28,6 +29,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 #[doc(hidden)]
 pub use self::access_token::{AccessTokenHash, AccessTokenHashError};
 pub use self::client::{ClientId, ClientPrefix, IdentityHash};
+#[doc(hidden)]
+pub use self::lifetime::Lifetime;
 pub use self::member::{MemberId, MemberIdError, Term};
 #[doc(hidden)]
 pub use self::pattern::{LockPattern, LockPatterns, PatternError};

@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::guard::{Guard, Kind};
 use crate::mailbox::locked;
 use crate::process::{Local, Process};
-use crate::request::{self, Occasion, Terms};
+use crate::request::{self, Occasion, Schedule, Terms};
 use crate::wait::{Wait, duration};
 
 /// The checked settings of a client. Unlike a clerk, they need no runtime.
@@ -85,14 +85,14 @@ impl Clerk {
         &self,
         name: String,
         occasion: Occasion,
-        at: Option<f64>,
+        schedule: Schedule,
         wait: Option<f64>,
     ) -> PyResult<Call> {
         Ok(request::once(
             self.0.get()?,
             name,
             occasion,
-            at,
+            schedule,
             Wait::new(wait),
         ))
     }

@@ -39,6 +39,10 @@ impl Terms {
 /// What a job runs once for: a key, or else a period in seconds.
 pub(crate) type Occasion = (Option<String>, f64);
 
+/// How a job is to be run, in seconds: its Unix time, and how long a success is remembered, which
+/// is infinite for forever.
+pub(crate) type Schedule = (Option<f64>, Option<f64>);
+
 fn held(name: &str) -> Failure {
     Failure::new("LockTimeout", "held by others").about(name)
 }
@@ -107,12 +111,12 @@ pub(crate) fn all(
     Call::new(wait.run(acquired)).on_cancel(locks_released(clerk.clone(), names))
 }
 
-/// The call returns no guard if the job is done. `at` is Unix time.
+/// The call returns no guard if the job is done.
 pub(crate) fn once(
     clerk: &Clerk,
     name: String,
     occasion: Occasion,
-    at: Option<f64>,
+    (at, remember): Schedule,
     wait: Wait,
 ) -> Call {
     let mut request = match occasion {
@@ -122,6 +126,11 @@ pub(crate) fn once(
     if let Some(at) = at {
         request = request.at(UNIX_EPOCH + duration(at));
     }
+    let request = match remember {
+        None => request,
+        Some(seconds) if seconds.is_infinite() => request.remember_forever(),
+        Some(seconds) => request.remember(duration(seconds)),
+    };
     let request = wait.limit(request, OnceRequest::timeout, OnceRequest::queue_timeout);
     let (owner, cleanup) = (
         clerk.clone(),

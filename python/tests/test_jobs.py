@@ -41,6 +41,24 @@ def test_one_of_several_threads_runs_each_period(client: Client, name: str) -> N
     assert sorted(periods) == [NOON, NOON + HOUR]
 
 
+def test_a_success_is_remembered_for_as_long_as_the_job_says(client: Client, name: str) -> None:
+    week = timedelta(weeks=1)
+    thursday = int(datetime(2031, 4, 3, tzinfo=timezone.utc).timestamp())
+    for job, record, value in [
+        (client.once(name, "a", remember="forever"), ".once/a", "forever"),
+        (client.once(name, "b", remember=week), ".once/b", "604800s"),
+        (client.once_per(name, week, at=NOON), f".once-per/604800s/{thursday}", "1209600s"),
+    ]:
+        assert [job(lambda: "ran")() for _ in range(2)] == ["ran", None]
+        assert client.show(f"{name}/{record}").holders[0].value == f"remember={value}"
+    brief = client.once(name, "c", remember=1)(lambda: "ran")
+    assert brief()
+    wait_until(brief)
+    for remember in ("always", 0.5, 60):
+        with pytest.raises(InvalidArgument, match="remember"):
+            client.once_per(name, HOUR, remember=remember)(lambda: None)()
+
+
 def test_a_job_that_runs_elsewhere_is_a_timeout(client: Client, name: str) -> None:
     with client.once(name, "a"):
         for timeout in (0, 0.01):

@@ -45,6 +45,18 @@ impl OnceRequest {
         self
     }
 
+    /// Sets how long the servers remember a success. See [`clerk::OnceRequest::remember`].
+    pub fn remember(mut self, time: Duration) -> Self {
+        self.request = self.request.remember(time);
+        self
+    }
+
+    /// Has a success remembered without limit. See [`clerk::OnceRequest::remember_forever`].
+    pub fn remember_forever(mut self) -> Self {
+        self.request = self.request.remember_forever();
+        self
+    }
+
     /// Publishes `value` with the lock. See [`clerk::LockRequest::value`].
     pub fn value(mut self, value: impl Into<String>) -> Self {
         self.request = self.request.value(value);

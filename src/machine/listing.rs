@@ -14,7 +14,7 @@ use crate::config::{
     MAX_SHOWN_BYTES,
 };
 use crate::service::{Cursor, LockInfo, Page, QueueEntryInfo, SessionTerms};
-use crate::types::{LockName, OpNumber, Retention, SessionId, Token};
+use crate::types::{LockName, OpNumber, SessionId, Token};
 
 /// An upper bound of a lock's size on the wire without its name and queue entries, in bytes.
 const LOCK_BYTES: usize = 16;
@@ -119,7 +119,7 @@ impl Machine {
             name: terms.and_then(|terms| terms.name.clone()),
             address: terms.and_then(|terms| terms.address.clone()),
             inside: terms.map_or_else(Vec::new, |terms| self.around(session, terms)),
-            retained_for: retained.map(|lock| Retention::duration(lock.left)),
+            retained_for: entry.grant.and_then(|grant| self.time_left(grant.token)),
             is_left: left_by.is_some(),
             weight: entry.request.weight.get(),
             value: self.values.get(&entry.request).cloned(),

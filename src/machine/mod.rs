@@ -37,11 +37,12 @@ mod usage;
 mod values;
 
 use std::fmt;
+use std::time::Duration;
 
 use crate::service::{AcquireAttributes, CallId, GrantEnd, Refusal, Revision, SessionTerms, Verb};
 use crate::types::{
-    ClusterId, Digest, IdentityHash, LockName, OpNumber, Retention, ServerId, SessionId, Token,
-    UnixTime,
+    ClusterId, Digest, IdentityHash, Lifetime, LockName, OpNumber, Retention, ServerId, SessionId,
+    Token, UnixTime,
 };
 use client_table::ClientTable;
 use history::LocalHistory;
@@ -386,6 +387,19 @@ impl Machine {
     #[must_use]
     pub fn retention(&self, token: Token) -> Option<Retention> {
         self.retained.get(token).map(|lock| lock.left)
+    }
+
+    /// The lifetime of a retained lock that is the record of a job's success.
+    pub(crate) fn record_lifetime(&self, token: Token) -> Option<Lifetime> {
+        let lock = self.retained.get(token)?;
+        let entry = self.locks.entry_at(&lock.name, lock.ticket)?;
+        Lifetime::of_record(&lock.name, self.values.get(&entry.request))
+    }
+
+    /// The time that a retained lock had left when that was last replicated.
+    pub(crate) fn time_left(&self, token: Token) -> Option<Duration> {
+        let (left, record) = (self.retention(token)?, self.record_lifetime(token));
+        Some(record.map_or_else(|| left.duration(), |it| it.time_left(left)))
     }
 
     /// All retained locks, in no particular order. Costs a step for each.

@@ -56,6 +56,7 @@ impl OwnedRequest {
             }
             Request::Break { .. }
             | Request::Call { .. }
+            | Request::CheckRecords
             | Request::CloseSession { .. }
             | Request::FindEntry { .. }
             | Request::HeldName { .. }

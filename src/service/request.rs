@@ -189,6 +189,9 @@ pub enum Request {
     },
     /// Returns a page of the ended grants that the leading server remembers.
     History(Box<HistoryRequest>),
+    /// Succeeds if every server would keep the record of a job for longer than a day, were it to
+    /// lead. Otherwise the refusal names a server to upgrade.
+    CheckRecords,
 }
 
 impl Request {
@@ -255,7 +258,7 @@ pub enum Answer {
     Lock(Box<LockInfo>),
     /// To `List`.
     Page(Box<Page>),
-    /// To `KeepAlive` and `CloseSession`.
+    /// To `KeepAlive`, `CloseSession` and `CheckRecords`.
     Done,
     /// To `Holdings`.
     Holdings(Box<InView<Holdings>>),

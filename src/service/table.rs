@@ -113,6 +113,8 @@ table! {
         14     "held_name"      Exempt    Large  Name           None;
     Self::History(history) => history.scope.sender(),
         14     "history"        Call      Large  History        history.scope.right();
+    Self::CheckRecords => Anyone,
+        14     "check_records"  Call      Small  Done           None;
 }
 
 /// The part of a request that depends on who sends it. The client's server overwrites it.
@@ -123,7 +125,7 @@ enum Sender<'a> {
     Client(&'a mut ClientId),
     /// A read of many locks, restricted to those that the caller may see.
     Reader(&'a mut Option<LockPatterns>),
-    /// A read of one lock, which needs no session.
+    /// A read of at most one lock, which needs no session.
     Anyone,
 }
 
@@ -201,7 +203,7 @@ mod tests {
                 0..=11 => 11,
                 12 => 12,
                 13..=17 => 13,
-                18..=20 => 14,
+                18..=21 => 14,
                 index => panic!("which version added variant {index}?"),
             };
             assert_eq!(request.since(), added_in, "{request:?}");

@@ -57,7 +57,7 @@ pub struct Versions {
 impl Versions {
     /// Those of this release. Version 12 adds the request `FindEntry`, and a preface that names a
     /// range. Version 13 adds batches, values, weights, pushed changes and `LongPoll`. Version 14
-    /// adds the reads `IsHeld`, `HeldName` and `History`, and the notes of breaks.
+    /// adds the reads `IsHeld`, `HeldName`, `History` and `CheckRecords`, and the notes of breaks.
     pub const OURS: Self = Self {
         oldest: 11,
         newest: 14,

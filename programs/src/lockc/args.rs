@@ -72,6 +72,7 @@ Examples:
   lockc run a -- sh -c 'one; two'            several commands
   lockc run --once-per 1h a -- ./report      once an hour, on any one machine
   lockc run --once $(date +%F) a -- ./bill   once for each date
+  lockc run --once v7 --remember forever a -- ./migrate
   lockc run --any gpu/0 gpu/1 -- ./train     one of them: $LOCK_NAME says which
 
 Everything after `--` is the command and its arguments.";

@@ -179,6 +179,7 @@ fn asynchronous() -> Vec<Way> {
         rust("rust-any-on-thread", &[task, &[End, Any]]).variant(),
         rust("rust-once", &[task, &[End, Once]]),
         rust("rust-once-on-thread", &[task, &[End, Once]]).variant(),
+        rust("rust-once-forever", &[task, &[End, Once]]).variant(),
         rust("rust-ticket", &[task, &[Try, End]]),
         rust("rust-ticket-on-thread", &[task, &[Try, End]]).variant(),
     ]
@@ -191,6 +192,7 @@ fn blocking() -> Vec<Way> {
         rust("blocking-all", &[&[Client, Thread, All]]).variant(),
         rust("blocking-any", &[LIBRARY, &[Any]]).variant(),
         rust("blocking-once", &[LIBRARY, &[Once]]).variant(),
+        rust("blocking-once-forever", &[LIBRARY, &[Once]]).variant(),
         rust("blocking-ticket", &[LIBRARY]).variant(),
     ]
 }
@@ -208,6 +210,12 @@ fn lockc() -> Vec<Way> {
         run("lockc-run", "", &[]),
         run("lockc-run-any", "--any", &[Any]).variant(),
         run("lockc-run-once", "--once key", &[Once]),
+        run(
+            "lockc-run-forever",
+            "--once key --remember forever",
+            &[Once],
+        )
+        .variant(),
         Way::new("lockc-acquire", Kind::Ticket, &[&[Limit, Try, Sigterm]]),
         Way::new("lockc-elect", Kind::Elect, &[&[Sigterm]]).variant(),
         Way::new("lockc-shell", Kind::Shell, &[&[Limit, Try]]).variant(),

@@ -13,7 +13,7 @@ from ._errors import InvalidArgument
 from ._info import Entry, entries
 from ._lock import BaseLock
 from ._requests import AskAll, AskAny, AskOne, Occasion
-from ._settings import Duration, File, Terms, expect, path, seconds, wait_limit
+from ._settings import Duration, File, Remember, Terms, expect, lifetime, path, seconds, wait_limit
 
 L = TypeVar("L", bound="BaseLock[Any]")
 R = TypeVar("R", bound="BaseLock[Any]")
@@ -29,19 +29,21 @@ class BaseOnce:
         name: str,
         occasion: Callable[[], tuple[str | None, float]],
         at: datetime | None,
+        remember: Remember | None,
         timeout: Duration | None,
     ) -> None:
         expect("name", name, str, "a string")
         expect("at", at, (datetime, type(None)), "a datetime")
         self._connection, self._name, self._occasion = connection, name, occasion
-        self._at = None if at is None else seconds("at", at.timestamp())
+        self._schedule = None if at is None else seconds("at", at.timestamp()), lifetime(remember)
         self._timeout = wait_limit(timeout)
         self._unused = [True]
 
     def _begin(self, owner: object) -> _native.Call[_native.Guard | None]:
         if self._timeout != 0:
             self._connection.own.warn(owner, [self._name])
-        return self._connection.clerk().once(self._name, self._occasion(), self._at, self._timeout)
+        clerk = self._connection.clerk()
+        return clerk.once(self._name, self._occasion(), self._schedule, self._timeout)
 
     def _use_as_block(self) -> None:
         try:
@@ -168,13 +170,19 @@ class BaseClient(Generic[L, R, J]):
         return self._lock_type(self, each, AskAll(each, terms), timeout)
 
     def once(
-        self, name: str, key: str | Callable[[], str], *, timeout: Duration | None = None
+        self,
+        name: str,
+        key: str | Callable[[], str],
+        *,
+        timeout: Duration | None = None,
+        remember: Remember | None = None,
     ) -> J:
         """Returns a job that runs under the lock `name` until it has succeeded once for `key`.
 
-        If `key` is a function, it is called for each run. Use that with a decorator.
+        If `key` is a function, it is called for each run. Use that with a decorator. A success
+        is remembered for a day, or for `remember`: whole seconds up to 3,660 days, or "forever".
         """
-        return self._once_type(self._connection, name, Occasion(key), None, timeout)
+        return self._once_type(self._connection, name, Occasion(key), None, remember, timeout)
 
     def once_per(
         self,
@@ -183,13 +191,15 @@ class BaseClient(Generic[L, R, J]):
         *,
         at: datetime | None = None,
         timeout: Duration | None = None,
+        remember: Remember | None = None,
     ) -> J:
         """Like `once`, for the period that contains `at`, or the start of the run.
 
-        Periods count from the Unix epoch. They are whole seconds, and at most a day.
+        Periods are whole seconds, and at most 366 days. They count from the Unix epoch, so a week
+        begins on Thursday at 00:00 UTC. `remember` must be at least one period.
         """
         occasion = Occasion(period=seconds("period", period))
-        return self._once_type(self._connection, name, occasion, at, timeout)
+        return self._once_type(self._connection, name, occasion, at, remember, timeout)
 
     @classmethod
     def _specialize(cls, lock: type[L], rlock: type[R], once: type[J]) -> None:

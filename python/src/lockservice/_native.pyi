@@ -33,7 +33,11 @@ class Clerk:
         self, names: list[str], shared: bool, permits: int | None, wait: float | None
     ) -> Call[Guard]: ...
     def once(
-        self, name: str, occasion: tuple[str | None, float], at: float | None, wait: float | None
+        self,
+        name: str,
+        occasion: tuple[str | None, float],
+        schedule: tuple[float | None, float | None],
+        wait: float | None,
     ) -> Call[Guard | None]: ...
     def acquire_ticket(
         self, terms: Terms, wait: float | None, lease: float

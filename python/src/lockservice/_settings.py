@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import math
 import os
 import threading
 from datetime import timedelta
 from numbers import Integral
-from typing import NamedTuple, Union
+from typing import Literal, NamedTuple, Union
 
 from ._errors import InvalidArgument
 
 Duration = Union[float, timedelta]
+Remember = Union[float, timedelta, Literal["forever"]]
 File = Union[str, "os.PathLike[str]"]
 
 _MOST_PERMITS = 2**32 - 1
@@ -41,6 +43,15 @@ def seconds(argument: str, duration: Duration) -> float:
 def wait_limit(timeout: Duration | None) -> float | None:
     """Returns seconds, or None for no limit, which `threading` writes as -1."""
     return None if timeout is None or timeout == -1 else seconds("timeout", timeout)
+
+
+def lifetime(remember: Remember | None) -> float | None:
+    """Returns seconds, infinity for forever, or None for the default."""
+    if remember == "forever":
+        return math.inf
+    if isinstance(remember, str):
+        raise InvalidArgument(f'`remember` must be a duration or "forever", not {remember!r}')
+    return None if remember is None else seconds("remember", remember)
 
 
 class Terms(NamedTuple):

@@ -9,10 +9,9 @@ use crate::types::LockName;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OnceError {
-    /// The period is not whole seconds, or longer than a success can be remembered.
+    /// The period is not whole seconds, from a second to 366 days.
     #[error(
-        "the period must be whole seconds, from a second to a day, but is {}; a success is \
-         remembered for at most a day",
+        "the period must be whole seconds, from a second to 366 days, but is {}",
         humantime::format_duration(*.0)
     )]
     InvalidPeriod(Duration),
@@ -42,6 +41,14 @@ pub enum OnceError {
     /// run again.
     #[error("the job succeeded, but may run again: {0:?} must not be used as a lock")]
     RecordHeld(LockName),
+    /// The time to [remember](crate::clerk::OnceRequest::remember) a success is not whole seconds,
+    /// is shorter than a second or than the period, or is longer than 3,660 days.
+    #[error(
+        "the time to remember a success must be whole seconds, from a second or one period to \
+         3,660 days, or forever, but is {}",
+        humantime::format_duration(*.0)
+    )]
+    InvalidRemember(Duration),
 }
 
 impl OnceError {

@@ -10,6 +10,7 @@ use crate::clerk::Clerk;
 use crate::clerk::driven::Driven;
 use crate::clerk::error::{AcquireError, LossReason, OnceError, ReleaseError, Unavailable};
 use crate::clerk::guard::LockGuard;
+use crate::clerk::request::LockRequest;
 use crate::config::RETRY_DELAY_MAX;
 
 /// Whether a job has to run.
@@ -128,8 +129,13 @@ impl OnceGuard {
     async fn record(&self) -> Result<LockGuard, OnceError> {
         // A guard learns of a break only afterwards, so the servers are asked.
         self.lock.confirm().await.map_err(not_recorded)?;
-        let name = &self.record.name;
-        let record = match self.clerk.request(name).shared().try_acquire().await {
+        let Record { name, lifetime, .. } = &self.record;
+        let request = self.clerk.request(name).shared();
+        let request = lifetime
+            .value()
+            .into_iter()
+            .fold(request, LockRequest::value);
+        let record = match request.try_acquire().await {
             Ok(record) => record.acquired(),
             Err(AcquireError::Unavailable(reason)) => return Err(OnceError::NotRecorded(reason)),
             Err(AcquireError::Closed) => return Err(OnceError::Lost(LossReason::Closed)),
@@ -137,7 +143,7 @@ impl OnceGuard {
             Err(_) => return Err(OnceError::Lost(LossReason::SessionLost)),
         };
         let record = record.ok_or_else(|| OnceError::RecordHeld(name.clone()))?;
-        let retained = record.retain(self.record.retention).await;
+        let retained = record.retain(lifetime.retention(lifetime.duration())).await;
         retained.map(|()| record).map_err(not_recorded)
     }
 }

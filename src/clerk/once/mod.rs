@@ -25,7 +25,7 @@ use tokio::time::sleep;
 
 pub use self::guard::{Once, OnceGuard};
 
-use self::record::{Occasion, Record};
+use self::record::{Occasion, Record, Remember};
 use super::acquire::{AcquireTerms, TimedRequest};
 use super::call::TimeLimit;
 use super::driven::Driven;
@@ -33,14 +33,16 @@ use super::error::{AcquireError, LossReason, OnceError};
 use super::guard::TryAcquired;
 use super::with_lock::blocking;
 use super::{Clerk, IntoLockName, checked};
-use crate::types::{LockName, LockValue, NameError};
+use crate::service::Request;
+use crate::types::{Lifetime, LockName, LockValue, NameError};
 
 /// How often a waiter reads a record within its retention. 4: two reads in a row may fail.
 const READS_IN_RETENTION: u32 = 4;
 
 impl Clerk {
     /// Returns a request to run the job `name` until it has succeeded once for `key`, such as a
-    /// date. The servers remember a success for a day.
+    /// date. The servers remember a success for a day, unless [`remember`](OnceRequest::remember)
+    /// or [`remember_forever`](OnceRequest::remember_forever) says otherwise.
     ///
     /// The job runs under the lock `name`, so runs never overlap, even for different keys. After a
     /// failure or the holder's death, the next candidate runs. The job runs a second time if its
@@ -60,10 +62,11 @@ impl Clerk {
         self.once_for(checked(name), Occasion::Key(key.into()))
     }
 
-    /// Like [`once`](Self::once), for the current `period`: whole seconds, at most a day.
+    /// Like [`once`](Self::once), for the current `period`: whole seconds, at most 366 days.
     ///
-    /// Periods count from the Unix epoch, by this machine's clock when the request begins. The
-    /// servers remember a success for two periods: at least a period and a minute, at most a day.
+    /// Periods count from the Unix epoch, by this machine's clock when the request begins. So a
+    /// week begins on Thursday at 00:00 UTC. The servers remember a success for two periods, and at
+    /// least for a period and a minute; if the period is at most a day, for at most a day.
     pub fn once_per(&self, name: impl IntoLockName, period: Duration) -> OnceRequest {
         self.once_for(checked(name), Occasion::Period(period))
     }
@@ -74,6 +77,7 @@ impl Clerk {
             name,
             occasion,
             at: None,
+            remember: Remember::Default,
             terms: AcquireTerms::new(),
         }
     }
@@ -87,6 +91,7 @@ pub struct OnceRequest {
     name: Result<LockName, NameError>,
     occasion: Occasion,
     at: Option<SystemTime>,
+    remember: Remember,
     terms: AcquireTerms,
 }
 
@@ -95,6 +100,23 @@ impl OnceRequest {
     /// the run. Default: the time when the request begins. A key ignores it.
     pub const fn at(mut self, time: SystemTime) -> Self {
         self.at = Some(time);
+        self
+    }
+
+    /// Sets how long the servers remember a success: whole seconds, from a second or one period to
+    /// 3,660 days. Time without a leader does not count, and a failover adds up to a day.
+    ///
+    /// More than a day needs release 0.4.0 on every server. Otherwise a job that is due is not
+    /// begun, and the error is [`Unavailable::Outdated`](super::Unavailable::Outdated).
+    pub const fn remember(mut self, time: Duration) -> Self {
+        self.remember = Remember::For(time);
+        self
+    }
+
+    /// Like [`remember`](Self::remember), until the record is [broken](Clerk::break_lock). Use it
+    /// with a cluster: a pair forgets everything if it loses both servers.
+    pub const fn remember_forever(mut self) -> Self {
+        self.remember = Remember::Forever;
         self
     }
 
@@ -118,11 +140,12 @@ impl OnceRequest {
         self.timeout(timeout)
     }
 
-    /// Returns the error that [`begin`](Self::begin) would find without asking a server.
+    /// Returns the error that [`begin`](Self::begin) would find without asking a server, or else
+    /// how long a success is remembered.
     #[cfg(feature = "internals")]
     #[doc(hidden)]
-    pub fn check(&self) -> Result<(), OnceError> {
-        self.clone().candidate().map(drop)
+    pub fn check(&self) -> Result<Lifetime, OnceError> {
+        Ok(self.clone().candidate()?.record.lifetime)
     }
 
     /// Returns that the job is done, or else its guard. Waits while another candidate runs it.
@@ -267,7 +290,7 @@ impl OnceRequest {
         let name = self.name.map_err(AcquireError::from)?;
         let now = self.at.unwrap_or_else(SystemTime::now);
         Ok(Candidate {
-            record: Record::of(&name, &self.occasion, now)?,
+            record: Record::of(&name, &self.occasion, self.remember, now)?,
             request: self.terms.begin(self.clerk)?,
             name,
         })
@@ -286,6 +309,9 @@ impl Candidate {
         const DONE: TryAcquired<Once> = TryAcquired::Acquired(Once::Done);
         if self.is_recorded(self.request.answer_limit()).await? {
             return Ok(DONE);
+        }
+        if self.record.lifetime > Lifetime::DAY {
+            self.check_servers().await?;
         }
         let lock = tokio::select! {
             biased;
@@ -310,10 +336,20 @@ impl Candidate {
         }))
     }
 
+    /// Errors if a server would end a long record within a day, so that the job would run again.
+    async fn check_servers(&self) -> Result<(), AcquireError> {
+        let (shared, limit) = (&self.request.clerk.shared, self.request.answer_limit());
+        let checked = shared.ask(&Request::CheckRecords, &limit).await;
+        checked.map_err(|error| error.unavailable(limit.after))?;
+        Ok(())
+    }
+
     /// Returns when there is a record.
     async fn recorded(&self) {
+        // Another candidate may have the default.
+        let kept = self.record.lifetime.min(Lifetime::DAY).duration();
         loop {
-            sleep(self.record.retention / READS_IN_RETENTION).await;
+            sleep(kept / READS_IN_RETENTION).await;
             if self.is_recorded(self.call_limit()).await == Ok(true) {
                 return;
             }

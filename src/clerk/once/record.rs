@@ -3,11 +3,22 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::clerk::error::OnceError;
-use crate::types::{LockName, Retention};
+use crate::types::{Lifetime, LockName};
 
 /// A record outlasts its period by one more period, and at least by this: the clocks of the
 /// candidates may differ by as much.
 const LEAST_SKEW: Duration = Duration::from_mins(1);
+
+/// A leap year.
+const LONGEST_PERIOD: Duration = Duration::from_hours(366 * 24);
+
+/// How long a request wants its success remembered.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Remember {
+    Default,
+    For(Duration),
+    Forever,
+}
 
 /// What a job runs once for.
 #[derive(Debug, Clone)]
@@ -21,7 +32,7 @@ pub(super) enum Occasion {
 pub(super) struct Record {
     /// It begins with the job's name, so that a prefix in an access policy covers both.
     pub(super) name: LockName,
-    pub(super) retention: Duration,
+    pub(super) lifetime: Lifetime,
     /// The first second of the period, as Unix time.
     pub(super) period: Option<u64>,
 }
@@ -31,30 +42,49 @@ impl Record {
     pub(super) fn of(
         job: &LockName,
         occasion: &Occasion,
+        remember: Remember,
         now: SystemTime,
     ) -> Result<Self, OnceError> {
         let job = job.as_str();
-        let (name, retention, period) = match *occasion {
+        let (name, period) = match *occasion {
             Occasion::Key(ref key) if key.is_empty() => return Err(OnceError::EmptyKey),
-            Occasion::Key(ref key) => (format!("{job}/.once/{key}"), Retention::MAX, None),
+            Occasion::Key(ref key) => (format!("{job}{}{key}", Lifetime::KEY_INFIX), None),
             Occasion::Period(length) => {
-                if length.is_zero() || length.subsec_nanos() != 0 || length > Retention::MAX {
+                if length.is_zero() || length.subsec_nanos() != 0 || length > LONGEST_PERIOD {
                     return Err(OnceError::InvalidPeriod(length));
                 }
                 let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
                 let seconds = length.as_secs();
                 let start = now - now % seconds;
-                let retention = Retention::MAX.min(length + length.max(LEAST_SKEW));
-                let name = format!("{job}/.once-per/{seconds}s/{start}");
-                (name, retention, Some(start))
+                let name = format!("{job}{}{seconds}s/{start}", Lifetime::PERIOD_INFIX);
+                (name, Some(start))
             }
         };
         let bytes = name.len();
         Ok(Self {
             name: LockName::new(name).map_err(|_| OnceError::TooLong { bytes })?,
-            retention,
+            lifetime: occasion.lifetime(remember)?,
             period,
         })
+    }
+}
+
+impl Occasion {
+    fn lifetime(&self, remember: Remember) -> Result<Lifetime, OnceError> {
+        let day = Lifetime::DAY.duration();
+        let time = match (remember, self) {
+            (Remember::Forever, _) => return Ok(Lifetime::FOREVER),
+            // The job would run again within its period.
+            (Remember::For(time), Self::Period(length)) if time < *length => {
+                return Err(OnceError::InvalidRemember(time));
+            }
+            (Remember::For(time), _) => time,
+            (Remember::Default, Self::Key(_)) => day,
+            (Remember::Default, &Self::Period(length)) if length > day => 2 * length,
+            // Servers of every release keep that.
+            (Remember::Default, &Self::Period(length)) => day.min(length + length.max(LEAST_SKEW)),
+        };
+        Lifetime::new(time).ok_or(OnceError::InvalidRemember(time))
     }
 }
 
@@ -64,7 +94,8 @@ mod tests {
 
     fn record(occasion: &Occasion, now: u64) -> Result<Record, OnceError> {
         let job = LockName::new("job").expect("a name");
-        Record::of(&job, occasion, UNIX_EPOCH + Duration::from_secs(now))
+        let now = UNIX_EPOCH + Duration::from_secs(now);
+        Record::of(&job, occasion, Remember::Default, now)
     }
 
     /// Releases must agree on these names, or a job would run once for each.
@@ -76,13 +107,15 @@ mod tests {
             (3_600, 7_200, 7_200, 7_200),
             (3_600, 10_799, 7_200, 7_200),
             (86_400, 90_000, 86_400, 86_400),
+            (604_800, 700_000, 604_800, 1_209_600),
+            (31_622_400, 7, 0, 63_244_800),
         ] {
             let period = Occasion::Period(Duration::from_secs(seconds));
             let record = record(&period, now).expect("a record");
             let name = format!("job/.once-per/{seconds}s/{start}");
             assert_eq!(record.name.as_str(), name);
             assert_eq!(record.period, Some(start));
-            assert_eq!(record.retention.as_secs(), kept);
+            assert_eq!(record.lifetime.duration().as_secs(), kept);
         }
     }
 
@@ -90,12 +123,33 @@ mod tests {
     fn a_key_is_remembered_for_a_day() {
         let record = record(&Occasion::Key("2031-04-05".into()), 0).expect("a record");
         assert_eq!(record.name.as_str(), "job/.once/2031-04-05");
-        assert_eq!((record.period, record.retention), (None, Retention::MAX));
+        assert_eq!((record.period, record.lifetime), (None, Lifetime::DAY));
+    }
+
+    #[test]
+    fn a_success_is_remembered_for_whole_seconds_and_at_least_for_its_period() {
+        let (key, minute) = (Occasion::Key("k".into()), Duration::from_mins(1));
+        for (occasion, millis, is_valid) in [
+            (&key, 0, false),
+            (&key, 1_000, true),
+            (&key, 1_500, false),
+            (&key, 3_660 * 86_400_000, true),
+            (&key, 3_660 * 86_400_000 + 1_000, false),
+            (&key, u64::MAX, false),
+            (&Occasion::Period(minute), 59_000, false),
+            (&Occasion::Period(minute), 60_000, true),
+        ] {
+            let time = Duration::from_millis(millis);
+            let found = occasion.lifetime(Remember::For(time));
+            let expected = is_valid.then_some(time);
+            let expected = expected.ok_or(OnceError::InvalidRemember(time));
+            assert_eq!(found.map(Lifetime::duration), expected);
+        }
     }
 
     #[test]
     fn what_no_record_can_cover_is_refused() {
-        for period in [0, 500, 1_500, 86_401_000, u64::MAX].map(Duration::from_millis) {
+        for period in [0, 500, 1_500, 31_622_401_000, u64::MAX].map(Duration::from_millis) {
             let refused = record(&Occasion::Period(period), 0);
             assert_eq!(refused, Err(OnceError::InvalidPeriod(period)));
         }

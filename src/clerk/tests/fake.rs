@@ -407,6 +407,7 @@ impl Fake {
             | Request::ShowReleased { .. }
             | Request::IsHeld { .. }
             | Request::History(_)
+            | Request::CheckRecords
             | Request::List { .. } => script.unleased,
             Request::OpenSession { terms: Some(_), .. } => script.leased,
             // So a watch lists the locks. Real servers test the pushed one.
@@ -516,6 +517,7 @@ impl Fake {
             Request::Show { name } | Request::ShowReleased { name } => {
                 Answer::Lock(script.show(name).into())
             }
+            Request::CheckRecords => Answer::Done,
             Request::IsHeld { name } => Answer::Call(script.show(name).is_held()),
             Request::HeldName { acquired, .. } => {
                 let name = |request: &Request| match request {
@@ -612,6 +614,7 @@ fn kind_of(request: &Request) -> Option<Kind> {
         | Request::KeepAlive { .. }
         | Request::Watch(_)
         | Request::History(_)
+        | Request::CheckRecords
         | Request::IsHeld { .. }
         | Request::CloseSession { .. } => return None,
     })

@@ -104,8 +104,8 @@ impl<T> Leader<T> {
             }
         }
         let mut retentions = Retentions::default();
-        for (token, left) in machine.retentions() {
-            retentions.begin(token, left, now);
+        for (token, _) in machine.retentions() {
+            retentions.begin(token, machine, now);
         }
         let mut leader = Self {
             last_seen: LastSeen::new(others.into_iter(), now, session_time_to_live),
@@ -210,10 +210,7 @@ impl<T> Leader<T> {
     /// Starts the timer of a retention.
     fn retained(&mut self, now: Now, machine: &Machine, id: &CallId, acquired: Seq) {
         if let Some(token) = grant(machine, id, acquired) {
-            self.retentions.end(token);
-            if let Some(left) = machine.retention(token) {
-                self.retentions.begin(token, left, now);
-            }
+            self.retentions.begin(token, machine, now);
         }
     }
 
@@ -254,11 +251,7 @@ impl<T> Leader<T> {
     pub(crate) fn restart(&mut self, now: Now, machine: &Machine, command: &Command) {
         match command {
             Command::Expire { session, .. } => self.begin(now, machine, *session),
-            Command::Elapse { token, .. } => {
-                if let Some(left) = machine.retention(*token) {
-                    self.retentions.begin(*token, left, now);
-                }
-            }
+            Command::Elapse { token, .. } => self.retentions.begin(*token, machine, now),
             Command::Retain { id, acquired, .. } => self.retentions.settled(*id, *acquired),
             Command::OpenSession { .. }
             | Command::Call { .. }

@@ -59,6 +59,11 @@ impl PlanContext<'_> {
         let PeerVersion { server, version } = self.oldest?;
         (!is_enabled && version < required).then_some(server)
     }
+
+    fn all_speak(&self, version: u16) -> Result<Answer, Refusal> {
+        let older = self.oldest.filter(|it| it.version < version);
+        older.map_or(Ok(Answer::Done), |it| Err(it.server.into()))
+    }
 }
 
 impl<T> Leader<T> {
@@ -140,6 +145,7 @@ impl<T> Leader<T> {
             Request::History(request) => {
                 Plan::Read(Ok(Answer::History(machine.history(request).into())))
             }
+            Request::CheckRecords => Plan::Read(context.all_speak(request.since())),
             Request::Watch(request) => self.watch(context, request),
             Request::Poll {
                 client,

@@ -5,6 +5,9 @@
 //! from there. So a retention never ends early, and a failover extends it by at most one interval.
 //! A leader that hands over first replicates all remaining times.
 //!
+//! Records of jobs are many and long, and ending late does them no harm. So their interval is a
+//! day, and one that is kept forever has no timer. [`Lifetime`] says how they outlast a day.
+//!
 //! The race: if a command of the old timer followed a `Retain` in the log, it would cut the new
 //! retention short. So a timer proposes nothing while a `Retain` of its lock is in flight. The
 //! timer keeps running, because the `Retain` may be refused.
@@ -20,13 +23,16 @@ use super::leases::{EXPIRIES_IN_STEP, EXPIRY_PAUSE};
 use crate::config::RETENTION_STEPS;
 use crate::machine::{Command, Machine};
 use crate::service::{Acquired, CallId};
-use crate::types::{Retention, Seq, Token};
+use crate::types::{Lifetime, Retention, Seq, Token};
 
 /// The shortest interval between two such commands of a retention.
 const SHORTEST_STEP: Duration = Duration::from_secs(1);
 
 /// The longest one. 50 s: with the time to commit, a failover adds less than a minute.
 const LONGEST_STEP: Duration = Duration::from_secs(50);
+
+/// The interval for a record. A day: one that lasts no longer costs only the command that ends it.
+const RECORD_STEP: Duration = Lifetime::DAY.duration();
 
 /// The retentions that this leader knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -44,19 +50,26 @@ struct RetentionTimer {
     ends: Now,
     /// When to replicate the remaining time.
     due: Now,
+    /// Set if the lock is a record.
+    record: Option<Lifetime>,
 }
 
 impl RetentionTimer {
-    fn new(ends: Now, now: Now) -> Self {
+    fn new(ends: Now, record: Option<Lifetime>, now: Now) -> Self {
         let left = ends.since(now);
-        let step = (left / RETENTION_STEPS).clamp(SHORTEST_STEP, LONGEST_STEP);
+        let step = match record {
+            Some(_) => RECORD_STEP,
+            None => (left / RETENTION_STEPS).clamp(SHORTEST_STEP, LONGEST_STEP),
+        };
         let due = now.after(step.min(left));
-        Self { ends, due }
+        Self { ends, due, record }
     }
 
     /// The command that replicates the remaining time.
     fn elapse(&self, token: Token, now: Now) -> Command {
-        let left = Retention::new(self.ends.since(now)).unwrap_or_default();
+        let left = self.ends.since(now);
+        let left = self.record.map_or(left, |it| it.retention(left));
+        let left = Retention::new(left).unwrap_or_default();
         Command::Elapse { token, left }
     }
 }
@@ -67,10 +80,17 @@ impl Retentions {
         assert_eq!(timers, deadlines, "each retention has one deadline");
     }
 
-    /// Starts a timer, or restarts it.
-    pub(super) fn begin(&mut self, token: Token, left: Retention, now: Now) {
+    /// Starts or restarts a timer with the replicated time, or ends it if there is none.
+    pub(super) fn begin(&mut self, token: Token, machine: &Machine, now: Now) {
+        match (machine.time_left(token), machine.record_lifetime(token)) {
+            (None, _) | (_, Some(Lifetime::FOREVER)) => self.end(token),
+            (Some(left), record) => self.start(token, left, record, now),
+        }
+    }
+
+    fn start(&mut self, token: Token, left: Duration, record: Option<Lifetime>, now: Now) {
         self.end(token);
-        self.insert(token, RetentionTimer::new(now.after(left.duration()), now));
+        self.insert(token, RetentionTimer::new(now.after(left), record, now));
     }
 
     fn insert(&mut self, token: Token, timer: RetentionTimer) {
@@ -131,7 +151,7 @@ impl Retentions {
             }
             commands.push(timer.elapse(token, now));
             if now < timer.ends {
-                self.insert(token, RetentionTimer::new(timer.ends, now));
+                self.insert(token, RetentionTimer::new(timer.ends, timer.record, now));
             }
             if commands.len() == EXPIRIES_IN_STEP {
                 self.paused_until = now.after(EXPIRY_PAUSE);
@@ -155,8 +175,7 @@ impl Retentions {
     pub(super) fn end_now(&mut self, token: Token, now: Now) {
         if self.timers.contains_key(&token) {
             self.end(token);
-            let (ends, due) = (now, now);
-            self.insert(token, RetentionTimer { ends, due });
+            self.insert(token, RetentionTimer::new(now, None, now));
         }
     }
 
@@ -214,7 +233,7 @@ mod tests {
     fn many_long_retentions_are_replicated_every_50_seconds_in_steps_with_pauses() {
         let (mut retentions, machine) = (Retentions::default(), Machine::default());
         for token in 0..=EXPIRIES_IN_STEP as u64 {
-            retentions.begin(Token(token), retention(3_600), at(0));
+            retentions.start(Token(token), retention(3_600).duration(), None, at(0));
         }
         assert_eq!(retentions.next_due(), Some(at(50)));
         assert_eq!(
@@ -230,7 +249,7 @@ mod tests {
     #[test]
     fn the_remaining_time_is_replicated_in_shrinking_steps_until_it_is_zero() {
         let mut retentions = Retentions::default();
-        retentions.begin(TOKEN, retention(16), at(100));
+        retentions.start(TOKEN, retention(16).duration(), None, at(100));
         assert_eq!(retentions.next_due(), Some(at(104)));
         assert_eq!(take(&mut retentions, at(103)), None);
         assert_eq!(take(&mut retentions, at(104)), Some((TOKEN, retention(12))));
@@ -247,8 +266,8 @@ mod tests {
     #[test]
     fn a_restarted_retention_ends_later_and_an_ended_one_leaves_no_trace() {
         let mut retentions = Retentions::default();
-        retentions.begin(TOKEN, retention(1), at(0));
-        retentions.begin(TOKEN, retention(2), at(0));
+        retentions.start(TOKEN, retention(1).duration(), None, at(0));
+        retentions.start(TOKEN, retention(2).duration(), None, at(0));
         assert_eq!(take(&mut retentions, at(1)), Some((TOKEN, retention(1))));
         retentions.end(TOKEN);
         assert_eq!(retentions, Retentions::default());

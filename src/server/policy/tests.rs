@@ -23,7 +23,7 @@ fn expected(method: &str) -> Option<Right> {
         "Show" | "Observe" => Some(Right::Look),
         // A listing has only what the client may look at. The others are about its own session.
         "List" | "OpenSession" | "Release" | "Retain" | "Poll" | "Holdings" | "FindEntry"
-        | "KeepAlive" | "CloseSession" | "SetValue" | "HeldName" => None,
+        | "KeepAlive" | "CloseSession" | "SetValue" | "HeldName" | "CheckRecords" => None,
         other => panic!("who may send `{other}`?"),
     }
 }
@@ -47,6 +47,7 @@ fn each_request_needs_its_right_to_its_lock() {
                     Request::Watch(_) | Request::History(_) => "Observe",
                     Request::SetValue { .. } => "SetValue",
                     Request::IsHeld { .. } => "IsHeld",
+                    Request::CheckRecords => "CheckRecords",
                     Request::HeldName { .. } => "HeldName",
                     Request::LongPoll { .. } => "Poll",
                     other => LockServiceRequest::from(other.clone()).kind(),

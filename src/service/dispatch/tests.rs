@@ -242,6 +242,7 @@ pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
         (Request::IsHeld { name: name.clone() }, Answer::Call(true)),
         held_name(name.clone()),
         history(name.clone()),
+        (Request::CheckRecords, Answer::Done),
         (Request::Show { name }, Answer::Lock(free("x").into())),
         (list, Answer::Page(page.into())),
         polled,

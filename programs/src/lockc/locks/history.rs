@@ -4,20 +4,20 @@ use std::time::{Duration, SystemTime};
 
 use serde::Serialize;
 
-use super::view::{roughly, stamp};
+use super::view::{is_forever, roughly, stamp};
 use crate::escape::escaped;
 use crate::view::history::HistoryView;
 use crate::view::locks::WhyView;
 use crate::view::table::{Column, table};
 use lockservice::clerk::{Clerk, InspectError};
 use lockservice::inspect::{EndedGrant, GrantEnd, History, WaitGraph};
-use lockservice::types::{LockName, SessionName, UnixTime};
+use lockservice::types::{Lifetime, LockName, SessionName, UnixTime};
 
 /// How many grants `lockc why` shows.
 const LAST_GRANTS: usize = 5;
 
 /// What follows the name of a job in the names of its records of success.
-const RECORDS: [&str; 2] = ["/.once/", "/.once-per/"];
+const RECORDS: [&str; 2] = [Lifetime::KEY_INFIX, Lifetime::PERIOD_INFIX];
 
 /// The answer to `lockc why`.
 pub(in crate::lockc) struct Explanation {
@@ -122,6 +122,9 @@ impl Success {
         let by = self.session_name.as_ref();
         let by = by.map_or_else(String::new, |it| format!(", by {}", escaped(it.as_str())));
         let effect = match self.retained_seconds.map(Duration::from_secs) {
+            Some(left) if is_forever(left) => {
+                "skips runs for the same key or period forever".to_owned()
+            }
             Some(left) => format!(
                 "skips runs for the same key or period for {}",
                 roughly(left)

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use crate::escape::escaped;
 use crate::view::table::{Column, table};
 use lockservice::service::{LockInfo, LockMode, QueueEntryInfo};
-use lockservice::types::{ClientAddress, Token, UnixTime};
+use lockservice::types::{ClientAddress, Lifetime, Token, UnixTime};
 
 /// Returns a table with a row for each holder, for a terminal with `width` columns.
 pub(in crate::lockc) fn listing_table(locks: &[LockInfo], width: Option<usize>) -> String {
@@ -200,7 +200,9 @@ pub(super) fn holder(entry: &QueueEntryInfo, now: SystemTime) -> String {
         let held = now.duration_since(since.time()).unwrap_or_default();
         text = format!("{text}, for {}", roughly(held));
     }
-    if let Some(left) = entry.retained_for {
+    if entry.retained_for.is_some_and(is_forever) {
+        text.push_str(", retained forever");
+    } else if let Some(left) = entry.retained_for {
         let until = stamp(now.checked_add(left).unwrap_or(now));
         let left = roughly(left);
         text = if entry.is_left {
@@ -214,8 +216,16 @@ pub(super) fn holder(entry: &QueueEntryInfo, now: SystemTime) -> String {
 
 /// `49 seconds left`, if the holder has released the lock, and only its retention holds it.
 fn retention(entry: &QueueEntryInfo) -> String {
-    let left = entry.retained_for.filter(|_| entry.is_left);
-    left.map_or_else(String::new, |left| format!("{} left", roughly(left)))
+    match entry.retained_for.filter(|_| entry.is_left) {
+        None => String::new(),
+        Some(left) if is_forever(left) => "forever".to_owned(),
+        Some(left) => format!("{} left", roughly(left)),
+    }
+}
+
+/// Whether a retention is that of a record which never ends.
+pub(super) fn is_forever(left: Duration) -> bool {
+    left == Lifetime::FOREVER.duration()
 }
 
 /// Formats a span in the largest unit that fits into it twice.

@@ -2,31 +2,32 @@
 
 use std::time::SystemTime;
 
-use super::options::RunOptions;
+use super::options::{Remember, RunOptions};
 use crate::lockc::request::QueueTime;
 use lockservice::clerk::{
     AcquireError, AnyRequest, Clerk, LockGuard, LockRequest, Once, OnceError, OnceGuard,
     OnceRequest,
 };
+use lockservice::types::Lifetime;
 
 /// A request that can be repeated.
 pub(super) enum Wanted {
     One(LockRequest),
     Any(AnyRequest),
-    Once(OnceRequest),
+    Once(OnceRequest, Lifetime),
 }
 
 /// The lock that the command runs under.
 pub(super) enum Hold {
     Lock(LockGuard),
-    Job(OnceGuard),
+    Job(OnceGuard, Lifetime),
 }
 
 impl Hold {
     pub(super) fn guard(&self) -> &LockGuard {
         match self {
             Self::Lock(guard) => guard,
-            Self::Job(job) => job,
+            Self::Job(job, _) => job,
         }
     }
 }
@@ -50,8 +51,14 @@ impl Wanted {
                 return Ok(Self::Any(value.into_iter().fold(any, AnyRequest::value)));
             }
         };
-        once.check()?;
-        Ok(Self::Once(value.into_iter().fold(once, OnceRequest::value)))
+        let once = match options.remember {
+            None => once,
+            Some(Remember::For(time)) => once.remember(time),
+            Some(Remember::Forever) => once.remember_forever(),
+        };
+        let lifetime = once.check()?;
+        let once = value.into_iter().fold(once, OnceRequest::value);
+        Ok(Self::Once(once, lifetime))
     }
 
     /// Asks once. Returns none if others hold the lock.
@@ -66,8 +73,9 @@ impl Wanted {
         let guard = match self {
             Self::One(request) => one(request.clone(), time).await?,
             Self::Any(request) => any(request.clone(), time).await?,
-            Self::Once(request) => {
-                let job = |it: Once| it.due().map_or(Once::Done, |it| Once::Due(Hold::Job(it)));
+            Self::Once(request, lifetime) => {
+                let due = |job| Once::Due(Hold::Job(job, *lifetime));
+                let job = |it: Once| it.due().map_or(Once::Done, due);
                 return match once(request.clone(), time).await {
                     Ok(once) => Ok(once.map(job)),
                     Err(OnceError::Acquire(error)) => Err(error),

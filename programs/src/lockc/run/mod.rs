@@ -18,6 +18,7 @@ mod launch;
 mod left;
 mod options;
 mod process;
+mod report;
 mod signals;
 mod stragglers;
 mod supervise;
@@ -28,7 +29,7 @@ use std::env;
 use std::fs;
 use std::io;
 use std::process::ExitCode;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
 use rustix::process::Signal;
@@ -161,9 +162,12 @@ async fn acquire_and_run(
     };
     match acquired {
         Ok(Some(Once::Due(hold))) => run_under(hold, signals, terms, options, timeout).await,
-        Ok(Some(Once::Done)) => Ok(skip(options, started)),
+        Ok(Some(Once::Done)) => {
+            report::skipped(options, started);
+            Ok(Exit::Yes)
+        }
         Ok(None) => Ok(request.refuse(clerk, names, "not run").await),
-        Err(error) if error.exit() == Exit::Denied && matches!(wanted, Wanted::Once(_)) => {
+        Err(error) if error.exit() == Exit::Denied && matches!(wanted, Wanted::Once(..)) => {
             Err(Unfinished::NoRecord(error, options.name.clone()))
         }
         Err(error) => Err(error.into()),
@@ -210,8 +214,11 @@ async fn run_under(
         return Err(cut.into());
     }
     let release = match hold {
-        Hold::Job(job) if exit == Exit::Code(0) => return record(job, signals, timeout).await,
-        Hold::Job(job) => job.release().left_future(),
+        Hold::Job(job, lifetime) if exit == Exit::Code(0) => {
+            let report = || report::recorded(options, lifetime);
+            return record(job, signals, timeout, report).await;
+        }
+        Hold::Job(job, _) => job.release().left_future(),
         Hold::Lock(guard) => guard.release().right_future(),
     };
     let released = tokio::select! {
@@ -229,6 +236,7 @@ async fn record(
     job: OnceGuard,
     signals: &mut Signals,
     timeout: Duration,
+    report: impl FnOnce(),
 ) -> Result<Exit, Unfinished> {
     tokio::select! {
         biased;
@@ -236,7 +244,11 @@ async fn record(
             complain("lockc", &"the job has succeeded, but its record was not confirmed");
             Ok(exit)
         }
-        recorded = job.succeed() => Ok(recorded.map(|()| Exit::Code(0))?),
+        recorded = job.succeed() => {
+            recorded?;
+            report();
+            Ok(Exit::Code(0))
+        }
     }
 }
 
@@ -248,31 +260,10 @@ fn environment(hold: &Hold) -> Vec<(&'static str, String)> {
         ("LOCK_TOKEN", guard.token().to_string()),
         (nesting::SESSION, guard.session().to_string()),
     ];
-    if let Hold::Job(job) = hold {
+    if let Hold::Job(job, _) = hold {
         environment.extend(job.period().map(|it| ("LOCK_PERIOD", it.to_string())));
     }
     environment
-}
-
-/// Reports that the command has succeeded already.
-fn skip(options: &RunOptions, started: SystemTime) -> Exit {
-    let occasion = match (&options.once, options.once_per) {
-        (Some(key), _) => format!("for the key `{key}`"),
-        (None, period) => {
-            let now = started.duration_since(UNIX_EPOCH).unwrap_or_default();
-            let over = now.as_secs() % period.map_or(1, |it| it.as_secs());
-            let start = humantime::format_rfc3339_seconds(started - Duration::from_secs(over));
-            format!("in the period that began at {start}")
-        }
-    };
-    if !options.quiet {
-        let name = options.name.as_str();
-        complain(
-            "lockc",
-            &format!("not run: {name} has succeeded already {occasion}"),
-        );
-    }
-    Exit::Yes
 }
 
 /// Checks that the lock was held until the command ended.

@@ -35,23 +35,23 @@ pub(in crate::lockc) struct RunOptions {
     pub(super) name: LockName,
     #[command(flatten)]
     pub(in crate::lockc) request: RequestOptions,
-    /// Run only until the command has succeeded once in this period: whole seconds, 1s to 1d
+    /// Run only until the command has succeeded once in this period: whole seconds, 1s to 366d
     ///
     /// Whoever comes later in the period, on any machine, exits with 0 without running it. After a
     /// failure, the next candidate runs it. Periods count from the Unix epoch, by this machine's
-    /// clock when `lockc` starts; `LOCK_PERIOD` has the first second. A success is remembered for
-    /// two periods: at least a period and a minute, at most a day. The command runs again if its
-    /// machine dies before the success is recorded, or if a pair loses both servers.
+    /// clock when `lockc` starts; `LOCK_PERIOD` has the first second. So a week begins on Thursday
+    /// at 00:00 UTC. The command runs again if its machine dies before the success is recorded, or
+    /// if a pair loses both servers.
     #[arg(
         long,
         value_name = "DURATION",
-        value_parser = options::duration,
+        value_parser = options::span,
         allow_hyphen_values = true,
         group = "occasion",
         conflicts_with_all = ["shared", "permits", "any", "at_least"]
     )]
     pub(super) once_per: Option<Duration>,
-    /// Like --once-per, for a key such as a date; a success is remembered for a day
+    /// Like --once-per, for a key such as a date or a version
     #[arg(
         long,
         value_name = "KEY",
@@ -59,7 +59,20 @@ pub(in crate::lockc) struct RunOptions {
         conflicts_with_all = ["shared", "permits", "any", "at_least"]
     )]
     pub(super) once: Option<String>,
-    /// Do not report that the command has succeeded already
+    /// How long a success is remembered, or `forever`; default: a day for --once
+    ///
+    /// Whole seconds, from a second or one period to 3660d. The default for --once-per is two
+    /// periods, and at least a period and a minute; for a period of up to a day, at most a day.
+    /// `lockc ls NAME/.once` lists the records of successes, and `lockc break` removes one.
+    #[arg(
+        long,
+        value_name = "DURATION|forever",
+        value_parser = remember,
+        allow_hyphen_values = true,
+        requires = "occasion"
+    )]
+    pub(super) remember: Option<Remember>,
+    /// Do not report a success, or that the command has succeeded already
     #[arg(short, long, requires = "occasion")]
     pub(super) quiet: bool,
     /// Take any one of these locks, in place of NAME; `LOCK_NAME` says which
@@ -105,6 +118,27 @@ pub(in crate::lockc) struct RunOptions {
         value_hint = ValueHint::CommandWithArguments
     )]
     command: Vec<OsString>,
+}
+
+/// The value of `--remember`. The clerk checks its range.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Remember {
+    For(Duration),
+    Forever,
+}
+
+/// Why a text is no value for `--remember`.
+#[derive(Debug, thiserror::Error)]
+#[error("expected `forever` or a duration: {0}")]
+struct RememberError(DurationError);
+
+fn remember(text: &str) -> Result<Remember, RememberError> {
+    if text.trim() == "forever" {
+        return Ok(Remember::Forever);
+    }
+    options::span(text)
+        .map(Remember::For)
+        .map_err(RememberError)
 }
 
 /// Why a text is no value for `--at-least`.

@@ -1,10 +1,11 @@
 //! The drivers of the async client. Each way is written as the manual shows it.
 
+use std::convert::identity;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use lockservice::{Clerk, GuardState, LockGuard, OnceGuard, TicketGuard, Token};
+use lockservice::{Clerk, GuardState, LockGuard, OnceGuard, OnceRequest, TicketGuard, Token};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc;
 
@@ -147,7 +148,8 @@ async fn attempt(way: &str, it: Attempt) -> Outcome {
         "all" => all(it).await,
         "any" => any(it).await,
         "any-on-thread" => any_on_thread(it).await,
-        "once" => once(it).await,
+        "once" => once(it, identity).await,
+        "once-forever" => once(it, OnceRequest::remember_forever).await,
         "once-on-thread" => once_on_thread(it).await,
         "ticket" => ticket(it).await,
         "ticket-on-thread" => ticket_on_thread(it).await,
@@ -206,8 +208,8 @@ async fn with_guard_blocking(it: Attempt) -> Outcome {
     Ok(request.with_guard_blocking(work).await?)
 }
 
-async fn once(it: Attempt) -> Outcome {
-    let request = limited!(it.clerk.once(name(), "key"), it.limit);
+async fn once(it: Attempt, remember: fn(OnceRequest) -> OnceRequest) -> Outcome {
+    let request = limited!(remember(it.clerk.once(name(), "key")), it.limit);
     let job = async |job: &OnceGuard| {
         it.work(job.token(), || job.state()).await;
         Ok(())

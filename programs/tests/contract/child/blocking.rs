@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lockservice::blocking::{Clerk, LockGuard};
+use lockservice::blocking::{Clerk, LockGuard, OnceRequest};
 use lockservice::{GuardState, Token};
 use tokio::sync::mpsc;
 
@@ -57,7 +57,8 @@ impl Driver {
             "with-lock" => self.with_lock(),
             "all" => self.all(),
             "any" => self.any(),
-            "once" => self.once(),
+            "once" => self.once(self.clerk.once(name(), "key")),
+            "once-forever" => self.once(self.clerk.once(name(), "key").remember_forever()),
             "ticket" => self.ticket(),
             _ => panic!("there is no way `blocking-{way}`"),
         }
@@ -94,8 +95,7 @@ impl Driver {
         clerk.with_locks(names(), |all| self.work(all[0].token(), || all[0].state()))?
     }
 
-    fn once(&mut self) -> Outcome {
-        let request = self.clerk.once(name(), "key");
+    fn once(&mut self, request: OnceRequest) -> Outcome {
         let once = match self.limit {
             Some(Duration::ZERO) => acquired(request.try_begin()?)?,
             limit => limited!(request, limit).begin()?,

@@ -3,6 +3,7 @@
 
 mod broken;
 mod reads;
+mod records;
 mod reports;
 mod waiters;
 mod watches;

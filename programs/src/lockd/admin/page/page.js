@@ -62,8 +62,10 @@ const date = (moment) => new Date(moment * 1000).toLocaleString();
 const askedAt = (grant) => grant.since - (grant.waited_seconds ?? 0);
 const micros = (us) => (us < 1000 ? `${us.toFixed(0)} us` : `${(us / 1000).toFixed(1)} ms`);
 const who = (entry) => entry.session_name ?? `${entry.client}/${entry.session}`;
+const FOREVER = 36500 * 86400; // the `retained_seconds` of a record that never ends
+const timeLeft = (seconds) => (seconds === FOREVER ? " forever" : `, ${span(seconds)} left`);
 const retention = (entry) => (
-  entry?.is_left ? `retained, ${span(entry.retained_seconds)} left` : undefined
+  entry?.is_left ? `retained${timeLeft(entry.retained_seconds)}` : undefined
 );
 const mode = (entry) => {
   if (entry.mode !== "permits") return entry.mode;

@@ -3,6 +3,8 @@
 
 mod any;
 mod once;
+#[cfg(target_os = "linux")]
+mod remember;
 mod tickets;
 
 use std::fs;

@@ -81,7 +81,8 @@ async fn the_next_candidate_runs_after_a_failure_a_death_or_a_loss() {
         assert_eq!(broken.exited().await.code(), Some(75));
 
         let job = run("-- echo runs");
-        assert_eq!(group.script(&job).await.expect(0, ""), "runs\n");
+        let said = "job has succeeded, which is remembered for 1 day (--remember sets";
+        assert_eq!(group.script(&job).await.expect(0, said), "runs\n");
         let said = "lockc: not run: job has succeeded already for the key `key`\n";
         assert_eq!(group.script(&job).await.expect(0, said), "");
         assert_eq!(
@@ -106,11 +107,21 @@ async fn a_job_needs_only_the_right_to_lock_a_prefix_and_is_refused_before_it_ru
         let mut group = group.with(&[format!("--access={}", file.display())]);
         group.start_all().await;
         for (words, code, said, printed) in [
-            ("--once k jobs/a", 0, "", "runs\n"),
+            ("--once k jobs/a -q", 0, "", "runs\n"),
+            ("--once-per 366d jobs/a", 0, "for 732 days\n", "runs\n"),
+            ("--once-per 1h jobs/a", 0, "for 2 hours\n", "runs\n"),
+            (
+                "--once l --remember 90 jobs/a",
+                0,
+                "for 90 seconds\n",
+                "runs\n",
+            ),
+            ("--once-per 2h --remember 1h jobs/a", 2, "one period", ""),
+            ("--once-per 0 jobs/a", 2, "from a second", ""),
             ("--once k jobs/a", 0, "succeeded already", ""),
             ("--once k exact", 77, "and exact/.once*", ""),
             ("--once '' jobs/a", 2, "must not be empty", ""),
-            ("--once-per 25h jobs/a", 2, "at most a day", ""),
+            ("--once-per 367d jobs/a", 2, "366 days", ""),
             ("--once-per 1.5 jobs/a", 2, "whole seconds", ""),
         ] {
             let script = format!("lockc run {words} -- echo runs");

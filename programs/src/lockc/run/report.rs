@@ -1,0 +1,55 @@
+//! What `lockc run` says about the success of a job, unless it is quiet.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use super::options::RunOptions;
+use crate::exit::complain;
+use crate::text::counted;
+use lockservice::types::Lifetime;
+
+/// Reports that the command has succeeded already. `time` is in its period.
+pub(super) fn skipped(options: &RunOptions, time: SystemTime) {
+    let occasion = match (&options.once, options.once_per) {
+        (Some(key), _) => format!("for the key `{key}`"),
+        (None, period) => {
+            let now = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+            let over = now.as_secs() % period.map_or(1, |it| it.as_secs());
+            let start = humantime::format_rfc3339_seconds(time - Duration::from_secs(over));
+            format!("in the period that began at {start}")
+        }
+    };
+    let name = options.name.as_str();
+    let message = format!("not run: {name} has succeeded already {occasion}");
+    say(options, &message);
+}
+
+/// Reports how long a new success is remembered.
+pub(super) fn recorded(options: &RunOptions, lifetime: Lifetime) {
+    let (name, time) = (options.name.as_str(), how_long(lifetime));
+    let is_default = options.remember.is_none() && options.once.is_some();
+    let hint = if is_default {
+        " (--remember sets another time)"
+    } else {
+        ""
+    };
+    let message = format!("{name} has succeeded, which is remembered {time}{hint}");
+    say(options, &message);
+}
+
+fn say(options: &RunOptions, message: &str) {
+    if !options.quiet {
+        complain("lockc", &message);
+    }
+}
+
+/// `forever`, or the time in the largest unit that divides it.
+fn how_long(lifetime: Lifetime) -> String {
+    let time = match lifetime.duration().as_secs() {
+        _ if lifetime == Lifetime::FOREVER => return "forever".to_owned(),
+        seconds if seconds % 86_400 == 0 => counted(seconds / 86_400, "day"),
+        seconds if seconds % 3_600 == 0 => counted(seconds / 3_600, "hour"),
+        seconds if seconds % 60 == 0 => counted(seconds / 60, "minute"),
+        seconds => counted(seconds, "second"),
+    };
+    format!("for {time}")
+}

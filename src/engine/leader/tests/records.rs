@@ -1,0 +1,119 @@
+//! The records of jobs: retained locks that may outlast a day, and that rest.
+
+use super::*;
+use crate::service::{AcquireAttributes, Outdated, PeerVersion};
+use crate::types::{Lifetime, LockName, LockValue, MemberId};
+
+const HOUR: u64 = 3_600;
+const DAY: u64 = 24 * HOUR;
+
+fn name() -> LockName {
+    "job/.once/key".parse().expect("a good name")
+}
+
+fn days(count: u64) -> Lifetime {
+    Lifetime::new(Duration::from_secs(count * DAY)).expect("a lifetime")
+}
+
+/// An engine without sessions, and with a record as a clerk makes it.
+fn recorded(lifetime: Lifetime) -> Engine {
+    let (mut engine, sessions) = Engine::new();
+    let id = engine.call_id(sessions[0]);
+    let (mode, waits) = (LockMode::Shared, false);
+    let attributes = AcquireAttributes {
+        value: lifetime.value().and_then(|it| LockValue::new(it).ok()),
+        ..AcquireAttributes::default()
+    };
+    let acquire = Request::acquire(id, name(), AcquireOptions { mode, waits }, attributes);
+    let retain = Request::Retain {
+        id: engine.call_id(sessions[0]),
+        acquired: id.seq,
+        retention: Retention::new(lifetime.retention(lifetime.duration())).expect("a day"),
+    };
+    let client = client();
+    let closes = sessions.map(|session| Request::CloseSession { client, session });
+    for request in [acquire, retain].iter().chain(&closes) {
+        engine.run(at(0), request).expect("it is executed");
+    }
+    engine
+}
+
+/// Lets the hours after `from` pass until `until`, and counts the commands.
+fn rest(engine: &mut Engine, from: u64, until: u64) -> usize {
+    let mut count = 0;
+    for hour in from / HOUR + 1..=until / HOUR {
+        for command in engine.expire(at(hour * HOUR)) {
+            engine.apply(at(hour * HOUR), &command).expect("applied");
+            count += 1;
+        }
+    }
+    count
+}
+
+fn fail_over(engine: &mut Engine, now: u64) {
+    engine.leader = Leader::new(&engine.machine, TIME_TO_LIVE, at(now));
+}
+
+fn shown(engine: &mut Engine, now: u64) -> Option<u64> {
+    let Plan::Read(Ok(Answer::Lock(lock))) = engine.plan(at(now), &Request::Show { name: name() })
+    else {
+        panic!("not shown");
+    };
+    Some(lock.entries.first()?.retained_for?.as_secs())
+}
+
+#[test]
+fn a_record_costs_one_command_for_each_day_and_ends_on_time() {
+    for count in [1, 2, 16] {
+        let (mut engine, end) = (recorded(days(count)), count * DAY);
+        assert_eq!(rest(&mut engine, 0, end - HOUR) as u64, count - 1);
+        assert_eq!(shown(&mut engine, end - HOUR), Some(HOUR));
+        assert_eq!(rest(&mut engine, end - HOUR, end), 1);
+        assert!(!engine.machine.is_held(&name()));
+    }
+}
+
+#[test]
+fn a_failover_extends_a_record_by_less_than_a_day_and_a_handover_not_at_all() {
+    let (mut engine, now) = (recorded(days(16)), 3 * DAY + 5 * HOUR);
+    rest(&mut engine, 0, now);
+    fail_over(&mut engine, now);
+    assert_eq!(shown(&mut engine, now), Some(13 * DAY));
+    let now = now + HOUR;
+    for command in engine.leader.checkpoint(at(now), &engine.machine) {
+        engine.apply(at(now), &command).expect("it is applied");
+    }
+    fail_over(&mut engine, now);
+    assert_eq!(shown(&mut engine, now), Some(13 * DAY - HOUR));
+}
+
+#[test]
+fn a_record_that_is_kept_forever_costs_no_command() {
+    let (mut engine, forever) = (recorded(Lifetime::FOREVER), 36_500 * DAY);
+    assert_eq!(rest(&mut engine, 0, 3 * DAY), 0);
+    assert_eq!(engine.leader.checkpoint(at(3 * DAY), &engine.machine), []);
+    fail_over(&mut engine, 3 * DAY);
+    assert_eq!(engine.expire(at(2 * forever)), []);
+    assert_eq!(shown(&mut engine, 2 * forever), Some(forever));
+}
+
+#[test]
+fn long_records_need_version_14_on_every_server() {
+    let (mut engine, _) = Engine::new();
+    let server = Outdated::Member(MemberId(2));
+    for (version, expected) in [(13, Err(server.into())), (14, Ok(Answer::Done))] {
+        let context = PlanContext {
+            now: at(0),
+            machine: &engine.machine,
+            view: view(),
+            limits: &engine.limits,
+            quotas: &engine.quotas,
+            oldest: Some(PeerVersion { server, version }),
+        };
+        let plan = engine.leader.plan(context, &Request::CheckRecords);
+        assert!(
+            matches!(&plan, Plan::Read(it) if *it == expected),
+            "{plan:?}"
+        );
+    }
+}

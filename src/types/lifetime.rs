@@ -1,0 +1,124 @@
+//! How long the record of a job's success lasts, and how the state of every release stores that.
+//!
+//! A record is a retained lock, and a [`Retention`] is at most a day. A longer record states its
+//! lifetime in its value, and its retention runs slower by the number of days in that lifetime: two
+//! weeks are a retention of a day, of which each second stands for fourteen. So there is no new
+//! command and no new state. A leader of 0.3.0 ignores the value, and ends the record within a day.
+
+use std::time::Duration;
+
+use super::{LockName, LockValue, Retention};
+
+const DAY: u32 = 86_400;
+
+/// How long a success is remembered, in whole seconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Lifetime(u32);
+
+impl Lifetime {
+    /// The longest one that a retention can express by itself.
+    pub const DAY: Self = Self(DAY);
+    /// The longest one that ends: ten leap years.
+    pub const LONGEST: Self = Self(3_660 * DAY);
+    /// It never ends. Listings show it as a hundred years, which older clients can format.
+    pub const FOREVER: Self = Self(36_500 * DAY);
+
+    /// What follows the name of a job in the name of a key's record.
+    pub const KEY_INFIX: &str = "/.once/";
+    /// The same for a period.
+    pub const PERIOD_INFIX: &str = "/.once-per/";
+
+    /// None unless `time` is whole seconds, from a second to [`Self::LONGEST`].
+    #[must_use]
+    pub fn new(time: Duration) -> Option<Self> {
+        let seconds = u32::try_from(time.as_secs()).ok()?;
+        let is_valid = time.subsec_nanos() == 0 && (1..=Self::LONGEST.0).contains(&seconds);
+        is_valid.then_some(Self(seconds))
+    }
+
+    /// The lifetime that a retained lock states, or else a day. None if the lock is no record.
+    pub(crate) fn of_record(name: &LockName, value: Option<&LockValue>) -> Option<Self> {
+        let name = name.as_str();
+        let is_record = name.contains(Self::KEY_INFIX) || name.contains(Self::PERIOD_INFIX);
+        is_record.then(|| value.and_then(Self::parse).unwrap_or(Self::DAY))
+    }
+
+    fn parse(value: &LockValue) -> Option<Self> {
+        match value.as_str().strip_prefix("remember=")? {
+            "forever" => Some(Self::FOREVER),
+            time => Self::new(Duration::from_secs(time.strip_suffix('s')?.parse().ok()?)),
+        }
+    }
+
+    /// The value of the record. None up to a day, so that servers of every release keep it.
+    pub(crate) fn value(self) -> Option<String> {
+        match self {
+            Self::FOREVER => Some("remember=forever".to_owned()),
+            Self(seconds) => (seconds > DAY).then(|| format!("remember={seconds}s")),
+        }
+    }
+
+    /// The lifetime as a span of time.
+    #[must_use]
+    pub const fn duration(self) -> Duration {
+        Duration::from_secs(self.0 as u64)
+    }
+
+    /// The time that the record has left, if its retention has `left`.
+    pub(crate) fn time_left(self, left: Retention) -> Duration {
+        match self {
+            Self::FOREVER => self.duration(),
+            _ => left.duration() * self.days(),
+        }
+    }
+
+    /// The retention that stands for the time `left`, rounded up.
+    pub(crate) fn retention(self, left: Duration) -> Duration {
+        let almost_a_unit = Duration::from_nanos(u64::from(self.days() - 1));
+        Retention::MAX.min((left + almost_a_unit) / self.days())
+    }
+
+    const fn days(self) -> u32 {
+        self.0.div_ceil(DAY)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(name: &str, value: Option<&str>) -> Option<Lifetime> {
+        let value = value.map(|it| LockValue::new(it).expect("a value"));
+        Lifetime::of_record(&name.parse().expect("a name"), value.as_ref())
+    }
+
+    /// Releases must agree on these values, as they are stored.
+    #[test]
+    fn a_record_states_a_lifetime_above_a_day_in_its_value() {
+        for (lifetime, value) in [
+            (Lifetime::DAY, None),
+            (Lifetime(DAY + 1), Some("remember=86401s")),
+            (Lifetime::LONGEST, Some("remember=316224000s")),
+            (Lifetime::FOREVER, Some("remember=forever")),
+        ] {
+            assert_eq!(lifetime.value().as_deref(), value);
+            assert_eq!(read("job/.once/key", value), Some(lifetime));
+            assert_eq!(read("job/.once-per/1s/7", value), Some(lifetime));
+            assert_eq!(read("job/.oncer", value), None);
+        }
+        for value in ["", "remember=0s", "remember=9", "remember=316224001s"] {
+            assert_eq!(read("job/.once/key", Some(value)), Some(Lifetime::DAY));
+        }
+    }
+
+    #[test]
+    fn a_retention_never_stands_for_less_than_the_time_left() {
+        for lifetime in [1, DAY, DAY + 1, 14 * DAY, Lifetime::LONGEST.0 - 1].map(Lifetime) {
+            for left in [Duration::from_nanos(1), lifetime.duration()] {
+                let stored = Retention::new(lifetime.retention(left)).expect("at most a day");
+                let excess = lifetime.time_left(stored).checked_sub(left);
+                assert!(excess.is_some_and(|it| it.as_secs() < 4), "{lifetime:?}");
+            }
+        }
+    }
+}
