@@ -106,6 +106,18 @@ impl Clerk {
         ))
     }
 
+    #[expect(clippy::needless_pass_by_value, reason = "PyO3 creates the list")]
+    fn acquire_any_ticket(
+        &self,
+        names: Vec<String>,
+        value: Option<String>,
+        wait: Option<f64>,
+        lease: f64,
+    ) -> PyResult<Call> {
+        let (clerk, wait, lease) = (self.0.get()?, Wait::new(wait), duration(lease));
+        Ok(request::any_ticket(clerk, &names, value, wait, lease))
+    }
+
     fn renew_ticket(&self, secret: &str) -> PyResult<Call> {
         let (clerk, ticket) = (self.0.get()?.clone(), ticket(secret)?);
         Ok(Call::new(async move {

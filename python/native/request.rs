@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use lockservice::clerk::{AllRequest, AnyRequest, OnceRequest};
-use lockservice::{Clerk, LockRequest, TryAcquired};
+use lockservice::{Clerk, LockRequest, Ticket, Token, TryAcquired};
 use pyo3::prelude::*;
 use tokio::time::timeout;
 
@@ -147,19 +147,50 @@ pub(crate) fn once(
     Call::new(wait.run(begun)).on_cancel(cleanup)
 }
 
-/// The call returns the ticket's text and its token.
 pub(crate) fn ticket(clerk: &Clerk, terms: Terms, wait: Wait, lease: Duration) -> Call {
-    let (clerk, (name, request)) = (clerk.clone(), terms.request(clerk, wait));
-    // Unlike a guard, a ticket that Python never takes does not release its lock.
-    let issued = Arc::new(OnceLock::new());
-    let untaken = issued.clone();
-    let acquired = async move {
+    let (name, request) = terms.request(clerk, wait);
+    issue(clerk.clone(), wait, async move {
         let (ticket, token) = if wait.is_zero() {
             tried(request.try_acquire_ticket(lease).await?, &name)?
         } else {
             request.acquire_ticket(lease).await?
         };
-        Ok((issued.get_or_init(|| ticket).to_string(), token.0))
+        Ok((ticket, token, name))
+    })
+}
+
+pub(crate) fn any_ticket(
+    clerk: &Clerk,
+    names: &[String],
+    value: Option<String>,
+    wait: Wait,
+    lease: Duration,
+) -> Call {
+    let (all, request) = (names.join(", "), clerk.request_any(names));
+    let request = value.into_iter().fold(request, AnyRequest::value);
+    let request = wait.limit(request, AnyRequest::timeout, AnyRequest::queue_timeout);
+    issue(clerk.clone(), wait, async move {
+        let (ticket, token, name) = if wait.is_zero() {
+            tried(request.try_acquire_ticket(lease).await?, &all)?
+        } else {
+            request.acquire_ticket(lease).await?
+        };
+        Ok((ticket, token, name.as_str().to_owned()))
+    })
+}
+
+/// The call returns the ticket's text, its token, and the name of its lock.
+fn issue(
+    clerk: Clerk,
+    wait: Wait,
+    granted: impl Future<Output = Result<(Ticket, Token, String), Failure>> + Send + 'static,
+) -> Call {
+    // Unlike a guard, a ticket that Python never takes does not release its lock.
+    let issued = Arc::new(OnceLock::new());
+    let untaken = issued.clone();
+    let acquired = async move {
+        let (ticket, token, name) = granted.await?;
+        Ok((issued.get_or_init(|| ticket).to_string(), token.0, name))
     };
     Call::new(wait.run(acquired)).on_cancel(async move {
         if let Some(ticket) = untaken.get()

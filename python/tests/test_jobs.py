@@ -272,3 +272,17 @@ def test_a_ticket_that_is_cancelled_at_its_grant_is_released(
 
     asyncio.run(main())
     wait_until(lambda: not rival.show(name).locked)
+
+
+def test_a_ticket_for_any_lock_names_it(client: Client, aclient: AsyncClient, name: str) -> None:
+    names = [f"{name}/0", f"{name}/1"]
+    first = client.acquire_any_ticket(names, lease=LONG_LEASE, value="first")
+    second = asyncio.run(aclient.acquire_any_ticket(names, lease=LONG_LEASE))
+    assert [first.name, second.name] == names
+    assert [(it.token, it.value) for it in client.show(names[0]).holders] == [
+        (first.token, "first")
+    ]
+    with pytest.raises(LockTimeout):
+        client.acquire_any_ticket(names, lease=LONG_LEASE, timeout=0)
+    client.release_ticket(second)
+    assert client.acquire_any_ticket(names, lease=LONG_LEASE).name == names[1]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::runtime::RuntimeThread;
 use super::{Clerk, LockGuard};
 use crate::clerk::{self, AcquireError, IntoLockName, TryAcquired, WithLockError};
+use crate::types::{LockName, Ticket, Token};
 
 impl Clerk {
     /// Acquires exactly one of `names` as its only owner. Waits until one is free. See
@@ -95,5 +96,39 @@ impl AnyRequest {
     pub fn try_acquire(self) -> Result<TryAcquired<LockGuard>, AcquireError> {
         let tried = self.runtime.block_on(self.request.try_acquire())?;
         Ok(tried.map(|guard| LockGuard::new(guard, self.runtime)))
+    }
+
+    /// Acquires one of the locks as a ticket with this `lease`. Returns the ticket, the fencing
+    /// token, and the name of the lock. See [`clerk::AnyRequest::acquire_ticket`].
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError`]; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// In a task of Tokio.
+    pub fn acquire_ticket(
+        self,
+        lease: Duration,
+    ) -> Result<(Ticket, Token, LockName), AcquireError> {
+        self.runtime.block_on(self.request.acquire_ticket(lease))
+    }
+
+    /// Acquires the first of the locks that nobody holds or waits for as a ticket. Does not wait.
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError`]; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// In a task of Tokio.
+    pub fn try_acquire_ticket(
+        self,
+        lease: Duration,
+    ) -> Result<TryAcquired<(Ticket, Token, LockName)>, AcquireError> {
+        self.runtime
+            .block_on(self.request.try_acquire_ticket(lease))
     }
 }

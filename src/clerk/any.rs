@@ -8,6 +8,9 @@
 //! The race: several queues may grant before the request has left them. The session keeps the first
 //! grant, and releases the others to their next waiters, even while the caller's runtime is
 //! blocked.
+//!
+//! A ticket is a session with exactly one lock. So a request for a ticket has a session in each
+//! queue, and closes all but one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +26,7 @@ use super::error::{AcquireError, Unavailable};
 use super::guard::{LockGuard, TryAcquired};
 use super::{Clerk, IntoLockName, checked};
 use crate::service::Request;
-use crate::types::{LockName, LockValue, NameError};
+use crate::types::{Lease, LockName, LockValue, NameError, Ticket, Token};
 
 impl Clerk {
     /// Acquires exactly one of `names` as its only owner: the first that is free, or else the first
@@ -138,6 +141,72 @@ impl AnyRequest {
     pub async fn try_acquire(self) -> Result<TryAcquired, AcquireError> {
         let (request, names) = self.begin()?;
         Ok(TryAcquired::of(any(request, &names, false).await?))
+    }
+
+    /// Acquires one of the locks as a ticket with this `lease`. Returns the ticket, the fencing
+    /// token, and the name of the lock. See [`Clerk::acquire_ticket`].
+    ///
+    /// While it waits, it has a session for each name.
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError`]; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the locks and queue entries that it has are released in the background.
+    pub async fn acquire_ticket(
+        self,
+        lease: Duration,
+    ) -> Result<(Ticket, Token, LockName), AcquireError> {
+        // Servers do not answer a request that waits with `Held`.
+        self.ticket(lease, true).await?.ok_or(AcquireError::Ended)
+    }
+
+    /// Acquires the first of the locks that nobody holds or waits for as a ticket. Does not wait.
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError`]; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the locks and queue entries that it has are released in the background.
+    pub async fn try_acquire_ticket(
+        self,
+        lease: Duration,
+    ) -> Result<TryAcquired<(Ticket, Token, LockName)>, AcquireError> {
+        Ok(TryAcquired::of(self.ticket(lease, false).await?))
+    }
+
+    async fn ticket(
+        self,
+        lease: Duration,
+        waits: bool,
+    ) -> Result<Option<(Ticket, Token, LockName)>, AcquireError> {
+        let (mut request, names) = self.begin()?;
+        request.ticket = Some(Lease::new(lease)?);
+        let granted = Driven::call(async move {
+            let granted = any(request.clone(), &names, waits).await;
+            if !matches!(granted, Ok(Some(_))) {
+                request.settle(&names).await;
+            }
+            granted
+        });
+        let Some(guard) = granted.await? else {
+            return Ok(None);
+        };
+        let name = guard.name().clone();
+        let (ticket, token) = guard.into_ticket()?;
+        Ok(Some((ticket, token, name)))
     }
 
     fn begin(self) -> Result<(TimedRequest, Vec<LockName>), AcquireError> {

@@ -82,7 +82,8 @@ Examples:
   LOCK_TICKET=$(lockc acquire deploy/prod --lease 30m) || exit
   export LOCK_TICKET
   lockc renew      restart the lease, in any process that has the ticket
-  lockc release    release the lock";
+  lockc release    release the lock
+  lockc acquire --json --any gpu/0 gpu/1    one of them: \"name\" says which";
 
 /// Command-line client for lockservice
 ///

@@ -5,7 +5,7 @@
 
 use std::ffi::OsString;
 use std::time::Duration;
-use std::{env, io, slice};
+use std::{env, io};
 
 use clap::Args;
 use rustix::fs::{fstat, stat};
@@ -19,7 +19,7 @@ use crate::exit::{Exit, complain};
 use crate::options;
 use crate::output::answer::{self, Unwritten};
 use crate::signals::StopSignals;
-use lockservice::clerk::{AcquireError, Clerk, Error, TicketError};
+use lockservice::clerk::{AcquireError, AnyRequest, Clerk, Error, TicketError};
 use lockservice::types::{LockName, ParseTicketError, Ticket, Token};
 
 const VARIABLE: &str = "LOCK_TICKET";
@@ -28,7 +28,18 @@ const VARIABLE: &str = "LOCK_TICKET";
 #[derive(Debug, Args)]
 pub(super) struct AcquireOptions {
     /// Lock name: 1 to 1,024 bytes of UTF-8
-    name: LockName,
+    #[arg(required_unless_present = "any")]
+    name: Option<LockName>,
+    /// Take any one of these locks, in place of NAME; --json says which
+    ///
+    /// It takes the first that is free, or else waits for all of them.
+    #[arg(
+        long,
+        value_name = "NAME",
+        num_args = 1..,
+        conflicts_with_all = ["name", "shared", "permits"]
+    )]
+    any: Vec<LockName>,
     #[command(flatten)]
     pub(super) request: RequestOptions,
     /// How long the lock stays held without `lockc renew`: 100ms to 1h
@@ -46,6 +57,19 @@ pub(super) struct AcquireOptions {
     #[arg(long)]
     json: bool,
 }
+
+impl AcquireOptions {
+    /// The locks of which it takes one.
+    fn names(&self) -> &[LockName] {
+        match self.name.as_slice() {
+            [] => &self.any,
+            name => name,
+        }
+    }
+}
+
+/// A ticket, and the fencing token and the name of its lock.
+type Grant = (Ticket, Token, LockName);
 
 /// The options of `lockc renew` and `lockc release`.
 #[derive(Debug, Args)]
@@ -141,18 +165,18 @@ async fn acquire_and_print(
     options: &AcquireOptions,
     untold: &mut Option<Ticket>,
 ) -> Result<Exit, NotAcquired> {
-    let (request, names) = (&options.request, slice::from_ref(&options.name));
+    let (request, names) = (&options.request, options.names());
     let attempt = async |time| attempt(clerk, options, time).await;
     let acquired = tokio::select! {
         biased;
         acquired = request.acquire(clerk, names, Instant::now(), attempt) => acquired?,
         () = answer::reader_gone() => return Err(Unwritten::ReaderGone.into()),
     };
-    let Some((ticket, token)) = acquired else {
+    let Some(grant) = acquired else {
         return Ok(request.refuse(clerk, names, "not acquired").await);
     };
-    *untold = Some(ticket);
-    print(&answer(ticket, token, options)).await?;
+    *untold = Some(grant.0);
+    print(&answer(&grant, options)).await?;
     *untold = None;
     Ok(Exit::Yes)
 }
@@ -161,11 +185,27 @@ async fn attempt(
     clerk: &Clerk,
     options: &AcquireOptions,
     time: QueueTime,
-) -> Result<Option<(Ticket, Token)>, AcquireError> {
-    let (request, lease) = (
-        options.request.request(clerk, &options.name),
-        *options.lease,
-    );
+) -> Result<Option<Grant>, AcquireError> {
+    let Some(name) = &options.name else {
+        return attempt_any(clerk, options, time).await;
+    };
+    let (request, lease) = (options.request.request(clerk, name), *options.lease);
+    let granted = match time {
+        QueueTime::Zero => request.try_acquire_ticket(lease).await?.acquired(),
+        QueueTime::AtMost(left) => Some(request.queue_timeout(left).acquire_ticket(lease).await?),
+        QueueTime::Unlimited => Some(request.acquire_ticket(lease).await?),
+    };
+    Ok(granted.map(|(ticket, token)| (ticket, token, name.clone())))
+}
+
+async fn attempt_any(
+    clerk: &Clerk,
+    options: &AcquireOptions,
+    time: QueueTime,
+) -> Result<Option<Grant>, AcquireError> {
+    let (value, lease) = (options.request.value.as_deref(), *options.lease);
+    let request = clerk.request_any(&options.any);
+    let request = value.into_iter().fold(request, AnyRequest::value);
     let request = match time {
         QueueTime::Zero => return Ok(request.try_acquire_ticket(lease).await?.acquired()),
         QueueTime::AtMost(left) => request.queue_timeout(left),
@@ -174,7 +214,7 @@ async fn attempt(
     request.acquire_ticket(lease).await.map(Some)
 }
 
-fn answer(ticket: Ticket, token: Token, options: &AcquireOptions) -> String {
+fn answer((ticket, token, name): &Grant, options: &AcquireOptions) -> String {
     if !options.json {
         return ticket.to_string();
     }
@@ -183,7 +223,7 @@ fn answer(ticket: Ticket, token: Token, options: &AcquireOptions) -> String {
         0 => json!(lease.as_secs()),
         _ => json!(lease.as_secs_f64()),
     };
-    let name = options.name.as_str();
+    let name = name.as_str();
     json!({ "ticket": ticket, "token": token.0, "name": name, "lease_seconds": seconds })
         .to_string()
 }

@@ -56,8 +56,8 @@ pub(crate) enum Kind {
     Lines(Vec<String>, PathBuf),
     /// A script that runs the work as a command, and its shell.
     Script(&'static str, String),
-    /// `lockc acquire`, `renew` and `release`.
-    Ticket,
+    /// `lockc acquire` with these options, `renew` and `release`.
+    Ticket(&'static [&'static str]),
     /// `lockc elect`.
     Elect,
     /// `lockc shell`.
@@ -181,6 +181,7 @@ fn asynchronous() -> Vec<Way> {
         rust("rust-once-on-thread", &[task, &[End, Once]]).variant(),
         rust("rust-once-forever", &[task, &[End, Once]]).variant(),
         rust("rust-ticket", &[task, &[Try, End]]),
+        rust("rust-any-ticket", &[task, &[Try, End, Any]]).variant(),
         rust("rust-ticket-on-thread", &[task, &[Try, End]]).variant(),
     ]
 }
@@ -193,6 +194,7 @@ fn blocking() -> Vec<Way> {
         rust("blocking-any", &[LIBRARY, &[Any]]).variant(),
         rust("blocking-once", &[LIBRARY, &[Once]]).variant(),
         rust("blocking-once-forever", &[LIBRARY, &[Once]]).variant(),
+        rust("blocking-any-ticket", &[LIBRARY, &[Any]]).variant(),
         rust("blocking-ticket", &[LIBRARY]).variant(),
     ]
 }
@@ -206,6 +208,7 @@ fn lockc() -> Vec<Way> {
         let common = &[Limit, Try, Processes, Sigterm];
         Way::new(name, Kind::Script("sh", script), &[common, abilities])
     };
+    let ticket: &[_] = &[Limit, Try, Sigterm];
     vec![
         run("lockc-run", "", &[]),
         run("lockc-run-any", "--any", &[Any]).variant(),
@@ -216,7 +219,13 @@ fn lockc() -> Vec<Way> {
             &[Once],
         )
         .variant(),
-        Way::new("lockc-acquire", Kind::Ticket, &[&[Limit, Try, Sigterm]]),
+        Way::new("lockc-acquire", Kind::Ticket(&[]), &[ticket]),
+        Way::new(
+            "lockc-acquire-any",
+            Kind::Ticket(&["--any"]),
+            &[ticket, &[Any]],
+        )
+        .variant(),
         Way::new("lockc-elect", Kind::Elect, &[&[Sigterm]]).variant(),
         Way::new("lockc-shell", Kind::Shell, &[&[Limit, Try]]).variant(),
     ]

@@ -212,11 +212,25 @@ class BaseClient(Generic[L, R, J]):
 
     def _ticket(
         self, terms: Terms, lease: Duration, timeout: Duration | None, owner: object
-    ) -> _native.Call[tuple[str, int]]:
+    ) -> _native.Call[tuple[str, int, str]]:
         clerk, limit = self._connection.clerk(), wait_limit(timeout)
         if terms.checked().is_exclusive and limit != 0:
             self._connection.own.warn(owner, [terms.name])
         return clerk.acquire_ticket(terms, limit, seconds("lease", lease))
+
+    def _any_ticket(
+        self,
+        names: Iterable[str],
+        value: str | None,
+        lease: Duration,
+        timeout: Duration | None,
+        owner: object,
+    ) -> _native.Call[tuple[str, int, str]]:
+        expect("value", value, (str, type(None)), "a string")
+        clerk, limit, each = self._connection.clerk(), wait_limit(timeout), _strings("names", names)
+        if limit != 0:
+            self._connection.own.warn(owner, each, all)
+        return clerk.acquire_any_ticket(each, value, limit, seconds("lease", lease))
 
 
 def _returning(method: FunctionType, result: type) -> FunctionType:

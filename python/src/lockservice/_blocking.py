@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from types import TracebackType
 from typing import TypeVar
 
@@ -211,6 +211,18 @@ class Client(BaseClient[Lock, RLock, Once]):
         """Acquires a lock for other processes. Nothing renews it: it ends after `lease`."""
         terms = Terms(name, value, shared, permits, weight)
         return Ticket(*block(self._ticket(terms, lease, timeout, threading.get_ident())))
+
+    def acquire_any_ticket(
+        self,
+        names: Iterable[str],
+        *,
+        lease: Duration,
+        timeout: Duration | None = None,
+        value: str | None = None,
+    ) -> Ticket:
+        """Like `acquire_ticket`, for exactly one of `names`. `Ticket.name` says which."""
+        call = self._any_ticket(names, value, lease, timeout, threading.get_ident())
+        return Ticket(*block(call))
 
     def renew_ticket(self, ticket: Ticket | str) -> int:
         """Restarts the lease of a ticket, and returns its token. `LockLost` if it has ended."""

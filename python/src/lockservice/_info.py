@@ -74,6 +74,7 @@ class Ticket:
 
     secret: str = field(repr=False)
     token: int
+    name: str = field(default="", compare=False)
 
 
 def secret_of(ticket: Ticket | str) -> str:

@@ -10,7 +10,7 @@ import contextlib
 import functools
 import inspect
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from types import TracebackType
 from typing import Any, TypeVar
 
@@ -311,6 +311,18 @@ class Client(BaseClient[Lock, RLock, Once]):
         """Acquires a lock for other processes. Nothing renews it: it ends after `lease`."""
         terms = Terms(name, value, shared, permits, weight)
         return Ticket(*await complete(self._ticket(terms, lease, timeout, asyncio.current_task())))
+
+    async def acquire_any_ticket(
+        self,
+        names: Iterable[str],
+        *,
+        lease: Duration,
+        timeout: Duration | None = None,
+        value: str | None = None,
+    ) -> Ticket:
+        """Like `acquire_ticket`, for exactly one of `names`. `Ticket.name` says which."""
+        call = self._any_ticket(names, value, lease, timeout, asyncio.current_task())
+        return Ticket(*await complete(call))
 
     async def renew_ticket(self, ticket: Ticket | str) -> int:
         """Restarts the lease of a ticket, and returns its token. `LockLost` if it has ended."""

@@ -71,9 +71,17 @@ def limit(order: str) -> float | None:
 def lock(client: Any, names: list[str], timeout: float | None) -> Any:
     if WAY == "once":
         return client.once(names[0], "key", timeout=timeout)
+    if WAY == "forever":
+        return client.once(names[0], "key", timeout=timeout, remember="forever")
     if WAY == "lock":
         return client.lock(names[0], timeout=timeout)
     return getattr(client, f"lock_{WAY}")(names, timeout=timeout)
+
+
+def acquire_ticket(client: Any, names: list[str], timeout: float | None) -> Any:
+    if WAY == "ticket":
+        return client.acquire_ticket(names[0], lease=LEASE, timeout=timeout)
+    return client.acquire_any_ticket(names, lease=LEASE, timeout=timeout)
 
 
 def report(error: BaseException) -> str:
@@ -118,9 +126,9 @@ class Blocking:
         self.orders.put("cancel")
 
     def enter(self, names: list[str], timeout: float | None) -> Any:
-        if WAY != "ticket":
+        if not WAY.endswith("ticket"):
             return lock(self.client, names, timeout)
-        ticket = self.client.acquire_ticket(names[0], lease=LEASE, timeout=timeout)
+        ticket = acquire_ticket(self.client, names, timeout)
         return self.client.resume_ticket(ticket)
 
     def attempt(self, order: str) -> str:
@@ -189,9 +197,9 @@ class Asyncio:
             say(reply_when_idle(order))
 
     async def enter(self, names: list[str], timeout: float | None) -> Any:
-        if WAY != "ticket":
+        if not WAY.endswith("ticket"):
             return lock(self.client, names, timeout)
-        ticket = await self.client.acquire_ticket(names[0], lease=LEASE, timeout=timeout)
+        ticket = await acquire_ticket(self.client, names, timeout)
         return self.client.resume_ticket(ticket)
 
     async def attempt(self, order: str) -> None:

@@ -151,7 +151,8 @@ async fn attempt(way: &str, it: Attempt) -> Outcome {
         "once" => once(it, identity).await,
         "once-forever" => once(it, OnceRequest::remember_forever).await,
         "once-on-thread" => once_on_thread(it).await,
-        "ticket" => ticket(it).await,
+        "ticket" => hold_ticket(resumed_ticket(&it).await?, it).await,
+        "any-ticket" => any_ticket(it).await,
         "ticket-on-thread" => ticket_on_thread(it).await,
         _ => panic!("there is no way `rust-{way}`"),
     }
@@ -241,8 +242,16 @@ async fn resumed_ticket(it: &Attempt) -> Result<TicketGuard, Report> {
     Ok(it.clerk.resume_ticket(&ticket).await?)
 }
 
-async fn ticket(it: Attempt) -> Outcome {
-    let guard = resumed_ticket(&it).await?;
+async fn any_ticket(it: Attempt) -> Outcome {
+    let request = it.clerk.request_any(names());
+    let (ticket, ..) = match it.limit {
+        Some(Duration::ZERO) => acquired(request.try_acquire_ticket(lease()).await?)?,
+        limit => limited!(request, limit).acquire_ticket(lease()).await?,
+    };
+    hold_ticket(it.clerk.resume_ticket(&ticket).await?, it).await
+}
+
+async fn hold_ticket(guard: TicketGuard, it: Attempt) -> Outcome {
     tokio::select! {
         biased;
         reason = guard.lost() => Err(reason.into()),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lockservice::blocking::{Clerk, LockGuard, OnceRequest};
-use lockservice::{GuardState, Token};
+use lockservice::{GuardState, Ticket, Token};
 use tokio::sync::mpsc;
 
 use super::errors::{acquired, not_due};
@@ -59,6 +59,7 @@ impl Driver {
             "any" => self.any(),
             "once" => self.once(self.clerk.once(name(), "key")),
             "once-forever" => self.once(self.clerk.once(name(), "key").remember_forever()),
+            "any-ticket" => self.any_ticket(),
             "ticket" => self.ticket(),
             _ => panic!("there is no way `blocking-{way}`"),
         }
@@ -111,7 +112,20 @@ impl Driver {
             Some(Duration::ZERO) => acquired(request.try_acquire_ticket(lease())?)?,
             limit => limited!(request, limit).acquire_ticket(lease())?,
         };
-        let guard = self.clerk.resume_ticket(&ticket)?;
+        self.resume(&ticket)
+    }
+
+    fn any_ticket(&mut self) -> Outcome {
+        let request = self.clerk.request_any(names());
+        let (ticket, ..) = match self.limit {
+            Some(Duration::ZERO) => acquired(request.try_acquire_ticket(lease())?)?,
+            limit => limited!(request, limit).acquire_ticket(lease())?,
+        };
+        self.resume(&ticket)
+    }
+
+    fn resume(&mut self, ticket: &Ticket) -> Outcome {
+        let guard = self.clerk.resume_ticket(ticket)?;
         self.work(guard.token(), || guard.state())?;
         Ok(guard.release()?)
     }

@@ -19,12 +19,14 @@ const RENEWALS: u32 = 4;
 
 /// `lockc acquire`, then `lockc renew` now and then, and `lockc release`.
 pub(super) async fn ticket(
+    options: &[&str],
     limit: Option<Duration>,
     launcher: &Launcher,
     link: &mut Link,
 ) -> Verdict<Report> {
     let mut acquire = launcher.command(LOCKC);
-    acquire.args(["acquire", "--json", &launcher.names[0], &lease(launcher)]);
+    acquire.args(["acquire", "--json", &lease(launcher)]);
+    acquire.args(options).args(&launcher.names);
     acquire.args(limit.map(|it| format!("--wait={}ms", it.as_millis())));
     let mut process = launcher.spawn(&mut acquire)?;
     let Some(grant) = answer(&mut process, link).await else {

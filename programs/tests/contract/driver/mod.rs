@@ -137,7 +137,7 @@ async fn drive(kind: &Kind, launcher: &Launcher, mut link: Link) -> Verdict {
         let report = match kind {
             Kind::Lines(..) | Kind::Http => Report::Failed("the driver has exited".to_owned()),
             Kind::Script(name, text) => script::attempt(name, text, limit, launcher, link).await?,
-            Kind::Ticket => lockc::ticket(limit, launcher, link).await?,
+            Kind::Ticket(options) => lockc::ticket(options, limit, launcher, link).await?,
             Kind::Elect => lockc::elect(launcher, link).await?,
             Kind::Shell => lockc::shell(&mut shell, limit, launcher, link).await?,
         };

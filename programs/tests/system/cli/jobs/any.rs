@@ -1,12 +1,13 @@
-//! `lockc run --any`.
+//! `lockc run --any` and `lockc acquire --any`.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
 use lockservice::testkit::wait_until;
+use rustix::process::Signal;
 
-use super::{Ended, on_both_engines, recipe};
+use super::{Ended, block, on_both_engines, recipe};
 use crate::support::group::TIMEOUT;
 
 const TURNS: u32 = 4;
@@ -57,6 +58,73 @@ async fn a_command_is_refused_if_all_names_are_held_by_others_or_around_it() {
         Ended::of(holder).await.expect(0, "");
         let nested = format!("lockc run a -- lockc run b -- {inner}");
         group.script(&nested).await.expect(2, "wait for itself");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_pipeline_gets_a_ticket_for_the_device_that_comes_free_and_leaves_the_other_queues() {
+    on_both_engines(async |group| {
+        let clerk = group.clerk().await;
+        let _others = clerk.acquire_all(["gpu/0", "gpu/2"]).await.expect("free");
+        let freed = clerk.acquire("gpu/1").await.expect("it is free");
+        let refused = group.script("lockc acquire -n --any gpu/0 gpu/1").await;
+        refused.expect(1, "not acquired: gpu/0, gpu/1 were all held by others");
+        for words in ["a --any b", "-s --any a b", "--permits 2 --any a b"] {
+            let refused = group.script(&format!("lockc acquire {words}")).await;
+            refused.expect(2, "cannot be used with");
+        }
+
+        let pipeline = recipe("A lock across the steps of a pipeline");
+        let (_, steps) = pipeline.split_once('\n').expect("several lines");
+        group.install("migrate", "read line").await;
+        group.install("deploy", "true").await;
+        let acquire = block("One of several devices", 1);
+        let mut pipeline = group.start_script(&format!("{acquire}echo $DEVICE\n{steps}"));
+        for name in ["gpu/0", "gpu/1", "gpu/2"] {
+            group.has_waiters(name, 1).await;
+        }
+        freed.release().await.expect("it is held");
+        assert_eq!(pipeline.line().await, "gpu/1");
+        let locks = clerk.list("gpu/").await.expect("an answer");
+        let entries: Vec<_> = locks.iter().map(|it| it.entries.len()).collect();
+        assert_eq!(entries, [1, 1, 1]);
+        pipeline.tell("go on").await;
+        Ended::of(pipeline).await.expect(0, "");
+        group.script("lockc show gpu/1").await.expect(1, "");
+    })
+    .await;
+}
+
+/// Without the permits, four jobs would each get one of the devices that come free together.
+#[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+async fn jobs_that_need_two_devices_do_not_deadlock_and_free_both_however_they_end() {
+    on_both_engines(async |group| {
+        let (clerk, script) = (group.clerk().await, recipe("Two of several devices"));
+        let train = "set -- ${FIRST#gpu/} ${LOCK_NAME#gpu/}; mkdir $@ && sleep 0.1 && rmdir $@";
+        let train = train.replace("$@", "busy-$1 busy-$2");
+        group.install("train", &train).await;
+        let devices = clerk
+            .acquire_all(["gpu/0", "gpu/1", "gpu/2", "gpu/3"])
+            .await;
+        let jobs = [(); 6].map(|()| group.start_script(script));
+        group.has_waiters("gpus", 4).await;
+        group.has_waiters("gpu/3", 2).await;
+        drop(devices.expect("they are free"));
+        for job in jobs {
+            Ended::of(job).await.expect(0, "");
+        }
+
+        group.install("train", "echo $$; exec sleep 600").await;
+        for signal in [Signal::TERM, Signal::KILL] {
+            let mut job = group.start_script(&script.replace("\nlockc", "\nexec lockc"));
+            let is_running = format!("ps -o stat= -p {} | grep -qv Z", job.line().await);
+            job.send(signal);
+            let are_free = async || clerk.list("gpu/").await.expect("an answer").is_empty();
+            wait_until("the devices are free", TIMEOUT, are_free).await;
+            group.script(&is_running).await.expect(1, "");
+        }
     })
     .await;
 }

@@ -21,11 +21,18 @@ use crate::support::program::Program;
 
 /// Returns the first block of code below a heading of the recipes.
 fn recipe(heading: &str) -> &'static str {
+    block(heading, 0)
+}
+
+fn block(heading: &str, index: usize) -> &'static str {
     let page = include_str!("../../../../../docs/recipes.md");
     let (_, below) = page
         .split_once(&format!("\n## {heading}\n"))
         .expect(heading);
-    let block = below.split("```").nth(1).expect("a block of code");
+    let block = below
+        .split("```")
+        .nth(2 * index + 1)
+        .expect("a block of code");
     block.split_once('\n').expect("a language").1
 }
 
