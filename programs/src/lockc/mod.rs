@@ -13,6 +13,7 @@ mod lazy_client;
 mod locks;
 mod members;
 mod nesting;
+mod outage;
 mod progress;
 mod request;
 mod run;

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::future::join_all;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::lazy_client::Failure;
+use super::outage::OutagePolicy;
 use super::{nesting, waiting};
 use crate::exit::{Exit, complain};
 use crate::options;
-use lockservice::clerk::{AcquireError, Clerk, LockRequest};
+use lockservice::clerk::{AcquireError, Clerk, LockRequest, Unavailable};
 use lockservice::service::LockMode;
 use lockservice::types::{LockName, LockValue, SessionId};
 
@@ -23,6 +24,9 @@ const CONFLICT: u8 = 1;
 /// `--peer-timeout`: by then, the backup of a dead server answers.
 const SHORTEST_CONNECT: Duration = Duration::from_secs(2);
 
+/// The pause between two attempts during an outage. Each of them retries for `--timeout` itself.
+const OUTAGE_PAUSE: Duration = Duration::from_millis(250);
+
 /// The mode of a request, and how long it waits.
 #[derive(Debug, Args)]
 pub(super) struct RequestOptions {
@@ -31,7 +35,7 @@ pub(super) struct RequestOptions {
     pub(super) nonblock: bool,
     /// Fail if the lock is not granted within this many seconds; default: no limit
     ///
-    /// `0.5`, or a duration: `500ms`
+    /// `0.5`, or a duration: `500ms`. A waiter in the queue also waits through outages until then.
     #[arg(
         short,
         long,
@@ -138,6 +142,7 @@ impl RequestOptions {
 
     /// Acquires one of `names`, which are at least one, by `attempt`. Shows on a terminal what it
     /// waits for. Returns none if no lock was granted in time, counted from `begun`.
+    /// `remembered`: for a job, how long a success is.
     ///
     /// # Cancel safety
     ///
@@ -147,15 +152,18 @@ impl RequestOptions {
         clerk: &Clerk,
         names: &[LockName],
         begun: Instant,
+        remembered: Option<Duration>,
         attempt: impl AsyncFn(QueueTime) -> Result<Option<T>, AcquireError>,
     ) -> Result<Option<T>, RequestError> {
         let (weight, permits) = (self.weight(), self.mode().most_holders());
         if weight > permits {
             return Err(RequestError::Overweight { weight, permits });
         }
+        let deadline = self.wait.and_then(|wait| begun.checked_add(wait));
+        let attempts = self.attempts(clerk, deadline, remembered, attempt);
         tokio::select! {
             biased;
-            acquired = self.attempts(clerk, begun, attempt) => Ok(acquired.map_err(Failure::from)?),
+            acquired = attempts => Ok(acquired.map_err(Failure::from)?),
             never = waiting::tell(clerk, names) => match never {},
             holder = self.held_around(clerk, names) => Err(RequestError::WaitsForItself {
                 name: names[0].clone(),
@@ -167,24 +175,43 @@ impl RequestOptions {
     async fn attempts<T>(
         &self,
         clerk: &Clerk,
-        begun: Instant,
+        deadline: Option<Instant>,
+        remembered: Option<Duration>,
         attempt: impl AsyncFn(QueueTime) -> Result<Option<T>, AcquireError>,
     ) -> Result<Option<T>, AcquireError> {
-        if let Some(limit) = self.connect_limit() {
-            clerk.connect_within(limit).await?;
-        }
-        loop {
-            match attempt(self.queue_time(begun)).await {
-                Err(AcquireError::TimedOut { .. }) => return Ok(None),
-                // Its queue entry is lost, so it queues again. If no server is there, that fails.
-                Err(AcquireError::SessionLost | AcquireError::Ended) => {}
-                acquired => return acquired,
+        let mut policy = OutagePolicy::new(deadline, remembered);
+        let attempt = async || attempt(self.queue_time(deadline)).await;
+        let first = async {
+            if let Some(limit) = self.connect_limit() {
+                clerk.connect_within(limit).await?;
             }
+            attempt().await
+        };
+        let mut outcome = first.await;
+        loop {
+            let retry_at = Instant::now() + OUTAGE_PAUSE;
+            outcome = match outcome {
+                Err(AcquireError::TimedOut { .. }) => return Ok(None),
+                // Its queue entry is lost, so it queues again.
+                Err(AcquireError::SessionLost | AcquireError::Ended) => {
+                    policy.note_queued();
+                    attempt().await
+                }
+                Err(AcquireError::Unavailable(reason @ Unavailable::Unanswered { .. }))
+                    if reason.is_outage() && policy.retries(retry_at) =>
+                {
+                    sleep_until(retry_at).await;
+                    match deadline.and_then(|it| it.checked_add(SHORTEST_CONNECT)) {
+                        Some(end) => timeout_at(end, attempt()).await.map_err(|_| reason)?,
+                        None => attempt().await,
+                    }
+                }
+                outcome => return outcome,
+            };
         }
     }
 
-    fn queue_time(&self, begun: Instant) -> QueueTime {
-        let deadline = self.wait.and_then(|wait| begun.checked_add(wait));
+    fn queue_time(&self, deadline: Option<Instant>) -> QueueTime {
         match deadline.map(|it| it.saturating_duration_since(Instant::now())) {
             None if !self.nonblock => QueueTime::Unlimited,
             None | Some(Duration::ZERO) => QueueTime::Zero,

@@ -169,7 +169,7 @@ async fn acquire_and_print(
     let attempt = async |time| attempt(clerk, options, time).await;
     let acquired = tokio::select! {
         biased;
-        acquired = request.acquire(clerk, names, Instant::now(), attempt) => acquired?,
+        acquired = request.acquire(clerk, names, Instant::now(), None, attempt) => acquired?,
         () = answer::reader_gone() => return Err(Unwritten::ReaderGone.into()),
     };
     let Some(grant) = acquired else {

@@ -9,13 +9,16 @@ use crate::ways::{Kind, Way};
 const PAGE: &str = include_str!("../../../docs/recipes.md");
 
 /// The commands of the recipes that are the work under the lock.
-pub(crate) const WORK: [&str; 5] = ["report", "train", "deploy", "server", "worker"];
+pub(crate) const WORK: [&str; 6] = ["report", "upgrade", "train", "deploy", "server", "worker"];
 
 /// A command of the recipes that succeeds at once.
 pub(crate) const STEP: &str = "migrate";
 
 /// The names of locks in the recipes, and what replaces them.
-const NAMES: [(&str, &str); 7] = [
+const NAMES: [(&str, &str); 10] = [
+    ("db/migrate", "$CONTRACT_NAMES"),
+    ("reports/weekly", "$CONTRACT_NAMES"),
+    ("reports/nightly", "$CONTRACT_NAMES"),
     ("reports/hourly", "$CONTRACT_NAMES"),
     ("reports/daily", "$CONTRACT_NAMES"),
     ("gpu/0 gpu/1 gpu/2", "$CONTRACT_NAMES"),
@@ -40,10 +43,18 @@ pub(crate) fn ways() -> Vec<Way> {
     let pipeline = replace(pipeline, "--lease 30m", "--lease $CONTRACT_LEASE");
     let mut ways = Vec::new();
     for shell in [&["bash"], &["dash"]] {
-        ways.push(way("pipeline", shell, &pipeline, &[]));
+        let named = |name| format!("{name}-{}", shell[0]);
+        ways.push(way(&named("pipeline"), shell, &pipeline, &[]));
         for (name, script, abilities) in &commands {
-            ways.push(way(name, shell, script, abilities).variant());
+            ways.push(way(&named(name), shell, script, abilities).variant());
         }
+    }
+    for (name, heading) in [
+        ("timer", "A systemd timer"),
+        ("cronjob", "A Kubernetes CronJob"),
+        ("migration", "A migration"),
+    ] {
+        ways.push(way(name, &["sh"], &single(heading), &[Once]).variant());
     }
     ways
 }
@@ -52,7 +63,7 @@ fn way(name: &str, shell: &'static [&str; 1], script: &str, abilities: &[Ability
     let name_of_lock = NAMES.iter().find(|it| script.contains(it.0));
     let (written, ours) = name_of_lock.expect(script);
     let kind = Kind::Script(shell[0], replace(script, written, ours));
-    let name = format!("recipe-{name}-{}", shell[0]);
+    let name = format!("recipe-{name}");
     Way::new(&name, kind, &[&[Processes, Sigterm], abilities]).needing(shell)
 }
 
@@ -63,9 +74,10 @@ fn block(heading: &str) -> &'static str {
     block.and_then(|it| it.split_once('\n')).expect(heading).1
 }
 
-/// Returns the commands `lockc run` of a recipe, without the syntax of cron or systemd around them.
+/// Returns the commands `lockc run` of a recipe, without the syntax of a scheduler around them.
 fn runs(heading: &str) -> Vec<String> {
-    let commands = block(heading).lines();
+    let without_lists = block(heading).replace(", ", " ").replace(']', "");
+    let commands = without_lists.lines();
     let commands = commands.filter_map(|line| line.split_once("lockc run "));
     let script = |(_, rest): (_, &str)| {
         let rest = rest.replace("\\%", "%").replace("/usr/local/bin/", "./");

@@ -64,7 +64,9 @@ impl Unavailable {
     }
 
     /// Whether the servers are down or busy, rather than unwilling.
-    pub(in crate::clerk) fn is_outage(&self) -> bool {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_outage(&self) -> bool {
         match self {
             Self::Unanswered { attempts, .. } => !attempts.is_rejected_by_all(),
             _ => !self.is_permanent(),

@@ -1,6 +1,6 @@
 //! What `lockc run` asks for: one lock, any one of several, or the lock of a job that is due.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use super::options::{Remember, RunOptions};
 use crate::lockc::request::QueueTime;
@@ -33,16 +33,16 @@ impl Hold {
 }
 
 impl Wanted {
-    /// `started`: when this program did. That fixes its period, however often it has to ask.
+    /// `at` fixes the period of a job, however often it has to ask.
     pub(super) fn new(
         clerk: &Clerk,
         options: &RunOptions,
-        started: SystemTime,
+        at: SystemTime,
     ) -> Result<Self, OnceError> {
         let (name, value) = (&options.name, options.request.value.as_deref());
         let once = match (&options.once, options.once_per) {
             (Some(key), _) => clerk.once(name, key),
-            (None, Some(period)) => clerk.once_per(name, period).at(started),
+            (None, Some(period)) => clerk.once_per(name, period).at(at),
             (None, None) if options.any.is_empty() => {
                 return Ok(Self::One(options.request.request(clerk, name)));
             }
@@ -59,6 +59,14 @@ impl Wanted {
         let lifetime = once.check()?;
         let once = value.into_iter().fold(once, OnceRequest::value);
         Ok(Self::Once(once, lifetime))
+    }
+
+    /// How long the success of a job is remembered; none for a lock.
+    pub(super) const fn remembered(&self) -> Option<Duration> {
+        match self {
+            Self::One(_) | Self::Any(_) => None,
+            Self::Once(_, lifetime) => Some(lifetime.duration()),
+        }
     }
 
     /// Asks once. Returns none if others hold the lock.

@@ -12,6 +12,7 @@
 //! session.
 
 mod acquire;
+mod at;
 mod group;
 mod job;
 mod launch;
@@ -151,19 +152,21 @@ async fn acquire_and_run(
     begun: Instant,
     timeout: Duration,
 ) -> Result<Exit, Unfinished> {
-    let started = SystemTime::now();
-    let wanted = Wanted::new(clerk, options, started)?;
+    let now = SystemTime::now();
+    let at = options.at.map_or(now, |at| at.time(now));
+    let wanted = Wanted::new(clerk, options, at)?;
+    report::unexpanded_key(options);
     let (request, names) = (&options.request, options.names());
     let attempt = async |time| wanted.attempt(time).await;
     let acquired = tokio::select! {
         biased;
         exit = interruption(signals) => return Ok(exit),
-        acquired = request.acquire(clerk, names, begun, attempt) => acquired,
+        acquired = request.acquire(clerk, names, begun, wanted.remembered(), attempt) => acquired,
     };
     match acquired {
         Ok(Some(Once::Due(hold))) => run_under(hold, signals, terms, options, timeout).await,
         Ok(Some(Once::Done)) => {
-            report::skipped(options, started);
+            report::skipped(options, at);
             Ok(Exit::Yes)
         }
         Ok(None) => Ok(request.refuse(clerk, names, "not run").await),

@@ -10,6 +10,7 @@ use std::time::Duration;
 use clap::builder::ArgPredicate;
 use clap::{ArgAction, Args, ValueHint};
 
+use super::at::At;
 use crate::lockc::request::RequestOptions;
 use crate::options::{self, DurationError};
 use lockservice::config::LEASE;
@@ -59,6 +60,19 @@ pub(in crate::lockc) struct RunOptions {
         conflicts_with_all = ["shared", "permits", "any", "at_least"]
     )]
     pub(super) once: Option<String>,
+    /// Take the period that contains this time, or the start of `lockc` plus or minus this offset
+    ///
+    /// `+5m` allows for a scheduler whose clock is up to five minutes ahead, and `+3d` lets a week
+    /// begin on Monday. A time is Unix time in seconds, a date in UTC, or RFC 3339.
+    #[arg(
+        long,
+        value_name = "TIME",
+        value_parser = At::parse,
+        allow_hyphen_values = true,
+        requires = "once_per",
+        conflicts_with = "once"
+    )]
+    pub(super) at: Option<At>,
     /// How long a success is remembered, or `forever`; default: a day for --once
     ///
     /// Whole seconds, from a second or one period to 3660d. The default for --once-per is two

@@ -1,4 +1,4 @@
-//! What `lockc run` says about the success of a job, unless it is quiet.
+//! What `lockc run` says about a job that runs once.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -34,6 +34,14 @@ pub(super) fn recorded(options: &RunOptions, lifetime: Lifetime) {
     };
     let message = format!("{name} has succeeded, which is remembered {time}{hint}");
     say(options, &message);
+}
+
+/// Warns, even if quiet, of a key that was meant for a shell. It would be the same for every run.
+pub(super) fn unexpanded_key(options: &RunOptions) {
+    if let Some(key) = options.once.as_ref().filter(|it| it.contains("$(")) {
+        let message = format!("the key `{key}` is constant, as no shell has expanded it");
+        complain("lockc", &message);
+    }
 }
 
 fn say(options: &RunOptions, message: &str) {

@@ -206,6 +206,8 @@ fn what_makes_no_sense_is_refused() {
         "lockc run --once-per 1h --permits 2 a ls",
         "lockc run --once-per 1h --at-least 1m a ls",
         "lockc run --remember 1d a ls",
+        "lockc run --at +5m a ls",
+        "lockc run --once k --at +5m a ls",
         "lockc run --once k --remember always a ls",
         "lockc run -q a ls",
     ] {

@@ -5,6 +5,7 @@ mod any;
 mod once;
 #[cfg(target_os = "linux")]
 mod remember;
+mod schedulers;
 mod tickets;
 
 use std::fs;

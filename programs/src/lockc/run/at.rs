@@ -1,0 +1,120 @@
+//! The value of `--at`: the time that chooses the period of a job.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use crate::options::{self, DurationError};
+
+/// The first second of the year 10000, which RFC 3339 cannot write. It also keeps milliseconds
+/// from being taken for seconds.
+const END: Duration = Duration::from_hours(2_932_897 * 24);
+
+/// A time, or an offset from the start of this program.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum At {
+    Time(SystemTime),
+    Later(Duration),
+    Earlier(Duration),
+}
+
+/// Why a text is no value for `--at`.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(super) enum AtError {
+    #[error(transparent)]
+    Offset(#[from] DurationError),
+    #[error(
+        "expected an offset (+5m, -1h), Unix time in seconds, a date (2031-04-05), or a time with \
+         its zone (2031-04-05T03:00:00Z, 2031-04-05T05:00:00+02:00), from 1970 to 9999"
+    )]
+    Time,
+}
+
+impl At {
+    pub(super) fn parse(text: &str) -> Result<Self, AtError> {
+        let text = text.trim();
+        match text.split_at_checked(1) {
+            Some(("+", offset)) => Ok(Self::Later(options::duration(offset)?)),
+            Some(("-", offset)) => Ok(Self::Earlier(options::duration(offset)?)),
+            _ => {
+                let since = since_epoch(text).filter(|it| *it < END);
+                Ok(Self::Time(UNIX_EPOCH + since.ok_or(AtError::Time)?))
+            }
+        }
+    }
+
+    pub(super) fn time(self, now: SystemTime) -> SystemTime {
+        match self {
+            Self::Time(time) => time,
+            Self::Later(offset) => now + offset,
+            Self::Earlier(offset) => now - offset,
+        }
+    }
+}
+
+fn since_epoch(text: &str) -> Option<Duration> {
+    if let Ok(seconds) = text.strip_prefix('@').unwrap_or(text).parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+    let utc = |text: &str| {
+        let time = humantime::parse_rfc3339(text).ok()?;
+        time.duration_since(UNIX_EPOCH).ok()
+    };
+    if !text.contains('T') {
+        return utc(&format!("{text}T00:00:00Z"));
+    }
+    if text.ends_with('Z') {
+        return utc(text);
+    }
+    // humantime knows no other zone than UTC, but it can read an offset as a time of day.
+    let (local, zone) = text.split_at(text.rfind(['+', '-'])?);
+    let local = utc(&format!("{local}Z"))?;
+    let offset = utc(&format!("1970-01-01T{}:00Z", &zone[1..]))?;
+    if zone.starts_with('+') {
+        local.checked_sub(offset)
+    } else {
+        Some(local + offset)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_an_offset_or_unix_time_or_has_a_zone() {
+        let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
+        for (text, seconds) in [
+            ("+5m", 10_300),
+            ("-1h", 6_400),
+            ("7200", 7_200),
+            ("@7200\n", 7_200),
+            ("1970-01-02", 86_400),
+            ("1970-01-02T01:00:00Z", 90_000),
+            ("1970-01-02T06:30:00+05:30", 90_000),
+            ("1970-01-01T23:00:00-02:00", 90_000),
+            ("9999-12-31T23:59:59Z", END.as_secs() - 1),
+        ] {
+            let parsed = At::parse(text).map(|it| it.time(at(10_000)));
+            assert_eq!(parsed, Ok(at(seconds)), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_time_without_a_zone_or_out_of_range_is_refused() {
+        for text in [
+            "",
+            "é",
+            "5m",
+            "+",
+            "+-5m",
+            "+9999999d",
+            "1933124400000",
+            "2031-02-30",
+            "2031-04-05T03:00:00",
+            "2031-04-05T03:00:00+25:00",
+            "1970-01-01T00:00:00+01:00",
+            "9999-12-31T23:59:59-01:00",
+        ] {
+            assert!(At::parse(text).is_err(), "{text}");
+        }
+    }
+}

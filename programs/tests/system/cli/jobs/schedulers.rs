@@ -1,0 +1,69 @@
+//! The recipe for cron, in the situations that a scheduler brings about.
+
+use std::fs;
+
+use lockservice::testkit::wait_until;
+use rustix::process::Signal;
+
+use super::{Ended, on_both_engines, recipe};
+use crate::support::group::{Group, TIMEOUT};
+
+/// The command of the hourly job, with `ours` in place of `written`.
+fn hourly(written: &str, ours: &str) -> String {
+    let mut lines = recipe("A cron job on several machines").lines();
+    let command = lines.find_map(|it| it.strip_prefix("0 * * * *"));
+    let command = command.expect("an hourly job");
+    assert!(command.contains(written), "{command}");
+    format!("exec {}", command.replace(written, ours))
+}
+
+#[tokio::test]
+async fn a_period_can_be_chosen_and_a_slow_job_builds_no_backlog() {
+    on_both_engines(async |group| {
+        group.install("report", "echo $LOCK_PERIOD; cat").await;
+        let at = |time| hourly("--at +5m", &format!("--at {time}"));
+        let mut slow = group.start_script(&at("1970-01-01T04:00:00+02:00"));
+        assert_eq!(slow.line().await, "7200");
+        let next = group.script(&hourly("-w 50m", "-w 0.1")).await;
+        next.expect(1, "not run: reports/hourly ");
+        Ended::of(slow).await.expect(0, "");
+        assert_eq!(group.script(&at("10799")).await.expect(0, ""), "");
+        assert_eq!(group.script(&at("7199")).await.expect(0, ""), "3600\n");
+
+        let unexpanded = group.script("lockc run -q --once '$(date +%F)' a -- true");
+        unexpanded.await.expect(0, "no shell has expanded it");
+    })
+    .await;
+}
+
+#[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+async fn standbys_take_over_after_an_outage_that_outlasts_their_lease_and_timeout() {
+    let mut group = Group::cluster();
+    group.start_all().await;
+    group.install("report", "echo ran >> runs").await;
+    let brief = "lockc run --lease 2s --timeout 1s";
+    let plain = |words: &str| format!("exec {brief} {words} reports/hourly -- true");
+    let job = hourly("--at +5m", "--at 0").replace("lockc run", brief);
+    let holder = group.script("lockc lock reports/hourly").await;
+    holder.expect(0, "");
+    let standbys = [job.clone(), plain("-w 1h")].map(|it| group.start_script(&it));
+    let impatient = group.start_script(&plain(""));
+    group.has_waiters("reports/hourly", 3).await;
+
+    let signal_all = |signal| (0..group.size()).for_each(|it| group.signal(it, signal));
+    signal_all(Signal::STOP);
+    let late = group.start_script(&job);
+    Ended::of(impatient).await.expect(69, "no server answered");
+    let limited = group.script(&plain("--once key -w 2")).await;
+    limited.expect(69, "no server answered");
+    signal_all(Signal::CONT);
+
+    let is_unlocked = async || group.script("lockc unlock reports/hourly").await.code == Some(0);
+    wait_until("the lock is free", TIMEOUT, is_unlocked).await;
+    for waiter in standbys.into_iter().chain([late]) {
+        Ended::of(waiter).await.expect(0, "");
+    }
+    let runs = fs::read_to_string(group.path().join("runs"));
+    assert_eq!(runs.expect("it has run"), "ran\n");
+}
