@@ -54,7 +54,7 @@ proptest! {
             for entry in &mut lock.entries {
                 // These change with other sessions, and with time.
                 entry.inside.clear();
-                entry.retained_for = entry.retained_for.and(Some(std::time::Duration::ZERO));
+                entry.retained_for = entry.retained_for.and(Some(Duration::ZERO));
             }
             lock
         };

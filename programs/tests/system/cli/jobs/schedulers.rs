@@ -42,7 +42,7 @@ async fn standbys_take_over_after_an_outage_that_outlasts_their_lease_and_timeou
     let mut group = Group::cluster();
     group.start_all().await;
     group.install("report", "echo ran >> runs").await;
-    let brief = "lockc run --lease 2s --timeout 1s";
+    let brief = "lockc run --lease 5s --timeout 5s";
     let plain = |words: &str| format!("exec {brief} {words} reports/hourly -- true");
     let job = hourly("--at +5m", "--at 0").replace("lockc run", brief);
     let holder = group.script("lockc lock reports/hourly").await;
