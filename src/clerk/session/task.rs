@@ -73,7 +73,8 @@ async fn warn_of_risk(session: &LeasedSession) -> Infallible {
 }
 
 /// Releases the locks and queue entries that were dropped, while the session lives. A ticket
-/// is released by closing its session.
+/// is released by closing its session. But that takes the caller's runtime, so the unwanted grants
+/// of a request for any one of several are released here.
 pub(super) async fn release_dropped(session: Arc<LeasedSession>, servers: Arc<ServerList>) {
     let next = async |from| {
         let (place, acquired) = session.acquisitions.next_to_release(from).await;
@@ -84,7 +85,7 @@ pub(super) async fn release_dropped(session: Arc<LeasedSession>, servers: Arc<Se
         biased;
         _ = session.lease.lost() => {}
         () = stream::unfold(0, next).for_each_concurrent(RELEASES_IN_FLIGHT, each),
-            if session.kind == Kind::Guards => {}
+            if session.kind != Kind::Resumed => {}
     }
 }
 
