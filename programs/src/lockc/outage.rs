@@ -8,48 +8,64 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A job gives up after this fraction of the time for which a success is remembered. A half: it may
-/// have been cut off alone, and last read the record a quarter of that time before.
+/// A job gives up when its last contact is this fraction of its record's lifetime ago. A half: it
+/// may have been cut off alone, and last read the record a quarter of that time before.
 const OUTAGES_IN_RECORD: u32 = 2;
 
-/// Decides whether to ask again after no server has answered.
+/// The times of a job that runs once.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct JobTimes {
+    /// How long a success is remembered.
+    pub(super) remembered: Duration,
+    pub(super) lease: Duration,
+}
+
+/// Decides until when to ask again after no server has answered.
 #[derive(Debug)]
 pub(super) struct OutagePolicy {
     /// When `-w` ends.
     deadline: Option<Instant>,
-    /// For a job, how long a success is remembered.
-    remembered: Option<Duration>,
+    job: Option<JobTimes>,
     has_queued: bool,
-    /// When the first request of this outage failed.
-    since: Option<Instant>,
+    /// When a job gives up in this outage.
+    job_ends: Option<Instant>,
 }
 
 impl OutagePolicy {
-    pub(super) const fn new(deadline: Option<Instant>, remembered: Option<Duration>) -> Self {
+    pub(super) const fn new(deadline: Option<Instant>, job: Option<JobTimes>) -> Self {
         Self {
             deadline,
-            remembered,
+            job,
             has_queued: false,
-            since: None,
+            job_ends: None,
         }
     }
 
-    /// Notes that the request was in the queue until now.
-    pub(super) const fn note_queued(&mut self) {
-        (self.has_queued, self.since) = (true, None);
+    /// Notes that the request has lost its queue entry, after a lease of silence at most.
+    pub(super) fn note_lost(&mut self, now: Instant) {
+        self.has_queued = true;
+        self.job_ends = self.job.map(|job| job.end(now, job.lease));
     }
 
-    /// Whether to ask again at the time `at`.
-    pub(super) fn retries(&mut self, at: Instant) -> bool {
-        let outage = at - *self.since.get_or_insert(at);
-        let is_patient = match (self.deadline, self.remembered) {
-            (None, None) => false,
-            (Some(_), Some(_)) => true,
-            (Some(_), None) | (None, Some(_)) => self.has_queued,
-        };
-        is_patient
-            && self.deadline.is_none_or(|it| at < it)
-            && (self.remembered).is_none_or(|it| outage < it / OUTAGES_IN_RECORD)
+    /// Notes that a server has answered.
+    pub(super) const fn note_contact(&mut self) {
+        self.job_ends = None;
+    }
+
+    /// Until when to go on, now that a request has had no answer for `silence`. None to give up.
+    pub(super) fn retry_until(&mut self, now: Instant, silence: Duration) -> Option<Instant> {
+        if let Some(job) = self.job {
+            self.job_ends.get_or_insert_with(|| job.end(now, silence));
+        }
+        let is_patient = self.has_queued || (self.deadline.is_some() && self.job.is_some());
+        let end = self.deadline.into_iter().chain(self.job_ends).min()?;
+        (is_patient && now < end).then_some(end)
+    }
+}
+
+impl JobTimes {
+    fn end(self, now: Instant, silence: Duration) -> Instant {
+        now + (self.remembered / OUTAGES_IN_RECORD).saturating_sub(silence)
     }
 }
 
@@ -57,36 +73,44 @@ impl OutagePolicy {
 mod tests {
     use super::*;
 
+    const TIMEOUT: Duration = Duration::from_secs(3);
+
+    fn job(remembered: u64) -> JobTimes {
+        let (remembered, lease) = (Duration::from_secs(remembered), Duration::from_secs(10));
+        JobTimes { remembered, lease }
+    }
+
     #[test]
-    fn a_waiter_outlasts_an_outage_until_its_limit_and_a_job_for_half_of_its_record() {
+    fn a_waiter_goes_on_until_its_limit_and_a_job_for_half_its_record_since_the_last_contact() {
         let now = Instant::now();
         let at = |seconds| now + Duration::from_secs(seconds);
         // `-w`, how long a success is remembered, whether it has queued, and when it gives up.
         for (wait, remembered, has_queued, end) in [
-            (None, None, true, 0),
-            (Some(60), None, false, 0),
-            (Some(60), None, true, 60),
-            (None, Some(100), false, 0),
-            (None, Some(100), true, 50),
-            (Some(40), Some(100), false, 40),
-            (Some(60), Some(100), false, 50),
+            (None, None, true, None),
+            (Some(60), None, false, None),
+            (Some(60), None, true, Some(60)),
+            (None, Some(100), false, None),
+            (None, Some(100), true, Some(40)),
+            (None, Some(20), true, None),
+            (Some(40), Some(100), false, Some(40)),
+            (Some(60), Some(100), false, Some(47)),
         ] {
-            let mut policy = OutagePolicy::new(wait.map(at), remembered.map(Duration::from_secs));
+            let mut policy = OutagePolicy::new(wait.map(at), remembered.map(job));
             if has_queued {
-                policy.note_queued();
+                policy.note_lost(now);
             }
-            let found = (0..100).find(|it| !policy.retries(at(*it)));
-            assert_eq!(found, Some(end), "{policy:?}");
+            assert_eq!(policy.retry_until(now, TIMEOUT), end.map(at), "{policy:?}");
+            assert_eq!(policy.retry_until(at(end.unwrap_or(0)), TIMEOUT), None);
         }
     }
 
     #[test]
     fn each_outage_counts_by_itself() {
-        let (now, minute) = (Instant::now(), Duration::from_mins(1));
-        let mut policy = OutagePolicy::new(None, Some(minute));
-        for at in [now, now + minute] {
-            policy.note_queued();
-            assert!(policy.retries(at));
-        }
+        let now = Instant::now();
+        let mut policy = OutagePolicy::new(None, Some(job(60)));
+        policy.note_lost(now);
+        policy.note_contact();
+        let later = now + Duration::from_hours(1);
+        assert!(policy.retry_until(later, TIMEOUT).is_some());
     }
 }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::future::join_all;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::lazy_client::Failure;
-use super::outage::OutagePolicy;
+use super::outage::{JobTimes, OutagePolicy};
 use super::{nesting, waiting};
 use crate::exit::{Exit, complain};
 use crate::options;
@@ -142,7 +142,6 @@ impl RequestOptions {
 
     /// Acquires one of `names`, which are at least one, by `attempt`. Shows on a terminal what it
     /// waits for. Returns none if no lock was granted in time, counted from `begun`.
-    /// `remembered`: for a job, how long a success is.
     ///
     /// # Cancel safety
     ///
@@ -152,7 +151,7 @@ impl RequestOptions {
         clerk: &Clerk,
         names: &[LockName],
         begun: Instant,
-        remembered: Option<Duration>,
+        job: Option<JobTimes>,
         attempt: impl AsyncFn(QueueTime) -> Result<Option<T>, AcquireError>,
     ) -> Result<Option<T>, RequestError> {
         let (weight, permits) = (self.weight(), self.mode().most_holders());
@@ -160,7 +159,7 @@ impl RequestOptions {
             return Err(RequestError::Overweight { weight, permits });
         }
         let deadline = self.wait.and_then(|wait| begun.checked_add(wait));
-        let attempts = self.attempts(clerk, deadline, remembered, attempt);
+        let attempts = self.attempts(clerk, deadline, job, attempt);
         tokio::select! {
             biased;
             acquired = attempts => Ok(acquired.map_err(Failure::from)?),
@@ -176,34 +175,43 @@ impl RequestOptions {
         &self,
         clerk: &Clerk,
         deadline: Option<Instant>,
-        remembered: Option<Duration>,
+        job: Option<JobTimes>,
         attempt: impl AsyncFn(QueueTime) -> Result<Option<T>, AcquireError>,
     ) -> Result<Option<T>, AcquireError> {
-        let mut policy = OutagePolicy::new(deadline, remembered);
-        let attempt = async || attempt(self.queue_time(deadline)).await;
+        let mut policy = OutagePolicy::new(deadline, job);
+        let wait = async || attempt(self.queue_time(deadline)).await;
         let first = async {
             if let Some(limit) = self.connect_limit() {
                 clerk.connect_within(limit).await?;
             }
-            attempt().await
+            wait().await
         };
         let mut outcome = first.await;
         loop {
-            let retry_at = Instant::now() + OUTAGE_PAUSE;
             outcome = match outcome {
                 Err(AcquireError::TimedOut { .. }) => return Ok(None),
                 // Its queue entry is lost, so it queues again.
                 Err(AcquireError::SessionLost | AcquireError::Ended) => {
-                    policy.note_queued();
-                    attempt().await
+                    policy.note_lost(Instant::now());
+                    wait().await
                 }
-                Err(AcquireError::Unavailable(reason @ Unavailable::Unanswered { .. }))
-                    if reason.is_outage() && policy.retries(retry_at) =>
+                Err(AcquireError::Unavailable(reason @ Unavailable::Unanswered { after, .. }))
+                    if reason.is_outage() =>
                 {
-                    sleep_until(retry_at).await;
-                    match deadline.and_then(|it| it.checked_add(SHORTEST_CONNECT)) {
-                        Some(end) => timeout_at(end, attempt()).await.map_err(|_| reason)?,
-                        None => attempt().await,
+                    let Some(end) = policy.retry_until(Instant::now(), after) else {
+                        return Err(reason.into());
+                    };
+                    // Only a try can be limited by the end of the outage, as a wait may outlast it.
+                    let tried = async {
+                        sleep(OUTAGE_PAUSE).await;
+                        attempt(QueueTime::Zero).await
+                    };
+                    match timeout_at(end, tried).await.map_err(|_| reason)? {
+                        Ok(None) => {
+                            policy.note_contact();
+                            wait().await
+                        }
+                        tried => tried,
                     }
                 }
                 outcome => return outcome,

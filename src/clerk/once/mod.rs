@@ -104,7 +104,7 @@ impl OnceRequest {
     }
 
     /// Sets how long the servers remember a success: whole seconds, from a second or one period to
-    /// 3,660 days. Time without a leader does not count, and a failover adds up to a day.
+    /// 3,660 days. Time without a leader does not count, and a failover adds up to an hour.
     ///
     /// More than a day needs release 0.4.0 on every server. Otherwise a job that is due is not
     /// begun, and the error is [`Unavailable::Outdated`](super::Unavailable::Outdated).

@@ -5,8 +5,9 @@
 //! from there. So a retention never ends early, and a failover extends it by at most one interval.
 //! A leader that hands over first replicates all remaining times.
 //!
-//! Records of jobs are many and long, and ending late does them no harm. So their interval is a
-//! day, and one that is kept forever has no timer. [`Lifetime`] says how they outlast a day.
+//! Records of jobs are many and long, and ending late does them no harm. So their interval is up
+//! to an hour, and one that is kept forever has no timer. [`Lifetime`] says how they outlast
+//! a day.
 //!
 //! The race: if a command of the old timer followed a `Retain` in the log, it would cut the new
 //! retention short. So a timer proposes nothing while a `Retain` of its lock is in flight. The
@@ -31,8 +32,8 @@ const SHORTEST_STEP: Duration = Duration::from_secs(1);
 /// The longest one. 50 s: with the time to commit, a failover adds less than a minute.
 const LONGEST_STEP: Duration = Duration::from_secs(50);
 
-/// The interval for a record. A day: one that lasts no longer costs only the command that ends it.
-const RECORD_STEP: Duration = Lifetime::DAY.duration();
+/// The longest one for a record. An hour: records end even if no leader lasts a day.
+const LONGEST_RECORD_STEP: Duration = Duration::from_hours(1);
 
 /// The retentions that this leader knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -57,10 +58,8 @@ struct RetentionTimer {
 impl RetentionTimer {
     fn new(ends: Now, record: Option<Lifetime>, now: Now) -> Self {
         let left = ends.since(now);
-        let step = match record {
-            Some(_) => RECORD_STEP,
-            None => (left / RETENTION_STEPS).clamp(SHORTEST_STEP, LONGEST_STEP),
-        };
+        let longest = record.map_or(LONGEST_STEP, |_| LONGEST_RECORD_STEP);
+        let step = (left / RETENTION_STEPS).clamp(SHORTEST_STEP, longest);
         let due = now.after(step.min(left));
         Self { ends, due, record }
     }

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use super::options::{Remember, RunOptions};
+use crate::lockc::outage::JobTimes;
 use crate::lockc::request::QueueTime;
 use lockservice::clerk::{
     AcquireError, AnyRequest, Clerk, LockGuard, LockRequest, Once, OnceError, OnceGuard,
@@ -61,11 +62,14 @@ impl Wanted {
         Ok(Self::Once(once, lifetime))
     }
 
-    /// How long the success of a job is remembered; none for a lock.
-    pub(super) const fn remembered(&self) -> Option<Duration> {
+    /// The times of a job whose session has this `lease`; none for a lock.
+    pub(super) const fn job_times(&self, lease: Duration) -> Option<JobTimes> {
         match self {
             Self::One(_) | Self::Any(_) => None,
-            Self::Once(_, lifetime) => Some(lifetime.duration()),
+            Self::Once(_, lifetime) => Some(JobTimes {
+                remembered: lifetime.duration(),
+                lease,
+            }),
         }
     }
 

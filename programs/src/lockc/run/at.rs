@@ -8,6 +8,9 @@ use crate::options::{self, DurationError};
 /// from being taken for seconds.
 const END: Duration = Duration::from_hours(2_932_897 * 24);
 
+/// The least Unix time without `@`, in 2001. Smaller numbers are probably dates, such as 20310405.
+const LEAST_BARE_SECONDS: u64 = 1_000_000_000;
+
 /// A time, or an offset from the start of this program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum At {
@@ -22,8 +25,8 @@ pub(super) enum AtError {
     #[error(transparent)]
     Offset(#[from] DurationError),
     #[error(
-        "expected an offset (+5m, -1h), Unix time in seconds, a date (2031-04-05), or a time with \
-         its zone (2031-04-05T03:00:00Z, 2031-04-05T05:00:00+02:00), from 1970 to 9999"
+        "expected an offset (+5m, -1h), Unix time (@1933124400), a date (2031-04-05), or a time \
+         with its zone (2031-04-05T03:00:00Z, 2031-04-05T05:00:00+02:00), up to the year 9999"
     )]
     Time,
 }
@@ -51,8 +54,9 @@ impl At {
 }
 
 fn since_epoch(text: &str) -> Option<Duration> {
-    if let Ok(seconds) = text.strip_prefix('@').unwrap_or(text).parse() {
-        return Some(Duration::from_secs(seconds));
+    if let Ok(seconds) = text.strip_prefix('@').unwrap_or(text).parse::<u64>() {
+        let is_unix_time = text.starts_with('@') || seconds >= LEAST_BARE_SECONDS;
+        return is_unix_time.then(|| Duration::from_secs(seconds));
     }
     let utc = |text: &str| {
         let time = humantime::parse_rfc3339(text).ok()?;
@@ -85,7 +89,7 @@ mod tests {
         for (text, seconds) in [
             ("+5m", 10_300),
             ("-1h", 6_400),
-            ("7200", 7_200),
+            ("1000000000", 1_000_000_000),
             ("@7200\n", 7_200),
             ("1970-01-02", 86_400),
             ("1970-01-02T01:00:00Z", 90_000),
@@ -104,6 +108,8 @@ mod tests {
             "",
             "é",
             "5m",
+            "20310405",
+            "999999999",
             "+",
             "+-5m",
             "+9999999d",

@@ -157,11 +157,12 @@ async fn acquire_and_run(
     let wanted = Wanted::new(clerk, options, at)?;
     report::unexpanded_key(options);
     let (request, names) = (&options.request, options.names());
+    let job = wanted.job_times(terms.lease);
     let attempt = async |time| wanted.attempt(time).await;
     let acquired = tokio::select! {
         biased;
         exit = interruption(signals) => return Ok(exit),
-        acquired = request.acquire(clerk, names, begun, wanted.remembered(), attempt) => acquired,
+        acquired = request.acquire(clerk, names, begun, job, attempt) => acquired,
     };
     match acquired {
         Ok(Some(Once::Due(hold))) => run_under(hold, signals, terms, options, timeout).await,

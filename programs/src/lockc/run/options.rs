@@ -46,7 +46,7 @@ pub(in crate::lockc) struct RunOptions {
     #[arg(
         long,
         value_name = "DURATION",
-        value_parser = options::span,
+        value_parser = period,
         allow_hyphen_values = true,
         group = "occasion",
         conflicts_with_all = ["shared", "permits", "any", "at_least"]
@@ -132,6 +132,25 @@ pub(in crate::lockc) struct RunOptions {
         value_hint = ValueHint::CommandWithArguments
     )]
     command: Vec<OsString>,
+}
+
+/// Why a text is no value for `--once-per`.
+#[derive(Debug, thiserror::Error)]
+enum PeriodError {
+    #[error(transparent)]
+    Duration(#[from] DurationError),
+    #[error("months and years differ in length: use `--once KEY` with `--remember`, or days")]
+    Calendar,
+}
+
+/// The clerk checks its range. humantime would take a month for 30.44 days.
+fn period(text: &str) -> Result<Duration, PeriodError> {
+    let period = options::span(text)?;
+    let mut units = text.split(|it: char| !it.is_alphabetic());
+    let is_calendar = units.any(|it| it == "M" || it.starts_with("mon") || it.starts_with('y'));
+    (!is_calendar)
+        .then_some(period)
+        .ok_or(PeriodError::Calendar)
 }
 
 /// The value of `--remember`. The clerk checks its range.

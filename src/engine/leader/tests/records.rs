@@ -63,10 +63,11 @@ fn shown(engine: &mut Engine, now: u64) -> Option<u64> {
 }
 
 #[test]
-fn a_record_costs_one_command_for_each_day_and_ends_on_time() {
+fn a_record_costs_one_command_an_hour_and_ends_on_time() {
     for count in [1, 2, 16] {
         let (mut engine, end) = (recorded(days(count)), count * DAY);
-        assert_eq!(rest(&mut engine, 0, end - HOUR) as u64, count - 1);
+        assert_eq!(engine.expire(at(HOUR - 1)), []);
+        assert_eq!(rest(&mut engine, 0, end - HOUR) as u64, count * 24 - 1);
         assert_eq!(shown(&mut engine, end - HOUR), Some(HOUR));
         assert_eq!(rest(&mut engine, end - HOUR, end), 1);
         assert!(!engine.machine.is_held(&name()));
@@ -74,17 +75,17 @@ fn a_record_costs_one_command_for_each_day_and_ends_on_time() {
 }
 
 #[test]
-fn a_failover_extends_a_record_by_less_than_a_day_and_a_handover_not_at_all() {
-    let (mut engine, now) = (recorded(days(16)), 3 * DAY + 5 * HOUR);
+fn a_failover_extends_a_record_by_less_than_an_hour_and_a_handover_not_at_all() {
+    let (mut engine, now) = (recorded(days(16)), 3 * DAY + HOUR / 2);
     rest(&mut engine, 0, now);
     fail_over(&mut engine, now);
     assert_eq!(shown(&mut engine, now), Some(13 * DAY));
-    let now = now + HOUR;
+    let now = now + 7 * 60;
     for command in engine.leader.checkpoint(at(now), &engine.machine) {
         engine.apply(at(now), &command).expect("it is applied");
     }
     fail_over(&mut engine, now);
-    assert_eq!(shown(&mut engine, now), Some(13 * DAY - HOUR));
+    assert_eq!(shown(&mut engine, now), Some(13 * DAY - 7 * 60));
 }
 
 #[test]

@@ -80,7 +80,7 @@ async fn a_pipeline_gets_a_ticket_for_the_device_that_comes_free_and_leaves_the_
         group.install("migrate", "read line").await;
         group.install("deploy", "true").await;
         let acquire = block("One of several devices", 1);
-        let mut pipeline = group.start_script(&format!("{acquire}echo $DEVICE\n{steps}"));
+        let mut pipeline = group.start_script(&format!("{acquire}printenv DEVICE\n{steps}"));
         for name in ["gpu/0", "gpu/1", "gpu/2"] {
             group.has_waiters(name, 1).await;
         }

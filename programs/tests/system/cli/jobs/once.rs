@@ -108,7 +108,7 @@ async fn a_job_needs_only_the_right_to_lock_a_prefix_and_is_refused_before_it_ru
         group.start_all().await;
         for (words, code, said, printed) in [
             ("--once k jobs/a -q", 0, "", "runs\n"),
-            ("--once-per 366d jobs/a", 0, "for 732 days\n", "runs\n"),
+            ("--once-per 366days jobs/a", 0, "for 732 days\n", "runs\n"),
             ("--once-per 1h jobs/a", 0, "for 2 hours\n", "runs\n"),
             (
                 "--once l --remember 90 jobs/a",

@@ -27,8 +27,8 @@ async fn a_period_can_be_chosen_and_a_slow_job_builds_no_backlog() {
         let next = group.script(&hourly("-w 50m", "-w 0.1")).await;
         next.expect(1, "not run: reports/hourly ");
         Ended::of(slow).await.expect(0, "");
-        assert_eq!(group.script(&at("10799")).await.expect(0, ""), "");
-        assert_eq!(group.script(&at("7199")).await.expect(0, ""), "3600\n");
+        assert_eq!(group.script(&at("@10799")).await.expect(0, ""), "");
+        assert_eq!(group.script(&at("@7199")).await.expect(0, ""), "3600\n");
 
         let unexpanded = group.script("lockc run -q --once '$(date +%F)' a -- true");
         unexpanded.await.expect(0, "no shell has expanded it");
@@ -44,7 +44,7 @@ async fn standbys_take_over_after_an_outage_that_outlasts_their_lease_and_timeou
     group.install("report", "echo ran >> runs").await;
     let brief = "lockc run --lease 5s --timeout 5s";
     let plain = |words: &str| format!("exec {brief} {words} reports/hourly -- true");
-    let job = hourly("--at +5m", "--at 0").replace("lockc run", brief);
+    let job = hourly("--at +5m", "--at @0").replace("lockc run", brief);
     let holder = group.script("lockc lock reports/hourly").await;
     holder.expect(0, "");
     let standbys = [job.clone(), plain("-w 1h")].map(|it| group.start_script(&it));
