@@ -517,7 +517,6 @@ impl Fake {
             Request::Show { name } | Request::ShowReleased { name } => {
                 Answer::Lock(script.show(name).into())
             }
-            Request::CheckRecords => Answer::Done,
             Request::IsHeld { name } => Answer::Call(script.show(name).is_held()),
             Request::HeldName { acquired, .. } => {
                 let name = |request: &Request| match request {

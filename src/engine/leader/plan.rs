@@ -142,9 +142,7 @@ impl<T> Leader<T> {
                 from,
                 visible,
             } => self.list(context, prefix, visible.as_ref(), from),
-            Request::History(request) => {
-                Plan::Read(Ok(Answer::History(machine.history(request).into())))
-            }
+            Request::History(it) => Plan::Read(Ok(Answer::History(machine.history(it).into()))),
             Request::CheckRecords => Plan::Read(context.all_speak(request.since())),
             Request::Watch(request) => self.watch(context, request),
             Request::Poll {
