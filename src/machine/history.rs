@@ -212,9 +212,10 @@ impl Machine {
         let texts = footprint::of_name(name)
             + terms.as_deref().map_or(0, footprint::of_terms)
             + note.map_or(0, |note| footprint::of_note(note));
+        let (name, keys) = grants.census.add(name);
         let row = Row {
             position: grants.next_position(self.op),
-            name: name.clone(),
+            name,
             client: client.prefix(),
             session: request.session,
             terms,
@@ -226,7 +227,7 @@ impl Machine {
             contended: grant.contended.is_some(),
             end,
             note: note.cloned(),
-            keys: grants.census.add(name),
+            keys,
             text_bytes: u32::try_from(texts).unwrap_or(u32::MAX),
         };
         grants.push(row);

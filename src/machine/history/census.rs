@@ -14,6 +14,9 @@ const BUSY_LOCK: u32 = 16;
 /// From how many recent grants on a family is busy, not counting those of its busy locks.
 const BUSY_FAMILY: usize = 64;
 
+/// The longest name that is cached, in bytes. It keeps the cache about as small as the counters.
+const MAX_CACHED_BYTES: usize = 128;
+
 /// How common a grant is among the recent ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Frequency {
@@ -34,6 +37,9 @@ pub(super) struct Keys {
 pub(super) struct Census {
     locks: Vec<u32>,
     families: Vec<u32>,
+    /// Recent names with their families, by hash. The rows of a busy lock thus share one name,
+    /// instead of keeping an allocation each until it has left the processor's cache.
+    names: Vec<Option<(LockName, u32)>>,
 }
 
 impl Census {
@@ -43,14 +49,25 @@ impl Census {
         Self {
             locks: vec![0; counters],
             families: vec![0; counters],
+            names: vec![None; counters.div_ceil(16)],
         }
     }
 
+    /// Counts a grant. Returns the copy of `name` that its row should keep.
     #[expect(clippy::cast_possible_truncation, reason = "parts of hashes")]
-    pub(super) fn add(&mut self, name: &LockName) -> Keys {
-        let name = name.as_str().as_bytes();
-        let hash = xxh3_64(name);
-        let (lock, family) = ([hash as u32, (hash >> 32) as u32], family_of(name) as u32);
+    pub(super) fn add(&mut self, name: &LockName) -> (LockName, Keys) {
+        let bytes = name.as_str().as_bytes();
+        let hash = xxh3_64(bytes);
+        let lock = [hash as u32, (hash >> 32) as u32];
+        let slot = lock[0] as usize & (self.names.len() - 1);
+        let (name, family) = match &mut self.names[slot] {
+            Some(cached) if cached.0 == *name => cached.clone(),
+            other => {
+                let new = (name.clone(), family_of(bytes) as u32);
+                *other = (bytes.len() <= MAX_CACHED_BYTES).then(|| new.clone());
+                new
+            }
+        };
         let earlier = lock.map(|key| {
             let count = counter(&mut self.locks, key);
             *count += 1;
@@ -58,11 +75,12 @@ impl Census {
         });
         let counts_for_family = earlier[0].min(earlier[1]) < BUSY_LOCK;
         *counter(&mut self.families, family) += u32::from(counts_for_family);
-        Keys {
+        let keys = Keys {
             lock,
             family,
             counts_for_family,
-        }
+        };
+        (name, keys)
     }
 
     /// Removes a grant, and returns how common it is among the `remaining` ones.

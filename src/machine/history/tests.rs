@@ -244,6 +244,17 @@ fn a_busy_lock_displaces_no_large_family_and_keeps_its_own_last_grants() {
 }
 
 #[test]
+fn the_rows_of_a_lock_share_its_name_unless_that_is_long() {
+    for (bytes, is_shared) in [(128, true), (129, false)] {
+        let mut world = World::new(SMALL);
+        world.run(vec!["x".repeat(bytes); 2]);
+        let (grants, _) = world.read("");
+        let [first, second] = [0, 1].map(|row| grants[row].name.as_str().as_ptr());
+        assert_eq!(first == second, is_shared, "{bytes}");
+    }
+}
+
+#[test]
 fn a_restricted_reader_learns_nothing_of_other_locks() {
     let mut world = World::new(SMALLEST);
     world.run(["open"]);
