@@ -188,7 +188,7 @@ fn asynchronous() -> Vec<Way> {
 
 fn blocking() -> Vec<Way> {
     vec![
-        rust("blocking-guard", &[LIBRARY]),
+        rust("blocking-guard", &[LIBRARY]).variant(),
         rust("blocking-with-lock", &[&[Limit, Client, Thread]]).variant(),
         rust("blocking-all", &[&[Client, Thread, All]]).variant(),
         rust("blocking-any", &[LIBRARY, &[Any]]).variant(),
@@ -212,7 +212,7 @@ fn lockc() -> Vec<Way> {
     vec![
         run("lockc-run", "", &[]),
         run("lockc-run-any", "--any", &[Any]).variant(),
-        run("lockc-run-once", "--once key", &[Once]),
+        run("lockc-run-once", "--once key", &[Once]).variant(),
         run(
             "lockc-run-forever",
             "--once key --remember forever",

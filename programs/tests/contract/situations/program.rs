@@ -54,9 +54,7 @@ pub(super) fn all() -> Vec<Situation> {
         waiter("ended/waiter", Order::End).needing(&[End]),
         holder("ended/holder", Order::End).needing(&[End]),
         waiter("terminated/waiter", Order::Terminate).needing(&[Sigterm]),
-        holder("terminated/holder", Order::Terminate)
-            .needing(&[Sigterm])
-            .basic(),
+        holder("terminated/holder", Order::Terminate).needing(&[Sigterm]),
         Situation::new("reentry/holder", reentry),
         nested(IN_SUBGROUP, holder("subgroup/terminated", Order::Terminate)),
         nested(

@@ -56,6 +56,7 @@ fn options(help: &str) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn every_released_command_has_its_options_and_variables() {
     for line in all_lines("commands.txt") {
         let (command, released) = line.split_once(": ").expect("options");

@@ -81,6 +81,7 @@ async fn a_backup_that_was_stopped_and_wakes_never_answers_from_its_old_state() 
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_link_that_is_reset_under_load_resumes_without_a_failover() {
     let pair = start().await;
     let before = view(&pair).await;

@@ -237,28 +237,6 @@ async fn one_responding_server_keeps_the_lock_and_the_place_in_the_queue() {
 }
 
 #[tokio::test]
-#[ignore = "takes long: `.ci/run exhaustive` runs it"]
-async fn a_waiter_that_gives_up_leaves_the_queue() {
-    let Some(api) = start(Group::pair()).await else {
-        return;
-    };
-    let holder = take(&api, "job", "1h").await;
-    let impatient = format!("export WAIT=100ms; {PYTHON}");
-    let (_, _, err) = Job::start(&api.urls(), "job", &impatient).finish().await;
-    assert!(err.contains("HTTP Error 409"), "{err}");
-
-    let exits = "import signal, sys; signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))";
-    for script in [SHELL, &format!("PROGRAM=\"{exits}$PROGRAM\"; {PYTHON}")] {
-        let job = Job::start(&api.urls(), "job", script);
-        api.has_waiters(0, "job", 1).await;
-        job.program.send(Signal::TERM);
-        assert_eq!(job.finish().await.0, 128 + 15, "{script}");
-    }
-    api.release(0, &holder, "name=job").await;
-    assert_nothing_held(&api).await;
-}
-
-#[tokio::test]
 async fn a_forked_child_that_exits_leaves_the_lock_to_its_parent() {
     let Some(api) = start(Group::pair()).await else {
         return;

@@ -69,6 +69,7 @@ async fn a_repeated_release_with_a_token_spares_the_next_grant() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_pool_with_more_holders_than_a_listing_shows_fills_up_and_refuses() {
     for group in [Group::pair(), Group::cluster()] {
         let api = Api::start(group).await;

@@ -20,6 +20,7 @@ async fn observe(api: &Api, server: usize, known: &Value, wait: &str) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_read_returns_when_the_holders_change_at_any_server_and_after_a_failover() {
     for group in [Group::pair(), Group::cluster()] {
         let api = Api::start(group).await;

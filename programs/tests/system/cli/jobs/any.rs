@@ -63,6 +63,7 @@ async fn a_command_is_refused_if_all_names_are_held_by_others_or_around_it() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_pipeline_gets_a_ticket_for_the_device_that_comes_free_and_leaves_the_other_queues() {
     on_both_engines(async |group| {
         let clerk = group.clerk().await;

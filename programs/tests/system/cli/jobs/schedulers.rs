@@ -18,6 +18,7 @@ fn hourly(written: &str, ours: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_period_can_be_chosen_and_a_slow_job_builds_no_backlog() {
     on_both_engines(async |group| {
         group.install("report", "echo $LOCK_PERIOD; cat").await;

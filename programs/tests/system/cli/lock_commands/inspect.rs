@@ -50,6 +50,7 @@ async fn locks_are_listed_by_name_with_their_holders_and_the_number_of_waiters()
 
 /// Its pages are larger than a client's frames may be, and end within a shard of the table.
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_long_listing_has_every_lock() {
     let fixture = Fixture::new().await;
     let clerk = fixture.clerk().await;

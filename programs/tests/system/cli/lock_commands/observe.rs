@@ -23,6 +23,7 @@ async fn expect_state(observer: &mut Program, last: &mut String, expected: Value
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn each_state_is_a_line_from_before_the_servers_start_until_after_a_failover() {
     for mut group in [Group::pair(), Group::cluster()] {
         let args = ["observe", "a", "--json", "--timeout=1s"];

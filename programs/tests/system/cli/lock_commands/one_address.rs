@@ -106,6 +106,7 @@ async fn a_name_is_enough_although_the_server_of_its_first_record_hangs() {
 
 /// The holder's own server goes last, and without notice. No poll ends by itself meanwhile.
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_holder_keeps_its_lock_while_every_member_is_killed_and_replaced() {
     let mut cluster = Testbed::on_sockets(&["0", "1", "2", "3", "4", "5"]);
     let all = cluster.addresses.clone();

@@ -39,6 +39,7 @@ async fn a_small_terminal_shows_the_deadlock_a_full_pool_and_how_many_locks_are_
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn ls_and_top_mark_a_finished_job_whose_lock_is_retained() {
     for mut group in [Group::pair(), Group::cluster()] {
         group.start_all().await;

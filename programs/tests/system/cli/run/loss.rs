@@ -63,6 +63,7 @@ async fn without_servers_a_command_is_killed_in_time_though_its_watchdog_hangs()
 
 /// Half of them end on SIGTERM, half ignore it.
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn without_servers_none_of_many_commands_outlives_its_lease() {
     for _ in 0..rounds(1, 10) {
         let mut fixture = Fixture::new().await;

@@ -117,6 +117,7 @@ fn escaped(text: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn the_groups_of_a_stopped_run_end_before_its_lease_does() {
     let fixture = Fixture::new().await;
     let script = format!("timeout 1h {WORK}; exit");

@@ -104,6 +104,7 @@ fn state(status: &ServerStatus) -> (RoleName, Option<View>, OpNumber, Digest) {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn what_a_dead_primary_had_sent_changes_nothing_when_it_arrives_after_the_takeover() {
     let mut pair = Pair::start(processes().peer_timeout(PEER_TIMEOUT)).await;
     let recorder = Recorder::new();

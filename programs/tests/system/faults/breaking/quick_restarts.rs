@@ -10,6 +10,7 @@ use crate::support::edition::rounds;
 use crate::support::load::{Load, processes};
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_server_that_dies_and_is_back_at_once_loses_nothing_however_often() {
     let seed = fastrand::u64(..);
     println!("seed {seed}");

@@ -112,6 +112,7 @@ async fn a_woken_backup_whose_primary_dies_at_once_does_not_answer_what_lies_in_
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_woken_backup_that_is_in_sync_again_has_what_it_missed_when_its_primary_dies() {
     for _ in 0..rounds(2, 100) {
         let recorder = Recorder::new();

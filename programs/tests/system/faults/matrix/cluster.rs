@@ -319,6 +319,7 @@ rows! {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_cluster_is_not_whole_before_a_restarted_follower_has_caught_up() {
     let mut site = Site::start(Setup::ClusterWithProxies).await;
     site.kill(Follower);

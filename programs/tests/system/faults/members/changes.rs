@@ -40,6 +40,7 @@ async fn serves(cluster: &Cluster, member: usize) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_removed_member_says_so_and_relays_no_more() {
     let cluster = Cluster::begun().await;
     let removed = (cluster.leader() + 1) % 3;
@@ -61,6 +62,7 @@ async fn a_removed_member_says_so_and_relays_no_more() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_refused_init_binds_no_server() {
     let mut cluster = Cluster::begun().await;
     cluster.start(3).await;
@@ -113,6 +115,7 @@ async fn a_server_of_a_pair_becomes_no_member() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_list_of_two_clusters_changes_neither() {
     let (mut one, other) = (Cluster::begun().await, Cluster::begun().await);
     let mix = format!("{},{}", one.servers_of(&[0, 1]), other.address(0));
@@ -244,6 +247,7 @@ async fn a_transfer_that_fails_costs_a_moment_and_one_to_the_leader_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_server_is_added_while_a_member_is_down_and_although_it_dies_meanwhile() {
     let mut cluster = Cluster::begun().await;
     let clerk = cluster.clerk().await;

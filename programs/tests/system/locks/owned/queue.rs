@@ -56,6 +56,7 @@ async fn a_lock_goes_to_its_next_waiter_and_its_tokens_rise() {
 
 /// The waiters outnumber the calls that a connection or a clerk may have in flight.
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn waiters_leave_room_for_renewals_and_other_calls() {
     const ROUNDS: u64 = 10;
     const WAITERS: u64 = 500;

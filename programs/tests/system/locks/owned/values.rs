@@ -47,6 +47,7 @@ async fn values_and_weights_survive_failovers_and_a_heavy_waiter_keeps_its_turn(
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn the_released_methods_show_every_holder_of_the_longest_values_at_any_server() {
     for engine in Engine::BOTH {
         let replicas = engine.start().await;
