@@ -7,7 +7,9 @@
 
 use std::time::Duration;
 
-use super::{LockName, LockValue, Retention};
+use super::Retention;
+#[cfg(any(test, feature = "server"))]
+use super::{LockName, LockValue};
 
 const DAY: u32 = 86_400;
 
@@ -37,12 +39,14 @@ impl Lifetime {
     }
 
     /// The lifetime that a retained lock states, or else a day. None if the lock is no record.
+    #[cfg(any(test, feature = "server"))]
     pub(crate) fn of_record(name: &LockName, value: Option<&LockValue>) -> Option<Self> {
         let name = name.as_str();
         let is_record = name.contains(Self::KEY_INFIX) || name.contains(Self::PERIOD_INFIX);
         is_record.then(|| value.and_then(Self::parse).unwrap_or(Self::DAY))
     }
 
+    #[cfg(any(test, feature = "server"))]
     fn parse(value: &LockValue) -> Option<Self> {
         match value.as_str().strip_prefix("remember=")? {
             "forever" => Some(Self::FOREVER),
@@ -65,6 +69,7 @@ impl Lifetime {
     }
 
     /// The time that the record has left, if its retention has `left`.
+    #[cfg(any(test, feature = "server"))]
     pub(crate) fn time_left(self, left: Retention) -> Duration {
         match self {
             Self::FOREVER => self.duration(),
