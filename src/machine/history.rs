@@ -14,19 +14,22 @@
 //! | neither | moves to the queue of rare grants |
 //!
 //! So a busy lock displaces only recent grants, and a stream of new names displaces no rare grant.
-//! The three queues have fixed sizes, so recording takes constant time and allocates nothing.
+//! The three queues have fixed sizes, so recording takes constant amortized time, and no memory.
 
 mod census;
 mod horizon;
+mod queue;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use self::census::{Census, Frequency, Keys};
 use self::horizon::Horizons;
+use self::queue::Queue;
 use super::owned::{AcquireRequest, Grant, Owner, Ticket};
 use super::{BreakNote, Machine, footprint};
 use crate::config::MAX_SHOWN_BYTES;
@@ -40,6 +43,10 @@ const MAX_BYTES: u64 = 1 << 30;
 
 /// How many grants a page visits at most, so that a read delays calls by less than a millisecond.
 const MAX_VISITED: usize = 8_192;
+
+/// How many recent grants are counted and removed together at most. One at a time, each would wait
+/// for memory that the calls in between have displaced from the processor's cache.
+const MAX_BATCH: usize = 1_024;
 
 /// How many grants may wait for the log: about as many lines as its writer queues.
 const MAX_UNLOGGED: usize = 4_096;
@@ -100,8 +107,9 @@ struct Grants {
     recent: Queue,
     families: Queue,
     rare: Queue,
-    /// Counts the grants in `recent`.
+    /// Counts the grants in `recent`, except the `uncounted` newest.
     census: Census,
+    uncounted: usize,
     horizons: Horizons,
     /// When each entry that had to wait has joined its queue.
     queued: BTreeMap<Ticket, UnixTime>,
@@ -114,10 +122,9 @@ struct Grants {
     unlogged: Unlogged,
 }
 
-/// An ended grant. It shares its texts with the state, and with other rows.
+/// An ended grant, without its name. It shares its texts with the state, and with other rows.
 struct Row {
     position: Position,
-    name: LockName,
     client: ClientPrefix,
     session: SessionId,
     terms: Option<Arc<SessionTerms>>,
@@ -132,14 +139,6 @@ struct Row {
     keys: Keys,
     /// The memory of its texts, as if it shared none.
     text_bytes: u32,
-}
-
-/// Rows in the order of their positions, within a fixed amount of memory.
-struct Queue {
-    rows: VecDeque<Row>,
-    max_rows: usize,
-    text_bytes: usize,
-    max_text_bytes: usize,
 }
 
 impl Machine {
@@ -209,13 +208,10 @@ impl Machine {
         let (Some(grants), Some(Owner { client, terms })) = (&mut self.history.0, owner) else {
             return;
         };
-        let texts = footprint::of_name(name)
-            + terms.as_deref().map_or(0, footprint::of_terms)
+        let texts = terms.as_deref().map_or(0, footprint::of_terms)
             + note.map_or(0, |note| footprint::of_note(note));
-        let (name, keys) = grants.census.add(name);
         let row = Row {
             position: grants.next_position(self.op),
-            name,
             client: client.prefix(),
             session: request.session,
             terms,
@@ -227,10 +223,10 @@ impl Machine {
             contended: grant.contended.is_some(),
             end,
             note: note.cloned(),
-            keys,
+            keys: Keys::of(name),
             text_bytes: u32::try_from(texts).unwrap_or(u32::MAX),
         };
-        grants.push(row);
+        grants.push(row, name);
     }
 }
 
@@ -240,7 +236,7 @@ impl Grants {
         let recent = Queue::new(5 * sixteenth);
         // These two tables take less than the last sixteenth.
         let (census, horizons) = (
-            Census::new(recent.max_rows),
+            Census::new(recent.max_len()),
             Horizons::new(sixteenth / 4, now),
         );
         Self {
@@ -248,6 +244,7 @@ impl Grants {
             families: Queue::new(2 * sixteenth),
             rare: Queue::new(6 * sixteenth),
             census,
+            uncounted: 0,
             horizons,
             queued: BTreeMap::new(),
             max_queued: 2 * sixteenth / WAITER_BYTES,
@@ -290,29 +287,43 @@ impl Grants {
         }
     }
 
-    fn push(&mut self, row: Row) {
+    fn push(&mut self, row: Row, name: &LockName) {
         if self.logs_from.is_some_and(|from| row.until >= from) {
             if self.unlogged.grants.len() < MAX_UNLOGGED {
-                self.unlogged.grants.push(row.grant());
+                self.unlogged.grants.push(row.grant(name.clone()));
             } else {
                 self.unlogged.dropped += 1;
             }
         }
         self.horizons.saw(row.since);
-        self.recent.push(row);
-        while let Some(row) = self.recent.pop_excess() {
-            let queue = match self.census.remove(row.keys, self.recent.rows.len()) {
-                Frequency::BusyLock => {
-                    self.horizons.forget(&row.name, row.keys, row.until);
-                    continue;
+        self.recent.push(row, name.as_str().as_bytes());
+        self.uncounted += 1;
+        if self.recent.is_too_large() {
+            self.make_room();
+        }
+    }
+
+    /// Moves on or forgets the oldest recent grants: a sixteenth of them, or as many as it takes.
+    fn make_room(&mut self) {
+        for row in self.recent.newest_mut(std::mem::take(&mut self.uncounted)) {
+            self.census.add(&mut row.keys);
+        }
+        let kept = self.recent.len() - MAX_BATCH.min(self.recent.len() / 16);
+        while self.recent.len() > kept || self.recent.is_too_large() {
+            let remaining = self.recent.len() - 1;
+            let mut forget =
+                |row: Row, name: &[u8]| self.horizons.forget(name, row.keys, row.until);
+            self.recent.pop(|row, name| {
+                let queue = match self.census.remove(row.keys, remaining) {
+                    Frequency::BusyLock => return forget(row, name),
+                    Frequency::BusyFamily => &mut self.families,
+                    Frequency::Rare => &mut self.rare,
+                };
+                queue.push(row, name);
+                while queue.is_too_large() {
+                    queue.pop(&mut forget);
                 }
-                Frequency::BusyFamily => &mut self.families,
-                Frequency::Rare => &mut self.rare,
-            };
-            queue.push(row);
-            while let Some(row) = queue.pop_excess() {
-                self.horizons.forget(&row.name, row.keys, row.until);
-            }
+            });
         }
     }
 
@@ -324,11 +335,16 @@ impl Grants {
             complete_since: self.horizons.complete_since(revealed_prefix(scope)),
         };
         let mut bytes = 0;
-        for (visited, row) in (1..).zip(self.newest_first(request.before)) {
-            if scope.includes(&row.name) {
+        for (visited, (row, name)) in (1..).zip(self.newest_first(request.before)) {
+            // The prefix spares most rows the allocation of their name.
+            if name.starts_with(scope.prefix().as_bytes())
+                && let Some(name) = LockName::new(String::from_utf8_lossy(&name))
+                    .ok()
+                    .filter(|name| scope.includes(name))
+            {
                 // A row takes more memory than bytes on the wire.
-                bytes += size_of::<Row>() + row.text_bytes as usize;
-                page.grants.push(row.grant());
+                bytes += size_of::<Row>() + name.as_str().len() + row.text_bytes as usize;
+                page.grants.push(row.grant(name));
             }
             let is_full = page.grants.len() as u64 >= *most || bytes >= MAX_SHOWN_BYTES;
             if is_full || visited == MAX_VISITED {
@@ -340,15 +356,16 @@ impl Grants {
     }
 
     /// Merges the queues.
-    fn newest_first(&self, before: Option<Position>) -> impl Iterator<Item = &Row> {
-        let mut queues =
-            [&self.recent, &self.families, &self.rare].map(|Queue { rows, .. }| {
-                let end = rows.partition_point(|row| before.is_none_or(|it| row.position < it));
-                rows.range(..end).rev().peekable()
-            });
+    fn newest_first(
+        &self,
+        before: Option<Position>,
+    ) -> impl Iterator<Item = (&Row, Cow<'_, [u8]>)> {
+        let is_before = move |row: &Row| before.is_none_or(|it| row.position < it);
+        let queues = [&self.recent, &self.families, &self.rare];
+        let mut queues = queues.map(|queue| queue.newest_first(is_before).peekable());
         std::iter::from_fn(move || {
             let heads = queues.iter_mut();
-            let heads = heads.filter_map(|rows| Some((rows.peek()?.position, rows)));
+            let heads = heads.filter_map(|rows| Some((rows.peek()?.0.position, rows)));
             heads.max_by_key(|(position, _)| *position)?.1.next()
         })
     }
@@ -363,39 +380,11 @@ fn revealed_prefix(scope: &Scope) -> &str {
     }
 }
 
-impl Queue {
-    /// A third of `bytes` is for rows, and the rest for their texts.
-    fn new(bytes: usize) -> Self {
-        let max_rows = bytes / 3 / size_of::<Row>();
-        Self {
-            rows: VecDeque::with_capacity(max_rows + 1),
-            max_rows,
-            text_bytes: 0,
-            max_text_bytes: bytes / 3 * 2,
-        }
-    }
-
-    fn push(&mut self, row: Row) {
-        self.text_bytes += row.text_bytes as usize;
-        self.rows.push_back(row);
-    }
-
-    /// Removes the oldest row if the queue is too large.
-    fn pop_excess(&mut self) -> Option<Row> {
-        if self.rows.len() <= self.max_rows && self.text_bytes <= self.max_text_bytes {
-            return None;
-        }
-        let row = self.rows.pop_front()?;
-        self.text_bytes -= row.text_bytes as usize;
-        Some(row)
-    }
-}
-
 impl Row {
-    fn grant(&self) -> EndedGrant {
+    fn grant(&self, name: LockName) -> EndedGrant {
         let (terms, note) = (self.terms.as_deref(), self.note.as_deref());
         EndedGrant {
-            name: self.name.clone(),
+            name,
             client: self.client,
             session: self.session,
             session_name: terms.and_then(|terms| terms.name.clone()),

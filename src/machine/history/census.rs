@@ -14,9 +14,6 @@ const BUSY_LOCK: u32 = 16;
 /// From how many recent grants on a family is busy, not counting those of its busy locks.
 const BUSY_FAMILY: usize = 64;
 
-/// The longest name that is cached, in bytes. It keeps the cache about as small as the counters.
-const MAX_CACHED_BYTES: usize = 128;
-
 /// How common a grant is among the recent ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Frequency {
@@ -25,7 +22,7 @@ pub(super) enum Frequency {
     Rare,
 }
 
-/// The hashes by which a grant was counted.
+/// The hashes by which a grant is counted.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Keys {
     lock: [u32; 2],
@@ -34,12 +31,22 @@ pub(super) struct Keys {
     counts_for_family: bool,
 }
 
+impl Keys {
+    #[expect(clippy::cast_possible_truncation, reason = "parts of hashes")]
+    pub(super) fn of(name: &LockName) -> Self {
+        let name = name.as_str().as_bytes();
+        let hash = xxh3_64(name);
+        Self {
+            lock: [hash as u32, (hash >> 32) as u32],
+            family: family_of(name) as u32,
+            counts_for_family: false,
+        }
+    }
+}
+
 pub(super) struct Census {
     locks: Vec<u32>,
     families: Vec<u32>,
-    /// Recent names with their families, by hash. The rows of a busy lock thus share one name,
-    /// instead of keeping an allocation each until it has left the processor's cache.
-    names: Vec<Option<(LockName, u32)>>,
 }
 
 impl Census {
@@ -49,38 +56,17 @@ impl Census {
         Self {
             locks: vec![0; counters],
             families: vec![0; counters],
-            names: vec![None; counters.div_ceil(16)],
         }
     }
 
-    /// Counts a grant. Returns the copy of `name` that its row should keep.
-    #[expect(clippy::cast_possible_truncation, reason = "parts of hashes")]
-    pub(super) fn add(&mut self, name: &LockName) -> (LockName, Keys) {
-        let bytes = name.as_str().as_bytes();
-        let hash = xxh3_64(bytes);
-        let lock = [hash as u32, (hash >> 32) as u32];
-        let slot = lock[0] as usize & (self.names.len() - 1);
-        let (name, family) = match &mut self.names[slot] {
-            Some(cached) if cached.0 == *name => cached.clone(),
-            other => {
-                let new = (name.clone(), family_of(bytes) as u32);
-                *other = (bytes.len() <= MAX_CACHED_BYTES).then(|| new.clone());
-                new
-            }
-        };
-        let earlier = lock.map(|key| {
+    pub(super) fn add(&mut self, keys: &mut Keys) {
+        let earlier = keys.lock.map(|key| {
             let count = counter(&mut self.locks, key);
             *count += 1;
             *count - 1
         });
-        let counts_for_family = earlier[0].min(earlier[1]) < BUSY_LOCK;
-        *counter(&mut self.families, family) += u32::from(counts_for_family);
-        let keys = Keys {
-            lock,
-            family,
-            counts_for_family,
-        };
-        (name, keys)
+        keys.counts_for_family = earlier[0].min(earlier[1]) < BUSY_LOCK;
+        *counter(&mut self.families, keys.family) += u32::from(keys.counts_for_family);
     }
 
     /// Removes a grant, and returns how common it is among the `remaining` ones.
@@ -111,9 +97,9 @@ fn counter(table: &mut [u32], key: u32) -> &mut u32 {
 /// Hashes the first word of a name, and whether the name has many digits. Generated names, such as
 /// `orders/1742` or a UUID, nearly always do, and so differ from `orders/cleanup` and `db1/backup`.
 fn family_of(name: &[u8]) -> u64 {
-    let first_digit = name.iter().position(u8::is_ascii_digit);
-    let head = &name[..first_digit.unwrap_or(name.len())];
-    let word = head.iter().position(u8::is_ascii_punctuation).unwrap_or(0);
-    let digits = name.iter().filter(|it| it.is_ascii_digit()).take(3).count();
-    xxh3_64_with_seed(&head[..word], digits.div_ceil(2) as u64)
+    let ends_word = |it: &u8| it.is_ascii_digit() || it.is_ascii_punctuation();
+    let (head, rest) = name.split_at(name.iter().position(ends_word).unwrap_or(name.len()));
+    let is_word = rest.first().is_some_and(u8::is_ascii_punctuation);
+    let digits = rest.iter().filter(|it| it.is_ascii_digit()).take(3).count();
+    xxh3_64_with_seed(if is_word { head } else { &[] }, digits.div_ceil(2) as u64)
 }

@@ -4,7 +4,7 @@
 //! the last of them ended. That may call a complete history incomplete, but never the reverse.
 
 use super::census::Keys;
-use crate::types::{LockName, UnixTime};
+use crate::types::UnixTime;
 
 /// How much of a prefix is kept, in bytes, so that an entry takes 64.
 const PREFIX_BYTES: usize = 54;
@@ -48,8 +48,8 @@ impl Horizons {
         }
     }
 
-    pub(super) fn forget(&mut self, name: &LockName, keys: Keys, until: UnixTime) {
-        let (name, entries) = (name.as_str().as_bytes(), self.forgotten.len());
+    pub(super) fn forget(&mut self, name: &[u8], keys: Keys, until: UnixTime) {
+        let entries = self.forgotten.len();
         let entry = &mut self.forgotten[keys.family as usize % entries];
         let entry = entry.get_or_insert_with(|| Forgotten::of(name));
         while !name.starts_with(entry.prefix()) {

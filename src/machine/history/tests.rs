@@ -112,11 +112,8 @@ impl World {
     /// The memory that the history has reserved, or pins.
     fn bytes(&self) -> u64 {
         let it = self.grants();
-        let queues = [&it.recent, &it.families, &it.rare];
-        let rows = queues.map(|it| it.rows.capacity() * size_of::<Row>());
-        let texts = queues.iter().flat_map(|it| &it.rows);
-        let texts: u64 = texts.map(|row| footprint::of_name(&row.name)).sum();
-        (rows.iter().sum::<usize>() + it.queued.len() * WAITER_BYTES) as u64 + texts
+        let queues = [&it.recent, &it.families, &it.rare].map(Queue::bytes);
+        (queues.iter().sum::<usize>() + it.queued.len() * WAITER_BYTES) as u64
     }
 }
 
@@ -244,13 +241,29 @@ fn a_busy_lock_displaces_no_large_family_and_keeps_its_own_last_grants() {
 }
 
 #[test]
-fn the_rows_of_a_lock_share_its_name_unless_that_is_long() {
-    for (bytes, is_shared) in [(128, true), (129, false)] {
-        let mut world = World::new(SMALL);
-        world.run(vec!["x".repeat(bytes); 2]);
+fn names_stay_whole_where_their_ring_and_its_offsets_wrap_around() {
+    let mut world = World::new(SMALLEST);
+    let grants = world.machine.history.0.as_mut().expect("it is kept");
+    grants.recent.pretend_to_have_removed(u32::MAX - 30_000);
+    let names: Vec<_> = (0..600)
+        .map(|n| format!("{n}{}", "é".repeat(n % 97)))
+        .collect();
+    for (end, step) in (1..).zip(names.chunks(50)) {
+        world.run(step.iter().cloned());
         let (grants, _) = world.read("");
-        let [first, second] = [0, 1].map(|row| grants[row].name.as_str().as_ptr());
-        assert_eq!(first == second, is_shared, "{bytes}");
+        let last = grants.iter().rev().take(80).map(|it| it.name.as_str());
+        assert!(last.eq(names[..50 * end].iter().rev().take(80)));
+    }
+}
+
+#[test]
+fn recent_grants_leave_in_batches_of_a_bounded_size() {
+    for (bytes, batch) in [(SMALL, 32..40), (32 << 20, MAX_BATCH..MAX_BATCH + 1)] {
+        let mut world = World::new(bytes);
+        let most = world.grants().recent.max_len();
+        world.run(vec!["a"; most + 1]);
+        let left = most + 1 - world.grants().recent.len();
+        assert!(batch.contains(&left), "{left} of {most}");
     }
 }
 
