@@ -1,17 +1,22 @@
 //! Generates the certificates of a small deployment: a CA, and the certificates that it signs.
 
+mod issued;
+
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write as _};
+use std::net::IpAddr;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
-    PKCS_ECDSA_P256_SHA256, RevokedCertParams, SerialNumber,
+    PKCS_ECDSA_P256_SHA256, RevokedCertParams, SanType, SerialNumber,
 };
 use time::{Duration, OffsetDateTime};
+use uuid::Uuid;
 
+use self::issued::Issued;
 use crate::platform::disable_core_dumps;
 use lockservice::transport::{TlsFiles, serial_number};
 use lockservice::user_file::{FileError, FileKind};
@@ -30,7 +35,7 @@ const CA: &str = "ca";
 pub(super) enum Subject<'a> {
     /// The servers on a host, which is listed like this, and their other names.
     Server(&'a str, &'a [String]),
-    /// Clients.
+    /// Clients, by a DNS name or a URI.
     Client(&'a str),
 }
 
@@ -41,6 +46,17 @@ pub(super) enum CertificateError {
     Exists { path: PathBuf },
     #[error("the name `{name}` is reserved")]
     Reserved { name: String },
+    #[error(
+        "invalid name `{name}`: expected a DNS name, an IP address or, for a client, a URI such \
+         as spiffe://corp/ops"
+    )]
+    InvalidName { name: String },
+    #[error("{} is not the certificate of `{name}`", .path.display())]
+    OtherName { path: PathBuf, name: String },
+    #[error("{} was not issued by this CA with `lockc cert`", .path.display())]
+    Foreign { path: PathBuf },
+    #[error("{} was revoked: remove it and its key, and issue a new one", .path.display())]
+    Revoked { path: PathBuf },
     #[error("cannot write {}: {source}", .path.display())]
     Unwritable { path: PathBuf, source: io::Error },
     #[error(transparent)]
@@ -111,21 +127,102 @@ impl Authority {
             Subject::Client(name) => (name, &[][..], vec![ClientAuth]),
         };
         check_name(name)?;
+        let files = files(&self.dir, name);
+        let is_misplaced = !files.cert.parent().is_some_and(Path::is_dir);
+        if is_misplaced || (is_uri(name) && matches!(subject, Subject::Server(..))) {
+            let name = name.to_owned();
+            return Err(CertificateError::InvalidName { name });
+        }
         let failed = failed(name);
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(&failed)?;
-        let names = [&[name.to_owned()], others].concat();
-        let mut params = CertificateParams::new(names).map_err(&failed)?;
-        params.distinguished_name.push(DnType::CommonName, name);
-        params.not_before = yesterday();
-        params.not_after = OffsetDateTime::now_utc() + VALIDITY;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = usages;
-        params.use_authority_key_identifier_extension = true;
+        let names = [name].into_iter().chain(others.iter().map(String::as_str));
+        let names = names.map(alt_name).collect::<Result<_, _>>();
+        let params = leaf(names.map_err(&failed)?, usages);
         let cert = params.signed_by(&key, &self.issuer).map_err(&failed)?;
-        let files = files(&self.dir, name);
         write(&files, &cert.pem(), &key)?;
         Ok(files)
     }
+
+    /// Replaces a certificate by a new one with the same key, names and usages, and returns its
+    /// files. The old one stays valid, so it is kept for [`revoke`](Self::revoke).
+    pub(super) fn renew(&self, name: &str) -> Result<TlsFiles, CertificateError> {
+        let (files, old) = self.find(name)?;
+        let path = || files.cert.clone();
+        let serials = serial_numbers(&files.cert, &old)?;
+        let (_, revoked) = read_if_present(&self.revoked())?;
+        if serials.iter().any(|serial| revoked.contains(serial)) {
+            return Err(CertificateError::Revoked { path: path() });
+        }
+        let foreign = || CertificateError::Foreign { path: path() };
+        let issued = Issued::parse(&old).ok_or_else(foreign)?;
+        let params = leaf(issued.names.clone(), issued.usages.clone());
+        let new = params.signed_by(&issued, &self.issuer);
+        let new = new.map_err(failed(name))?.pem();
+        // They differ if the old one has another issuer, or another type of key.
+        if Issued::parse(&new) != Some(issued) {
+            return Err(foreign());
+        }
+        let (earlier, _) = read_if_present(&superseded(&files))?;
+        replace(&superseded(&files), &(earlier + &old))?;
+        replace(&files.cert, &new)?;
+        Ok(files)
+    }
+
+    /// Returns the files of an existing certificate, and its text.
+    fn find(&self, name: &str) -> Result<(TlsFiles, String), CertificateError> {
+        check_name(name)?;
+        let files = files(&self.dir, name);
+        let cert = FileKind::CERTIFICATE.read_text(&files.cert)?;
+        // Several URIs can have the same file name.
+        let has_name = |it: Issued| it.names.iter().any(|it| name_text(it) == name);
+        if file_stem(name) != name && !Issued::parse(&cert).is_some_and(has_name) {
+            let (path, name) = (files.cert, name.to_owned());
+            return Err(CertificateError::OtherName { path, name });
+        }
+        Ok((files, cert))
+    }
+}
+
+/// The contents of a server's or a client's certificate. The first name is also its common name.
+fn leaf(names: Vec<SanType>, usages: Vec<ExtendedKeyUsagePurpose>) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    let name = names.first().map(name_text).unwrap_or_default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.subject_alt_names = names;
+    // rcgen would derive it from the key, which a renewal keeps.
+    params.serial_number = Some(SerialNumber::from_slice(Uuid::new_v4().as_bytes()));
+    params.not_before = yesterday();
+    params.not_after = OffsetDateTime::now_utc() + VALIDITY;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = usages;
+    params.use_authority_key_identifier_extension = true;
+    params
+}
+
+fn alt_name(name: &str) -> Result<SanType, rcgen::Error> {
+    Ok(match name.parse() {
+        Ok(address) => SanType::IpAddress(address),
+        Err(_) if is_uri(name) => SanType::URI(name.try_into()?),
+        Err(_) => SanType::DnsName(name.try_into()?),
+    })
+}
+
+fn name_text(name: &SanType) -> String {
+    match name {
+        SanType::DnsName(text) | SanType::URI(text) => text.as_str().to_owned(),
+        SanType::IpAddress(address) => address.to_string(),
+        _ => String::new(),
+    }
+}
+
+/// Whether `name` begins with a scheme (RFC 3986, section 3.1), and is no IPv6 address.
+fn is_uri(name: &str) -> bool {
+    let is_scheme = |text: &str| {
+        let is_allowed = |it: char| it.is_ascii_alphanumeric() || "+-.".contains(it);
+        text.starts_with(|it: char| it.is_ascii_alphabetic()) && text.chars().all(is_allowed)
+    };
+    let has_scheme = name.split_once(':').is_some_and(|it| is_scheme(it.0));
+    has_scheme && name.parse::<IpAddr>().is_err()
 }
 
 /// The name of the file with the certificates that were revoked, one after the other.
@@ -135,27 +232,24 @@ const REVOKED: &str = "revoked";
 const LIST: &str = "revoked.crl";
 
 impl Authority {
-    /// Revokes a certificate, and removes its files, so that another one can have the name. Returns
-    /// the list of all that were revoked.
+    /// Revokes a certificate and those that it has superseded, and removes its files, so that
+    /// another one can have the name. Returns the list of all that were revoked.
     pub(super) fn revoke(&self, name: &str) -> Result<PathBuf, CertificateError> {
-        check_name(name)?;
-        let files = files(&self.dir, name);
-        let cert = FileKind::CERTIFICATE.read_text(&files.cert)?;
+        let (files, cert) = self.find(name)?;
         let mut serials = serial_numbers(&files.cert, &cert)?;
-        let all = self.dir.join(format!("{REVOKED}.pem"));
-        let mut revoked = match FileKind::CRL.read_text(&all) {
-            Err(error) if error.source.kind() == io::ErrorKind::NotFound => String::new(),
-            read => read?,
-        };
-        if !revoked.trim().is_empty() {
-            serials.extend(serial_numbers(&all, &revoked)?);
+        let all = self.revoked();
+        let mut revoked = String::new();
+        for path in [&all, &superseded(&files)] {
+            let (text, numbers) = read_if_present(path)?;
+            revoked.push_str(&text);
+            serials.extend(numbers);
         }
         revoked.push_str(&cert);
         let list = self.dir.join(LIST);
         replace(&list, &self.list(serials).map_err(failed(name))?)?;
         replace(&all, &revoked)?;
         // The key may have been moved to the client.
-        for path in [files.key, files.cert] {
+        for path in [superseded(&files), files.key, files.cert] {
             match fs::remove_file(&path) {
                 Err(source) if source.kind() != io::ErrorKind::NotFound => {
                     return Err(CertificateError::Unwritable { path, source });
@@ -164,6 +258,10 @@ impl Authority {
             }
         }
         Ok(list)
+    }
+
+    fn revoked(&self) -> PathBuf {
+        self.dir.join(format!("{REVOKED}.pem"))
     }
 
     /// The list of these certificates, signed by the CA.
@@ -185,6 +283,24 @@ impl Authority {
         };
         list.signed_by(&self.issuer)?.pem()
     }
+}
+
+/// The file with the certificates that renewals have replaced.
+fn superseded(files: &TlsFiles) -> PathBuf {
+    files.cert.with_extension("superseded")
+}
+
+/// Returns the text of a file of certificates, and their serial numbers. A missing file has none.
+fn read_if_present(path: &Path) -> Result<(String, Vec<SerialNumber>), CertificateError> {
+    let text = match FileKind::CRL.read_text(path) {
+        Err(error) if error.source.kind() == io::ErrorKind::NotFound => String::new(),
+        read => read?,
+    };
+    if text.trim().is_empty() {
+        return Ok(Default::default());
+    }
+    let serials = serial_numbers(path, &text)?;
+    Ok((text, serials))
 }
 
 /// The serial numbers of all certificates in a file. One that was skipped would stay valid.
@@ -247,8 +363,19 @@ fn yesterday() -> OffsetDateTime {
     OffsetDateTime::now_utc() - Duration::DAY
 }
 
+/// What the files of a certificate begin with: its name, or `spiffe_corp_ops` for a URI with
+/// slashes such as `spiffe://corp/ops`.
+fn file_stem(name: &str) -> String {
+    if !(is_uri(name) && name.contains('/')) {
+        return name.to_owned();
+    }
+    let is_separator = |it: char| !it.is_ascii_alphanumeric() && !"-.".contains(it);
+    name.replace("://", "_").replace(is_separator, "_")
+}
+
 /// The files of a certificate.
 pub(super) fn files(dir: &Path, name: &str) -> TlsFiles {
+    let name = file_stem(name);
     let file = |name: String| dir.join(name);
     TlsFiles::new(
         file(format!("{name}.pem")),

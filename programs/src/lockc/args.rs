@@ -298,7 +298,7 @@ pub(super) enum Command {
     /// Check an access policy, or create an access token
     #[command(subcommand_required = true)]
     Access(AccessCommand),
-    /// Create and revoke TLS certificates
+    /// Create, renew and revoke TLS certificates
     ///
     /// Prints what to set on each server and client.
     #[command(subcommand_required = true)]

@@ -40,7 +40,17 @@ enum Command {
     Client {
         /// Directory of the CA
         dir: PathBuf,
-        /// The client's name, for `san` in the access policy
+        /// The client's name or URI, for `san` in the access policy
+        name: String,
+    },
+    /// Replace a certificate of this CA by one that is valid for two years from now
+    ///
+    /// The key and the names stay the same, so only the certificate's file changes. The old
+    /// certificate is valid until it expires; `revoke` revokes both.
+    Renew {
+        /// Directory of the CA
+        dir: PathBuf,
+        /// The name of the client, or the host of the server
         name: String,
     },
     /// Revoke a certificate of this CA, and remove its files
@@ -91,9 +101,10 @@ fn carry_out(servers: &Servers, command: &Command) -> Result<String, Certificate
         Command::Client { dir, name } => {
             exports(&Authority::open(dir)?.issue(Subject::Client(name))?)
         }
+        Command::Renew { dir, name } => exports(&Authority::open(dir)?.renew(name)?),
         Command::Revoke { dir, name } => {
             let list = Authority::open(dir)?.revoke(name)?;
-            format!("# on each server:\nexport LOCK_TLS_CRL={}", list.display())
+            format!("# on each server:\nexport LOCK_TLS_CRL={}", quoted(&list))
         }
     })
 }
@@ -114,10 +125,16 @@ fn init(servers: &Servers, dir: &Path, names: &Names) -> Result<String, Certific
 
 /// What a shell needs to use a certificate.
 fn exports(files: &TlsFiles) -> String {
-    let (cert, key, ca) = (
-        files.cert.display(),
-        files.key.display(),
-        files.ca.display(),
-    );
+    let [cert, key, ca] = [&files.cert, &files.key, &files.ca].map(|path| quoted(path));
     format!("export LOCK_TLS_CERT={cert} LOCK_TLS_KEY={key} LOCK_TLS_CA={ca}")
+}
+
+/// Quotes a path if a shell would interpret it in an assignment.
+fn quoted(path: &Path) -> String {
+    let text = path.display().to_string();
+    let is_plain = |it: char| it.is_alphanumeric() || "/._-:+@%,=*".contains(it);
+    if text.chars().all(is_plain) {
+        return text;
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
 }

@@ -14,6 +14,7 @@ mod files;
 mod first_steps;
 mod handshakes;
 mod http;
+mod issuing;
 mod migration;
 mod pair;
 mod peers;
