@@ -28,8 +28,10 @@ jobs:
           version=$(cargo pkgid --package lockservice-programs)
           test "v${version##*[#@]}" = "$GITHUB_REF_NAME"
       - name: Name the repository, which npm compares with the provenance
-        run: npm --prefix node pkg set "repository.url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git"
-      - run: sudo apt-get update && sudo apt-get install -y buildah debian-archive-keyring mmdebstrap
+        working-directory: node
+        run: npm pkg set "repository.url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git"
+      - run: sudo apt-get update
+      - run: sudo apt-get install -y buildah debian-archive-keyring mmdebstrap
       - run: scripts/release
       - run: sudo scripts/check-release
       - uses: actions/upload-artifact@v7
