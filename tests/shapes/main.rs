@@ -107,15 +107,17 @@ fn main() -> ExitCode {
     }
     let engines = Arc::new(LazyLock::new(Engines::start));
     let mut trials = Vec::new();
-    for (shape, _) in all_shapes() {
-        for flavour in Flavour::BOTH {
-            for engine in ["pair", "cluster"] {
+    for (row, (shape, _)) in all_shapes().enumerate() {
+        for (column, flavour) in Flavour::BOTH.into_iter().enumerate() {
+            for (turn, engine) in ["pair", "cluster"].into_iter().enumerate() {
                 let test = format!("{shape}::{}::{engine}", flavour.name());
                 let engines = engines.clone();
-                trials.push(Trial::test(test.clone(), move || {
+                let trial = Trial::test(test.clone(), move || {
                     let checked = check(&test, engines.servers(engine));
                     engines.runtime.block_on(checked)
-                }));
+                });
+                // Without `--ignored`, the flavours of a shape share the two engines.
+                trials.push(trial.with_ignored_flag((row + column) % 2 != turn));
             }
         }
     }

@@ -177,6 +177,7 @@ fn no_fault_of_a_pair_shows_a_step_back_or_hides_a_gap() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn no_fault_of_a_cluster_shows_a_step_back_or_hides_a_gap() {
     seeds(0..1).for_each(|seed| through_faults(seed, cluster(seed)));
 }

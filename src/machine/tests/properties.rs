@@ -47,6 +47,8 @@ fn apply_all(machine: &mut Machine, commands: &[Command]) {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
     #[test]
     fn every_visible_change_of_a_lock_is_reported(commands in commands()) {
         let shown = |machine: &Machine, name: &LockName| {

@@ -273,6 +273,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn a_thousand_holders_are_observed_exactly_although_they_change_faster_than_pages_come() {
     let mut world = World::new(Scope::Holders(name("a")));
     let mut calls: Vec<_> = (0..1_000)
