@@ -165,6 +165,15 @@ impl Request {
         }
     }
 
+    /// The id of the request, if it is a numbered call.
+    #[cfg(feature = "quorum")]
+    pub(crate) const fn call_id(&mut self) -> Option<CallId> {
+        match self.sender() {
+            Numbered(id) => Some(*id),
+            Client(_) | Reader(_) | Anyone => None,
+        }
+    }
+
     /// The locks that the client may see, if the request is about many.
     pub const fn visible_mut(&mut self) -> Option<&mut Option<LockPatterns>> {
         match self.sender() {

@@ -3,11 +3,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use lockservice::clerk::is_whole;
+use lockservice::config::LEASE;
 use lockservice::service::{RoleName, ServerStatus};
 use lockservice::types::ServerId;
-use lockservice::{Clerk, Servers};
+use lockservice::{Clerk, LockGuard, Servers};
 use tokio::time::{Instant, timeout};
 use turmoil::Result;
 
@@ -109,6 +111,7 @@ impl Cluster {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn distant_members_keep_their_leader_and_expire_a_dead_holders_lease() {
     for (round_trip, sync) in [(110, 0), (300, 300)] {
         scenario(Conditions::new(round_trip, sync), async |cluster| {
@@ -201,6 +204,54 @@ fn a_longer_election_timeout_covers_a_slower_network() {
     });
 }
 
+#[test]
+fn renewals_do_not_wait_for_the_syncs_of_other_calls() {
+    scenario(Conditions::new(0, 150), async |cluster| {
+        let guard = cluster.clerk.acquire("owned").await?;
+        cluster.set_sync_time(2 * SECOND);
+        let writes = (0..4).map(async |_| {
+            for _ in 0..4 {
+                cluster.clerk.lock("held").await?;
+            }
+            Ok(())
+        });
+        let writes = async { try_join_all(writes).await.map(drop) };
+        keeps_lease(&guard, 7 * SECOND, writes).await
+    });
+}
+
+/// The candidate's vote, the voter's, the new leader's first entry, and the call.
+#[test]
+fn a_failover_takes_four_syncs_and_ends_no_job() {
+    scenario(Conditions::new(0, 150), async |cluster| {
+        let guard = cluster.clerk.acquire("owned").await?;
+        // The fault comes just before a renewal.
+        pass(LEASE / 5).await;
+        cluster.set_sync_time(SECOND);
+        cluster.context.act(HostAction::Kill(cluster.leader));
+        // With a quarter left, `lockc run` stops its command.
+        keeps_lease(&guard, LEASE / 4, cluster.serves_within(SECOND * 49 / 10)).await
+    });
+}
+
+/// Checks that `least` of the lease is left throughout `work`.
+async fn keeps_lease(
+    guard: &LockGuard,
+    least: Duration,
+    work: impl Future<Output = Result>,
+) -> Result {
+    let runs_short = async {
+        while Instant::from_std(guard.safe_until()) - Instant::now() >= least {
+            pass(SECOND / 10).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = runs_short => Err(format!("less than {least:?} of the lease is left").into()),
+        done = work => done,
+    }
+}
+
 /// A vote takes four election timeouts here.
 #[test]
 fn elections_back_off_until_very_slow_disks_can_complete_one() {
@@ -285,6 +336,7 @@ fn such_a_leader_is_also_replaced_while_a_connected_client_writes() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn a_snapshot_takes_far_fewer_round_trips_than_it_has_chunks() {
     const CHUNKS: u64 = 40;
     let conditions = Conditions::new(300, 0);

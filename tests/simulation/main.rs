@@ -7,6 +7,7 @@
 mod breaks;
 mod clients;
 mod context;
+mod counting;
 mod distance;
 mod expiry;
 mod fault_scheduler;
@@ -24,6 +25,7 @@ mod process;
 mod rng;
 mod run;
 mod simulated_host;
+mod slowness;
 
 use std::ops::Range;
 use std::sync::Mutex;
@@ -302,6 +304,7 @@ fn a_new_cluster_calls_no_member_outdated() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn http_clients_of_a_pair_keep_their_grants() {
     simulate(seeds(0..1), |seed| with_http(real(seed), seed));
 }

@@ -67,6 +67,13 @@ pub(super) struct Append {
     pub(super) committed: Option<Position>,
 }
 
+impl Append {
+    /// Whether it only asks if the receiver still follows the leader, as for a `ReadIndex`.
+    pub(super) const fn only_confirms(&self) -> bool {
+        self.previous.is_none() && self.entries.is_empty() && self.committed.is_none()
+    }
+}
+
 /// The answer to [`Append`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Appended {

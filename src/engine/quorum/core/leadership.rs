@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::read_index::ReadIndexQueue;
+use super::retries::{CallKey, Retries};
 use super::{Effect, ISSUER, Reply, Settings, VIEW, set_clock};
 use crate::config::{MAX_BATCH_COMMANDS, MAX_PAYLOAD_BYTES};
 use crate::engine::leader::{
@@ -37,6 +38,7 @@ pub(super) struct Leadership<T> {
     planned: Vec<Planned<T>>,
     /// The batches that are not applied yet, the oldest first.
     proposed: VecDeque<Proposed<T>>,
+    retries: Retries<T>,
     /// How many commands must still be applied or rejected before leadership may be transferred.
     before_handover: usize,
 }
@@ -60,6 +62,8 @@ struct Planned<T> {
 struct Caller<T> {
     /// Where the answer goes; nowhere if the leader itself proposes the command.
     to: Option<T>,
+    /// The call that the command executes, if its retries can be recognized.
+    call: Option<CallKey>,
     /// What to report if the command breaks a lock.
     breaks: Option<LeaderEvent>,
 }
@@ -85,6 +89,7 @@ impl<T> Leadership<T> {
             reads: ReadIndexQueue::new(),
             planned: Vec::new(),
             proposed: VecDeque::new(),
+            retries: Retries::new(),
             before_handover: 0,
         }
     }
@@ -112,9 +117,13 @@ impl<T> Leadership<T> {
         machine: &Machine,
         settings: &Settings,
         to: T,
-        request: &Request,
+        mut request: Request,
         effects: &mut Vec<Effect<T>>,
     ) {
+        let call = CallKey::of(&mut request);
+        if let Some(retries) = call.and_then(|call| self.retries.of(call)) {
+            return retries.push((to, request));
+        }
         let context = PlanContext {
             now,
             machine,
@@ -126,12 +135,16 @@ impl<T> Leadership<T> {
         // The round is fixed on arrival, also for a poll that is held: the lease is renewed now, so
         // a confirmation from now on is enough.
         let covered_by = self.reads.next();
-        match self.leader.plan(context, request) {
+        match self.leader.plan(context, &request) {
             Plan::Propose(command) => {
                 let caller = Caller {
                     to: Some(to),
-                    breaks: LeaderEvent::of_break(request, machine),
+                    call,
+                    breaks: LeaderEvent::of_break(&request, machine),
                 };
+                if let Some(call) = call {
+                    self.retries.begin(call);
+                }
                 self.planned.push(Planned { command, caller });
             }
             // A recorded result is committed, so even a deposed leader may return it.
@@ -149,7 +162,7 @@ impl<T> Leadership<T> {
                 let watch = PendingRequest {
                     to: Poller { to, covered_by },
                     via: Via::Client,
-                    request: request.clone(),
+                    request,
                 };
                 self.leader.hold(hold, watch);
             }
@@ -228,6 +241,7 @@ impl<T> Leadership<T> {
                 command,
                 caller: Caller {
                     to: None,
+                    call: None,
                     breaks: None,
                 },
             }));
@@ -260,19 +274,30 @@ impl<T> Leadership<T> {
     }
 
     /// Proposes the planned commands, in batches that fit into a frame. If an answer waits for a
-    /// confirmation and nothing is proposed, asks for the confirmation.
-    ///
-    /// Each batch costs every member a sync, so a small batch waits for more commands while more
-    /// are in flight (group commit).
+    /// confirmation, asks for that.
     pub(super) fn flush(
         &mut self,
         time: UnixTime,
         checkpoint: (OpNumber, Digest),
         effects: &mut Vec<Effect<T>>,
     ) {
-        if !self.planned.is_empty() && self.planned.len() < self.in_flight() {
-            return;
+        // Each batch costs every member a sync, so a small batch waits for more commands while more
+        // are in flight (group commit).
+        if !self.planned.is_empty() && self.planned.len() >= self.in_flight() {
+            self.propose(time, checkpoint, effects);
         }
+        if let Some(round) = self.reads.begin_heartbeat() {
+            let term = self.term;
+            effects.push(Effect::Confirm { term, round });
+        }
+    }
+
+    fn propose(
+        &mut self,
+        time: UnixTime,
+        checkpoint: (OpNumber, Digest),
+        effects: &mut Vec<Effect<T>>,
+    ) {
         let term = self.term;
         let mut planned = std::mem::take(&mut self.planned);
         while !planned.is_empty() {
@@ -301,9 +326,6 @@ impl<T> Leadership<T> {
             });
             planned = rest;
         }
-        if let Some(round) = self.reads.begin_heartbeat() {
-            effects.push(Effect::Confirm { term, round });
-        }
     }
 
     /// Applies a batch of this term, and answers its callers.
@@ -330,12 +352,21 @@ impl<T> Leadership<T> {
             let result = self
                 .leader
                 .applied(now, machine, self.view, command, outcome);
-            let Some(Caller { to, breaks }) = callers.next() else {
+            let Some(Caller { to, call, breaks }) = callers.next() else {
                 continue;
             };
             let breaks = breaks.filter(|_| result == Ok(Answer::Call(true)));
             effects.extend(breaks.map(Effect::Report));
             effects.extend(to.map(|to| Effect::Reply(Reply { to, result })));
+            for (to, retry) in self.retries.end(call) {
+                if let Some(CallKey::Open { .. }) = call {
+                    // The clerk would close a second session. If it misses the first, it retries.
+                    effects.push(refusal(to, Refusal::NotReady));
+                } else {
+                    // Two requests of an HTTP session can share a number, and expect other answers.
+                    self.plan(now, machine, settings, to, retry, effects);
+                }
+            }
         }
         // A majority has accepted this batch from this leader, so it serves as a heartbeat.
         self.reads.release(batch.round, effects);
@@ -356,7 +387,7 @@ impl<T> Leadership<T> {
         let place = self.proposed.iter().position(|own| own.round == round);
         if let Some(own) = place.and_then(|place| self.proposed.remove(place)) {
             self.before_handover = self.before_handover.saturating_sub(own.callers.len());
-            refuse(own.callers, Refusal::NotReady, effects);
+            self.refuse(own.callers, Refusal::NotReady, effects);
             for command in &own.timed {
                 self.leader.restart(now, machine, command);
             }
@@ -378,29 +409,36 @@ impl<T> Leadership<T> {
     /// commit the batches in flight, so their outcome is unknown (`Interrupted`). Nothing else was
     /// executed (`NotReady`).
     pub(super) fn end(mut self, effects: &mut Vec<Effect<T>>) {
-        let proposed = self.proposed.into_iter().flat_map(|it| it.callers);
-        refuse(proposed, Refusal::Interrupted, effects);
-        let planned = self.planned.into_iter().map(|it| it.caller);
-        refuse(planned, Refusal::NotReady, effects);
-        let polls = self.leader.into_polls().map(|poll| Caller {
-            to: Some(poll.to.to),
-            breaks: None,
-        });
-        refuse(polls, Refusal::NotReady, effects);
+        let proposed = std::mem::take(&mut self.proposed).into_iter();
+        self.refuse(
+            proposed.flat_map(|it| it.callers),
+            Refusal::Interrupted,
+            effects,
+        );
+        let planned = std::mem::take(&mut self.planned).into_iter();
+        self.refuse(planned.map(|it| it.caller), Refusal::NotReady, effects);
+        let polls = self.leader.into_polls();
+        effects.extend(polls.map(|poll| refusal(poll.to.to, Refusal::NotReady)));
         self.reads.refuse_all(effects);
+    }
+
+    /// Refuses callers, and the retries that wait for them.
+    fn refuse(
+        &mut self,
+        callers: impl IntoIterator<Item = Caller<T>>,
+        why: Refusal,
+        effects: &mut Vec<Effect<T>>,
+    ) {
+        for Caller { to, call, .. } in callers {
+            let retries = self.retries.end(call).into_iter().map(|(to, _)| to);
+            effects.extend(to.into_iter().chain(retries).map(|to| refusal(to, why)));
+        }
     }
 }
 
-fn refuse<T>(
-    callers: impl IntoIterator<Item = Caller<T>>,
-    refusal: Refusal,
-    effects: &mut Vec<Effect<T>>,
-) {
-    let to = callers.into_iter().filter_map(|caller| caller.to);
-    effects.extend(to.map(|to| {
-        let result = Err(refusal);
-        Effect::Reply(Reply { to, result })
-    }));
+const fn refusal<T>(to: T, why: Refusal) -> Effect<T> {
+    let result = Err(why);
+    Effect::Reply(Reply { to, result })
 }
 
 /// The number of planned commands that fit into the next batch.

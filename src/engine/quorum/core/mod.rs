@@ -19,6 +19,7 @@ mod digests;
 mod election;
 mod leadership;
 mod read_index;
+mod retries;
 #[cfg(test)]
 mod tests;
 mod timeouts;
@@ -266,7 +267,7 @@ impl<T> Core<T> {
         match input {
             Input::Request { to, request } => match &mut self.role {
                 Role::Leading(leadership) => {
-                    leadership.plan(now, &self.machine, &self.settings, to, &request, effects);
+                    leadership.plan(now, &self.machine, &self.settings, to, request, effects);
                 }
                 Role::Following | Role::Elected { .. } => {
                     let result = Err(Refusal::NotReady);

@@ -6,8 +6,8 @@
 //! In a round, a majority acknowledges a message of this leader, which proves that no other leader
 //! had served anything when the round began.
 //!
-//! Each proposed batch is a round, so under load no extra messages are sent. Otherwise the round is
-//! a heartbeat. Only one heartbeat is in flight at a time.
+//! A round is a heartbeat, or a proposed batch. A batch waits for disks, so a heartbeat is sent
+//! whenever a reply waits. Only one is in flight at a time.
 
 use std::collections::BTreeMap;
 
@@ -70,11 +70,10 @@ impl<T> ReadIndexQueue<T> {
         }
     }
 
-    /// Begins a heartbeat round for replies that no round in flight covers. Returns `None` if there
-    /// are no such replies, or a heartbeat is in flight already.
+    /// Begins a heartbeat round for the waiting replies. Returns `None` if there are none, or a
+    /// heartbeat is in flight already.
     pub(super) fn begin_heartbeat(&mut self) -> Option<Round> {
-        let is_uncovered = self.waiting.last_key_value()?.0 >= &self.next;
-        if self.heartbeat.is_some() || !is_uncovered {
+        if self.heartbeat.is_some() || self.waiting.is_empty() {
             return None;
         }
         self.heartbeat = Some(self.begin());

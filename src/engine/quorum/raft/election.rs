@@ -97,6 +97,8 @@ impl Consensus {
         let _hold = self.elections.hold();
         let mut request = VoteRequest::new(candidacy.vote.into(), candidacy.last.map(Into::into));
         // The pre-votes have protected the leader. openraft's lease is far too long for that.
+        // In openraft 0.10.2, what replaces this flag must equal the voter's own vote. Otherwise a
+        // failover waits for that lease, about ten election timeouts.
         request.leadership_transfer = true;
         let response = self.raft.vote(request).await.map_err(|_| Unanswered)?;
         self.elections.note_election(candidacy.vote.term);
@@ -156,7 +158,7 @@ impl Consensus {
 
     fn vote_and_last(&self) -> (Vote, Option<Position>) {
         let metrics = self.raft.server_metrics().borrow_watched().clone();
-        // A leader that has restarted still has its elected vote on disk.
+        // A leader that has restarted may still have its elected vote on disk.
         let vote = Vote {
             is_elected: metrics.vote.committed && metrics.current_leader.is_some(),
             ..metrics.vote.into()

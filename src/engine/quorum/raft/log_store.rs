@@ -29,6 +29,8 @@ pub(super) struct LogStore {
 #[derive(Default)]
 struct Kept {
     vote: Option<RaftVote>,
+    /// The same, or a later one that is being written.
+    latest_vote: Option<Vote>,
     purged: Option<RaftLogId>,
     /// Without a gap; after a purge, from the next entry on.
     entries: VecDeque<RaftEntry>,
@@ -65,8 +67,10 @@ impl LogStore {
         let vote = recovered
             .vote
             .map(|vote| postcard::from_bytes::<Vote>(&vote));
+        let latest_vote = vote.transpose().map_err(io::Error::other)?;
         let kept = Kept {
-            vote: vote.transpose().map_err(io::Error::other)?.map(Into::into),
+            vote: latest_vote.map(Into::into),
+            latest_vote,
             purged: recovered.purged.map(|at| Position::from(at).into()),
             entries: entries?,
         };
@@ -79,6 +83,12 @@ impl LogStore {
 
     fn kept(&self) -> MutexGuard<'_, Kept> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether this member follows `leader`, and has begun to write no later vote. Every reply
+    /// that helps another leader waits for such a write.
+    pub(super) fn follows(&self, leader: Vote) -> bool {
+        leader.is_elected && self.kept().latest_vote == Some(leader)
     }
 
     /// Makes a change durable.
@@ -132,8 +142,14 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
-        let encoded = postcard::to_stdvec(&Vote::from(*vote)).map_err(io::Error::other)?;
-        self.write(Change::Vote(encoded.into())).await?;
+        let new = Vote::from(*vote);
+        let old = self.kept().latest_vote.replace(new);
+        // Raft needs the term and the candidate on disk, but not that the candidate has won. That
+        // would cost a failover two more syncs: one at the leader, and then one at its voters.
+        if old.is_none_or(|old| (old.term, old.candidate) != (new.term, new.candidate)) {
+            let encoded = postcard::to_stdvec(&new).map_err(io::Error::other)?;
+            self.write(Change::Vote(encoded.into())).await?;
+        }
         self.kept().vote = Some(*vote);
         Ok(())
     }

@@ -55,6 +55,7 @@ use crate::types::{MemberId, Term};
 pub(super) struct Consensus {
     me: MemberId,
     raft: Raft<Types, StateMachine>,
+    log: LogStore,
     disk: Arc<dyn LogWriter>,
     links: Links,
     timeouts: Timeouts,
@@ -120,13 +121,14 @@ impl Consensus {
             me,
             config::config(timeouts, kept_entries)?,
             Members::new(links.clone()),
-            log,
+            log.clone(),
             StateMachine::new(driver, snapshots),
         );
         let raft = raft.await.map_err(|error| Stopped(error.to_string()))?;
         Ok(Self {
             me,
             raft,
+            log,
             disk,
             elections: Arc::new(Elections::new(timeouts, links.clone())),
             links,
@@ -281,7 +283,8 @@ impl Consensus {
         added.map(drop).map_err(change_error)
     }
 
-    /// Gives a learner a vote.
+    /// Gives a learner a vote. The pinned openraft is safe only while a change moves one voter, so
+    /// neither this nor [`Self::remove`] may take several.
     pub(super) async fn promote(&self, id: MemberId) -> Result<(), ChangeError> {
         let change = ChangeMembers::AddVoterIds([id].into());
         let changed = self.raft.change_membership(change, true).await;
@@ -377,6 +380,14 @@ fn raft_state_of(metrics: &openraft::metrics::RaftServerMetrics<Types>) -> RaftS
 impl Consensus {
     pub(super) async fn append(&self, request: Append) -> Result<Appended, Unanswered> {
         self.check_disk()?;
+        let Vote {
+            term, candidate, ..
+        } = request.leader;
+        // openraft would reply only when the earlier entries are on disk.
+        if request.only_confirms() && self.log.follows(request.leader) {
+            self.elections.note_leader(term, candidate);
+            return Ok(Appended::Done);
+        }
         let hold = self.elections.hold();
         let entries = request.entries.into_iter();
         let entries: Result<_, _> = entries.map(|(at, body)| entry_of(at, body)).collect();
@@ -397,9 +408,6 @@ impl Consensus {
                 return Ok(Appended::HigherVote(vote.into()));
             }
         };
-        let Vote {
-            term, candidate, ..
-        } = request.leader;
         self.elections.note_leader(term, candidate);
         Ok(appended)
     }

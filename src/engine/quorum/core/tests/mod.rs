@@ -12,8 +12,8 @@ use self::world::World;
 use super::*;
 use crate::config::MAX_FRAME_BYTES;
 use crate::engine::quorum::entry::Batch;
-use crate::service::{AcquireOptions, Acquired, LockMode, Resource, Verb};
-use crate::types::LockName;
+use crate::service::{AcquireOptions, Acquired, LockMode, Opened, Resource, Verb};
+use crate::types::{ClientId, LockName};
 
 const LEASE: Duration = Duration::from_secs(10);
 
@@ -140,9 +140,65 @@ fn an_entry_that_is_proposed_after_a_read_confirms_the_leader_too() {
     let mut world = World::begun_by(A);
     let read = world.request_unflushed(A, Request::Show { name: name("x") });
     world.lock(A, 1, "y");
-    assert_eq!(world.confirmations(A), 0, "no message is needed");
-    world.settle();
+    world.settle_log();
     assert_succeeded(&world, read);
+}
+
+#[test]
+fn a_read_waits_neither_for_a_batch_nor_for_commands_that_are_held_back() {
+    let mut world = World::begun_by(A);
+    let first = world.request_unflushed(A, Request::Show { name: name("x") });
+    world.request_unflushed(A, World::call(1, Verb::Lock, "y"));
+    let proposed = world.lock(A, 2, "y");
+    world.confirm(A);
+    world.lock(A, 3, "y");
+    let second = world.show(A, "x");
+    world.confirm(A);
+    assert_succeeded(&world, first);
+    assert_succeeded(&world, second);
+    assert_eq!((world.answer(proposed), world.uncommitted()), (None, 1));
+}
+
+#[test]
+fn a_clerks_retries_open_and_close_a_session_once() {
+    for (client, sessions) in [(ClientId::of_clerk(), 1), (ClientId::random(), 2)] {
+        let mut world = World::begun_by(A);
+        let twice = |world: &mut World, request: Request| {
+            let before = world.core(A).machine().op().0;
+            let attempts = [(); 2].map(|()| world.request(A, request.clone()));
+            world.settle();
+            let commands = world.core(A).machine().op().0 - before;
+            (attempts.map(|it| world.answer(it)), commands)
+        };
+        let terms = None;
+        let ([first, second], commands) = twice(&mut world, Request::OpenSession { client, terms });
+        let is_refused = second == Some(Err(Refusal::NotReady));
+        assert_eq!((commands, is_refused), (sessions, sessions == 1));
+        let Some(Ok(Answer::Opened(Opened { session, .. }))) = first else {
+            panic!("{first:?}");
+        };
+        let done = Some(Ok(Answer::Done));
+        let closed = twice(&mut world, Request::CloseSession { client, session });
+        assert_eq!(closed, ([done.clone(), done], 1));
+    }
+}
+
+#[test]
+fn a_retry_of_a_call_in_flight_shares_its_entry_and_its_fate() {
+    let fates: [(fn(&mut World), _); 3] = [
+        (World::commit, Ok(Answer::Call(true))),
+        (|world| world.reject_last(A), Err(Refusal::NotReady)),
+        (|world| world.depose(A), Err(Refusal::Interrupted)),
+    ];
+    for (fate, answer) in fates {
+        let mut world = World::begun_by(A);
+        let attempts = [(); 3].map(|()| world.lock(A, 1, "x"));
+        assert_eq!(world.uncommitted(), 1);
+        fate(&mut world);
+        for attempt in attempts {
+            assert_eq!(world.answer(attempt), Some(answer.clone()));
+        }
+    }
 }
 
 #[test]

@@ -9,6 +9,7 @@ use openraft::storage::RaftLogStorage as _;
 use openraft::testing::log::{StoreBuilder, Suite};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 
 use super::super::log_store::LogStore;
 use super::super::state_machine::{FromLog, StateMachine};
@@ -16,7 +17,7 @@ use super::super::types::Types;
 use crate::engine::quorum::disk::simulated::{SimulatedDisk, SimulatedWriter};
 use crate::engine::quorum::disk::{DataDir, SnapshotStore, Wal};
 use crate::engine::quorum::metadata::tests::store_on;
-use crate::engine::quorum::protocol::Position;
+use crate::engine::quorum::protocol::{Position, Vote};
 use crate::machine::Machine;
 use crate::transport::Addr;
 use crate::types::{MemberId, Term};
@@ -113,4 +114,49 @@ async fn consensus_goes_on_while_the_old_log_is_removed() {
     };
     let purged = log.purge(last.into()).now_or_never();
     assert!(matches!(purged, Some(Ok(()))), "{purged:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_vote_waits_for_the_disk_unless_it_only_notes_that_the_candidate_has_won() {
+    let disk = SimulatedDisk::new(7);
+    let (mut log, sync) = (log_on(disk.clone()), Duration::from_secs(1));
+    disk.set_sync_time(sync);
+    let votes = [
+        (1, 1, false, 1),
+        (1, 1, true, 0),
+        (2, 1, false, 1),
+        (2, 2, true, 1),
+    ];
+    for (term, candidate, is_elected, syncs) in votes {
+        let begun = Instant::now();
+        let vote = vote(term, candidate, is_elected);
+        log.save_vote(&vote.into()).await.expect("it is written");
+        assert_eq!(
+            (begun.elapsed().as_secs(), log.follows(vote)),
+            (syncs, is_elected)
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_confirms_no_leader_once_it_has_begun_to_write_a_later_vote() {
+    let disk = SimulatedDisk::new(7);
+    let (mut log, leader) = (log_on(disk.clone()), vote(1, 1, true));
+    log.save_vote(&leader.into()).await.expect("it is written");
+    disk.set_sync_time(Duration::from_secs(1));
+    assert!(log.follows(leader));
+    assert!(
+        log.save_vote(&vote(2, 2, false).into())
+            .now_or_never()
+            .is_none()
+    );
+    assert!(!log.follows(leader));
+}
+
+const fn vote(term: u64, candidate: u32, is_elected: bool) -> Vote {
+    Vote {
+        term: Term(term),
+        candidate: MemberId(candidate),
+        is_elected,
+    }
 }
