@@ -148,7 +148,9 @@ impl TimedRequest {
     async fn granted(&self, name: &LockName, waits: bool) -> Result<Option<Grant>, AcquireError> {
         let mut limit = self.answer_limit();
         let shared = &self.clerk.shared;
-        shared.exit.watch_current_runtime(&*shared.servers.network);
+        shared
+            .exit
+            .watch_current_runtime(&*shared.servers.dialer.network);
         loop {
             // A waiter with a time limit has to leave the queue even if nobody polls it.
             let ready = self.clerk.sessions.ready(name, limit.now);

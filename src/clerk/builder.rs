@@ -9,11 +9,13 @@ use tokio::sync::mpsc;
 
 use super::Clerk;
 use super::call::{TimeLimit, clamp};
+use super::connection::Dialer;
 use super::driven::expect_runtime;
 use super::error::{ConnectError, Unavailable};
 use super::server_list::ServerList;
 use super::shared::{Shared, keep_session};
 use crate::config::{CALL_TIMEOUT, HEDGE_DELAY, LEASE};
+use crate::rpc::Purpose;
 use crate::service::SessionTerms;
 #[cfg(feature = "tls")]
 use crate::transport::Tls;
@@ -77,6 +79,7 @@ pub struct ClerkBuilder {
     name: Option<Arc<str>>,
     inside: Option<SessionId>,
     network: Arc<dyn Network>,
+    purpose: Purpose,
     #[cfg(feature = "tls")]
     tls: Option<Tls>,
 }
@@ -92,6 +95,7 @@ impl ClerkBuilder {
             name: Some(process_name()),
             inside: None,
             network: Arc::new(SystemNetwork::default()),
+            purpose: Purpose::Client,
             #[cfg(feature = "tls")]
             tls: None,
         }
@@ -168,6 +172,13 @@ impl ClerkBuilder {
         self
     }
 
+    /// Lets the clerk use the few connections that a full server reserves for operators.
+    #[doc(hidden)]
+    pub const fn operator(mut self) -> Self {
+        self.purpose = Purpose::Operator;
+        self
+    }
+
     /// Encrypts all connections, and shows the servers this client's certificate. Default: no TLS.
     ///
     /// ```no_run
@@ -239,8 +250,9 @@ impl ClerkBuilder {
         };
         #[cfg(not(feature = "tls"))]
         let network = self.network;
+        let purpose = self.purpose;
         let servers = ServerList::new(
-            network,
+            Dialer { network, purpose },
             &self.servers,
             clamp(self.hedge_delay),
             self.discovers,

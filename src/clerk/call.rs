@@ -36,7 +36,7 @@ pub(super) use self::failover::Failover;
 use self::failover::Reply;
 pub(super) use self::fast_path::Call;
 pub(super) use self::in_flight::CallPermit;
-pub(super) use self::retry_policy::{RenewalState, RetryPolicy};
+pub(super) use self::retry_policy::{RenewalState, RetryPolicy, admission_pause};
 pub(super) use self::sequence::{NumberedCall, OpenSession};
 pub(super) use self::time_limit::{TimeLimit, clamp};
 use super::driven::{Driven, expect_runtime};

@@ -28,17 +28,24 @@ use crate::config::{
     OVERLOAD_REDIAL_DELAY, REDIAL_DELAY_MAX, REDIAL_DELAY_MIN, RETRY_DELAY_MAX, RETRY_DELAY_MIN,
     TCP_USER_TIMEOUT,
 };
-use crate::rpc::{self, Batcher, Failure, PendingReply, Reply};
+use crate::rpc::{self, Batcher, Failure, PendingReply, Purpose, Reply};
 use crate::service::{
     Answer, Extensible, LockServiceClient, LockServiceRequest, Refusal, Request, ServerStatus,
 };
 use crate::transport::{Addr, Network, Stream};
 use crate::types::ClusterId;
 
+/// How a clerk dials, and as whom.
+#[derive(Debug, Clone)]
+pub(super) struct Dialer {
+    pub(super) network: Arc<dyn Network>,
+    pub(super) purpose: Purpose,
+}
+
 /// The connection to one server.
 #[derive(Debug)]
 pub(super) struct Connection {
-    network: Arc<dyn Network>,
+    dialer: Dialer,
     pub(super) addr: Addr,
     /// The cluster that advertised the address; none if the user gave it. From this host, an
     /// advertised address may be unroutable, or reach another server.
@@ -82,13 +89,13 @@ pub(super) struct Live {
 
 impl Connection {
     pub(super) fn new(
-        network: Arc<dyn Network>,
+        dialer: Dialer,
         addr: Addr,
         advertised_by: Option<ClusterId>,
         expects_slow_dial: bool,
     ) -> Arc<Self> {
         Arc::new(Self {
-            network,
+            dialer,
             addr,
             advertised_by,
             expects_slow_dial,
@@ -100,8 +107,8 @@ impl Connection {
 
     /// A new connection to the same server.
     pub(super) fn reconnected(self: &Arc<Self>) -> Arc<Self> {
-        let (network, addr) = (self.network.clone(), self.addr.clone());
-        let new = Self::new(network, addr, self.advertised_by, false);
+        let (dialer, addr) = (self.dialer.clone(), self.addr.clone());
+        let new = Self::new(dialer, addr, self.advertised_by, false);
         *locked(&new.named) = *locked(&self.named);
         new
     }
@@ -213,10 +220,10 @@ impl Connection {
 
     /// Returns when the dial is overdue.
     fn begin_dial(self: &Arc<Self>, state: &mut State, now: Instant) -> Instant {
-        let (network, addr) = (self.network.clone(), self.addr.clone());
+        let (Dialer { network, purpose }, addr) = (self.dialer.clone(), self.addr.clone());
         let owner = Arc::downgrade(self);
         state.dials.spawn(async move {
-            let dialled = timeout(TCP_USER_TIMEOUT, rpc::dial_as_client(&*network, &addr)).await;
+            let dialled = timeout(TCP_USER_TIMEOUT, rpc::open(&*network, &addr, purpose)).await;
             if let (Ok(dialled), Some(owner)) = (dialled, owner.upgrade()) {
                 owner.end_dial(match dialled {
                     Ok((.., named)) if owner.advertised_by.is_some_and(|it| Some(it) != named) => {

@@ -20,19 +20,19 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::backoff::jittered;
-use super::connection::{Connection, Live};
+use super::connection::{Connection, Dialer, Live};
 use super::single_flight::locked;
 use crate::config::{
     ATTEMPT_TIMEOUT, CALLS_IN_FLIGHT, MAX_SERVERS, SPARE_PROBE_INTERVAL, SPARE_REDIALS,
 };
 use crate::service::ServerStatus;
-use crate::transport::{Addr, Network, Servers};
+use crate::transport::{Addr, Servers};
 use crate::types::ClusterId;
 
 /// The servers of a clerk.
 #[derive(Debug)]
 pub(super) struct ServerList {
-    pub(super) network: Arc<dyn Network>,
+    pub(super) dialer: Dialer,
     /// In the user's order.
     pub(super) given: Vec<Arc<Connection>>,
     pub(super) hedge_delay: Duration,
@@ -87,7 +87,7 @@ impl Reconnected {
 
 impl ServerList {
     pub(super) fn new(
-        network: Arc<dyn Network>,
+        dialer: Dialer,
         servers: &Servers,
         hedge_delay: Duration,
         discovers: bool,
@@ -95,10 +95,10 @@ impl ServerList {
         // A single address may be a load balancer, where another dial reaches another server.
         let expects_slow_dial = servers.addresses().len() > 1;
         let connect =
-            |addr: &Addr| Connection::new(network.clone(), addr.clone(), None, expects_slow_dial);
+            |addr: &Addr| Connection::new(dialer.clone(), addr.clone(), None, expects_slow_dial);
         Arc::new(Self {
             given: servers.addresses().iter().map(connect).collect(),
-            network,
+            dialer,
             hedge_delay,
             permits: Semaphore::new(CALLS_IN_FLIGHT),
             progress: Mutex::default(),
@@ -115,7 +115,7 @@ impl ServerList {
         let (mut all, preferred) = (self.all(), self.preferred());
         all.sort_by_key(|server| !Arc::ptr_eq(server, &preferred));
         Arc::new(Self {
-            network: self.network.clone(),
+            dialer: self.dialer.clone(),
             given: all.iter().map(Connection::reconnected).collect(),
             permits: Semaphore::new(CALLS_IN_FLIGHT),
             progress: Mutex::default(),
@@ -267,8 +267,7 @@ impl ServerList {
         addresses.retain(|addr| self.given.iter().all(|given| given.addr != *addr));
         let connect = |addr: Addr| {
             let known = state.learned.iter().find(|it| it.addr == addr).cloned();
-            known
-                .unwrap_or_else(|| Connection::new(self.network.clone(), addr, Some(cluster), true))
+            known.unwrap_or_else(|| Connection::new(self.dialer.clone(), addr, Some(cluster), true))
         };
         state.learned = addresses.into_iter().map(connect).collect();
         state.source = Some((cluster, applied));

@@ -333,7 +333,9 @@ impl Shared {
 ///
 /// It does not hold the clerk: the channel closes when the last clone is dropped.
 pub(super) async fn keep_session(shared: Arc<Shared>, mut clerk: mpsc::Receiver<Infallible>) {
-    shared.exit.watch_current_runtime(&*shared.servers.network);
+    shared
+        .exit
+        .watch_current_runtime(&*shared.servers.dialer.network);
     loop {
         tokio::select! {
             biased;

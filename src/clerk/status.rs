@@ -8,9 +8,10 @@ use tokio::time::Instant;
 
 use super::Clerk;
 use super::call::clamp;
-use super::connection::Connection;
+use super::connection::{Connection, Dialer};
 use super::driven::expect_runtime;
 use super::error::{AttemptError, MixedClusters};
+use crate::rpc::Purpose;
 use crate::service::{RoleName, ServerStatus};
 use crate::transport::{Addr, Network, Servers};
 use crate::types::ServerId;
@@ -140,7 +141,8 @@ pub async fn status_at(
 ) -> Result<ServerStatus, AttemptError> {
     expect_runtime();
     let deadline = Instant::now() + clamp(timeout);
-    let connection = Connection::new(network.clone(), address.clone(), None, false);
+    let (network, purpose) = (network.clone(), Purpose::Operator);
+    let connection = Connection::new(Dialer { network, purpose }, address.clone(), None, false);
     connection.status(deadline).await
 }
 

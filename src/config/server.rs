@@ -105,9 +105,10 @@ impl Default for Timing {
 #[non_exhaustive]
 pub struct Limits {
     /// Connections of clients; those of the peer do not count. A client above the limit learns that
-    /// the server is busy. Default 16,384. Each takes a file descriptor, and the soft limit of a
-    /// process is often 1,024: `lockd` raises it to the hard limit, and lowers this value to fit. A
-    /// program that embeds a server must do so itself.
+    /// the server is busy, but eight more connections are reserved for operators. Default 150,000:
+    /// above [`Self::clients`], as a holder without a connection loses its locks. Each takes a file
+    /// descriptor, and the soft limit of a process is often 1,024: `lockd` raises it to the hard
+    /// limit, and lowers this value to fit. A program that embeds a server must do so itself.
     pub connections: usize,
     /// Pending handshakes: further connections that have not sent their preface yet, or that are
     /// being refused. At the limit the oldest handshake is closed for a new connection, which may
@@ -136,7 +137,7 @@ pub struct Limits {
     pub memory: Option<u64>,
     /// How much memory the history of ended grants may take, in bytes; 0 to keep none. At most 1
     /// GiB is used, and at most a 64th of [`Self::memory`]. Too low: grants are forgotten sooner.
-    /// Default 16 MiB: some 35,000 grants.
+    /// Default 16 MiB: some 28,000 grants.
     pub history: u64,
 }
 
@@ -184,6 +185,13 @@ impl Limits {
             .map_or(u64::MAX, |memory| left(memory) / 16 * sixteenths)
     }
 
+    /// How many operators may connect beyond [`Self::connections`]. They use the descriptors of
+    /// pending handshakes, and leave half of those for the peer.
+    #[must_use]
+    pub(crate) fn reserved_connections(&self) -> usize {
+        RESERVED_CONNECTIONS.min(self.greetings / 2)
+    }
+
     /// How many watches may wait at a server: twice as many as calls, because they cost little,
     /// and at least one for each connection.
     #[must_use]
@@ -212,7 +220,7 @@ impl Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            connections: 16_384,
+            connections: 150_000,
             greetings: 1_024,
             calls_per_connection: CALLS_PER_CONNECTION,
             calls: 16_384,
@@ -223,6 +231,9 @@ impl Default for Limits {
         }
     }
 }
+
+/// Eight: a few people, a health check and the status pages of the other servers at a time.
+const RESERVED_CONNECTIONS: usize = 8;
 
 /// How many unanswered requests a connection may always have. Four: a poll, a keepalive, and calls.
 pub(crate) const FEW_REQUESTS: usize = 4;
@@ -236,7 +247,7 @@ pub const MIN_MEMORY: u64 = 24 * 1024 * 1024;
 const PROGRAM_BYTES: u64 = 12 * 1024 * 1024;
 
 /// The memory of an idle client's connection with TLS, in bytes: about that of a holder
-/// (`docs/performance.md`), less its session, its lock and its poll.
+/// (`fleet --tls --only cost`), less its session, its lock and its poll.
 const CONNECTION_BYTES: u64 = 16 * 1024;
 
 /// The memory of an unanswered call, in bytes: the longest name, and its handler.

@@ -147,6 +147,17 @@ impl Engine {
         }
     }
 
+    /// How many renewals have arrived since the last call.
+    pub(crate) fn take_renewals(&self) -> usize {
+        self.requests().admission.take_renewals()
+    }
+
+    /// Notes that renewals run late, so that new sessions with a lease are refused for a while.
+    /// Returns whether they were admitted until now.
+    pub(crate) fn note_late(&self) -> bool {
+        self.requests().admission.note_late()
+    }
+
     /// Submits a client's request before it returns; the future waits until the answer is safe.
     ///
     /// # Cancel safety
@@ -250,6 +261,7 @@ impl Engine {
                     Some(Rejection::NotThatServer)
                 }
                 Purpose::Client
+                | Purpose::Operator
                 | Purpose::Peer { .. }
                 | Purpose::Member { .. }
                 | Purpose::Administration => pair.refuse(&purpose, version),

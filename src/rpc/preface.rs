@@ -7,7 +7,7 @@
 //! | the oldest one | 2 | | verdict: 0 welcome, else a [`Rejection`] | 1 |
 //! | purpose: 0 client, 1 peer, 2 member, 3 administration | 1 | | after a welcome: its [`ClusterId`], or 0 | 8 |
 //! | a peer's index in the list of servers | 1 | | if a quota is used up: its size | 4 |
-//! | a peer's [`Fingerprint`], or a member's [`ClusterId`] | 8 | | | |
+//! | a peer's [`Fingerprint`]; a member's [`ClusterId`]; of a client, 1 for an operator | 8 | | | |
 //! | a peer's [`RunId`]; or a member's [`MemberId`], and that of the server it dials | 8 | | | |
 //!
 //! Numbers are big-endian. The connection uses the newest version that both sides speak. If there
@@ -44,6 +44,9 @@ const WITHOUT_RANGE: Versions = Versions {
 /// The verdict that accepts the dialer.
 const WELCOME: u8 = 0;
 
+/// Marks an operator, in a field that older servers ignore in a client's preface.
+const OPERATOR: u64 = 1;
+
 /// Means no cluster. In practice no cluster has the id zero.
 const NO_CLUSTER: u64 = 0;
 
@@ -64,6 +67,9 @@ impl RunId {
 pub enum Purpose {
     /// It carries [`LockService`](crate::service::LockService).
     Client,
+    /// The same for an operator, for whom a server reserves some connections. A server before
+    /// version 14 takes it for any client.
+    Operator,
     /// It carries the service between the engines of two servers.
     Peer {
         /// The server that dials.
@@ -209,8 +215,7 @@ pub async fn dial_for_relay(
     Ok((stream, version))
 }
 
-/// Connects a client to the lock server at `addr`. Returns the version of the connection too, and
-/// the server's cluster if it has one.
+/// The same, but returns the version of the connection too, and the server's cluster if it has one.
 ///
 /// # Errors
 ///
@@ -219,14 +224,11 @@ pub async fn dial_for_relay(
 /// # Cancel safety
 ///
 /// Safe: the connection is closed.
-pub async fn dial_as_client(network: &dyn Network, addr: &Addr) -> Result<Opened, DialError> {
-    open(network, addr, Purpose::Client).await
-}
-
-/// An open connection, its version, and the cluster of the server.
-type Opened = (Stream, u16, Option<ClusterId>);
-
-async fn open(network: &dyn Network, addr: &Addr, purpose: Purpose) -> Result<Opened, DialError> {
+pub async fn open(
+    network: &dyn Network,
+    addr: &Addr,
+    purpose: Purpose,
+) -> Result<Opened, DialError> {
     match open_as(network, addr, purpose, Versions::OURS).await {
         Err(DialError::Rejected(Rejection::Version { theirs }))
             if theirs == WITHOUT_RANGE && theirs.newest >= Versions::OURS.oldest =>
@@ -236,6 +238,9 @@ async fn open(network: &dyn Network, addr: &Addr, purpose: Purpose) -> Result<Op
         opened => opened,
     }
 }
+
+/// An open connection, its version, and the cluster of the server.
+type Opened = (Stream, u16, Option<ClusterId>);
 
 async fn open_as(
     network: &dyn Network,
@@ -300,6 +305,7 @@ fn opening(ours: Versions, purpose: Purpose) -> Vec<u8> {
     }
     match purpose {
         Purpose::Client => bytes.extend([0; 10]),
+        Purpose::Operator => bytes.extend([0; 2].into_iter().chain(OPERATOR.to_be_bytes())),
         Purpose::Peer { from, servers, run } => {
             bytes.extend([1, from.into()]);
             bytes.extend(servers.0.to_be_bytes());
@@ -392,6 +398,7 @@ async fn read_purpose(stream: &mut Stream) -> Result<Purpose, GreetError> {
     let from = stream.read_u8().await?;
     let id = stream.read_u64().await?;
     match (purpose, from) {
+        (0, 0) if id == OPERATOR => Ok(Purpose::Operator),
         (0, 0) => Ok(Purpose::Client),
         (1, from) => Ok(Purpose::Peer {
             from: from.try_into().map_err(|_| GreetError::Malformed)?,

@@ -15,6 +15,10 @@ use crate::transport::{Listener, Stream};
 /// The pause after a connection could not be accepted, in which others may free file descriptors.
 const PAUSE: Duration = Duration::from_millis(50);
 
+/// How many connections are accepted between two slices of clients. With one, a busy leader is slow
+/// to accept, and newcomers settle at followers, which then relay all their renewals.
+const BATCH: usize = 16;
+
 /// Accepts connections, and owns their tasks.
 pub(super) struct Acceptor {
     listener: Option<Listener>,
@@ -41,6 +45,7 @@ impl Acceptor {
     ///
     /// Safe: accepted connections continue.
     pub(super) async fn run(&mut self) {
+        let mut in_a_row = 0;
         loop {
             let Some(listener) = &mut self.listener else {
                 return;
@@ -51,8 +56,12 @@ impl Acceptor {
                 accepted = listener.accept() => match accepted {
                     Ok((stream, who)) => {
                         self.admit(stream, who);
-                        // A connection that ends for this one frees its descriptor.
-                        yield_now().await;
+                        in_a_row += 1;
+                        // A connection that ends for this one must free its descriptor.
+                        if in_a_row == BATCH || self.is_full() {
+                            in_a_row = 0;
+                            yield_now().await;
+                        }
                     }
                     Err(error) => {
                         if let Some(skipped) = self.shared.warnings.pass(&error.to_string()) {
@@ -65,14 +74,21 @@ impl Acceptor {
         }
     }
 
+    fn limit(&self) -> usize {
+        self.shared.limits.connections + self.shared.limits.greetings
+    }
+
+    fn is_full(&self) -> bool {
+        self.connections.len() >= self.limit()
+    }
+
     fn admit(&mut self, stream: Stream, who: String) {
-        let limits = &self.shared.limits;
         // Numbered in the order of arrival, so that a connection never replaces the stream of a
         // newer one.
         let number = self.next_number;
         self.next_number = number.next();
-        let most = limits.connections + limits.greetings;
-        if self.connections.len() >= most && !self.greetings.end_oldest() {
+        if self.is_full() && !self.greetings.end_oldest() {
+            let most = self.limit();
             if let Some(skipped) = self.shared.warnings.pass("too many connections") {
                 tracing::warn!(%who, "closed a connection: limit of {most} reached{skipped}");
             }

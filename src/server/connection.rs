@@ -60,10 +60,10 @@ pub(super) async fn serve(
         return turn_away(&shared, &mut stream, &who, why).await;
     }
     match purpose {
-        Purpose::Client if shared.stopping.is_cancelled() => {}
-        Purpose::Client => {
+        Purpose::Client | Purpose::Operator if shared.stopping.is_cancelled() => {}
+        Purpose::Client | Purpose::Operator => {
             let caller = shared.trust.caller(&stream).map(Arc::new);
-            match permit(&shared, caller.as_deref()) {
+            match permit(&shared, purpose, caller.as_deref()) {
                 Ok(_permits) => {
                     let serving = pin!(serve_client(
                         &shared,
@@ -117,8 +117,15 @@ async fn serve_peer(
 /// The permit for a client's connection, and that of its identity if there is an access policy.
 type Permits = (Permit, Option<Permit>);
 
-fn permit(shared: &Shared, caller: Option<&Caller>) -> Result<Permits, Rejection> {
+fn permit(
+    shared: &Shared,
+    purpose: Purpose,
+    caller: Option<&Caller>,
+) -> Result<Permits, Rejection> {
+    let is_operator = purpose == Purpose::Operator && caller.is_none_or(Caller::is_admin);
+    let reserved = shared.limits.reserved_connections() * usize::from(is_operator);
     let permit = shared.clients.take(shared.limits.connections);
+    let permit = permit.or_else(|| shared.operators.take(reserved));
     let permit = permit.ok_or(Rejection::Busy)?;
     let of_identity = caller.map(|caller| caller.tenant.connect());
     Ok((permit, of_identity.transpose()?))

@@ -332,11 +332,18 @@ impl Server {
             metrics: self.observer.metrics().clone(),
             slow_requests: Warnings::default(),
             clients: Budget::default(),
+            operators: Budget::default(),
             servers: Budget::default(),
         });
         self.observer.begin(&shared);
         let scheduled = shared.clone();
-        tasks.spawn(async move { match scheduled.scheduler.run().await {} });
+        tasks.spawn(async move {
+            let renewals = || scheduled.engine.take_renewals();
+            match scheduled
+                .scheduler
+                .run(renewals, || scheduled.note_late())
+                .await {}
+        });
         let mut acceptor = Acceptor::new(self.listener, shared);
         tokio::select! {
             biased;
@@ -397,6 +404,22 @@ struct Shared {
     slow_requests: Warnings,
     /// The connections of clients.
     clients: Budget,
+    /// Those of operators beyond the limit of clients.
+    operators: Budget,
     /// Those of other servers, and of administrators. They have no limit.
     servers: Budget,
+}
+
+impl Shared {
+    fn note_late(&self) {
+        if self.engine.note_late()
+            && let Some(skipped) = self.warnings.pass("overloaded")
+        {
+            tracing::warn!(
+                "overloaded: renewals wait over {:?} for the processor, so new sessions are \
+                 refused meanwhile; give this server more CPU time, or use longer leases{skipped}",
+                scheduler::LATE
+            );
+        }
+    }
 }

@@ -3,23 +3,39 @@
 //! Tokio runs ready tasks in order. When a whole fleet is ready, each step of a heartbeat or an
 //! election would wait for all of it, and a busy server would count as dead. So clients take turns:
 //! a slice of them runs, and then everything else.
+//!
+//! The wait for a turn is how late renewals run because of other clients. A slow disk or network
+//! does not show in it, and refusing sessions would not help against those.
 
 use std::convert::Infallible;
 use std::pin::Pin;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
+use std::time::Duration;
 
 use futures::{pending, poll};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::yield_now;
+use tokio::time::Instant;
 
 /// How often clients' connections are polled in a slice. 128: some milliseconds of work.
 const SLICE: usize = 128;
+
+/// The wait for a turn from which a renewal is late. It is far below the 2.5 s after which a holder
+/// hedges, because the wait rises abruptly near the server's capacity.
+pub(super) const LATE: Duration = Duration::from_millis(150);
+
+/// With so many renewals, of two turns each, half of a slice is the work of holders. A wait that
+/// newcomers cause passes by itself, and sooner if they are admitted.
+const MOSTLY_RENEWALS: usize = SLICE / 4;
 
 /// Hands out the turns of clients, first come, first served.
 #[derive(Debug)]
 pub(super) struct Scheduler {
     turns: Semaphore,
     exhausted: Notify,
+    /// How long the last client has waited, while the queue lasts.
+    wait: Mutex<Duration>,
 }
 
 impl Scheduler {
@@ -27,18 +43,31 @@ impl Scheduler {
         Self {
             turns: Semaphore::new(SLICE),
             exhausted: Notify::new(),
+            wait: Mutex::default(),
         }
     }
 
-    /// Begins the next slice whenever one is used up.
-    pub(super) async fn run(&self) -> Infallible {
+    /// Begins the next slice whenever one is used up. Reports each one that is [`LATE`], and has
+    /// [`MOSTLY_RENEWALS`]; `renewals` counts those since its last call.
+    pub(super) async fn run(&self, renewals: impl Fn() -> usize, report: impl Fn()) -> Infallible {
         loop {
             while self.turns.available_permits() > 0 {
                 self.exhausted.notified().await;
             }
             self.turns.add_permits(SLICE);
+            let is_of_holders = renewals() >= MOSTLY_RENEWALS;
+            // With less than a slice in the queue, the last wait is past, or not due to clients.
+            if self.turns.available_permits() > 0 {
+                *self.wait() = Duration::ZERO;
+            } else if is_of_holders && *self.wait() > LATE {
+                report();
+            }
             yield_now().await;
         }
+    }
+
+    fn wait(&self) -> MutexGuard<'_, Duration> {
+        self.wait.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Runs `work`, and takes a turn for each poll.
@@ -46,7 +75,11 @@ impl Scheduler {
         loop {
             let mut turn = self.turns.try_acquire().ok();
             if turn.is_none() {
+                let queued = Instant::now();
                 turn = self.turns.acquire().await.ok();
+                if self.turns.available_permits() == 0 {
+                    *self.wait() = queued.elapsed();
+                }
             }
             turn.expect("the semaphore is never closed").forget();
             if self.turns.available_permits() == 0 {
@@ -74,7 +107,7 @@ mod tests {
     async fn other_tasks_run_between_slices_and_every_client_gets_its_turn() {
         let (scheduler, served) = (Arc::new(Scheduler::new()), Arc::<AtomicUsize>::default());
         let running = scheduler.clone();
-        tokio::spawn(async move { running.run().await });
+        tokio::spawn(async move { running.run(|| 0, || {}).await });
         let mut clients = JoinSet::new();
         for _ in 0..20 * SLICE {
             let (scheduler, served) = (scheduler.clone(), served.clone());

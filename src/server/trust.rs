@@ -133,7 +133,7 @@ impl Trust {
             return Some(Rejection::Plaintext);
         }
         self.refuse_token(stream)
-            .filter(|_| *purpose == Purpose::Client)
+            .filter(|_| matches!(purpose, Purpose::Client | Purpose::Operator))
     }
 
     /// Why an access token is not enough, if it is not.

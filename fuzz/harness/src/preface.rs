@@ -69,7 +69,7 @@ async fn as_server(data: &[u8]) {
     let (theirs, rest) = known.expect("its versions");
     assert!(is_common(theirs) && version == theirs.newest.min(Versions::OURS.newest));
     match purpose {
-        Purpose::Client => assert!(rest.len() >= 10 && rest[..2] == [0, 0]),
+        Purpose::Client | Purpose::Operator => assert!(rest.len() >= 10 && rest[..2] == [0, 0]),
         Purpose::Peer { from, servers, run } => {
             assert_eq!(rest[..2], [1, from.into()]);
             assert_eq!(servers.0.to_be_bytes(), rest[2..10]);

@@ -25,6 +25,7 @@ const GRACE: Duration = Duration::from_millis(100);
 pub(super) struct LazyClient {
     pub(super) cluster: Cluster,
     pub(super) timeout: Duration,
+    is_operator: bool,
     clerk: Option<Clerk>,
 }
 
@@ -115,8 +116,23 @@ impl LazyClient {
         Self {
             cluster,
             timeout,
+            is_operator: false,
             clerk: None,
         }
+    }
+
+    /// Lets a brief command connect to full servers, to show or to mend their state.
+    pub(super) const fn operator(mut self) -> Self {
+        self.is_operator = true;
+        self
+    }
+
+    /// The same for one that only reads. It opens no session, so it also works at their limit.
+    pub(super) fn reader(self) -> Self {
+        let mut reader = self.operator();
+        // `clerk` reports the same error.
+        let _ = reader.skip_session();
+        reader
     }
 
     /// Locks or unlocks, within the timeout in all.
@@ -187,7 +203,10 @@ impl LazyClient {
     /// Prepares a clerk whose session is named after `program`.
     pub(super) fn builder(&self, program: &str) -> ClerkBuilder {
         let name = session_name(&self.cluster, program);
-        let builder = self.cluster.clerk().timeout(self.timeout).name(name);
+        let mut builder = self.cluster.clerk().timeout(self.timeout).name(name);
+        if self.is_operator {
+            builder = builder.operator();
+        }
         match outer_session() {
             Some(outer) => builder.inside(outer),
             None => builder,

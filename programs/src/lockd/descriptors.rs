@@ -21,6 +21,10 @@ const GREETINGS: usize = 4;
 /// The fraction of clients that may speak HTTP.
 const HTTP: usize = 4;
 
+/// With so many connections, a server that has the default limit does not warn of too few
+/// descriptors: most fleets are smaller.
+const AMPLE: usize = 16_384;
+
 /// There are too few descriptors to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -49,9 +53,7 @@ pub(super) fn share(servers: &mut [ServerOptions]) -> Result<(), TooFew> {
         let asked = limits.connections;
         *limits = fit(*limits, limit, count)?;
         let left = limits.connections;
-        // Only `lockd dev` runs several servers, and a trial does not need the default.
-        let is_wanted = count == 1 || asked != Limits::default().connections;
-        fewer = (left < asked && is_wanted).then_some((left, asked));
+        fewer = (left < needed(asked, count)).then_some((left, asked));
     }
     // Servers of one process have the same options, and the same share.
     if let Some((left, asked)) = fewer {
@@ -62,6 +64,16 @@ pub(super) fn share(servers: &mut [ServerOptions]) -> Result<(), TooFew> {
         );
     }
     Ok(())
+}
+
+/// How many connections one of `servers` must get, if it has `asked` for so many.
+fn needed(asked: usize, servers: usize) -> usize {
+    match (asked == Limits::default().connections, servers) {
+        (false, _) => asked,
+        (true, 1) => AMPLE,
+        // Only `lockd dev` runs several servers, and a trial needs no fleet.
+        (true, _) => 0,
+    }
 }
 
 /// Leaves a part of the connections of a server to clients that speak HTTP. Returns how many. So
@@ -91,6 +103,21 @@ fn fit(mut limits: Limits, limit: usize, servers: usize) -> Result<Limits, TooFe
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn by_default_each_session_can_connect_and_only_a_small_share_is_worth_a_warning() {
+        let Limits {
+            connections,
+            clients,
+            ..
+        } = Limits::default();
+        assert!((connections - connections / HTTP) as u64 > clients);
+        let found = [(connections, 1), (connections, 2), (20_000, 2)];
+        assert_eq!(
+            found.map(|(asked, servers)| needed(asked, servers)),
+            [16_384, 0, 20_000]
+        );
+    }
 
     #[test]
     fn clients_have_what_the_server_does_not_need_itself() {

@@ -1,12 +1,15 @@
 //! The retry loop: sends one request to server after server, as the
 //! [retry policy](super::retry_policy) schedules it, until the first reply or the deadline.
 //!
-//! Attempts are hedged, so several may be in flight. An overdue attempt is repeated, but the first
-//! overdue attempt at each server is still awaited: that server may only be slow.
+//! Attempts are hedged, so several may be in flight. A call is not repeated at a leader that
+//! answers probes: it has the request, and a copy would only add to its load. Any other attempt
+//! without a reply becomes overdue, and is repeated. The first overdue one at each server is still
+//! awaited.
 //!
 //! An overloaded server refuses the request. Waiting does not help with most limits, so that
 //! refusal is final once no other attempt can still be executed. The limits on calls in flight and
-//! calls per second do clear, and those refusals are retried.
+//! calls per second do clear, and those refusals are retried. A session with a lease is the
+//! exception: its caller retries, as the lease counts from the start of the request.
 
 use std::future::pending;
 use std::mem;
@@ -102,9 +105,14 @@ impl<'a> Failover<'a> {
     pub(in crate::clerk) async fn run(mut self) -> Result<Answer, AskError> {
         let deadline = self.limit.deadline;
         let last_retry = self.policy.last_retry(deadline, self.limit.after);
+        let opens_lease = matches!(self.request, Request::OpenSession { terms: Some(_), .. });
         loop {
             let now = Instant::now();
-            let is_final = |resource: Resource| resource.is_lasting() || now >= last_retry;
+            let is_final = |resource: Resource| {
+                resource.is_lasting()
+                    || now >= last_retry
+                    || (opens_lease && resource == Resource::Calls)
+            };
             let is_refused = self.overload().is_some_and(is_final);
             let is_closed = !self.policy.is_renewal() && self.servers.is_disconnected();
             let is_futile = is_refused || is_closed;
@@ -188,11 +196,17 @@ impl<'a> Failover<'a> {
         let track = &mut self.tracks[index];
         let at = (self.policy).reply_deadlines(sent, track.server.recent_latency(sent));
         track.attempt = Attempt::Sent { hedge: at.hedge };
+        let is_renewal = self.policy.is_renewal();
         let replied = async move {
             let overdue = async {
-                sleep_until(at.probe).await;
-                live.probe(at.repeat - at.probe).await;
-                sleep_until(at.repeat).await;
+                let (mut probe, limit) = (at.probe, at.repeat - at.probe);
+                sleep_until(probe).await;
+                // A relay may have lost the request. A renewal is overdue only when time is short.
+                while (live.probe(limit).await).is_some_and(|it| it.role.leads() && !is_renewal) {
+                    probe = Instant::now() + limit;
+                    sleep_until(probe).await;
+                }
+                sleep_until(probe + limit).await;
             };
             tokio::select! {
                 biased;

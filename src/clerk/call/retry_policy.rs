@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use crate::clerk::error::AttemptError;
 use crate::config::{
     ATTEMPT_TIMEOUT, CALL_TIMEOUT, HOLDER_RETRY_PAUSE, LEASE_LEFT_TO_HURRY, RENEWALS_IN_LEASE,
-    WAITER_RETRY_PAUSE,
+    RETRY_DELAY_MAX, WAITER_RETRY_PAUSE,
 };
 use crate::service::Refusal;
 
@@ -53,6 +53,12 @@ const FIRST_DISCOVERY: u32 = 2;
 
 /// The attempts between two requests for the members: every 2 s at the longest backoff.
 const ATTEMPTS_PER_DISCOVERY: u32 = 8;
+
+/// A round trip of up to a 20th of the lease is distance, and a longer one is a queue.
+const ROUND_TRIPS_IN_LEASE: u32 = 20;
+
+/// The longest pause of a newcomer at overloaded servers. It leaves a call several attempts.
+const MAX_ADMISSION_PAUSE: Duration = Duration::from_secs(2);
 
 /// The deadlines of one request.
 #[derive(Debug, Clone, Copy)]
@@ -286,12 +292,22 @@ impl RetryPolicy {
 }
 
 impl RenewalState {
+    /// By how much the next renewal is put off, because the last one has queued.
+    ///
+    /// At a fixed interval, a fleet that needs 1 % more than its servers can do would queue for a
+    /// whole interval, and then all its holders would hedge. This way it renews more seldom.
+    pub(in crate::clerk) fn delay(self) -> Duration {
+        let queued = (self.last_round_trip).saturating_sub(self.lease / ROUND_TRIPS_IN_LEASE);
+        queued.min(self.lease / RENEWALS_IN_LEASE / 2)
+    }
+
     /// The age of the last renewal at which the clerk stops backing off. A high minimum RTT lowers
     /// that age, to leave time for a failover. The floor is the time of a slow reply: sustained
     /// load raises the minimum RTT too, and early hedges would add to the load.
     fn urgent_age(self) -> Duration {
         let latest = self.lease / 100 * (100 - LEASE_LEFT_TO_HURRY);
-        let slow_reply = self.lease / RENEWALS_IN_LEASE + LATENCY_MARGIN * self.last_round_trip;
+        let sent = self.lease / RENEWALS_IN_LEASE + self.delay();
+        let slow_reply = sent + LATENCY_MARGIN * self.last_round_trip;
         let failover = ROUND_TRIPS_TO_FAIL_OVER * self.min_rtt;
         latest.saturating_sub(failover).max(slow_reply.min(latest))
     }
@@ -327,6 +343,12 @@ impl Retry {
             any_server,
         }
     }
+}
+
+/// How long a clerk that has `waited` for a session pauses after overloaded servers have refused
+/// it.
+pub(in crate::clerk) fn admission_pause(waited: Duration) -> Duration {
+    waited.clamp(RETRY_DELAY_MAX, MAX_ADMISSION_PAUSE)
 }
 
 /// Whether to ask a server for the members after this many `tries`. A server that stays not ready

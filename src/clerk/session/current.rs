@@ -9,17 +9,18 @@ use futures::FutureExt;
 use futures::future::join_all;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::acquisitions::Acquisitions;
 use super::lease::{LeaseState, Sent};
 use super::{Kind, LeasedSession, standby};
-use crate::clerk::call::{AskError, Call, OpenSession, TimeLimit};
+use crate::clerk::backoff::jittered;
+use crate::clerk::call::{AskError, Call, OpenSession, Overload, TimeLimit, admission_pause};
 use crate::clerk::error::{AcquireError, LossReason};
 use crate::clerk::shared::Shared;
 use crate::clerk::single_flight::{SingleFlight, locked};
-use crate::service::{Opened, Refusal, Request, SessionTerms, Verb};
+use crate::service::{Opened, Refusal, Request, Resource, SessionTerms, Verb};
 use crate::types::{ClientId, Lease, LockName, SessionId};
 
 /// The sessions with a lease that a clerk keeps.
@@ -147,7 +148,7 @@ impl SessionHandle {
         ticket: Option<Lease>,
         limit: TimeLimit,
     ) -> Result<Arc<Self>, AskError> {
-        let (begun, lease) = (Sent::now(), ticket.unwrap_or(shared.terms.lease));
+        let lease = ticket.unwrap_or(shared.terms.lease);
         let (kind, client) = match ticket {
             Some(lease) => (Kind::Ticket, ClientId::of_ticket(lease)),
             None => (Kind::Guards, shared.client),
@@ -156,7 +157,7 @@ impl SessionHandle {
             lease,
             ..SessionTerms::clone(&shared.terms)
         };
-        let mut opened = shared.open_leased(client, terms.into(), limit).await?;
+        let (mut opened, begun) = open_when_admitted(&shared, client, terms.into(), limit).await?;
         opened.time_to_live = opened.time_to_live.min(lease.duration());
         // Polls report only the membership changes after this view.
         shared.servers.refresh();
@@ -177,7 +178,7 @@ impl SessionHandle {
             kind,
             client,
             runtime: route.map_or_else(Handle::current, |it| it.live.runtime.clone()),
-            standby: standby::runtime_for(&*shared.servers.network),
+            standby: standby::runtime_for(&*shared.servers.dialer.network),
             opened: Arc::new(OpenSession::new(&opened)),
             lease: LeaseState::new(opened.time_to_live, renewed),
             acquisitions: Acquisitions::new(opened.view, shared.exit.releases.clone()),
@@ -227,6 +228,34 @@ impl SessionHandle {
 
     fn is_usable(&self, now: Instant) -> bool {
         self.session.lease.loss_at(now).is_none() && !self.session.closed.is_cancelled()
+    }
+}
+
+/// Opens a session, and returns it with the start of its lease. While overloaded servers refuse it,
+/// each attempt counts anew: a newcomer whose lease was nearly over would hedge and redial at once.
+async fn open_when_admitted(
+    shared: &Arc<Shared>,
+    client: ClientId,
+    terms: Arc<SessionTerms>,
+    mut limit: TimeLimit,
+) -> Result<(Opened, Sent), AskError> {
+    let (first, resource) = (Instant::now(), Resource::Calls);
+    let mut was_refused = false;
+    loop {
+        let begun = Sent::now();
+        match shared.open_leased(client, terms.clone(), limit).await {
+            Err(AskError::Overloaded(it)) if it.resource == resource => was_refused = true,
+            // The last attempt may have had little time.
+            Err(AskError::Unanswered(_)) if was_refused => {}
+            opened => return Ok((opened?, begun)),
+        }
+        let after = first.elapsed();
+        let retry_at = Instant::now() + jittered(admission_pause(after));
+        if retry_at >= limit.deadline {
+            return Err(AskError::Overloaded(Overload { resource, after }));
+        }
+        sleep_until(retry_at).await;
+        limit.resume(None);
     }
 }
 

@@ -4,7 +4,7 @@
 //! server answers a keepalive at once, so keepalives also drive the failover. A session sends a
 //! keepalive
 //!
-//! - [`RENEWALS_IN_LEASE`] times in a lease;
+//! - [`RENEWALS_IN_LEASE`] times in a lease, or up to a third more seldom while renewals queue;
 //! - when a poll has failed, before anything else;
 //! - every [`WAITER_PROBE_INTERVAL`] while it waits for a lock: a long poll does not show that its
 //!   server hangs or is cut off, and the next leader may grant the lock.
@@ -171,7 +171,7 @@ impl Renewal<'_> {
 
     /// Waits until the last renewal, by any request and on any thread, is one interval old.
     async fn renewal_due(self) {
-        let due = || self.session.lease.renewed_at() + self.interval();
+        let due = || self.session.lease.renewed_at() + self.interval() + self.state().delay();
         while Instant::now() < due() {
             sleep_until(due()).await;
         }
@@ -233,15 +233,18 @@ impl Renewal<'_> {
     }
 
     fn policy(self) -> RetryPolicy {
+        RetryPolicy::renewal(self.servers.hedge_delay, self.state(), Instant::now())
+    }
+
+    fn state(self) -> RenewalState {
         let lease = &self.session.lease;
         let RoundTrips { last, min_rtt } = lease.round_trips();
-        let state = RenewalState {
+        RenewalState {
             lease: lease.duration,
             renewed_at: lease.renewed_at(),
             last_round_trip: last,
             min_rtt,
             is_waiting: self.session.acquisitions.is_waiting(),
-        };
-        RetryPolicy::renewal(self.servers.hedge_delay, state, Instant::now())
+        }
     }
 }

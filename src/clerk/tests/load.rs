@@ -60,6 +60,7 @@ async fn slow_servers_keep_their_connections_and_get_no_more_hedges() {
     }
     clerk.lock("x").await.expect("answered");
     assert_eq!((pair.a.connections(), pair.b.connections()), (1, 1));
+    assert_eq!((pair.a.calls().len(), pair.b.calls().len()), (11, 2));
 }
 
 #[tokio::test(start_paused = true)]
@@ -87,6 +88,7 @@ async fn servers_at_their_connection_limit_are_reported_at_once_and_not_redialle
 /// Together they take longer than the timeout and the lease, and follow more waiters than a
 /// connection has room for calls.
 #[tokio::test(start_paused = true)]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn twenty_thousand_tasks_acquire_on_one_clerk() {
     const WAITERS: usize = 1_100;
     let pair = Pair::up().await;

@@ -19,8 +19,43 @@ async fn a_newcomer_at_slow_servers_dials_each_once_and_opens_one_session() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_newcomer_asks_overloaded_servers_ever_more_seldom_and_is_told_why_it_fails() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    for fake in [&pair.a, &pair.b] {
+        fake.on(Kind::Open, Reply::No(Refusal::Overloaded(Resource::Calls)));
+    }
+    let reason = reason(clerk.acquire("x").await.expect_err("no room"));
+    assert!(matches!(reason, Unavailable::Overloaded { .. }), "{reason}");
+    let asked = [pair.a.asked(), pair.b.asked()].concat().into_iter();
+    let opens = asked.filter(|it| matches!(it, Request::OpenSession { terms: Some(_), .. }));
+    let opens = opens.count();
+    assert!((7..=16).contains(&opens), "{opens}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_lease_of_a_newcomer_counts_from_the_attempt_that_was_admitted() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    pair.a
+        .on(Kind::Open, Reply::No(Refusal::Overloaded(Resource::Calls)));
+    // No renewal may hide a short lease.
+    for fake in [&pair.a, &pair.b] {
+        fake.on(Kind::KeepAlive, Reply::Never);
+    }
+    let admits = async {
+        sleep(LEASE * 3 / 5).await;
+        pair.a.on(Kind::Open, Reply::Yes);
+    };
+    let (guard, ()) = futures::join!(clerk.acquire("x"), admits);
+    let left = Instant::from_std(guard.expect("granted").safe_until()) - Instant::now();
+    assert!(left > LEASE * 9 / 10, "{left:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_newcomer_is_refused_as_overloaded_while_another_server_is_silent() {
     let pair = Pair::up().await;
+    pair.a.set_role(None);
     pair.a.on_others(Reply::Never);
     pair.b
         .on_others(Reply::No(Refusal::Overloaded(Resource::Clients)));
@@ -247,6 +282,18 @@ async fn slow_servers_get_no_more_requests_from_a_holder_than_fast_ones() {
         pair.b.on_session(Reply::Yes);
         sleep(2 * LEASE).await;
         assert_eq!(guard.state(), GuardState::Held);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_whose_renewals_queue_renews_up_to_a_third_more_seldom() {
+    for (millis, renewals) in [(500, 24), (1_000, 20), (2_400, 16)] {
+        let pair = Pair::up().await;
+        let _guard = pair.clerk().await.acquire("x").await.expect("granted");
+        pair.a
+            .on_session(Reply::Late(Duration::from_millis(millis)));
+        sleep(6 * LEASE + LEASE / 20).await;
+        assert_eq!(pair.a.count(Kind::KeepAlive), renewals, "{millis}");
     }
 }
 

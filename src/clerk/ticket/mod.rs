@@ -157,7 +157,9 @@ impl Clerk {
             Some(Answer::Name(name)) => name,
             _ => None,
         };
-        shared.exit.watch_current_runtime(&*shared.servers.network);
+        shared
+            .exit
+            .watch_current_runtime(&*shared.servers.dialer.network);
         let handle = self.sessions.resume(shared, client, opened, renewed);
         let logged = name.clone().unwrap_or_else(|| stand_in_name(ticket));
         let entry =

@@ -316,7 +316,9 @@ impl QuorumHandle {
             Purpose::Member { .. } => Some(Rejection::NotThatServer),
             Purpose::Administration if shared.may_administer(dialer) => None,
             Purpose::Administration => Some(Rejection::NotAdmin),
-            Purpose::Peer { .. } | Purpose::Client => Some(Rejection::OtherKind),
+            Purpose::Peer { .. } | Purpose::Client | Purpose::Operator => {
+                Some(Rejection::OtherKind)
+            }
         }
     }
 

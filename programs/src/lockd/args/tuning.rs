@@ -140,7 +140,7 @@ pub(super) struct LimitOptions {
     max_locks: u64,
     /// Memory for the history of ended grants, up to 1GiB; 0 keeps none
     ///
-    /// 16MiB hold some 35,000 grants. At most a 64th of --max-memory is used.
+    /// 16MiB hold some 28,000 grants. At most a 64th of --max-memory is used.
     #[arg(
         long,
         value_name = "SIZE",

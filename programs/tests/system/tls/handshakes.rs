@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::ready;
 use futures::{StreamExt as _, stream};
 use lockservice::Addr;
-use lockservice::rpc::dial_as_client;
+use lockservice::rpc::{Purpose, dial};
 use lockservice::transport::SystemNetwork;
 use rustls::NamedGroup;
 use rustls::server::Acceptor;
@@ -31,7 +31,7 @@ async fn thousands_of_handshakes_cause_no_failover() {
     let network = tls.over(Arc::new(SystemNetwork::default()));
     let primary: Addr = pair.addresses[0].parse().expect("an address");
     // One that takes too long is ended, and tries again.
-    let connect = async |_| while dial_as_client(&*network, &primary).await.is_err() {};
+    let connect = async |_| while dial(&*network, &primary, Purpose::Client).await.is_err() {};
     let clients = stream::iter(0..edition::rounds(150, 10_000)).map(connect);
     clients.buffer_unordered(AT_ONCE).for_each(ready).await;
     torture.is_served().await;
