@@ -176,10 +176,10 @@ mod throttle;
 #[doc(no_inline)]
 pub use clerk::{
     AcquireError, AllRequest, AnyRequest, BreakOutcome, CallError, Clerk, ClerkBuilder,
-    ConnectError, Error, GuardState, GuardWatcher, InspectError, IntoLockName, LockGuard,
-    LockGuards, LockRequest, LossReason, Observation, Once, OnceError, OnceGuard, OnceRequest,
-    ReleaseError, TicketError, TicketGuard, TryAcquired, Unavailable, Watch, WatchEvent,
-    WithLockError,
+    CohortGuard, CohortMutex, ConnectError, Error, GuardState, GuardWatcher, InspectError,
+    IntoLockName, LockGuard, LockGuards, LockRequest, LossReason, Observation, Once, OnceError,
+    OnceGuard, OnceRequest, ReleaseError, TicketError, TicketGuard, TryAcquired, Unavailable,
+    Watch, WatchEvent, WithLockError,
 };
 // Inspected locks.
 #[doc(no_inline)]

@@ -30,6 +30,8 @@ mod any;
 
 mod with_lock;
 
+mod mutex;
+
 mod unowned;
 
 mod once;
@@ -82,6 +84,7 @@ pub use self::error::{
 };
 pub use self::guard::{GuardWatcher, LockGuard, LockGuards, TryAcquired};
 pub use self::inspect::BreakOutcome;
+pub use self::mutex::{CohortGuard, CohortMutex};
 pub use self::observe::Observation;
 pub use self::once::{Once, OnceGuard, OnceRequest};
 pub use self::request::LockRequest;

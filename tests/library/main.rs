@@ -1,10 +1,13 @@
 //! Tests of the library through its API, with the servers in this process. They are one binary, as
 //! cargo runs one binary after the other, and these tests wait most of the time.
 
+mod alone;
 mod blocking;
 mod fence;
 mod leader_example;
+mod mutex;
 mod names;
+mod overload;
 mod partitions;
 mod tarpc_facts;
 mod threads;

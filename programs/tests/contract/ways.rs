@@ -169,11 +169,14 @@ fn rust(name: &str, abilities: &[&[Ability]]) -> Way {
 
 fn asynchronous() -> Vec<Way> {
     let task: &[_] = &[Limit, Client, Thread, Cancel, Async];
+    let mutex: &[_] = &[Client, Thread, Cancel, Async, End];
     vec![
         rust("rust-guard", &[task, &[Try, End]]),
         rust("rust-guard-on-workers", &[task, &[Try]]).variant(),
         rust("rust-with-guard", &[task, &[End]]).variant(),
         rust("rust-with-guard-blocking", &[task, &[End]]).variant(),
+        rust("rust-mutex", &[mutex]).variant(),
+        rust("rust-mutex-passed", &[mutex]).variant(),
         rust("rust-all", &[task, &[Try, End, All]]).variant(),
         rust("rust-any", &[task, &[Try, End, Any]]),
         rust("rust-any-on-thread", &[task, &[End, Any]]).variant(),

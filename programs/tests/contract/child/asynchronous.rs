@@ -2,10 +2,14 @@
 
 use std::convert::identity;
 use std::pin::Pin;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use lockservice::{Clerk, GuardState, LockGuard, OnceGuard, OnceRequest, TicketGuard, Token};
+use lockservice::{
+    Clerk, CohortGuard, CohortMutex, GuardState, LockGuard, OnceGuard, OnceRequest, TicketGuard,
+    Token,
+};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc;
 
@@ -18,6 +22,9 @@ use crate::protocol::{Order, Report};
 
 /// Whether work runs on a thread, where no cancellation reaches it.
 static IS_ON_THREAD: AtomicBool = AtomicBool::new(false);
+
+/// The mutex of the ways that use one.
+static MUTEX: OnceLock<CohortMutex> = OnceLock::new();
 
 /// What a way gets for one attempt.
 struct Attempt {
@@ -145,6 +152,8 @@ async fn attempt(way: &str, it: Attempt) -> Outcome {
         "guard" => guard(it).await,
         "with-guard" => with_guard(it).await,
         "with-guard-blocking" => with_guard_blocking(it).await,
+        "mutex" => hold_mutex(mutex(&it).lock().await?, it).await,
+        "mutex-passed" => passed_mutex(it).await,
         "all" => all(it).await,
         "any" => any(it).await,
         "any-on-thread" => any_on_thread(it).await,
@@ -177,6 +186,27 @@ async fn any(it: Attempt) -> Outcome {
 }
 
 async fn hold(guard: LockGuard, it: Attempt) -> Outcome {
+    tokio::select! {
+        biased;
+        reason = guard.lost() => Err(reason.into()),
+        () = it.work(guard.token(), || guard.state()) => Ok(guard.release().await?),
+    }
+}
+
+fn mutex(it: &Attempt) -> &'static CohortMutex {
+    MUTEX.get_or_init(|| it.clerk.mutex(name()).expect("a name").turn(Duration::MAX))
+}
+
+/// Works as the second of two local holders.
+async fn passed_mutex(it: Attempt) -> Outcome {
+    let mutex = mutex(&it);
+    // Both queue before either holds, so this task does not wait for itself.
+    let first = async { mutex.lock().await.map(drop) };
+    let ((), second) = futures::future::try_join(first, mutex.lock()).await?;
+    hold_mutex(second, it).await
+}
+
+async fn hold_mutex(guard: CohortGuard, it: Attempt) -> Outcome {
     tokio::select! {
         biased;
         reason = guard.lost() => Err(reason.into()),
@@ -272,7 +302,10 @@ impl Attempt {
         loop {
             match next(&mut self.orders).await {
                 Order::Check => answer_check(state()),
-                Order::Again => drop(self.clerk.acquire(name()).await),
+                Order::Again => match MUTEX.get() {
+                    Some(mutex) => drop(mutex.lock().await),
+                    None => drop(self.clerk.acquire(name()).await),
+                },
                 _ => return,
             }
         }
