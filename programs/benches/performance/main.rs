@@ -8,6 +8,7 @@ mod compare;
 mod deployment;
 mod failover;
 mod fleet;
+mod mutex;
 mod observers;
 mod process;
 mod state;
@@ -22,7 +23,14 @@ use self::deployment::Engine;
 const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// What is measured if no part is named.
-const PARTS: &[&str] = &["compare", "failover", "state", "fleet", "observers"];
+const PARTS: &[&str] = &[
+    "compare",
+    "mutex",
+    "failover",
+    "state",
+    "fleet",
+    "observers",
+];
 
 /// Measures lockservice on real processes.
 #[derive(Debug, Parser)]
@@ -64,6 +72,8 @@ impl Common {
 enum Part {
     /// Throughput, latency and CPU time against Redis, PostgreSQL, etcd and another release
     Compare(compare::Options),
+    /// How well many tasks use one lock, with and without handing it over locally
+    Mutex(mutex::Options),
     /// How long one client waits when the leader fails
     Failover(failover::Options),
     /// Memory, disk writes and restart time with many locks
@@ -81,6 +91,7 @@ async fn main() {
     let Cli { part, common, .. } = Cli::parse();
     match part {
         Some(Part::Compare(options)) => compare::measure(&common, &options).await,
+        Some(Part::Mutex(options)) => mutex::measure(&common, &options).await,
         Some(Part::Failover(options)) => failover::measure(&common, &options).await,
         Some(Part::State(options)) => state::measure(&common, &options).await,
         Some(Part::Fleet(options)) => fleet::measure(&common, &options).await,

@@ -1,8 +1,8 @@
 //! Compares calls and handovers with those of other systems, and of another release.
 //!
-//! The systems take turns within each round, and ratios are taken per round, so that a slow minute
-//! of the machine affects both sides. The floor is the control: its work never changes, so if its
-//! rounds differ, the machine is too noisy for ratios.
+//! The systems take turns within each round, so that a slow minute of the machine affects both
+//! sides. The floor is the control: its work never changes, so if its rounds differ, the machine is
+//! too noisy for ratios.
 
 mod load;
 mod rivals;
@@ -148,7 +148,9 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
     } else if common.runs(3) < 3 {
         println!("fewer than three rounds cannot show noise, so this run gives no ratios");
     } else {
-        println!("| load | throughput | median | lowest | highest |\n|---|---|---|---|---|");
+        println!(
+            "| load | throughput | of medians | lowest | highest |\n|---|---|---|---|---|"
+        );
         println!("{}", ratios.join("\n"));
     }
 }
@@ -200,9 +202,10 @@ fn medians(rounds: &[Figures]) -> String {
     )
 }
 
-/// The median, the lowest and the highest ratio of throughputs.
+/// The ratio of the median throughputs, and the lowest and the highest ratio of a round.
 fn ratio(ours: &[Figures], theirs: &[Figures]) -> String {
+    let median = |rounds: &[Figures]| spread(rounds.iter().map(|it| it.calls_per_second))[1];
     let rounds = ours.iter().zip(theirs);
-    let [min, median, max] = spread(rounds.map(|(a, b)| a.calls_per_second / b.calls_per_second));
-    format!("{median:.2} | {min:.2} | {max:.2}")
+    let [min, _, max] = spread(rounds.map(|(a, b)| a.calls_per_second / b.calls_per_second));
+    format!("{:.2} | {min:.2} | {max:.2}", median(ours) / median(theirs))
 }

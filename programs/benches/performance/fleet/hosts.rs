@@ -33,18 +33,23 @@ pub(super) struct Fleet {
 }
 
 impl Fleet {
-    pub(super) async fn start(setup: &Setup) -> Self {
-        let begun = Instant::now();
+    /// Starts servers without holders.
+    pub(super) async fn empty(setup: &Setup) -> Self {
         let deployment = setup.plan.clone().start().await;
         let pids = deployment.pids().into_iter();
-        let mut fleet = Self {
+        Self {
             hosts: Vec::new(),
             empty_bytes: pids.map(process::resident_bytes).collect(),
             servers: deployment.leader_first().await,
             deployment,
             lease: setup.lease,
             nice: setup.nice,
-        };
+        }
+    }
+
+    pub(super) async fn start(setup: &Setup) -> Self {
+        let begun = Instant::now();
+        let mut fleet = Self::empty(setup).await;
         let arrived = fleet.arrive(setup.holders, GENTLY).await;
         assert_eq!(arrived.held, setup.holders, "{arrived:?}");
         println!("{setup}: started in {:.1?}", begun.elapsed());

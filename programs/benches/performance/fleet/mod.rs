@@ -24,7 +24,7 @@ use crate::{Common, name, wait_for};
 pub(crate) struct Options {
     /// What to measure
     #[arg(long, value_delimiter = ',')]
-    #[arg(default_value = "cost,failover,expiry,max-clients,max-connections,sessions")]
+    #[arg(default_value = "cost,failover,expiry,arrival,max-clients,max-connections,sessions")]
     only: Vec<Scenario>,
     /// What happens to the leader in `failover`
     #[arg(long, value_delimiter = ',', default_value = "kill,hang,term")]
@@ -56,6 +56,8 @@ enum Scenario {
     Failover,
     /// All holders die at once
     Expiry,
+    /// Nearly twice as many holders arrive at empty servers, 64 of each thousand at a time
+    Arrival,
     /// Twice as many clients as the limit of sessions admits
     MaxClients,
     /// Twice as many clients as the limit of a server's connections admits
@@ -123,6 +125,11 @@ async fn run_scenarios(setup: &Setup, options: &Options, runs: u32) {
             expiry(setup, fleet).await;
         }
     }
+    if wants(Scenario::Arrival) {
+        for _ in 0..runs {
+            arrival(setup).await;
+        }
+    }
     if wants(Scenario::MaxClients) {
         overload(
             setup,
@@ -185,6 +192,27 @@ async fn expiry(setup: &Setup, mut fleet: Fleet) {
         killed.elapsed(),
         terms(&before, &after),
         later.slowest_call().await,
+    );
+}
+
+/// Lets 1.9 times `setup.holders` arrive, and watches them for a lease more.
+async fn arrival(setup: &Setup) {
+    const AT_ONCE: usize = 64;
+    let clerks = setup.holders * 19 / 10;
+    let mut fleet = Fleet::empty(setup).await;
+    let begun = Instant::now();
+    let arrived = fleet.arrive(clerks, AT_ONCE).await;
+    let took = begun.elapsed();
+    sleep(setup.lease).await;
+    let all = fleet.wait_renewed(SystemTime::now()).await;
+    println!(
+        "{}, {clerks} arrive in {took:.1?}: {} locks lost, {} held, errors {:?}; {:.1} dials per \
+         clerk",
+        name(&setup.plan.engine),
+        all.lost,
+        all.held,
+        arrived.errors,
+        fleet.dials() / clerks as f64,
     );
 }
 
