@@ -148,9 +148,7 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
     } else if common.runs(3) < 3 {
         println!("fewer than three rounds cannot show noise, so this run gives no ratios");
     } else {
-        println!(
-            "| load | throughput | of medians | lowest | highest |\n|---|---|---|---|---|"
-        );
+        println!("| load | throughput | of medians | lowest | highest |\n|---|---|---|---|---|");
         println!("{}", ratios.join("\n"));
     }
 }
