@@ -298,7 +298,8 @@ impl RenewalState {
     /// whole interval, and then all its holders would hedge. This way it renews more seldom.
     pub(in crate::clerk) fn delay(self) -> Duration {
         let queued = (self.last_round_trip).saturating_sub(self.lease / ROUND_TRIPS_IN_LEASE);
-        queued.min(self.lease / RENEWALS_IN_LEASE / 2)
+        // An equally slow reply must still come before the probe.
+        queued.min((self.lease / RENEWALS_IN_LEASE).saturating_sub(self.last_round_trip))
     }
 
     /// The age of the last renewal at which the clerk stops backing off. A high minimum RTT lowers

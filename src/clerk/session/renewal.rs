@@ -4,7 +4,7 @@
 //! server answers a keepalive at once, so keepalives also drive the failover. A session sends a
 //! keepalive
 //!
-//! - [`RENEWALS_IN_LEASE`] times in a lease, or up to a third more seldom while renewals queue;
+//! - [`RENEWALS_IN_LEASE`] times in a lease, or a little more seldom while renewals queue;
 //! - when a poll has failed, before anything else;
 //! - every [`WAITER_PROBE_INTERVAL`] while it waits for a lock: a long poll does not show that its
 //!   server hangs or is cut off, and the next leader may grant the lock.

@@ -363,7 +363,6 @@ impl<T> Leadership<T> {
                     // The clerk would close a second session. If it misses the first, it retries.
                     effects.push(refusal(to, Refusal::NotReady));
                 } else {
-                    // Two requests of an HTTP session can share a number, and expect other answers.
                     self.plan(now, machine, settings, to, retry, effects);
                 }
             }

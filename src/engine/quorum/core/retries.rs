@@ -29,7 +29,8 @@ impl CallKey {
         if let Request::CloseSession { client, session } = request {
             return Some(Self::Close(*session, *client));
         }
-        let id = request.call_id()?;
+        // Requests of an HTTP session can share a number, and rely on their order in the log.
+        let id = request.call_id().filter(|id| !id.client.is_stateless())?;
         Some(Self::Numbered(id.session, id.seq, id.client))
     }
 }
