@@ -30,11 +30,11 @@ impl Clerk {
     ///
     /// # Errors
     ///
-    /// [`NameError`] if the name is empty or too long.
+    /// [`AcquireError::InvalidName`] if the name is empty or too long.
     pub fn mutex(
         &self,
         name: impl TryInto<LockName, Error: Into<NameError>>,
-    ) -> Result<CohortMutex, NameError> {
+    ) -> Result<CohortMutex, AcquireError> {
         let cohort = Cohort {
             clerk: self.clone(),
             name: checked(name)?,

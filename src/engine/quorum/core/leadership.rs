@@ -346,6 +346,7 @@ impl<T> Leadership<T> {
             "each command has one caller"
         );
         let mut callers = own.into_iter().flat_map(|own| own.callers);
+        let mut retried = Vec::new();
         for command in &batch.commands {
             set_clock(machine, batch.time, command);
             let outcome = self.leader.apply(machine, command, ISSUER);
@@ -363,9 +364,13 @@ impl<T> Leadership<T> {
                     // The clerk would close a second session. If it misses the first, it retries.
                     effects.push(refusal(to, Refusal::NotReady));
                 } else {
-                    self.plan(now, machine, settings, to, retry, effects);
+                    retried.push((to, retry));
                 }
             }
+        }
+        // Only now, as a retry arrived after the commands that were sent with its first attempt.
+        for (to, retry) in retried {
+            self.plan(now, machine, settings, to, retry, effects);
         }
         // A majority has accepted this batch from this leader, so it serves as a heartbeat.
         self.reads.release(batch.round, effects);
