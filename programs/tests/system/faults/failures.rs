@@ -100,6 +100,7 @@ async fn a_link_that_is_reset_under_load_resumes_without_a_failover() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_client_cut_off_from_one_server_is_answered_by_the_other_without_a_failover() {
     let pair = start().await;
     let before = view(&pair).await;
@@ -176,6 +177,7 @@ async fn a_restarted_backup_joins_with_a_large_state_while_clients_go_on() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn three_failures_in_a_row_lose_nothing_when_the_pair_is_whole_between_them() {
     let mut pair = start_for_silence().await;
     let load = Load::start(pair.servers(), 4).await;

@@ -106,6 +106,7 @@ impl Seen {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn concurrent_calls_take_the_same_order_on_both_servers_however_slow_the_link_is() {
     take_the_same_order(Replicas::pair(processes()).await).await;
 }

@@ -98,6 +98,7 @@ async fn fault(pair: &mut Pair, random: &mut Rng) {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn every_answer_is_right_whatever_happens_to_one_server_at_a_time() {
     let seconds = rounds(3, 60);
     let seed = fastrand::u64(..);

@@ -84,6 +84,7 @@ impl Cluster {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_cluster_serves_and_elects_with_certificates() {
     let mut cluster = Cluster::new();
     let client = cluster.ca.client("app");

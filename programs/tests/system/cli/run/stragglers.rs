@@ -53,6 +53,7 @@ async fn a_child_that_the_command_has_killed_is_not_reported() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_reader_of_the_output_drains_it() {
     let fixture = Fixture::new().await;
     let fifo = fixture.path("fifo").display().to_string();

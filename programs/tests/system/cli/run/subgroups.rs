@@ -85,6 +85,7 @@ const CUTS: [Cut; 4] = [
 const BRIEF_GRACE: &str = "--lease 1h --grace 100ms";
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn the_groups_of_a_run_that_is_cut_short_end_before_it_does() {
     let fixture = Fixture::new().await;
     let gate = fixture.path("gate").display().to_string();

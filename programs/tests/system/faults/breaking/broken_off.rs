@@ -106,6 +106,7 @@ async fn ask(clerk: &Clerk, verb: Verb, lock: &str) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_call_that_is_dropped_happens_once_before_the_next_one_or_never() {
     let pair = Pair::start(processes()).await;
     let mut random = seeded();

@@ -140,6 +140,7 @@ async fn repeat(call: &Call, server: &LockServiceClient) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn every_client_that_repeats_its_last_call_after_the_primary_died_gets_the_same_answer() {
     let mut pair = Pair::start(processes()).await;
     let recorder = Recorder::new();

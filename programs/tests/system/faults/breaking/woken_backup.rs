@@ -74,6 +74,7 @@ async fn wakes_as_its_primary_dies(hears: bool) {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_woken_backup_whose_primary_dies_at_once_answers_nobody_from_its_old_state() {
     for round in 0..rounds(2, 100) {
         wakes_as_its_primary_dies(round.is_multiple_of(2)).await;
@@ -82,6 +83,7 @@ async fn a_woken_backup_whose_primary_dies_at_once_answers_nobody_from_its_old_s
 
 /// A call waits in the sockets of the stopped backup, which could answer it from its old state.
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_woken_backup_whose_primary_dies_at_once_does_not_answer_what_lies_in_its_sockets() {
     for _ in 0..rounds(1, 50) {
         let mut pair = Pair::start(processes()).await;

@@ -12,6 +12,7 @@ use serde_json::Value;
 use super::cluster::{Cluster, TIMEOUT};
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_member_that_was_started_at_another_address_is_found_there() {
     let mut cluster = Cluster::begun().await;
     let clerk = cluster.clerk().await;

@@ -150,6 +150,7 @@ async fn a_server_with_an_older_copy_of_its_data_is_noticed_and_harms_no_other()
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn members_restart_on_volumes_that_the_kubelet_has_mounted_again() {
     let mut cluster = Cluster::begun().await;
     cluster.lockc(&["lock", "a"]).assert().code(0);

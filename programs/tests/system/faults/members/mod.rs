@@ -36,6 +36,7 @@ async fn the_locks_survive_the_leader_and_then_all_servers_at_once() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_server_without_a_majority_answers_nobody_and_goes_on_with_one() {
     let mut cluster = Cluster::begun().await;
     let clerk = cluster.clerk().await;

@@ -73,6 +73,7 @@ async fn assert_none_bootstraps(replicas: &[Process]) {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn replicas_that_share_a_name_form_no_cluster() {
     let service = Service::new();
     assert_none_bootstraps(&service.start_three("")).await;

@@ -31,6 +31,7 @@ async fn is_done(request: OnceRequest) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn candidates_run_until_one_succeeds_and_only_a_break_forgets_that() {
     for engine in Engine::BOTH {
         let mut replicas = engine.start().await;
