@@ -57,8 +57,8 @@ async fn an_operator_sees_and_mends_full_servers_until_the_reserved_connections_
         let mut taken = fill(&group, Purpose::Client).await;
         let run = |group: &Group, words: &[&str]| group.lockc(words).output().expect("lockc runs");
         assert_eq!(run(&group, &["lock", "x"]).status.code(), Some(69));
-        let token = format!("--token={}", guard.token());
-        let breaks = ["break", "0", &token, "--reason=full"];
+        let grant = format!("--token={}", guard.token());
+        let breaks = ["break", "0", &grant, "--reason=full"];
         for words in [&["status"][..], &["ls"], &["show", "0"], &breaks] {
             let output = run(&group, words);
             assert!(output.status.success(), "{words:?}: {output:?}");
