@@ -55,7 +55,7 @@ impl ClientId {
     }
 
     /// Returns a new random id for a client of the gateway. Its secret is a ticket too.
-    #[cfg(any(test, feature = "server"))]
+    #[cfg(any(test, all(feature = "server", feature = "tls")))]
     pub(crate) fn stateless(lease: Lease) -> Self {
         Self::of_ticket(lease).with_variant(Self::STATELESS)
     }
