@@ -143,7 +143,9 @@ async fn a_watch_that_cannot_write_still_heeds_signals() {
 async fn a_watch_that_cannot_complain_goes_on() {
     let mut fixture = Fixture::new().await;
     for fault in [Blocked, Full, ReaderGone] {
-        assert!(fixture.clerk.lock("x").await.expect("an answer"));
+        // A new one, as the session of the last round is lost with the servers.
+        let holder = fixture.pair.clerk().await;
+        assert!(holder.lock("x").await.expect("an answer"));
         let mut watch = fixture.start("--timeout 2s watch --every 10ms", Stderr, fault);
         let stdout = watch.child.stdout.take().expect("a pipe");
         let mut lines = BufReader::new(stdout).lines();
