@@ -30,6 +30,7 @@ jobs:
       - name: Name the repository, which npm compares with the provenance
         working-directory: node
         run: npm pkg set "repository.url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git"
+      - run: cargo test --locked
       - run: sudo apt-get update
       - run: sudo apt-get install -y buildah debian-archive-keyring mmdebstrap
       - run: scripts/release
@@ -117,8 +118,12 @@ jobs:
           persist-credentials: false
       - uses: rust-lang/crates-io-auth-action@v1
         id: auth
-      # The job `linux` has built them.
-      - run: cargo publish --locked --no-verify --package lockservice --package lockservice-programs
+      # The job `linux` has built them. A second run skips what the first one has published.
+      - run: |
+          for crate in lockservice lockservice-programs; do
+            cargo info --registry crates-io "$crate@${GITHUB_REF_NAME#v}" ||
+              cargo publish --locked --no-verify --package "$crate"
+          done
         env:
           CARGO_REGISTRY_TOKEN: ${{ steps.auth.outputs.token }}
 
