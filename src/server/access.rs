@@ -45,7 +45,7 @@ impl Access {
     /// Replaces the policy. Returns whether the new one says something else.
     ///
     /// The connections of clients that may do more or less than before are closed, and their next
-    /// ones have the new rights.
+    /// ones have the new rights. New quotas close none, as holders may need them to renew.
     #[must_use]
     pub fn replace(&self, policy: Policy) -> bool {
         self.policy.send_if_modified(|current| {
@@ -99,15 +99,9 @@ impl Access {
     pub(super) fn caller(&self, credentials: Vec<Credential>) -> Caller {
         let identity = self.policy.borrow().identify(&credentials);
         let name = identity.as_ref().map(|it| it.name.clone());
-        let quotas = identity.as_ref().map(|it| it.quotas).unwrap_or_default();
         let mut tenants = self.tenants.lock().unwrap_or_else(PoisonError::into_inner);
-        let tenant = tenants.entry(name).or_default();
-        if tenant.quotas != quotas {
-            // Those that it counted are connected again.
-            *tenant = Arc::new(Tenant::new(quotas));
-        }
         Caller {
-            tenant: tenant.clone(),
+            tenant: tenants.entry(name).or_default().clone(),
             identity,
             credentials,
             access: self.clone(),
@@ -137,7 +131,7 @@ pub struct IdentityUsage {
 pub(super) struct Caller {
     access: Access,
     credentials: Vec<Credential>,
-    /// None if the policy does not know it.
+    /// None if the policy does not know it. Its quotas may be outdated: see [`Self::quotas`].
     pub(super) identity: Option<Arc<Identity>>,
     /// All clients of its identity.
     pub(super) tenant: Arc<Tenant>,
@@ -153,8 +147,14 @@ impl Caller {
         if self.is_prepaid {
             return Ok(());
         }
-        let admitted = self.tenant.admit(request);
+        let admitted = self.tenant.admit(request, self.quotas());
         admitted.map_err(|quota| Refusal::Overloaded(Resource::Quota(quota)))
+    }
+
+    /// Its quotas under the current policy.
+    pub(super) fn quotas(&self) -> Quotas {
+        let identity = self.access.policy.borrow().identify(&self.credentials);
+        identity.map(|it| it.quotas).unwrap_or_default()
     }
 
     /// The name of its identity, if the policy knows it.
@@ -177,10 +177,14 @@ impl Caller {
         AccessStatus::new(identity, self.access.digest())
     }
 
-    /// Waits until the policy says something else about the client.
+    /// Waits until the policy gives the client another identity, or other rights.
     pub(super) async fn changes(self: Arc<Self>) {
         let mut policy = self.access.policy.subscribe();
-        let is_other = |policy: &Arc<Policy>| policy.identify(&self.credentials) != self.identity;
+        let is_other = |policy: &Arc<Policy>| {
+            let identity = policy.identify(&self.credentials);
+            identity.as_deref().map(Identity::rights)
+                != self.identity.as_deref().map(Identity::rights)
+        };
         // Its sender is in `self`.
         let _ = policy.wait_for(is_other).await;
     }

@@ -127,7 +127,7 @@ fn permit(
     let permit = shared.clients.take(shared.limits.connections);
     let permit = permit.or_else(|| shared.operators.take(reserved));
     let permit = permit.ok_or(Rejection::Busy)?;
-    let of_identity = caller.map(|caller| caller.tenant.connect());
+    let of_identity = caller.map(|caller| caller.tenant.connect(caller.quotas()));
     Ok((permit, of_identity.transpose()?))
 }
 

@@ -92,6 +92,19 @@ impl Identity {
         }
     }
 
+    /// Who it is and what it may do: all but its quotas.
+    pub(super) fn rights(&self) -> (&str, [&LockPatterns; 3], bool) {
+        let Self {
+            name,
+            locks,
+            looks,
+            breaks,
+            is_admin,
+            quotas: _,
+        } = self;
+        (name, [locks, looks, breaks], *is_admin)
+    }
+
     /// Whether it has a right to a lock.
     #[must_use]
     pub fn may(&self, right: Right, name: &LockName) -> bool {

@@ -15,10 +15,9 @@ use crate::throttle::Warnings;
 /// How many calls may come at once: those of a second.
 const BURST: Duration = Duration::from_secs(1);
 
-/// All clients of one identity at this server.
+/// All clients of one identity at this server. Its counts outlast a change of the quotas.
 #[derive(Debug, Default)]
 pub(super) struct Tenant {
-    pub(super) quotas: Quotas,
     /// The connections of clerks.
     connections: Budget,
     /// HTTP requests in progress. These keep no clerk out, which may need to connect to renew.
@@ -32,36 +31,22 @@ pub(super) struct Tenant {
 }
 
 impl Tenant {
-    pub(super) fn new(quotas: Quotas) -> Self {
-        Self {
-            quotas,
-            ..Self::default()
-        }
-    }
-
     /// Counts the connection of a clerk until the permit is dropped.
-    pub(super) fn connect(&self) -> Result<Permit, Rejection> {
-        self.take(&self.connections, 0)
+    pub(super) fn connect(&self, quotas: Quotas) -> Result<Permit, Rejection> {
+        take(&self.connections, quotas, 0)
     }
 
     /// Counts an HTTP request until the permit is dropped.
     #[cfg(feature = "tls")]
-    pub(super) fn begin_request(&self) -> Result<Permit, Rejection> {
-        self.take(&self.requests, self.connections.taken())
+    pub(super) fn begin_request(&self, quotas: Quotas) -> Result<Permit, Rejection> {
+        take(&self.requests, quotas, self.connections.taken())
     }
 
     /// Counts an idle connection until the permit is dropped. None if it must be closed.
     #[cfg(feature = "tls")]
-    pub(super) fn keep_idle(&self) -> Option<Permit> {
+    pub(super) fn keep_idle(&self, quotas: Quotas) -> Option<Permit> {
         let used = self.connections.taken() + self.requests.taken();
-        self.take(&self.idle, used).ok()
-    }
-
-    /// Takes a permit of `budget`, within what those that come first have left of the quota.
-    fn take(&self, budget: &Budget, used: usize) -> Result<Permit, Rejection> {
-        let quota = self.quotas.connections.map_or(u32::MAX, NonZeroU32::get);
-        let permit = budget.take((quota as usize).saturating_sub(used));
-        permit.ok_or(Rejection::QuotaUsedUp { quota })
+        take(&self.idle, quotas, used).ok()
     }
 
     /// How many connections they have.
@@ -70,9 +55,9 @@ impl Tenant {
     }
 
     /// Counts a request, or returns the quota that it would exceed.
-    pub(super) fn admit(&self, request: &Request) -> Result<(), Quota> {
+    pub(super) fn admit(&self, request: &Request, quotas: Quotas) -> Result<(), Quota> {
         let counts = |_: &NonZeroU32| request.priority() != Priority::Exempt;
-        let Some(quota) = self.quotas.calls_per_second.filter(counts) else {
+        let Some(quota) = quotas.calls_per_second.filter(counts) else {
             return Ok(());
         };
         let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
@@ -82,6 +67,13 @@ impl Tenant {
             Err(Quota::CallsPerSecond(quota))
         }
     }
+}
+
+/// Takes a permit of `budget`, within what those that come first have left of the quota.
+fn take(budget: &Budget, quotas: Quotas, used: usize) -> Result<Permit, Rejection> {
+    let quota = quotas.connections.map_or(u32::MAX, NonZeroU32::get);
+    let permit = budget.take((quota as usize).saturating_sub(used));
+    permit.ok_or(Rejection::QuotaUsedUp { quota })
 }
 
 /// Limits how many calls there are in a second, by the generic cell rate algorithm (ITU-T I.371):

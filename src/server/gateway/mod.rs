@@ -114,7 +114,9 @@ impl GatewayConnection {
     pub fn client(&self, token: Option<&str>) -> Result<GatewayClient, Rejection> {
         let client = self.exempt_client(token)?;
         let caller = client.caller.as_deref();
-        let connected = caller.map(|it| it.tenant.begin_request()).transpose();
+        let connected = caller
+            .map(|it| it.tenant.begin_request(it.quotas()))
+            .transpose();
         let log = |why: &Rejection| log_rejection(&self.shared, caller, &self.who, *why);
         Ok(GatewayClient {
             _connected: connected.inspect_err(log)?,
@@ -158,7 +160,9 @@ impl GatewayConnection {
     pub fn keep_idle(&self) -> bool {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         last.as_mut().is_none_or(|(caller, permit)| {
-            *permit = permit.take().or_else(|| caller.tenant.keep_idle());
+            *permit = permit
+                .take()
+                .or_else(|| caller.tenant.keep_idle(caller.quotas()));
             permit.is_some()
         })
     }

@@ -113,6 +113,39 @@ async fn an_identity_has_no_more_connections_to_a_server_than_its_quota() {
     clerk.close().await;
 }
 
+/// Connections that had to dial again would be refused, and their locks lost.
+#[tokio::test]
+async fn lowered_quotas_apply_at_once_and_close_no_connection() {
+    let (mut pair, option) = prepare("");
+    let identity = pair.ca.server(HOSTS[0]);
+    pair.start(0, &identity, &["--alone", &option]).await;
+    let [noisy, _] = clients(&pair);
+    let clerks = [clerk(&pair, &noisy).await, clerk(&pair, &noisy).await];
+    let guards = [clerks[0].acquire("a").await, clerks[1].acquire("b").await];
+
+    let path = pair.path().join("access.toml");
+    let policy = std::fs::read_to_string(&path).expect("a file");
+    std::fs::write(path, policy + "connections = 1\ncalls-per-second = 1").expect("a file");
+    pair.reload(0, "the access policy have changed").await;
+
+    for clerk in &clerks {
+        assert_eq!(clerk.lock("a").await, Ok(false));
+    }
+    pair.logs(0, "too many calls per second").await;
+    let (code, said) = pair.lock(&noisy, "c");
+    assert_eq!(code, Some(69), "{said}");
+    assert!(said.contains("too many connections"), "{said}");
+    for guard in guards {
+        guard
+            .expect("it is free")
+            .release()
+            .await
+            .expect("it is held");
+    }
+    let log = pair.log(0);
+    assert!(!log.contains("closed the connection"), "{log}");
+}
+
 /// Its calls take longer, and do not fail.
 #[tokio::test]
 async fn a_client_above_its_quota_of_calls_is_slowed_down() {
