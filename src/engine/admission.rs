@@ -6,6 +6,7 @@
 //! room for all admitted requests: see [`Limits::relays`].
 //!
 //! A server whose renewals run late also refuses sessions with a lease, as each would add renewals.
+//! It then admits them at a rising rate, like TCP's slow start.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,6 +22,11 @@ use crate::service::{Priority, Refusal, Request, Resource};
 /// have renewed on time by then. They do so in bursts, and a lull is no room for newcomers.
 const HOLD_OFF: Duration = Duration::from_secs(3);
 
+/// After [`HOLD_OFF`], this many sessions times the square of the seconds since are admitted: 1,000
+/// within 5 s, and 36,000 within 30 s. A newcomer costs as much as a dozen renewals. If all that
+/// wait were admitted at once, holders would queue behind them for seconds.
+const SLOW_START: f64 = 40.0;
+
 /// Released clients know no other resource that is soon free again.
 const OVERLOADED: Refusal = Refusal::Overloaded(Resource::Calls);
 
@@ -35,7 +41,26 @@ pub(crate) struct Admission {
     max_calls: usize,
     max_watches: usize,
     renewals: Arc<AtomicUsize>,
-    late_at: Arc<Mutex<Option<Instant>>>,
+    recovery: Arc<Mutex<Option<Recovery>>>,
+}
+
+/// The time since renewals were last late.
+#[derive(Debug)]
+struct Recovery {
+    /// When the hold-off ends.
+    from: Instant,
+    admitted: u64,
+}
+
+impl Recovery {
+    /// Counts a session, if there is room for it by `now`.
+    #[expect(clippy::cast_precision_loss, reason = "it only paces")]
+    fn admits(&mut self, now: Instant) -> bool {
+        let seconds = now.saturating_duration_since(self.from).as_secs_f64();
+        let has_room = (self.admitted as f64) < SLOW_START * seconds * seconds;
+        self.admitted += u64::from(has_room);
+        has_room
+    }
 }
 
 /// What a batch has taken of each budget.
@@ -49,7 +74,7 @@ impl Admission {
             max_calls: limits.calls,
             max_watches: limits.watches(),
             renewals: Arc::default(),
-            late_at: Arc::default(),
+            recovery: Arc::default(),
         }
     }
 
@@ -60,17 +85,21 @@ impl Admission {
 
     /// Notes that renewals run late. Returns whether sessions were admitted until now.
     pub(super) fn note_late(&self) -> bool {
-        let was_admitting = !self.is_late();
-        *self.late_at() = Some(Instant::now());
-        was_admitting
+        let now = Instant::now();
+        let last = self.recovery().replace(Recovery {
+            from: now + HOLD_OFF,
+            admitted: 0,
+        });
+        last.is_none_or(|last| last.from <= now)
     }
 
-    fn is_late(&self) -> bool {
-        self.late_at().is_some_and(|at| at.elapsed() < HOLD_OFF)
+    fn admits_session(&self) -> bool {
+        let mut recovery = self.recovery();
+        recovery.as_mut().is_none_or(|it| it.admits(Instant::now()))
     }
 
-    fn late_at(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.late_at.lock().unwrap_or_else(PoisonError::into_inner)
+    fn recovery(&self) -> MutexGuard<'_, Option<Recovery>> {
+        self.recovery.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Takes a permit for each request that needs one, and refuses those that get none.
@@ -79,7 +108,7 @@ impl Admission {
             if let Ok(Request::KeepAlive { .. } | Request::Holdings { .. }) = request {
                 self.renewals.fetch_add(1, Ordering::Relaxed);
             } else if matches!(request, Ok(Request::OpenSession { terms: Some(_), .. }))
-                && self.is_late()
+                && !self.admits_session()
             {
                 *request = Err(OVERLOADED);
             }
