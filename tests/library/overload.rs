@@ -75,6 +75,12 @@ async fn sessions_with_a_lease_are_refused_only_while_many_renewals_wait_long() 
     assert!(opens(newcomer, false).await);
     advance(Duration::from_millis(1_500)).await;
     assert!(!opens(newcomer, true).await, "a lull is no room");
-    advance(Duration::from_millis(1_500)).await;
-    assert!(opens(newcomer, true).await);
+    let admitted_after = async |millis| {
+        advance(Duration::from_millis(millis)).await;
+        let arrivals = join_all(clients.iter().map(|it| opens(it, true))).await;
+        arrivals.into_iter().filter(|it| *it).count()
+    };
+    let first = admitted_after(3_500).await;
+    assert!((160..500).contains(&first), "a slow start: {first}");
+    assert_eq!(admitted_after(3_000).await, clients.len());
 }

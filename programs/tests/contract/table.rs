@@ -67,8 +67,8 @@ pub(crate) fn run() -> ExitCode {
         let checked = page.check_lists(&situations, &ways);
         trials.push(Trial::test("the_manual_lists_the_table", || checked));
     }
-    // A reload makes all its clients do a TLS handshake at once, for which the other cells of the
-    // whole table leave too little processor time.
+    // A reload verifies the certificates of all its clients at once, for which the other cells of
+    // the whole table leave too little processor time.
     let is_whole = arguments.ignored || arguments.include_ignored;
     let (late, early): (Groups<'_>, _) =
         (groups.into_iter()).partition(|((fault, _), _)| is_whole && *fault == Fault::Policy);
