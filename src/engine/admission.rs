@@ -83,7 +83,7 @@ impl Admission {
         self.renewals.swap(0, Ordering::Relaxed)
     }
 
-    /// Notes that renewals run late. Returns whether sessions were admitted until now.
+    /// Notes that renewals run late. Returns whether that begins a hold-off.
     pub(super) fn note_late(&self) -> bool {
         let now = Instant::now();
         let last = self.recovery().replace(Recovery {

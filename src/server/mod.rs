@@ -417,7 +417,7 @@ impl Shared {
         {
             tracing::warn!(
                 "overloaded: renewals wait over {:?} for the processor, so new sessions are \
-                 refused meanwhile; give this server more CPU time, or use longer leases{skipped}",
+                 refused for now; give this server more CPU time, or use longer leases{skipped}",
                 scheduler::LATE
             );
         }
