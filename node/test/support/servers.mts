@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { once } from "node:events";
-import { type AddressInfo, createServer } from "node:net";
+import { type AddressInfo, connect, createServer } from "node:net";
 import { dirname, join } from "node:path";
 import type { TestContext } from "node:test";
 import { promisify } from "node:util";
@@ -123,10 +123,19 @@ export class Servers {
   }
 }
 
+/**
+ * Returns an address for a server. A closed connection leaves its port in TIME_WAIT for a minute:
+ * the kernel gives it to no other test, but `lockd` can listen on it.
+ */
+async function reserveAddress(): Promise<string> {
+  const listener = createServer((socket) => socket.end()).listen(0, "127.0.0.1");
+  await once(listener, "listening");
+  const { port } = listener.address() as AddressInfo;
+  await once(connect(port, "127.0.0.1").resume(), "close");
+  await once(listener.close(), "close");
+  return `127.0.0.1:${port}`;
+}
+
 export async function freeAddresses(count: number): Promise<string[]> {
-  const listeners = Array.from({ length: count }, () => createServer().listen(0, "127.0.0.1"));
-  await Promise.all(listeners.map((it) => once(it, "listening")));
-  const addresses = listeners.map((it) => `127.0.0.1:${(it.address() as AddressInfo).port}`);
-  await Promise.all(listeners.map((it) => once(it.close(), "close")));
-  return addresses;
+  return Promise.all(Array.from({ length: count }, reserveAddress));
 }
