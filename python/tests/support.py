@@ -46,10 +46,18 @@ def wait_stopped(pid: int) -> None:
     assert os.WIFSTOPPED(os.waitpid(pid, os.WUNTRACED)[1])
 
 
+def reserve_address() -> str:
+    """Leaves a port in TIME_WAIT for a minute: no other test gets it, but `lockd` can listen."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        address = listener.getsockname()
+        with socket.create_connection(address) as client:
+            listener.accept()[0].close()
+            client.recv(1)
+    return f"127.0.0.1:{address[1]}"
+
+
 def free_addresses(count: int) -> list[str]:
-    with contextlib.ExitStack() as stack:
-        bound = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [f"127.0.0.1:{it.getsockname()[1]}" for it in bound]
+    return [reserve_address() for _ in range(count)]
 
 
 class Servers:
