@@ -23,7 +23,7 @@ use crate::service::{Priority, Refusal, Request, Resource};
 const HOLD_OFF: Duration = Duration::from_secs(3);
 
 /// After [`HOLD_OFF`], this many sessions times the square of the seconds since are admitted: 1,000
-/// within 5 s, and 36,000 within 30 s. A newcomer costs as much as a dozen renewals. If all that
+/// within 5 s, and 36,000 within 30 s. A newcomer costs far more than a renewal. If all that
 /// wait were admitted at once, holders would queue behind them for seconds.
 const SLOW_START: f64 = 40.0;
 

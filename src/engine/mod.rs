@@ -153,7 +153,7 @@ impl Engine {
     }
 
     /// Notes that renewals run late, so that new sessions with a lease are refused for a while.
-    /// Returns whether that while begins now.
+    /// Returns whether that begins a hold-off.
     pub(crate) fn note_late(&self) -> bool {
         self.requests().admission.note_late()
     }
