@@ -68,7 +68,7 @@ pub(crate) fn run() -> ExitCode {
         trials.push(Trial::test("the_manual_lists_the_table", || checked));
     }
     // A reload verifies the certificates of all its clients at once, for which the other cells of
-    // the whole table leave too little processor time.
+    // the whole table, and those of the other engine, leave too little processor time.
     let is_whole = arguments.ignored || arguments.include_ignored;
     let (late, early): (Groups<'_>, _) =
         (groups.into_iter()).partition(|((fault, _), _)| is_whole && *fault == Fault::Policy);
@@ -77,7 +77,9 @@ pub(crate) fn run() -> ExitCode {
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.expect("a runtime");
     runtime.block_on(play_all(early));
-    runtime.block_on(play_all(late));
+    for group in late {
+        runtime.block_on(play_all(Groups::from([group])));
+    }
     harness.join().expect("the harness does not panic")
 }
 
