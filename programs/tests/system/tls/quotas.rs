@@ -9,6 +9,7 @@ use lockservice::service::{Quota, Resource};
 
 use super::certificates::Identity;
 use super::pair::{HOSTS, Pair};
+use super::reload::RELOADED;
 
 /// Prepares a pair that knows two clients. The first has these quotas.
 fn prepare(quotas: &str) -> (Pair, String) {
@@ -38,6 +39,15 @@ async fn start(quotas: &str) -> (Pair, [Identity; 2]) {
     }
     let clients = clients(&pair);
     pair.wait_until_whole(Some(&clients[1])).await;
+    (pair, clients)
+}
+
+/// Starts only its first server.
+async fn start_alone(quotas: &str) -> (Pair, [Identity; 2]) {
+    let (mut pair, option) = prepare(quotas);
+    let identity = pair.ca.server(HOSTS[0]);
+    pair.start(0, &identity, &["--alone", &option]).await;
+    let clients = clients(&pair);
     (pair, clients)
 }
 
@@ -99,10 +109,7 @@ async fn quotas_hold_across_a_failover() {
 
 #[tokio::test]
 async fn an_identity_has_no_more_connections_to_a_server_than_its_quota() {
-    let (mut pair, option) = prepare("connections = 1");
-    let identity = pair.ca.server(HOSTS[0]);
-    pair.start(0, &identity, &["--alone", &option]).await;
-    let [noisy, quiet] = clients(&pair);
+    let (pair, [noisy, quiet]) = start_alone("connections = 1").await;
     let clerk = clerk(&pair, &noisy).await;
     assert_eq!(clerk.lock("a").await, Ok(true));
     let (code, said) = pair.lock(&noisy, "b");
@@ -116,17 +123,14 @@ async fn an_identity_has_no_more_connections_to_a_server_than_its_quota() {
 /// Connections that had to dial again would be refused, and their locks lost.
 #[tokio::test]
 async fn lowered_quotas_apply_at_once_and_close_no_connection() {
-    let (mut pair, option) = prepare("");
-    let identity = pair.ca.server(HOSTS[0]);
-    pair.start(0, &identity, &["--alone", &option]).await;
-    let [noisy, _] = clients(&pair);
+    let (pair, [noisy, _]) = start_alone("").await;
     let clerks = [clerk(&pair, &noisy).await, clerk(&pair, &noisy).await];
     let guards = [clerks[0].acquire("a").await, clerks[1].acquire("b").await];
 
     let path = pair.path().join("access.toml");
     let policy = std::fs::read_to_string(&path).expect("a file");
     std::fs::write(path, policy + "connections = 1\ncalls-per-second = 1").expect("a file");
-    pair.reload(0, "the access policy have changed").await;
+    pair.reload(0, RELOADED).await;
 
     for clerk in &clerks {
         assert_eq!(clerk.lock("a").await, Ok(false));
