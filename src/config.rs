@@ -294,8 +294,13 @@ pub const RELEASE_OVERDUE: Duration = Duration::from_millis(100);
 
 /// How often the standby thread pings a clerk's runtime, and how long that may take to respond,
 /// while the lease is no measure of urgency: for a request for any of several locks, a waiter with
-/// a lease above [`WAITER_LEASE`], and a resumed ticket. 500 ms: a busy runtime responds by then.
+/// a lease above [`WAITER_LEASE`] or with a hold limit, and a resumed ticket. 500 ms: a busy
+/// runtime responds by then.
 pub(crate) const URGENT_CHECK: Duration = Duration::from_millis(500);
+
+/// How long a lock stays held after its [`at_most`](crate::clerk::LockRequest::at_most) limit, so
+/// that the work can stop. 1 s: enough for a program that still runs, and short for the waiters.
+pub const AT_MOST_MARGIN: Duration = Duration::from_secs(1);
 
 /// How many locks of dropped guards a session releases at a time. Enough to keep the servers
 /// busy, and to leave room for other calls.

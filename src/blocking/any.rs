@@ -57,6 +57,13 @@ impl AnyRequest {
         self
     }
 
+    /// Limits how long the lock is held, so that a thread that hangs gives it up. Default: no
+    /// limit. See [`clerk::AnyRequest::at_most`].
+    pub fn at_most(mut self, time: Duration) -> Self {
+        self.request = self.request.at_most(time);
+        self
+    }
+
     /// Acquires one of the locks. Waits until one is free.
     ///
     /// # Errors

@@ -69,6 +69,13 @@ impl OnceRequest {
         self
     }
 
+    /// Limits how long the lock is held, so that a thread that hangs gives it up. Default: no
+    /// limit. See [`clerk::OnceRequest::at_most`].
+    pub fn at_most(mut self, time: Duration) -> Self {
+        self.request = self.request.at_most(time);
+        self
+    }
+
     /// Returns that the job is done, or else its guard. Waits while another candidate runs it.
     ///
     /// # Errors

@@ -52,6 +52,13 @@ impl LockRequest {
         self
     }
 
+    /// Limits how long the lock is held, so that a thread that hangs gives it up. Default: no
+    /// limit. See [`clerk::LockRequest::at_most`].
+    pub fn at_most(mut self, time: Duration) -> Self {
+        self.request = self.request.at_most(time);
+        self
+    }
+
     /// Acquires the lock. Waits for its turn, first come, first served.
     ///
     /// # Errors

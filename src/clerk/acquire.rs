@@ -17,7 +17,9 @@ use super::call::TimeLimit;
 use super::driven::Driven;
 use super::error::{AcquireError, LossReason};
 use super::guard::{LockGuard, TryAcquired};
-use super::session::{AcquireAnswer, Alternatives, PendingAcquisition, SessionHandle};
+use super::session::{
+    AcquireAnswer, Alternatives, GrantTerms, HoldLimit, PendingAcquisition, SessionHandle,
+};
 use crate::config::HEDGE_DELAY;
 use crate::service::{AcquireAttributes, AcquireOptions, LockMode};
 use crate::types::{Lease, LockName, LockValue, Token, ValueError};
@@ -46,6 +48,8 @@ pub(super) struct AcquireTerms {
     pub(super) timeout: Option<Duration>,
     /// Whether that also limits the wait for the servers' reply.
     pub(super) limits_reply: bool,
+    /// How long the lock may be held; none for no limit.
+    pub(super) at_most: Option<Duration>,
 }
 
 impl AcquireTerms {
@@ -57,6 +61,7 @@ impl AcquireTerms {
             value: None,
             timeout: None,
             limits_reply: true,
+            at_most: None,
         }
     }
 
@@ -70,7 +75,11 @@ impl AcquireTerms {
     /// Starts the time limit.
     pub(super) fn begin(self, clerk: Clerk) -> Result<TimedRequest, AcquireError> {
         let mode = self.mode.ok_or(AcquireError::NoPermits)?;
-        let (weight, permits) = (self.weight, mode.most_holders());
+        if self.at_most == Some(Duration::ZERO) {
+            return Err(AcquireError::ZeroAtMost);
+        }
+        let weight = self.weight;
+        let permits = mode.most_holders();
         let fitting = NonZeroU32::new(weight).filter(|_| weight <= permits);
         Ok(TimedRequest {
             clerk,
@@ -84,6 +93,8 @@ impl AcquireTerms {
             caller: task::try_id(),
             ticket: None,
             alternatives: None,
+            at_most: self.at_most,
+            shared_hold_limit: None,
         })
     }
 }
@@ -99,12 +110,30 @@ pub(super) struct TimedRequest {
     /// The task that has made the request. Another one may drive it.
     caller: Option<task::Id>,
     /// The lease of a ticket, which gets a session of its own; none for a guard.
-    pub(super) ticket: Option<Lease>,
+    ticket: Option<Lease>,
     /// Set if only one of its locks is wanted.
     pub(super) alternatives: Option<Arc<Alternatives>>,
+    at_most: Option<Duration>,
+    /// Set if its locks are held together. Otherwise each grant has a hold limit of its own.
+    shared_hold_limit: Option<HoldLimit>,
 }
 
 impl TimedRequest {
+    /// Makes it a request for a ticket with this `lease`.
+    pub(super) fn for_ticket(mut self, lease: Lease) -> Result<Self, AcquireError> {
+        if self.at_most.is_some() {
+            return Err(AcquireError::AtMostOnTicket);
+        }
+        self.ticket = Some(lease);
+        Ok(self)
+    }
+
+    /// Gives all its locks one hold limit, which counts from the last grant.
+    pub(super) fn for_all(mut self) -> Self {
+        self.shared_hold_limit = self.at_most.map(HoldLimit::new);
+        self
+    }
+
     /// Acquires a lock. Waits for its turn.
     ///
     /// # Cancel safety
@@ -185,7 +214,7 @@ impl TimedRequest {
             // The grant may have waited for this poll for longer than a lease.
             Round::Granted(grant) => match grant.0.loss() {
                 None => Ok(Round::Granted(grant)),
-                Some(LossReason::Broken) => Err(AcquireError::Ended),
+                Some(reason @ (LossReason::Broken | LossReason::HeldTooLong)) => Err(reason.into()),
                 Some(_) => Ok(Round::Lost),
             },
             round => Ok(round),
@@ -217,9 +246,10 @@ impl TimedRequest {
     ) -> Result<Round, AcquireError> {
         let (mode, weight) = (self.mode, self.attributes.weight.get());
         let options = AcquireOptions { mode, waits };
-        let (attributes, others) = (&self.attributes, self.alternatives.clone());
+        let attributes = &self.attributes;
+        let terms = self.grant_terms();
         let asked =
-            PendingAcquisition::request(session, name, options, attributes, others, &mut limit);
+            PendingAcquisition::request(session, name, options, attributes, terms, &mut limit);
         let pending = match asked.await? {
             Some(AcquireAnswer::Granted(pending, token)) => {
                 return Ok(Round::Granted((pending, token)));
@@ -235,6 +265,14 @@ impl TimedRequest {
             Err(LossReason::Diverged) => Ok(Round::Lost),
             Err(LossReason::SessionLost) if pending.has_lapsed() => Ok(Round::Lost),
             Err(reason) => Err(reason.into()),
+        }
+    }
+
+    fn grant_terms(&self) -> GrantTerms {
+        let shared = self.shared_hold_limit.clone();
+        GrantTerms {
+            alternatives: self.alternatives.clone(),
+            hold_limit: shared.or_else(|| self.at_most.map(HoldLimit::new)),
         }
     }
 

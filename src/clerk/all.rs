@@ -104,6 +104,13 @@ impl AllRequest {
         self
     }
 
+    /// Limits how long the locks are held, from the last grant on. Default: no limit. See
+    /// [`LockRequest::at_most`](super::LockRequest::at_most).
+    pub const fn at_most(mut self, time: Duration) -> Self {
+        self.terms.at_most = Some(time);
+        self
+    }
+
     /// Acquires all of the locks. Waits for the turn of each. The guards are in the order of their
     /// names.
     ///
@@ -120,7 +127,7 @@ impl AllRequest {
     ///
     /// Safe: a lock or queue entry that it has is released in the background.
     pub async fn acquire(self) -> Result<LockGuards, AcquireError> {
-        let request = self.terms.begin(self.clerk)?;
+        let request = self.terms.begin(self.clerk)?.for_all();
         let mut guards = Vec::new();
         for name in self.names? {
             let guard = next(&request, &name, &guards).await?;
@@ -144,7 +151,7 @@ impl AllRequest {
     ///
     /// Safe: a lock or queue entry that it has is released in the background.
     pub async fn try_acquire(self) -> Result<TryAcquired<LockGuards>, AcquireError> {
-        let request = self.terms.begin(self.clerk)?;
+        let request = self.terms.begin(self.clerk)?.for_all();
         let mut guards = Vec::new();
         for name in self.names? {
             match request.try_acquire(&name).await? {

@@ -97,6 +97,13 @@ impl AnyRequest {
         self
     }
 
+    /// Limits how long the lock is held. Default: no limit. See
+    /// [`LockRequest::at_most`](super::LockRequest::at_most).
+    pub const fn at_most(mut self, time: Duration) -> Self {
+        self.terms.at_most = Some(time);
+        self
+    }
+
     /// Limits only the wait in the queues: the servers have the clerk's whole timeout to reply.
     #[cfg(feature = "internals")]
     #[doc(hidden)]
@@ -192,8 +199,8 @@ impl AnyRequest {
         lease: Duration,
         waits: bool,
     ) -> Result<Option<(Ticket, Token, LockName)>, AcquireError> {
-        let (mut request, names) = self.begin()?;
-        request.ticket = Some(Lease::new(lease)?);
+        let (request, names) = self.begin()?;
+        let request = request.for_ticket(Lease::new(lease)?)?;
         let granted = Driven::call(async move {
             let granted = any(request.clone(), &names, waits).await;
             if !matches!(granted, Ok(Some(_))) {

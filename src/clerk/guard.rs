@@ -31,8 +31,8 @@ use crate::types::{LockName, LockValue, Retention, Seq, SessionId, Token};
 ///
 /// - with its session: if no server could be reached for a lease, if the servers lost their state,
 ///   or if the clerk was closed;
-/// - alone: if the lock was broken, or if the servers were partitioned and kept a state without
-///   this grant.
+/// - alone: if the lock was broken, if its [`at_most`](super::LockRequest::at_most) limit has
+///   ended, or if the servers were partitioned and kept a state without this grant.
 ///
 /// Then others may hold the lock. So a task that works under it watches [`lost`](Self::lost). Even
 /// that comes too late for a process that was suspended, together with its machine's clock. If two
@@ -41,7 +41,7 @@ use crate::types::{LockName, LockValue, Retention, Seq, SessionId, Token};
 ///
 /// A holder that computes for long, or blocks its thread, keeps the lock (see
 /// [`Clerk`](super::Clerk)); it can check [`state`](Self::state) meanwhile. So does a holder that
-/// hangs: a lease ends only for a process that is stopped or cut off.
+/// hangs, unless it has such a limit: a lease ends only for a process that is stopped or cut off.
 #[derive(Debug)]
 #[must_use = "a guard that is dropped releases its lock"]
 pub struct LockGuard {
@@ -86,10 +86,18 @@ impl LockGuard {
     }
 
     /// Until when the lock is certainly held, unless it is broken, or lost when a partition heals.
-    /// Each renewal extends this time.
+    /// Each renewal extends this time, up to the [`at_most`](super::LockRequest::at_most) limit.
     #[must_use]
     pub fn safe_until(&self) -> Instant {
         self.acquisition.safe_until().into_std()
+    }
+
+    /// Whether the `at_most` limit ends before the lease, so that no renewal extends the hold.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn ends_by_hold_limit(&self) -> bool {
+        self.acquisition.hold_deadline() == Some(self.acquisition.safe_until())
     }
 
     /// The guard's state now.

@@ -197,6 +197,37 @@ impl LockRequest {
         self
     }
 
+    /// Limits how long the lock is held, so that a holder that hangs gives it up. Default: no
+    /// limit.
+    ///
+    /// The time counts from the grant. When it ends, the guard is [lost](LockGuard::lost) with
+    /// [`LossReason::HeldTooLong`](super::LossReason::HeldTooLong). The lock is released when the
+    /// guard is dropped, and otherwise [a second](crate::config::AT_MOST_MARGIN) later, even if the
+    /// program's threads are blocked (see [`Clerk`]). The clerk's other locks stay held, and so
+    /// does a lock that is [retained](LockGuard::retain) for longer.
+    ///
+    /// Work that hangs may wake up while another holder works. Only its
+    /// [`token`](LockGuard::token) stops it then: see [`fencing`](crate::fencing).
+    ///
+    /// A time of zero fails with [`AcquireError::ZeroAtMost`], and a request for a ticket with
+    /// [`AcquireError::AtMostOnTicket`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # async fn report(token: lockservice::Token) {}
+    /// # async fn example(clerk: lockservice::Clerk) -> Result<(), lockservice::Error> {
+    /// let request = clerk.request("reports/nightly").at_most(Duration::from_mins(30));
+    /// request.with_guard(async |guard| report(guard.token()).await).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub const fn at_most(mut self, time: Duration) -> Self {
+        self.terms.at_most = Some(time);
+        self
+    }
+
     /// Limits only the wait in the queue: the servers have the clerk's whole timeout to reply.
     #[cfg(feature = "internals")]
     #[doc(hidden)]

@@ -102,6 +102,7 @@ impl Failure {
             | Error::Connect(ConnectError::InvalidLease(_) | ConnectError::InvalidName(_)) => {
                 Exit::Usage
             }
+            Error::Acquire(AcquireError::HeldTooLong) => Exit::Lost,
             Error::Call(CallError::Owned { .. }) => Exit::No,
             Error::Call(CallError::Closed)
             | Error::Inspect(InspectError::Closed)

@@ -27,6 +27,9 @@ pub enum LossReason {
     /// [`Clerk::close`](crate::clerk::Clerk::close) was called.
     #[error("the clerk was closed")]
     Closed,
+    /// The time set by [`LockRequest::at_most`](crate::clerk::LockRequest::at_most) has passed.
+    #[error("the lock was held for longer than its `at_most` limit")]
+    HeldTooLong,
 }
 
 /// Why a lock was not acquired.
@@ -98,6 +101,18 @@ pub enum AcquireError {
     /// short or too long.
     #[error(transparent)]
     InvalidLease(#[from] LeaseError),
+    /// [`LockRequest::at_most`](crate::clerk::LockRequest::at_most) was zero.
+    #[error("`at_most` must be longer than zero; leave it out for no limit")]
+    ZeroAtMost,
+    /// A request for a ticket has [`at_most`](crate::clerk::LockRequest::at_most). No process stays
+    /// with a ticket to enforce that.
+    #[error("a ticket must not have `at_most`: its lease limits it, unless it is renewed")]
+    AtMostOnTicket,
+    /// The lock was granted, but the time set by
+    /// [`LockRequest::at_most`](crate::clerk::LockRequest::at_most) passed before the request was
+    /// complete, for example because its task did not run.
+    #[error("the lock was granted, but its `at_most` limit ended before the request completed")]
+    HeldTooLong,
 }
 
 impl From<LossReason> for AcquireError {
@@ -106,6 +121,7 @@ impl From<LossReason> for AcquireError {
             LossReason::Closed => Self::Closed,
             LossReason::Broken => Self::Ended,
             LossReason::Diverged => Self::Diverged,
+            LossReason::HeldTooLong => Self::HeldTooLong,
             LossReason::Expired | LossReason::SessionLost => Self::SessionLost,
         }
     }

@@ -70,6 +70,7 @@ impl OnceGuard {
     ///
     /// Safe, but the success may or may not be recorded. The lock is released in the background.
     pub async fn succeed(self) -> Result<(), OnceError> {
+        self.lock.acquisition.stop_hold_limit();
         Driven::call(async move {
             let record = tokio::select! {
                 biased;

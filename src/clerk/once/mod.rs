@@ -132,6 +132,13 @@ impl OnceRequest {
         self
     }
 
+    /// Limits how long the job holds its lock. A job that takes longer records no success. See
+    /// [`LockRequest::at_most`](super::LockRequest::at_most).
+    pub const fn at_most(mut self, time: Duration) -> Self {
+        self.terms.at_most = Some(time);
+        self
+    }
+
     /// Limits only the wait in the queue: the servers have the clerk's whole timeout to reply.
     #[cfg(feature = "internals")]
     #[doc(hidden)]

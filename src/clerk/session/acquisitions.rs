@@ -13,8 +13,10 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
 
 use self::releases::ReleaseQueue;
+use super::HoldLimit;
 use crate::clerk::error::LossReason;
 use crate::clerk::releases::PendingReleases;
 use crate::clerk::single_flight::locked;
@@ -29,6 +31,7 @@ pub(super) struct Acquisition {
     pub(super) acquired: Seq,
     /// The last known view when it was asked for.
     pub(super) asked_in: View,
+    pub(super) hold_limit: Option<HoldLimit>,
     state: Mutex<AcquisitionState>,
     changed: Notify,
 }
@@ -43,6 +46,13 @@ struct AcquisitionState {
     unreported: Option<Token>,
     /// Whether its guard was released or dropped.
     is_over: bool,
+}
+
+/// What the session does about a grant by itself, as the request's task may not run by then.
+#[derive(Debug, Default)]
+pub(in crate::clerk) struct GrantTerms {
+    pub(in crate::clerk) alternatives: Option<Arc<Alternatives>>,
+    pub(in crate::clerk) hold_limit: Option<HoldLimit>,
 }
 
 /// Requests of which only the first grant is wanted. The session releases the other grants when it
@@ -126,7 +136,7 @@ impl Acquisition {
         self.state().lost
     }
 
-    fn lose(&self, reason: LossReason) {
+    pub(super) fn lose(&self, reason: LossReason) {
         self.change(|state| {
             state.lost.get_or_insert(reason);
         });
@@ -153,8 +163,13 @@ impl Acquisition {
         }
     }
 
+    /// The state now. It does not depend on the timer of the hold limit, which may be late.
     fn state(&self) -> MutexGuard<'_, AcquisitionState> {
-        locked(&self.state)
+        let mut state = locked(&self.state);
+        if !state.is_over && self.hold_limit.as_ref().is_some_and(HoldLimit::is_reached) {
+            state.lost.get_or_insert(LossReason::HeldTooLong);
+        }
+        state
     }
 }
 
@@ -195,6 +210,8 @@ struct Entry {
     /// Whether its release is on the way.
     is_leaving: bool,
     alternatives: Option<Arc<Alternatives>>,
+    /// The task that enforces its hold limit. It ends with the entry.
+    hold_timer: Option<AbortOnDropHandle<()>>,
 }
 
 impl Acquisitions {
@@ -217,17 +234,13 @@ impl Acquisitions {
     }
 
     /// Adds the acquisition of `name` by the call `acquired`.
-    pub(super) fn add(
-        &self,
-        acquired: Seq,
-        name: LockName,
-        alternatives: Option<Arc<Alternatives>>,
-    ) -> Arc<Acquisition> {
+    pub(super) fn add(&self, acquired: Seq, name: LockName, terms: GrantTerms) -> Arc<Acquisition> {
         let mut table = self.table();
         let acquisition = Arc::new(Acquisition {
             name,
             acquired,
             asked_in: table.view,
+            hold_limit: terms.hold_limit,
             state: Mutex::default(),
             changed: Notify::new(),
         });
@@ -236,10 +249,18 @@ impl Acquisitions {
             known: None,
             known_since: 0,
             is_leaving: false,
-            alternatives,
+            alternatives: terms.alternatives,
+            hold_timer: None,
         };
         table.acquisitions.insert(acquired, entry);
         acquisition
+    }
+
+    /// Lets `timer` run until the acquisition by the call `acquired` is removed.
+    pub(super) fn keep_hold_timer(&self, acquired: Seq, timer: AbortOnDropHandle<()>) {
+        if let Some(entry) = self.table().acquisitions.get_mut(&acquired) {
+            entry.hold_timer = Some(timer);
+        }
     }
 
     /// Notes the answer to the call `acquired`. Returns what is known then: a notification may have
@@ -403,6 +424,15 @@ impl AcquisitionTable {
 
 impl Entry {
     fn learn(&mut self, known: Known, pages: u64) -> Known {
+        if let Some(limit) = &self.acquisition.hold_limit
+            && self.known != Some(known)
+        {
+            match known {
+                Known::Granted(_) => limit.start(),
+                // The earlier locks of a request for several share the limit.
+                Known::Queued => limit.stop(),
+            }
+        }
         self.known = Some(known);
         self.known_since = pages;
         known
@@ -460,7 +490,8 @@ mod tests {
     #[test]
     fn an_answer_older_than_what_is_known_has_no_effect() {
         let acquisitions = Acquisitions::new(View::first(ServerId::A), Arc::default());
-        let acquisition = acquisitions.add(Seq(1), LockName::new("x").expect("a name"), None);
+        let name = LockName::new("x").expect("a name");
+        let acquisition = acquisitions.add(Seq(1), name, GrantTerms::default());
         acquisitions.apply_notifications(&notifications(9, true));
         acquisitions.apply_notifications(&notifications(8, false));
         assert_eq!(acquisitions.revision().0, Revision(9));

@@ -9,6 +9,7 @@
 
 mod acquisitions;
 mod current;
+mod hold_limit;
 mod lease;
 mod pending_acquisition;
 mod renewal;
@@ -23,8 +24,9 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::lease::GuardState;
 
-pub(super) use self::acquisitions::Alternatives;
+pub(super) use self::acquisitions::{Alternatives, GrantTerms};
 pub(super) use self::current::{SessionHandle, Sessions};
+pub(super) use self::hold_limit::HoldLimit;
 pub(super) use self::lease::Sent;
 pub(super) use self::pending_acquisition::{AcquireAnswer, GuardView, PendingAcquisition};
 #[cfg(test)]
@@ -83,6 +85,13 @@ impl LeasedSession {
     /// a grant from the queue by a renewal: see `engine/leader/sessions.rs`.
     fn waits_briefly(&self) -> bool {
         self.lease.duration > WAITER_LEASE
+    }
+
+    /// Has the standby thread check often that the session's task runs, while the result is kept.
+    fn mark_urgent(&self) -> watch::Receiver<()> {
+        let mark = self.urgent.subscribe();
+        self.urgent.send_replace(());
+        mark
     }
 
     /// Closes the session at the `servers`, which releases all that it has.

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::task;
 use tokio::time::{Instant, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
-use super::acquisitions::{Acquisition, Alternatives, Known};
+use super::acquisitions::{Acquisition, GrantTerms, Known};
 use super::current::SessionHandle;
 use super::{GuardState, Kind, LeasedSession};
 use crate::clerk::call::{AskError, Call, TimeLimit, typed};
@@ -56,7 +57,7 @@ impl PendingAcquisition {
         name: &LockName,
         options: AcquireOptions,
         attributes: &AcquireAttributes,
-        alternatives: Option<Arc<Alternatives>>,
+        terms: GrantTerms,
         limit: &mut TimeLimit,
     ) -> Result<Option<AcquireAnswer>, AcquireError> {
         let (session, after) = (&*handle.session, limit.after);
@@ -64,7 +65,7 @@ impl PendingAcquisition {
         session.shared.released(name, limit).await.map_err(failed)?;
         let servers = &session.shared.servers;
         let (number, permit) = session.begin_call(servers, limit).await.map_err(failed)?;
-        let pending = Self::new(handle.clone(), number.seq, name.clone(), alternatives);
+        let pending = Self::new(handle.clone(), number.seq, name.clone(), terms);
         let (id, view) = (number.id(session.client), pending.view());
         let call = Call {
             request: Request::acquire(id, name.clone(), options, attributes.clone()),
@@ -93,25 +94,32 @@ impl PendingAcquisition {
         name: LockName,
         token: Token,
     ) -> Self {
-        let pending = Self::new(handle, acquired, name, None);
+        let pending = Self::new(handle, acquired, name, GrantTerms::default());
         (pending.session().acquisitions).answered(acquired, Known::Granted(token));
         pending
     }
 
-    fn new(
-        handle: Arc<SessionHandle>,
-        acquired: Seq,
-        name: LockName,
-        alternatives: Option<Arc<Alternatives>>,
-    ) -> Self {
-        let acquisition = (handle.session.acquisitions).add(acquired, name, alternatives);
-        Self {
+    fn new(handle: Arc<SessionHandle>, acquired: Seq, name: LockName, terms: GrantTerms) -> Self {
+        let acquisition = (handle.session.acquisitions).add(acquired, name, terms);
+        let pending = Self {
             handle,
             acquisition,
             released_in: None,
             held: None,
             blocking_task: None,
-        }
+        };
+        pending.start_hold_timer();
+        pending
+    }
+
+    fn start_hold_timer(&self) {
+        let Some(limit) = self.acquisition.hold_limit.clone() else {
+            return;
+        };
+        let enforced = limit.enforce(self.handle.session.clone(), self.acquisition.clone());
+        let timer = AbortOnDropHandle::new(self.background().spawn(enforced));
+        let acquisitions = &self.session().acquisitions;
+        acquisitions.keep_hold_timer(self.acquisition.acquired, timer);
     }
 
     fn interpret(
@@ -163,8 +171,7 @@ impl PendingAcquisition {
     /// Safe: the queue entry is kept.
     pub(in crate::clerk) async fn granted(&self, is_urgent: bool) -> Result<Token, LossReason> {
         let session = self.session();
-        let urgent = (is_urgent || session.waits_briefly()).then(|| session.urgent.subscribe());
-        urgent.as_ref().inspect(|_| session.urgent.send_replace(()));
+        let _urgent = (is_urgent || session.waits_briefly()).then(|| session.mark_urgent());
         granted(session, &self.acquisition).await
     }
 
@@ -210,7 +217,20 @@ impl PendingAcquisition {
 
     /// Until when the lock is certainly held, unless it is lost.
     pub(in crate::clerk) fn safe_until(&self) -> Instant {
-        self.session().lease.safe_until()
+        let leased = self.session().lease.safe_until();
+        self.hold_deadline().map_or(leased, |it| it.min(leased))
+    }
+
+    /// When the hold limit ends, if there is one.
+    pub(in crate::clerk) fn hold_deadline(&self) -> Option<Instant> {
+        self.acquisition.hold_limit.as_ref()?.deadline()
+    }
+
+    /// Lifts the hold limit, because the work has ended. A limit that was reached stays so.
+    pub(in crate::clerk) fn stop_hold_limit(&self) {
+        if let Some(limit) = &self.acquisition.hold_limit {
+            limit.stop();
+        }
     }
 
     pub(in crate::clerk) fn state(&self) -> GuardState {

@@ -269,8 +269,7 @@ impl LockRequest {
         waits: bool,
     ) -> Result<Option<(Ticket, Token)>, AcquireError> {
         let (name, lease) = (self.name?, Lease::new(lease)?);
-        let mut request = self.terms.begin(self.clerk)?;
-        request.ticket = Some(lease);
+        let request = self.terms.begin(self.clerk)?.for_ticket(lease)?;
         let granted = request.guard(&name, waits).await;
         if !matches!(granted, Ok(Some(_))) {
             request.settle(slice::from_ref(&name)).await;

@@ -62,6 +62,18 @@ impl Wanted {
         Ok(Self::Once(once, lifetime))
     }
 
+    /// Limits how long the lock is held, if there is a `limit`.
+    pub(super) fn at_most(self, limit: Option<Duration>) -> Self {
+        let Some(limit) = limit else {
+            return self;
+        };
+        match self {
+            Self::One(request) => Self::One(request.at_most(limit)),
+            Self::Any(request) => Self::Any(request.at_most(limit)),
+            Self::Once(request, lifetime) => Self::Once(request.at_most(limit), lifetime),
+        }
+    }
+
     /// The times of a job whose session has this `lease`; none for a lock.
     pub(super) const fn job_times(&self, lease: Duration) -> Option<JobTimes> {
         match self {

@@ -40,7 +40,7 @@ pub(super) use self::options::{GRACE_IN_LEASE, RunOptions};
 pub(super) use self::signals::note_ignored as note_ignored_signals;
 
 use self::acquire::{Hold, Wanted};
-use self::options::{GraceError, NoNameError, Terms};
+use self::options::{NoNameError, Terms, TermsError};
 use self::signals::{catch_forwarded, stop_job};
 use self::supervise::{Cut, Ended, supervise};
 use crate::cluster::Cluster;
@@ -71,7 +71,7 @@ pub(super) fn subprocess_main() -> Option<ExitCode> {
 #[derive(Debug, thiserror::Error)]
 enum Unfinished {
     #[error(transparent)]
-    Grace(#[from] GraceError),
+    Terms(#[from] TermsError),
     #[error(transparent)]
     NoName(#[from] NoNameError),
     #[error(transparent)]
@@ -100,7 +100,7 @@ impl Unfinished {
             Self::Once(OnceError::NotRecorded(_) | OnceError::RecordHeld(_)) => Exit::Unavailable,
             Self::NoProc | Self::System(_) | Self::CutShort(Cut::NoWatchdog(_)) => Exit::Internal,
             Self::CutShort(_) | Self::Lost(_) | Self::Once(OnceError::Lost(_)) => Exit::Lost,
-            Self::Grace(_) | Self::NoName(_) | Self::Once(_) => Exit::Usage,
+            Self::Terms(_) | Self::NoName(_) | Self::Once(_) => Exit::Usage,
         }
     }
 }
@@ -154,7 +154,7 @@ async fn acquire_and_run(
 ) -> Result<Exit, Unfinished> {
     let now = SystemTime::now();
     let at = options.at.map_or(now, |at| at.time(now));
-    let wanted = Wanted::new(clerk, options, at)?;
+    let wanted = Wanted::new(clerk, options, at)?.at_most(terms.hold_limit());
     report::unexpanded_key(options);
     let (request, names) = (&options.request, options.names());
     let job = wanted.job_times(terms.lease);

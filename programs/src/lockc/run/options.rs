@@ -23,6 +23,9 @@ pub(in crate::lockc) const GRACE_IN_LEASE: u32 = 5;
 /// has more than that left, and one whose renewal is repeated has about as much.
 const LONGEST_GRACE_IN_LEASE: u32 = 2;
 
+/// The fraction of a lease that the kernel may take to end killed processes.
+const KERNEL_MARGIN: u32 = 64;
+
 /// The options of `lockc run`.
 #[derive(Debug, Args)]
 pub(in crate::lockc) struct RunOptions {
@@ -123,6 +126,12 @@ pub(in crate::lockc) struct RunOptions {
     /// or the job runs twice, and below the period less that lateness, or a run is skipped.
     #[arg(long, value_name = "DURATION", value_parser = retention, allow_hyphen_values = true)]
     pub(super) at_least: Option<Duration>,
+    /// End the command if it still runs this long after the grant; default: no limit
+    ///
+    /// The command then gets SIGTERM, and SIGKILL after the grace period. The lock is released, no
+    /// success is recorded, and the exit code is 75.
+    #[arg(long, value_name = "DURATION", value_parser = options::span, allow_hyphen_values = true)]
+    at_most: Option<Duration>,
     /// The command, and its arguments
     #[arg(
         value_name = "COMMAND",
@@ -194,16 +203,46 @@ pub(super) struct Terms {
     pub(super) lease: Duration,
     /// How long the command may take to end.
     pub(super) grace: Duration,
+    /// How long after the grant the command is asked to end.
+    pub(super) at_most: Option<Duration>,
 }
 
-/// The grace is so long that a command would be ended although renewals are in time.
+impl Terms {
+    /// How long before the end of its lock the command is killed.
+    pub(super) fn kernel_margin(self) -> Duration {
+        self.lease / KERNEL_MARGIN
+    }
+
+    /// How long the guard may hold the lock. The watchdog sends SIGTERM one grace and the kernel's
+    /// margin before a lock ends, so with this limit it does so at `--at-most`.
+    pub(super) fn hold_limit(self) -> Option<Duration> {
+        let to_end = self.grace + self.kernel_margin();
+        self.at_most.map(|time| time.saturating_add(to_end))
+    }
+}
+
+/// Why the time limits of a command are invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "--grace {} is too long for --lease {}: it must be at most half of it",
-    humantime::format_duration(self.0.grace),
-    humantime::format_duration(self.0.lease)
-)]
-pub(super) struct GraceError(Terms);
+pub(super) enum TermsError {
+    /// A command would be ended although renewals are in time.
+    #[error(
+        "--grace {} is too long for --lease {}: it must be at most half of it",
+        humantime::format_duration(*.grace),
+        humantime::format_duration(*.lease)
+    )]
+    LongGrace { grace: Duration, lease: Duration },
+    #[error("--at-most must be longer than zero; leave it out for no limit")]
+    ZeroAtMost,
+    #[error(
+        "--at-most {} must not be shorter than --at-least {}",
+        humantime::format_duration(*.at_most),
+        humantime::format_duration(*.at_least)
+    )]
+    AtMostBelowAtLeast {
+        at_most: Duration,
+        at_least: Duration,
+    },
+}
 
 /// The names and the command are not on their sides of `--`, as in `lockc run -- make test`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -246,13 +285,22 @@ impl RunOptions {
         program.into_iter().chain(self.command.clone()).collect()
     }
 
-    pub(super) fn terms(&self) -> Result<Terms, GraceError> {
+    pub(super) fn terms(&self) -> Result<Terms, TermsError> {
         let lease = *self.lease;
         let grace = self.grace.unwrap_or(lease / GRACE_IN_LEASE);
-        let terms = Terms { lease, grace };
         if grace > lease / LONGEST_GRACE_IN_LEASE {
-            return Err(GraceError(terms));
+            return Err(TermsError::LongGrace { grace, lease });
         }
-        Ok(terms)
+        match (self.at_most, self.at_least) {
+            (Some(Duration::ZERO), _) => Err(TermsError::ZeroAtMost),
+            (Some(at_most), Some(at_least)) if at_most < at_least => {
+                Err(TermsError::AtMostBelowAtLeast { at_most, at_least })
+            }
+            (at_most, _) => Ok(Terms {
+                lease,
+                grace,
+                at_most,
+            }),
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! Supervises a command while its lock is held.
 //!
-//! The watchdog ends the command if the lock can no longer be renewed. This process tells it how
-//! long the lock is safe, and kills the command itself if the watchdog fails.
+//! The watchdog ends the command if the lock can no longer be renewed, or reaches its hold limit.
+//! This process tells it how long the lock is safe, and kills the command itself if the watchdog
+//! fails.
 
 use std::ffi::OsString;
 use std::future::pending;
@@ -43,9 +44,6 @@ const CHECK_EVERY: Duration = Duration::from_millis(5);
 /// renewals.
 const REPORTS_IN_LEASE: u32 = 16;
 
-/// The fraction of a lease that the kernel may take to end killed processes.
-const KERNEL_MARGIN: u32 = 64;
-
 /// How a command ended.
 #[derive(Debug)]
 pub(super) struct Ended {
@@ -66,6 +64,8 @@ pub(super) enum Cut {
     Lost(LossReason),
     #[error("the lock was not renewed in time")]
     NotRenewed,
+    #[error("the lock was held for longer than --at-most {}", humantime::format_duration(*.0))]
+    HeldTooLong(Duration),
     #[error("cannot restart the watchdog: {0}")]
     NoWatchdog(io::Error),
 }
@@ -123,7 +123,7 @@ pub(super) async fn supervise(
         let next = watch.next_check();
         tokio::select! {
             biased;
-            why = lock.lost(), if watch.cut_short.is_none() => watch.cut(Cut::Lost(why)),
+            why = lock.lost(), if watch.cut_short.is_none() => watch.handle_loss(why),
             report = next_report(&mut watch.watchdog) => watch.handle_report(report).await,
             _ = children.recv() => watch.check_children()?,
             signal = watch.signals.next() => watch.forward_signal(signal),
@@ -176,7 +176,7 @@ impl Supervisor<'_> {
         }
         let has_ended_it = self.watchdog.as_ref().is_some_and(Watchdog::has_ended_it);
         if has_ended_it || Instant::now() >= self.deadline() {
-            self.cut(Cut::NotRenewed);
+            self.cut(self.deadline_cause());
             if !self.job.has_ended() {
                 return None;
             }
@@ -194,7 +194,15 @@ impl Supervisor<'_> {
 
     /// The moment at which the group must be gone, unless the lock is renewed.
     fn deadline(&self) -> Instant {
-        Instant::from_std(self.lock.safe_until()) - self.terms.lease / KERNEL_MARGIN
+        Instant::from_std(self.lock.safe_until()) - self.terms.kernel_margin()
+    }
+
+    /// Why the deadline was not postponed.
+    fn deadline_cause(&self) -> Cut {
+        match self.terms.at_most {
+            Some(time) if self.lock.ends_by_hold_limit() => Cut::HeldTooLong(time),
+            _ => Cut::NotRenewed,
+        }
     }
 
     /// When to check again if nothing happens before.
@@ -261,9 +269,16 @@ impl Supervisor<'_> {
         }
     }
 
+    fn handle_loss(&mut self, reason: LossReason) {
+        match reason {
+            LossReason::HeldTooLong => self.cut(self.deadline_cause()),
+            reason => self.cut(Cut::Lost(reason)),
+        }
+    }
+
     async fn handle_report(&mut self, report: Report) {
         match report {
-            Report::Ends => self.cut(Cut::NotRenewed),
+            Report::Ends => self.cut(self.deadline_cause()),
             Report::Gone => self.replace_watchdog().await,
         }
     }
@@ -291,7 +306,7 @@ impl Supervisor<'_> {
     fn enforce(&mut self) {
         let now = Instant::now();
         if now >= self.deadline() {
-            self.cut(Cut::NotRenewed);
+            self.cut(self.deadline_cause());
             self.kill();
         } else if self.kill_at.is_some_and(|kill_at| now >= kill_at) {
             self.kill();

@@ -131,8 +131,9 @@ impl Entry {
         if self.is_leaving {
             return true;
         }
-        if self.acquisition.loss().is_some() {
-            return false;
+        if let Some(reason) = self.acquisition.loss() {
+            // After a hold limit, the lock stays held while the work stops.
+            return reason == LossReason::HeldTooLong;
         }
         let is_known_before = self.known_since < by.page;
         match (self.known, found) {

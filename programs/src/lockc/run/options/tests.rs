@@ -70,7 +70,8 @@ fn options_stand_before_or_after_the_name() {
         );
         assert_eq!(options.request.conflict_exit_code(), 9, "{line}");
         let [lease, grace] = [4_000, 800].map(Duration::from_millis);
-        assert_eq!(options.terms(), Ok(Terms { lease, grace }), "{line}");
+        let terms = options.terms().expect(line);
+        assert_eq!((terms.lease, terms.grace), (lease, grace), "{line}");
     }
 }
 
@@ -110,7 +111,12 @@ fn the_defaults_are_those_that_the_help_tells() {
         (false, None)
     );
     let [lease, grace] = [10, 2].map(Duration::from_secs);
-    assert_eq!(options.terms(), Ok(Terms { lease, grace }));
+    let terms = Terms {
+        lease,
+        grace,
+        at_most: None,
+    };
+    assert_eq!(options.terms(), Ok(terms));
     assert_eq!(
         (options.request.wait, options.request.conflict_exit_code()),
         (None, 1)
