@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 
 import lockservice
+import lockservice.testing
 
 RELEASED = Path(__file__).with_name("released-api.txt").read_text().splitlines()
 
@@ -34,7 +35,7 @@ def members(cls: type) -> Iterator[tuple[str, Any]]:
     if dataclasses.is_dataclass(cls):
         yield from ((field.name, None) for field in dataclasses.fields(cls))
     # Only a client creates instances of the other classes.
-    is_constructed = dataclasses.is_dataclass(cls) or cls.__name__ == "Client"
+    is_constructed = dataclasses.is_dataclass(cls) or cls.__name__ in ("Client", "Pair")
     for name in ["__call__", "__init__"] if is_constructed else ["__call__"]:
         if inspect.isfunction(member := getattr(cls, name)):
             yield name, member
@@ -43,7 +44,7 @@ def members(cls: type) -> Iterator[tuple[str, Any]]:
 def public_api() -> dict[str, Any]:
     """Maps each public name, and each base class, to its function if it has one."""
     api: dict[str, Any] = {}
-    for module in [lockservice, lockservice.asyncio]:
+    for module in [lockservice, lockservice.asyncio, lockservice.testing]:
         for name in module.__all__:
             item, path = getattr(module, name), f"{module.__name__}.{name}"
             api[path] = item if inspect.isfunction(item) else None
