@@ -211,3 +211,23 @@ def test_a_later_generator_interrupts_the_consumer_again(
             await for_ever()
 
     asyncio.run(main())
+
+
+@pytest.mark.skipif(not hasattr(asyncio, "timeout"), reason="Python 3.11 has added it")
+def test_a_loss_during_a_timeout_is_raised_when_the_consumer_goes_on(
+    aclient: AsyncClient, servers: Servers, name: str
+) -> None:
+    async def main() -> None:
+        generator = rows(aclient.lock(name), lambda: asyncio.sleep(PATIENCE))
+        held = await generator.__anext__()
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0):
+                try:
+                    await for_ever()
+                finally:
+                    servers.break_lock(name, held.token)
+                    assert await held.wait_lost() and await aclient.show(name)
+        with pytest.raises(LockLost):
+            await generator.__anext__()
+
+    asyncio.run(main())

@@ -14,9 +14,9 @@ from ._decorator import P, check_decorated, check_result
 from ._errors import LockLost, NotHeld
 from ._held import BaseHeld
 from ._info import Entry, History, LockInfo, Ticket, history_of, lock_info, secret_of
+from ._interpreter import Attempt, calling_site
 from ._lock import BaseLock, LeavingBlock, is_collected_at_exit
 from ._settings import Duration, Terms, wait_limit
-from ._site import Attempt, calling_site
 from ._wait import block
 
 T = TypeVar("T")
@@ -123,16 +123,15 @@ class RLock(Lock):
 @contextlib.contextmanager
 def _holding(held: Held) -> Iterator[None]:
     """Releases at the end of the block. For a job, an end without an exception is a success."""
-    error = None
     try:
         yield
-    except BaseException as raised:
-        error = raised
-        raise
-    finally:
+    except BaseException as error:
         if not is_collected_at_exit(error):
             with LeavingBlock(error):
-                held._release(has_succeeded=error is None)
+                held._release()
+        raise
+    with LeavingBlock(None):
+        held._release(has_succeeded=True)
 
 
 class Once(BaseOnce):

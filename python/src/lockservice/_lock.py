@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import inspect
 import itertools
 import os
 import sys
@@ -16,10 +15,10 @@ from . import _native
 from ._connection import Connection
 from ._errors import InvalidArgument, LockLost, NotHeld, Unavailable
 from ._held import BaseHeld
+from ._interpreter import Attempt, Site
 from ._process import logger
 from ._requests import Ask
 from ._settings import Duration, wait_limit
-from ._site import Attempt, Site
 
 H = TypeVar("H", bound=BaseHeld)
 
@@ -301,15 +300,3 @@ class LeavingBlock:
 def is_collected_at_exit(error: BaseException | None) -> bool:
     """Whether a block ends only because the exit closes its generator. Its work may go on."""
     return isinstance(error, GeneratorExit) and sys.is_finalizing()
-
-
-def is_being_closed(error: BaseException | None) -> bool:
-    """Whether `error` closes a coroutine, as the collector does in any thread. It must not suspend.
-
-    An async generator gets a `GeneratorExit` too, but may suspend.
-    """
-    if not isinstance(error, GeneratorExit) or not (origin := error.__traceback__):
-        return False
-    while origin.tb_next:
-        origin = origin.tb_next
-    return bool(origin.tb_frame.f_code.co_flags & inspect.CO_COROUTINE)

@@ -20,15 +20,15 @@ class OwnLocks:
     """The grants of a client, by holder and name."""
 
     def __init__(self) -> None:
-        self._grants: WeakValueDictionary[tuple[int, str], BaseHeld] = WeakValueDictionary()
+        self._grants: WeakValueDictionary[tuple[object, str], BaseHeld] = WeakValueDictionary()
 
     def note(self, owner: object, held: BaseHeld) -> None:
         for name, _ in held._guard.tokens:
-            self._grants[hash(owner), name] = held
+            self._grants[owner, name] = held
 
     def warn(self, owner: object, names: list[str], quantifier: Quantifier = any) -> None:
         """Logs a warning, once for each grant, if `owner` keeps itself from acquiring `names`."""
-        keys = [(hash(owner), name) for name in names]
+        keys = [(owner, name) for name in names]
         grants = map(self._grants.get, keys)
         if keys and quantifier(it and not it._guard.is_over for it in grants):
             for key in keys:

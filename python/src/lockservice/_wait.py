@@ -14,7 +14,8 @@ import select
 import sys
 import weakref
 from collections.abc import Callable
-from typing import TypeVar
+from contextvars import Context
+from typing import Any, TypeVar
 
 from . import _native, _process
 from ._errors import LockError
@@ -67,7 +68,8 @@ class Dispatcher:
         dispatcher: Dispatcher | None = known() if known else None
         if dispatcher is None:
             dispatcher = Dispatcher()
-            loop.add_reader(dispatcher._bell.fileno(), _Reader(dispatcher))
+            # The loop would keep the context variables of its first caller alive.
+            Context().run(loop.add_reader, dispatcher._bell.fileno(), _Reader(dispatcher))
             loops[loop] = weakref.ref(dispatcher)
         return dispatcher
 
@@ -97,6 +99,33 @@ class Dispatcher:
         while self._closers:
             self._closers.popitem()[1]()
         self._callbacks.clear()
+
+
+class TaskTie:
+    """Keeps the task of a holder alive, and calls `give_up` if its loop is closed first.
+
+    The tie ends with the task, which may have passed its lock on. A task that has failed must not
+    be kept: its traceback can hold a generator, which releases its lock only when it is collected.
+    """
+
+    def __init__(
+        self, task: asyncio.Task[Any], give_up: Callable[[], object], key: int | None = None
+    ) -> None:
+        self._task: asyncio.Task[Any] | None = task
+        self._dispatcher = Dispatcher.of(task.get_loop())
+        self._key = self._dispatcher.on_close(key, lambda: task.done() or give_up())
+        task.add_done_callback(self._on_task_end)
+
+    def _on_task_end(self, task: object) -> None:
+        self.stop(None)
+
+    def stop(self, error: BaseException | None) -> BaseException | None:
+        """Ends the tie. Takes and returns the error that ends the holder's block."""
+        self._dispatcher.forget(self._key)
+        if task := self._task:
+            self._task = None
+            task.remove_done_callback(self._on_task_end)
+        return error
 
 
 class _Reader:

@@ -8,28 +8,27 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
-import inspect
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from types import TracebackType
 from typing import Any, TypeVar
+from weakref import WeakKeyDictionary
 
 from ._base import BaseClient, BaseObserver, BaseOnce
-from ._cancel import CancelOnLoss, unless_done
+from ._cancel import CancelOnLoss
 from ._decorator import P, check_decorated, check_result
 from ._errors import LockLost, NotHeld
 from ._held import BaseHeld
 from ._info import Entry, History, LockInfo, Ticket, history_of, lock_info, secret_of
-from ._lock import BaseLock, Hold, LeavingBlock, is_being_closed, is_collected_at_exit
+from ._interpreter import Attempt, calling_site, coroutine_function, is_being_closed
+from ._lock import BaseLock, Hold, LeavingBlock, is_collected_at_exit
 from ._settings import Duration, Terms, wait_limit
-from ._site import Attempt, calling_site
-from ._wait import Dispatcher, complete
+from ._wait import Dispatcher, TaskTie, complete
 
 __all__ = ["Client", "Held", "Lock", "Observer", "Once", "RLock"]
 
 T = TypeVar("T")
 C = TypeVar("C", bound="Client")
-F = TypeVar("F", bound=Callable[..., Coroutine[Any, Any, Any]])
 
 
 class Held(BaseHeld):
@@ -58,12 +57,22 @@ class Held(BaseHeld):
         self._release_in_background()
 
 
-def _coroutine_function(function: F) -> F:
-    """Marks a plain function that returns a coroutine, so that mocks of it can be awaited."""
-    if sys.version_info >= (3, 12):
-        return inspect.markcoroutinefunction(function)
-    vars(function)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
-    return function
+# A task that has failed keeps its variables alive, so a hold must not refer to the task itself.
+_owners: WeakKeyDictionary[asyncio.Task[Any], object] = WeakKeyDictionary()
+
+
+def _owner_for(task: asyncio.Task[Any] | None) -> object:
+    return task and _owners.setdefault(task, object())
+
+
+def _current_task() -> asyncio.Task[Any] | None:
+    with contextlib.suppress(RuntimeError):  # no loop runs
+        return asyncio.current_task()
+    return None
+
+
+def _current_owner() -> object:
+    return _owner_for(_current_task())
 
 
 class Lock(BaseLock[Held]):
@@ -77,25 +86,28 @@ class Lock(BaseLock[Held]):
     _has_abandoned = False
 
     def _owner(self) -> object:
-        with contextlib.suppress(RuntimeError):  # no loop runs
-            return asyncio.current_task()
-        return None
+        return _current_owner()
 
     async def _grant(self, limit: float | None, owner: object) -> Held:
         return self._reenter(owner) or Held(await complete(self._request(limit, owner)))
 
     # `acquire` and `release` note their caller at once, as `wait_for` may run them in another task.
-    @_coroutine_function
+    @coroutine_function
     def acquire(
         self, blocking: bool = True, timeout: Duration | None = -1
     ) -> Coroutine[Any, Any, bool]:
         """Waits for the lock, in order of arrival. Returns False if others still hold it."""
-        return self._acquire(blocking, timeout, self._owner(), Attempt(self))
+        return self._acquire(blocking, timeout, _current_task(), Attempt(self))
 
     async def _acquire(
-        self, blocking: bool, timeout: Duration | None, caller: object, attempt: Attempt
+        self,
+        blocking: bool,
+        timeout: Duration | None,
+        caller: asyncio.Task[Any] | None,
+        attempt: Attempt,
     ) -> bool:
-        owner = caller or self._owner()
+        task = caller or _current_task()
+        owner = _owner_for(task)
         with attempt:
             attempt.waits = (limit := self._limit(blocking, timeout)) != 0
             dispatcher = Dispatcher.of(asyncio.get_running_loop())
@@ -104,22 +116,15 @@ class Lock(BaseLock[Held]):
                 hold = self._add(await self._grant(limit, owner), owner)
             finally:
                 dispatcher.forget(key)
-            if isinstance(owner, asyncio.Task) and not hold.unwatch:
-                self._tie_to_loop(hold, owner)
+            if task and not hold.unwatch:
+                self._tie_to_loop(hold, task)
         return not attempt.has_failed
 
     def _tie_to_loop(self, hold: Hold[Held], task: asyncio.Task[Any]) -> None:
         """Releases the hold if the loop is closed before `task` has ended."""
         if task.get_loop() is not asyncio.get_running_loop():
             return  # `run_coroutine_threadsafe`: the task outlives this loop
-        dispatcher = Dispatcher.of(task.get_loop())
-        key = dispatcher.on_close(None, unless_done(task, lambda: self._abandon_with_loop(hold)))
-
-        def untie(error: BaseException | None) -> BaseException | None:
-            dispatcher.forget(key)
-            return error
-
-        hold.unwatch = untie
+        hold.unwatch = TaskTie(task, lambda: self._abandon_with_loop(hold)).stop
 
     def _note_abandonment(self) -> None:
         """From now on, the collector may run the `finally` of a holder or waiter in any task."""
@@ -135,7 +140,7 @@ class Lock(BaseLock[Held]):
         if was_held:
             hold.held._abandon_with_loop()
 
-    @_coroutine_function
+    @coroutine_function
     def release(self) -> Coroutine[Any, Any, None]:
         """Releases the lock. Raises `LockLost` if it was not held until now."""
         return self._release(self._owner(), Attempt.failed_in_caller(self))
@@ -176,10 +181,9 @@ class Lock(BaseLock[Held]):
     async def __aenter__(self) -> Held:
         entry, owner = calling_site(), self._owner()
         held = await self._grant(self._timeout, owner)
-        watch = CancelOnLoss(held)
+        watch = CancelOnLoss(held, lambda: self._abandon_with_loop(hold))
         hold = self._add(held, owner, entry)
         hold.unwatch = watch.stop
-        watch.on_abandonment(lambda: self._abandon_with_loop(hold))
         return held
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
@@ -217,20 +221,22 @@ class RLock(Lock):
 @contextlib.asynccontextmanager
 async def _holding(held: Held) -> AsyncIterator[None]:
     """Releases at the end of the block. For a job, an end without an exception is a success."""
-    error, watch = None, CancelOnLoss(held)
-    watch.on_abandonment(held._abandon_with_loop)
+    watch = CancelOnLoss(held, held._abandon_with_loop)
+
+    async def leave(error: BaseException | None) -> None:
+        with LeavingBlock(watch.stop(error)):
+            if held._revocation or is_being_closed(error):
+                held._release_in_background()
+            else:
+                await held._release(has_succeeded=error is None)
+
     try:
         yield
-    except BaseException as raised:
-        error = raised
-        raise
-    finally:
+    except BaseException as error:
         if not is_collected_at_exit(error):
-            with LeavingBlock(watch.stop(error)):
-                if held._revocation or is_being_closed(error):
-                    held._release_in_background()
-                else:
-                    await held._release(has_succeeded=error is None)
+            await leave(error)
+        raise
+    await leave(None)
 
 
 class Once(BaseOnce):
@@ -238,9 +244,9 @@ class Once(BaseOnce):
 
     @contextlib.asynccontextmanager
     async def _run(self) -> AsyncIterator[Held | None]:
-        if guard := await complete(self._begin(asyncio.current_task())):
+        if guard := await complete(self._begin(_current_owner())):
             async with _holding(held := Held(guard)):
-                self._connection.own.note(asyncio.current_task(), held)
+                self._connection.own.note(_current_owner(), held)
                 yield held
         else:
             yield None
@@ -310,7 +316,7 @@ class Client(BaseClient[Lock, RLock, Once]):
     ) -> Ticket:
         """Acquires a lock for other processes. Nothing renews it: it ends after `lease`."""
         terms = Terms(name, value, shared, permits, weight)
-        return Ticket(*await complete(self._ticket(terms, lease, timeout, asyncio.current_task())))
+        return Ticket(*await complete(self._ticket(terms, lease, timeout, _current_owner())))
 
     async def acquire_any_ticket(
         self,
@@ -321,7 +327,7 @@ class Client(BaseClient[Lock, RLock, Once]):
         value: str | None = None,
     ) -> Ticket:
         """Like `acquire_ticket`, for exactly one of `names`. `Ticket.name` says which."""
-        call = self._any_ticket(names, value, lease, timeout, asyncio.current_task())
+        call = self._any_ticket(names, value, lease, timeout, _current_owner())
         return Ticket(*await complete(call))
 
     async def renew_ticket(self, ticket: Ticket | str) -> int:
@@ -337,7 +343,7 @@ class Client(BaseClient[Lock, RLock, Once]):
         """Holds and renews the lock of a ticket during a block, and then releases it."""
         held = Held(await complete(self._connection.clerk().resume_ticket(secret_of(ticket))))
         async with _holding(held):
-            self._connection.own.note(asyncio.current_task(), held)
+            self._connection.own.note(_current_owner(), held)
             yield held
 
     async def close(self) -> None:
