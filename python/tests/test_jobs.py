@@ -103,13 +103,33 @@ def test_a_job_that_returns_its_work_undone_is_not_recorded(
     async def wrapper() -> object:
         return asyncio.sleep(0)
 
+    async def starter() -> object:
+        return asyncio.create_task(asyncio.sleep(0))
+
     for job in (lambda: asyncio.sleep(0), lambda: (it for it in "a"), lambda: stream()):
         with pytest.raises(TypeError, match="finish its work"):
             client.once(name, "a")(job)()
-    with pytest.raises(TypeError, match="finish its work"):
-        asyncio.run(aclient.once(name, "a")(wrapper)())
+    for job in (wrapper, starter):
+        with pytest.raises(TypeError, match="finish its work"):
+            asyncio.run(aclient.once(name, "a")(job)())
     with client.once(name, "a") as due:
         assert due
+
+
+def test_a_result_that_merely_can_be_awaited_is_a_success(
+    client: Client, aclient: AsyncClient, name: str
+) -> None:
+    class Row:
+        def __await__(self) -> object:
+            pytest.fail("awaited")
+
+    async def create() -> Row:
+        return row
+
+    row = Row()
+    assert [client.once(name, "a")(lambda: row)() for _ in range(2)] == [row, None]
+    assert [asyncio.run(aclient.once(name, "b")(create)()) for _ in range(2)] == [row, None]
+    assert asyncio.run(aclient.lock(name)(create)()) is row
 
 
 def test_a_cancellation_after_a_success_keeps_the_record(

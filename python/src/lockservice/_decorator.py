@@ -5,10 +5,13 @@ The work would run without the lock, and a job would be recorded as a success.
 
 from __future__ import annotations
 
-import contextlib
+import asyncio
 import inspect
 import sys
+from collections.abc import Coroutine
 from typing import TYPE_CHECKING, TypeVar
+
+from ._interpreter import is_generator_manager
 
 if sys.version_info >= (3, 10):
     from typing import ParamSpec
@@ -32,10 +35,13 @@ def check_decorated(function: object, *, is_async: bool) -> None:
 
 
 def check_result(result: T) -> T:
-    """The same for a wrapper of such a function, which shows only in its result."""
-    is_manager = type(result).__module__ == contextlib.__name__ and hasattr(result, "gen")
-    is_generator = is_manager or inspect.isgenerator(result) or inspect.isasyncgen(result)
-    if is_generator or inspect.isawaitable(result):
+    """The same for a wrapper of such a function, which shows only in its result.
+
+    `__await__` alone is no sign of unfinished work: the rows of some ORMs have it, as do clients.
+    """
+    is_generator = inspect.isgenerator(result) or inspect.isasyncgen(result)
+    is_pending = isinstance(result, Coroutine) or asyncio.isfuture(result)
+    if is_generator or is_pending or is_generator_manager(result):
         if inspect.iscoroutine(result):
             result.close()
         raise TypeError(f"the function must finish its work before it returns, but gave {result!r}")
