@@ -42,12 +42,14 @@ impl Wait {
         }
     }
 
-    /// Limits the wait for the servers, where [`limit`](Self::limit) has not.
+    /// Limits the wait for the servers, where [`limit`](Self::limit) has not: for a short wait,
+    /// and for a try.
     pub(crate) async fn run<T>(
         self,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        let Some(limit) = self.short().map(|wait| wait + SHORTEST_REPLY_TIMEOUT) else {
+        let brief = self.0.filter(|wait| *wait < SHORTEST_REPLY_TIMEOUT);
+        let Some(limit) = brief.map(|wait| wait + SHORTEST_REPLY_TIMEOUT) else {
             return work.await;
         };
         let silent = |_| Failure::new("Unavailable", format!("no server answered in {limit:?}"));

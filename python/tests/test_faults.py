@@ -5,8 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import signal
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from support import LONG_LEASE, PATIENCE, SHORT_LEASE, Servers, running, wait_until
@@ -110,3 +113,31 @@ def test_a_denial_is_an_error_of_its_own(tmp_path: Path) -> None:
         assert client.lock("allowed/a").acquire()
         with pytest.raises(lockservice.AccessDenied):
             client.campaign("other").acquire()
+
+
+@pytest.mark.parametrize("interface", [lockservice, lockservice.asyncio])
+def test_a_try_at_silent_servers_has_a_short_limit_and_waits_for_no_cleanup(
+    own_servers: Servers, name: str, interface: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def run(call: Callable[[], Any]) -> object:
+        return call() if interface is lockservice else asyncio.run(call())
+
+    client = interface.Client(lease=LONG_LEASE, timeout=PATIENCE)
+    tries = [
+        lambda: client.lock(name).acquire(timeout=0),
+        lambda: client.lock(name).acquire(blocking=False),
+        client.lock_any([name], timeout=0).acquire,
+        client.lock_all([name], timeout=0).acquire,
+        client.once(name, "a", timeout=0)(Mock() if interface is lockservice else AsyncMock()),
+        lambda: client.acquire_ticket(name, lease=SHORT_LEASE, timeout=0),
+    ]
+    assert run(client.lock(f"{name}/opens-the-session").acquire)
+    for waits_for_cleanup in "block", "complete":
+        monkeypatch.setattr(f"lockservice._wait.{waits_for_cleanup}", None)
+    own_servers.send(signal.SIGSTOP)
+    with ThreadPoolExecutor(len(tries)) as pool:
+        for result in [pool.submit(run, it) for it in tries]:
+            with pytest.raises(Unavailable, match="in 2s"):
+                result.result()
+    own_servers.send(signal.SIGCONT)
+    assert Client().campaign(name).acquire(timeout=PATIENCE)

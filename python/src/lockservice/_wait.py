@@ -2,6 +2,7 @@
 
 A call that fails or is interrupted may leave a queue entry or a grant, which the clerk releases in
 the background. Both ways wait briefly for that before they raise, as the process may exit next.
+If the servers are unavailable, that wait would only overrun the caller's time limit.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from contextvars import Context
 from typing import Any, TypeVar
 
 from . import _native, _process
-from ._errors import LockError
+from ._errors import LockError, Unavailable
 
 T = TypeVar("T")
 
@@ -46,6 +47,9 @@ def block(call: _native.Call[T]) -> T:
         if len(idle) < _MOST_IDLE_BELLS:
             idle.append((bell, wait, made_by))
         return call.result()
+    except Unavailable:
+        call.abandon()
+        raise
     except BaseException:
         if cleanup := call.cancel():
             block(cleanup)
@@ -161,6 +165,9 @@ async def complete(call: _native.Call[T], *, shielded: bool = False) -> T:
             dispatcher.on_close(key, call.abandon)
         await (_outlast_cancellation(call, done) if shielded else done)
         return call.result()
+    except Unavailable:
+        call.abandon()
+        raise
     except BaseException as error:
         cleanup = call.cancel()
         # A coroutine that is being closed must not suspend.
