@@ -80,6 +80,21 @@ impl Call {
         }
     }
 
+    /// Starts `work` at once. The call only waits for it, and so does its cleanup.
+    pub(crate) fn detached(
+        py: Python<'_>,
+        work: impl Future<Output = Result<(), Failure>> + Send + 'static,
+    ) -> PyResult<Self> {
+        let (reply, result) = oneshot::channel();
+        let task = Process::current(py)?.runtime.spawn(async {
+            let _ = reply.send(work.await);
+        });
+        let call = Self::new(async { result.await.map_err(|_| no_result())? });
+        Ok(call.on_cancel(async {
+            let _ = task.await;
+        }))
+    }
+
     /// Runs `cleanup` after the call was cancelled, and its result dropped.
     pub(crate) fn on_cancel(mut self, cleanup: impl Future<Output = ()> + Send + 'static) -> Self {
         self.cleanup = Local::new(Mutex::new(Some(Box::pin(cleanup))));
@@ -135,7 +150,7 @@ impl Call {
         {
             return output(py);
         }
-        Err(Failure::new("LockError", "internal error: the call has no result").into())
+        Err(no_result().into())
     }
 
     /// Cancels the call at once. If it has a cleanup, returns a call that waits for that.
@@ -150,4 +165,8 @@ impl Call {
     fn abandon(&self) {
         self.clean_up(Process::running().map(|it| it.unawaited.subscribe()));
     }
+}
+
+fn no_result() -> Failure {
+    Failure::new("LockError", "internal error: the call has no result")
 }

@@ -124,7 +124,8 @@ impl Guard {
     where
         F: Future<Output = Result<(), Failure>> + Send,
     {
-        let (mut changes, name) = (self.kind.get()?.subscribe(), self.names().join(", "));
+        let mut changes = self.kind.get()?.subscribe();
+        let name = self.names().join(", ");
         Ok(Call::new(async move {
             let kind = changes.borrow_and_update().clone().ok_or_else(released)?;
             tokio::select! {
@@ -208,13 +209,14 @@ impl Guard {
         })
     }
 
-    /// Records the success of a job first. The lock is released even if the call is dropped.
-    fn release(&self, has_succeeded: bool) -> PyResult<Call> {
+    /// Records the success of a job, and releases the lock. Both go on if the call is dropped.
+    fn release(&self, py: Python<'_>, has_succeeded: bool) -> PyResult<Call> {
         let mut shared = self.kind.get()?.send_replace(None).ok_or_else(released)?;
-        let (clerk, is_ticket) = (self.clerk.get()?.clone(), self.is_ticket);
+        let clerk = self.clerk.get()?.clone();
+        let is_ticket = self.is_ticket;
         let names = self.names();
         let name = names.join(", ");
-        let call = Call::new(async move {
+        let release = async move {
             let kind = loop {
                 match Arc::try_unwrap(shared) {
                     Ok(kind) => break kind,
@@ -225,8 +227,11 @@ impl Guard {
             };
             let released = kind.release(has_succeeded).await;
             released.map_err(|failure| failure.about(&name))
-        });
-        Ok(call.on_cancel(async move {
+        };
+        if has_succeeded {
+            return Call::detached(py, release);
+        }
+        Ok(Call::new(release).on_cancel(async move {
             if is_ticket {
                 tickets_released(&clerk).await;
             } else {

@@ -71,6 +71,10 @@ class Connection:
         _process.current()
         return _native.Clerk(self._settings)
 
+    @property
+    def lease(self) -> float:
+        return self._lease
+
     def clerk(self) -> _native.Clerk:
         if self._is_closed:
             raise ClientClosed("the client is closed")

@@ -13,6 +13,7 @@ import itertools
 import os
 import select
 import sys
+import time
 import weakref
 from collections.abc import Callable
 from contextvars import Context
@@ -146,11 +147,11 @@ class _Reader:
             self._dispatcher._close()
 
 
-async def complete(call: _native.Call[T], *, shielded: bool = False) -> T:
+async def complete(call: _native.Call[T], *, shield_for: float = 0) -> T:
     """Runs `call`, and suspends the task until it ends.
 
     The result stays in the call until the task runs, so a cancellation cannot lose a grant.
-    If the call is `shielded`, a cancellation is raised only after its end.
+    A cancellation first waits up to `shield_for` seconds for the end of the call.
     """
     loop, key = asyncio.get_running_loop(), -1
     dispatcher, done = Dispatcher.of(loop), loop.create_future()
@@ -161,9 +162,9 @@ async def complete(call: _native.Call[T], *, shielded: bool = False) -> T:
 
     try:
         key = dispatcher.start(call, wake)
-        if not shielded:
+        if not shield_for:
             dispatcher.on_close(key, call.abandon)
-        await (_outlast_cancellation(call, done) if shielded else done)
+        await (_outlast_cancellation(call, done, shield_for) if shield_for else done)
         return call.result()
     except Unavailable:
         call.abandon()
@@ -178,14 +179,21 @@ async def complete(call: _native.Call[T], *, shielded: bool = False) -> T:
         dispatcher.forget(key)
 
 
-async def _outlast_cancellation(call: _native.Call[object], done: asyncio.Future[None]) -> None:
+async def _outlast_cancellation(
+    call: _native.Call[object], done: asyncio.Future[None], seconds: float
+) -> None:
     """Waits in the caller's task, because the end of `asyncio.run` would cancel another one too."""
     try:
         await asyncio.shield(done)
     except asyncio.CancelledError:
-        while not done.done():
+        deadline = time.monotonic() + seconds
+        while not done.done() and (left := deadline - time.monotonic()) > 0:
             with contextlib.suppress(asyncio.CancelledError):
-                await asyncio.shield(done)
+                await asyncio.wait([done], timeout=left)
+        if not done.done():
+            _process.logger.warning("the end of a cancelled task's work is not confirmed yet")
+            call.abandon()
+            raise
         try:
             call.result()
         except LockError as failure:

@@ -44,9 +44,9 @@ class Held(BaseHeld):
         """Replaces the value that others see. The token stays."""
         await complete(self._guard.set_value(value))
 
-    async def _release(self, has_succeeded: bool = False) -> None:
+    async def _release(self, has_succeeded: bool = False, shield_for: float = 0) -> None:
         try:
-            await complete(self._begin_release(has_succeeded), shielded=has_succeeded)
+            await complete(self._begin_release(has_succeeded), shield_for=shield_for)
         except LockLost:
             self._was_lost = True
             raise
@@ -219,7 +219,7 @@ class RLock(Lock):
 
 
 @contextlib.asynccontextmanager
-async def _holding(held: Held) -> AsyncIterator[None]:
+async def _holding(held: Held, lease: float) -> AsyncIterator[None]:
     """Releases at the end of the block. For a job, an end without an exception is a success."""
     watch = CancelOnLoss(held, held._abandon_with_loop)
 
@@ -227,8 +227,10 @@ async def _holding(held: Held) -> AsyncIterator[None]:
         with LeavingBlock(watch.stop(error)):
             if held._revocation or is_being_closed(error):
                 held._release_in_background()
+            elif error is None:
+                await held._release(has_succeeded=True, shield_for=lease)
             else:
-                await held._release(has_succeeded=error is None)
+                await held._release()
 
     try:
         yield
@@ -245,7 +247,7 @@ class Once(BaseOnce):
     @contextlib.asynccontextmanager
     async def _run(self) -> AsyncIterator[Held | None]:
         if guard := await complete(self._begin(_current_owner())):
-            async with _holding(held := Held(guard)):
+            async with _holding(held := Held(guard), self._connection.lease):
                 self._connection.own.note(_current_owner(), held)
                 yield held
         else:
@@ -342,7 +344,7 @@ class Client(BaseClient[Lock, RLock, Once]):
     async def resume_ticket(self, ticket: Ticket | str) -> AsyncIterator[Held]:
         """Holds and renews the lock of a ticket during a block, and then releases it."""
         held = Held(await complete(self._connection.clerk().resume_ticket(secret_of(ticket))))
-        async with _holding(held):
+        async with _holding(held, self._connection.lease):
             self._connection.own.note(_current_owner(), held)
             yield held
 
