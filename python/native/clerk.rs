@@ -57,17 +57,29 @@ impl Clerk {
         self.0.get().is_err()
     }
 
-    fn acquire(&self, terms: Terms, wait: Option<f64>, campaigns: bool) -> PyResult<Call> {
+    fn acquire(
+        &self,
+        terms: Terms,
+        wait: Option<f64>,
+        at_most: Option<f64>,
+        campaigns: bool,
+    ) -> PyResult<Call> {
         Ok(request::one(
             self.0.get()?,
             terms,
             Wait::new(wait),
+            at_most,
             campaigns,
         ))
     }
 
-    fn acquire_any(&self, names: Vec<String>, wait: Option<f64>) -> PyResult<Call> {
-        Ok(request::any(self.0.get()?, names, Wait::new(wait)))
+    fn acquire_any(
+        &self,
+        names: Vec<String>,
+        wait: Option<f64>,
+        at_most: Option<f64>,
+    ) -> PyResult<Call> {
+        Ok(request::any(self.0.get()?, names, Wait::new(wait), at_most))
     }
 
     fn acquire_all(
@@ -76,9 +88,17 @@ impl Clerk {
         is_shared: bool,
         permits: Option<u32>,
         wait: Option<f64>,
+        at_most: Option<f64>,
     ) -> PyResult<Call> {
         let wait = Wait::new(wait);
-        Ok(request::all(self.0.get()?, names, is_shared, permits, wait))
+        Ok(request::all(
+            self.0.get()?,
+            names,
+            is_shared,
+            permits,
+            wait,
+            at_most,
+        ))
     }
 
     fn once(
@@ -87,6 +107,7 @@ impl Clerk {
         occasion: Occasion,
         schedule: Schedule,
         wait: Option<f64>,
+        at_most: Option<f64>,
     ) -> PyResult<Call> {
         Ok(request::once(
             self.0.get()?,
@@ -94,6 +115,7 @@ impl Clerk {
             occasion,
             schedule,
             Wait::new(wait),
+            at_most,
         ))
     }
 
@@ -114,26 +136,31 @@ impl Clerk {
         wait: Option<f64>,
         lease: f64,
     ) -> PyResult<Call> {
-        let (clerk, wait, lease) = (self.0.get()?, Wait::new(wait), duration(lease));
+        let clerk = self.0.get()?;
+        let wait = Wait::new(wait);
+        let lease = duration(lease);
         Ok(request::any_ticket(clerk, &names, value, wait, lease))
     }
 
     fn renew_ticket(&self, secret: &str) -> PyResult<Call> {
-        let (clerk, ticket) = (self.0.get()?.clone(), ticket(secret)?);
+        let clerk = self.0.get()?.clone();
+        let ticket = ticket(secret)?;
         Ok(Call::new(async move {
             Ok(clerk.renew_ticket(&ticket).await?.0)
         }))
     }
 
     fn release_ticket(&self, secret: &str) -> PyResult<Call> {
-        let (clerk, ticket) = (self.0.get()?.clone(), ticket(secret)?);
+        let clerk = self.0.get()?.clone();
+        let ticket = ticket(secret)?;
         Ok(Call::new(async move {
             Ok(clerk.release_ticket(&ticket).await?)
         }))
     }
 
     fn resume_ticket(&self, secret: &str) -> PyResult<Call> {
-        let (clerk, ticket) = (self.0.get()?.clone(), ticket(secret)?);
+        let clerk = self.0.get()?.clone();
+        let ticket = ticket(secret)?;
         Ok(Call::new(async move {
             let guard = clerk.resume_ticket(&ticket).await?;
             Ok(Guard::new(clerk, Kind::Ticket(guard)))
@@ -144,7 +171,8 @@ impl Clerk {
         let clerk = self.0.get()?.clone();
         Ok(Call::new(async move {
             let lock = clerk.show(name).await?;
-            let (holders, queue) = (entries(lock.holders()), entries(lock.queue()));
+            let holders = entries(lock.holders());
+            let queue = entries(lock.queue());
             Ok((lock.is_unowned, holders, queue, lock.waiters))
         }))
     }
@@ -163,7 +191,8 @@ impl Clerk {
     }
 
     fn close(&self) -> PyResult<Call> {
-        let (clerk, cleanup) = (self.0.get()?.clone(), self.0.get()?.clone().close());
+        let clerk = self.0.get()?.clone();
+        let cleanup = clerk.clone().close();
         let call = Call::new(async move {
             clerk.close().await;
             Ok(())

@@ -66,11 +66,17 @@ fn class_of(error: &Error) -> &'static str {
         | Error::Inspect(InspectError::Closed)
         | Error::Ticket(TicketError::Closed) => "ClientClosed",
         Error::Lost(_)
+        | Error::Acquire(AcquireError::HeldTooLong)
         | Error::Once(OnceError::Lost(_))
         | Error::Release(ReleaseError::NotHeld | ReleaseError::Lost(_))
         | Error::Ticket(TicketError::Ended | TicketError::Broken) => "LockLost",
         Error::Acquire(
-            InvalidLease(_) | InvalidName(_) | InvalidValue(_) | InvalidWeight { .. } | NoNames,
+            InvalidLease(_)
+            | InvalidName(_)
+            | InvalidValue(_)
+            | InvalidWeight { .. }
+            | NoNames
+            | AcquireError::ZeroAtMost,
         )
         | Error::Connect(ConnectError::InvalidLease(_) | ConnectError::InvalidName(_))
         | Error::Env(_)

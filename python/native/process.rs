@@ -95,7 +95,8 @@ impl Process {
             child: OnceLock::new(),
         });
         let thread = thread::Builder::new().name("lockservice".to_owned());
-        let (forks, (report, runs)) = (mem::take(&mut *locked(&EARLY_FORKS)), sync_channel(1));
+        let forks = mem::take(&mut *locked(&EARLY_FORKS));
+        let (report, runs) = sync_channel(1);
         thread.spawn(move || {
             runtime.block_on(async move {
                 let _ = report.send(());
@@ -172,7 +173,8 @@ impl Pause {
 /// Pauses the runtime, also one that starts later.
 #[pyfunction]
 pub(crate) fn pause(py: Python<'_>) -> Pause {
-    let ((report, paused), (resume, resumed)) = (sync_channel(1), sync_channel(1));
+    let (report, paused) = sync_channel(1);
+    let (resume, resumed) = sync_channel(1);
     let Some(process) = Process::running() else {
         let mut forks = locked(&EARLY_FORKS);
         forks.retain(|it| (it.get()).is_ok_and(|it| it.try_recv() == Err(TryRecvError::Empty)));

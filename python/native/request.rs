@@ -51,8 +51,23 @@ fn tried<G>(tried: TryAcquired<G>, name: &str) -> Result<G, Failure> {
     tried.acquired().ok_or_else(|| held(name))
 }
 
-pub(crate) fn one(clerk: &Clerk, terms: Terms, wait: Wait, campaigns: bool) -> Call {
-    let (owner, (name, request)) = (clerk.clone(), terms.request(clerk, wait));
+fn limit_hold<R>(request: R, seconds: Option<f64>, at_most: fn(R, Duration) -> R) -> R {
+    match seconds {
+        Some(seconds) => at_most(request, duration(seconds)),
+        None => request,
+    }
+}
+
+pub(crate) fn one(
+    clerk: &Clerk,
+    terms: Terms,
+    wait: Wait,
+    at_most: Option<f64>,
+    campaigns: bool,
+) -> Call {
+    let owner = clerk.clone();
+    let (name, request) = terms.request(clerk, wait);
+    let request = limit_hold(request, at_most, LockRequest::at_most);
     let cleanup = locks_released(clerk.clone(), vec![name.clone()]);
     let acquired = async move {
         let guard = if wait.is_zero() {
@@ -67,8 +82,10 @@ pub(crate) fn one(clerk: &Clerk, terms: Terms, wait: Wait, campaigns: bool) -> C
     Call::new(wait.run(acquired)).on_cancel(cleanup)
 }
 
-pub(crate) fn any(clerk: &Clerk, names: Vec<String>, wait: Wait) -> Call {
-    let (owner, all, request) = (clerk.clone(), names.join(", "), clerk.request_any(&names));
+pub(crate) fn any(clerk: &Clerk, names: Vec<String>, wait: Wait, at_most: Option<f64>) -> Call {
+    let owner = clerk.clone();
+    let all = names.join(", ");
+    let request = limit_hold(clerk.request_any(&names), at_most, AnyRequest::at_most);
     let request = wait.limit(request, AnyRequest::timeout, AnyRequest::queue_timeout);
     let acquired = async move {
         let guard = if wait.is_zero() {
@@ -87,8 +104,11 @@ pub(crate) fn all(
     is_shared: bool,
     permits: Option<u32>,
     wait: Wait,
+    at_most: Option<f64>,
 ) -> Call {
-    let (owner, all, mut request) = (clerk.clone(), names.join(", "), clerk.request_all(&names));
+    let owner = clerk.clone();
+    let all = names.join(", ");
+    let mut request = limit_hold(clerk.request_all(&names), at_most, AllRequest::at_most);
     if is_shared {
         request = request.shared();
     }
@@ -118,6 +138,7 @@ pub(crate) fn once(
     occasion: Occasion,
     (at, remember): Schedule,
     wait: Wait,
+    at_most: Option<f64>,
 ) -> Call {
     let mut request = match occasion {
         (Some(key), _) => clerk.once(&name, key),
@@ -132,10 +153,9 @@ pub(crate) fn once(
         Some(seconds) => request.remember(duration(seconds)),
     };
     let request = wait.limit(request, OnceRequest::timeout, OnceRequest::queue_timeout);
-    let (owner, cleanup) = (
-        clerk.clone(),
-        locks_released(clerk.clone(), vec![name.clone()]),
-    );
+    let request = limit_hold(request, at_most, OnceRequest::at_most);
+    let owner = clerk.clone();
+    let cleanup = locks_released(clerk.clone(), vec![name.clone()]);
     let begun = async move {
         let once = if wait.is_zero() {
             tried(request.try_begin().await?, &name)?
@@ -166,7 +186,8 @@ pub(crate) fn any_ticket(
     wait: Wait,
     lease: Duration,
 ) -> Call {
-    let (all, request) = (names.join(", "), clerk.request_any(names));
+    let all = names.join(", ");
+    let request = clerk.request_any(names);
     let request = value.into_iter().fold(request, AnyRequest::value);
     let request = wait.limit(request, AnyRequest::timeout, AnyRequest::queue_timeout);
     issue(clerk.clone(), wait, async move {

@@ -13,7 +13,18 @@ from ._errors import InvalidArgument
 from ._info import Entry, entries
 from ._lock import BaseLock
 from ._requests import AskAll, AskAny, AskOne, Occasion
-from ._settings import Duration, File, Remember, Terms, expect, lifetime, path, seconds, wait_limit
+from ._settings import (
+    Duration,
+    File,
+    Remember,
+    Terms,
+    expect,
+    hold_limit,
+    lifetime,
+    path,
+    seconds,
+    wait_limit,
+)
 
 L = TypeVar("L", bound="BaseLock[Any]")
 R = TypeVar("R", bound="BaseLock[Any]")
@@ -23,6 +34,8 @@ J = TypeVar("J", bound="BaseOnce")
 class BaseOnce:
     """A job that succeeds once for each key or period."""
 
+    _at_most: float | None = None  # the pickles of 0.4.0 lack it
+
     def __init__(
         self,
         connection: Connection,
@@ -31,19 +44,23 @@ class BaseOnce:
         at: datetime | None,
         remember: Remember | None,
         timeout: Duration | None,
+        at_most: Duration | None,
     ) -> None:
         expect("name", name, str, "a string")
         expect("at", at, (datetime, type(None)), "a datetime")
         self._connection, self._name, self._occasion = connection, name, occasion
         self._schedule = None if at is None else seconds("at", at.timestamp()), lifetime(remember)
         self._timeout = wait_limit(timeout)
+        self._at_most = hold_limit(at_most)
         self._unused = [True]
 
     def _begin(self, owner: object) -> _native.Call[_native.Guard | None]:
         if self._timeout != 0:
             self._connection.own.warn(owner, [self._name])
         clerk = self._connection.clerk()
-        return clerk.once(self._name, self._occasion(), self._schedule, self._timeout)
+        return clerk.once(
+            self._name, self._occasion(), self._schedule, self._timeout, self._at_most
+        )
 
     def _use_as_block(self) -> None:
         try:
@@ -123,34 +140,59 @@ class BaseClient(Generic[L, R, J]):
         permits: int | None = None,
         weight: int = 1,
         value: str | None = None,
+        at_most: Duration | None = None,
     ) -> L:
         """Returns the lock `name`, not yet acquired.
 
         `timeout` limits the wait of `with`, and of an `acquire` that sets none. The lock has one
         holder, any number if it is `shared`, or as many as `permits`, of which this one takes
         `weight`. Others see `value` in `show` and `observe`.
+
+        `at_most` after its grant, the lock is lost. It is freed a second later, even if the program
+        hangs. The other locks and the jobs take this limit too.
         """
         terms = Terms(name, value, shared, permits, weight).checked()
-        return self._lock_type(self, [name], AskOne(terms), timeout)
+        return self._lock_type(self, [name], AskOne(terms, at_most=hold_limit(at_most)), timeout)
 
-    def rlock(self, name: str, *, timeout: Duration | None = None, value: str | None = None) -> R:
+    def rlock(
+        self,
+        name: str,
+        *,
+        timeout: Duration | None = None,
+        value: str | None = None,
+        at_most: Duration | None = None,
+    ) -> R:
         """Returns an exclusive lock that its thread or task can acquire again.
 
-        All reentrant locks of this client with that name count as one.
+        All reentrant locks of this client with that name count as one. Only the `at_most` of the
+        outermost acquisition applies.
         """
-        return self._rlock_type(self, [name], AskOne(Terms(name, value).checked()), timeout)
+        ask = AskOne(Terms(name, value).checked(), at_most=hold_limit(at_most))
+        return self._rlock_type(self, [name], ask, timeout)
 
     def campaign(
-        self, name: str, *, timeout: Duration | None = None, value: str | None = None
+        self,
+        name: str,
+        *,
+        timeout: Duration | None = None,
+        value: str | None = None,
+        at_most: Duration | None = None,
     ) -> L:
         """Returns a lock whose holder is the leader. It waits through outages of any length."""
         terms = Terms(name, value).checked()
-        return self._lock_type(self, [name], AskOne(terms, campaigns=True), timeout)
+        ask = AskOne(terms, campaigns=True, at_most=hold_limit(at_most))
+        return self._lock_type(self, [name], ask, timeout)
 
-    def lock_any(self, names: Iterable[str], *, timeout: Duration | None = None) -> L:
+    def lock_any(
+        self,
+        names: Iterable[str],
+        *,
+        timeout: Duration | None = None,
+        at_most: Duration | None = None,
+    ) -> L:
         """Returns a lock that acquires exactly one of `names`. `Held.name` says which."""
         each = _strings("names", names)
-        return self._lock_type(self, each, AskAny(each), timeout)
+        return self._lock_type(self, each, AskAny(each, hold_limit(at_most)), timeout)
 
     def lock_all(
         self,
@@ -159,6 +201,7 @@ class BaseClient(Generic[L, R, J]):
         timeout: Duration | None = None,
         shared: bool = False,
         permits: int | None = None,
+        at_most: Duration | None = None,
     ) -> L:
         """Returns a lock that acquires all of `names`, or none. `Held.tokens` has their tokens.
 
@@ -167,7 +210,7 @@ class BaseClient(Generic[L, R, J]):
         if not (each := sorted(set(_strings("names", names)))):
             raise InvalidArgument("`names` must not be empty")
         terms = Terms(each[0], None, shared, permits).checked()
-        return self._lock_type(self, each, AskAll(each, terms), timeout)
+        return self._lock_type(self, each, AskAll(each, terms, hold_limit(at_most)), timeout)
 
     def once(
         self,
@@ -176,13 +219,16 @@ class BaseClient(Generic[L, R, J]):
         *,
         timeout: Duration | None = None,
         remember: Remember | None = None,
+        at_most: Duration | None = None,
     ) -> J:
         """Returns a job that runs under the lock `name` until it has succeeded once for `key`.
 
         If `key` is a function, it is called for each run. Use that with a decorator. A success
         is remembered for a day, or for `remember`: whole seconds up to 3,660 days, or "forever".
         """
-        return self._once_type(self._connection, name, Occasion(key), None, remember, timeout)
+        return self._once_type(
+            self._connection, name, Occasion(key), None, remember, timeout, at_most
+        )
 
     def once_per(
         self,
@@ -192,6 +238,7 @@ class BaseClient(Generic[L, R, J]):
         at: datetime | None = None,
         timeout: Duration | None = None,
         remember: Remember | None = None,
+        at_most: Duration | None = None,
     ) -> J:
         """Like `once`, for the period that contains `at`, or the start of the run.
 
@@ -199,7 +246,7 @@ class BaseClient(Generic[L, R, J]):
         begins on Thursday at 00:00 UTC. `remember` must be at least one period.
         """
         occasion = Occasion(period=seconds("period", period))
-        return self._once_type(self._connection, name, occasion, at, remember, timeout)
+        return self._once_type(self._connection, name, occasion, at, remember, timeout, at_most)
 
     @classmethod
     def _specialize(cls, lock: type[L], rlock: type[R], once: type[J]) -> None:

@@ -27,10 +27,19 @@ class Clerk:
     def __init__(self, settings: Settings) -> None: ...
     @property
     def is_inherited(self) -> bool: ...
-    def acquire(self, terms: Terms, wait: float | None, campaigns: bool) -> Call[Guard]: ...
-    def acquire_any(self, names: list[str], wait: float | None) -> Call[Guard]: ...
+    def acquire(
+        self, terms: Terms, wait: float | None, at_most: float | None, campaigns: bool
+    ) -> Call[Guard]: ...
+    def acquire_any(
+        self, names: list[str], wait: float | None, at_most: float | None
+    ) -> Call[Guard]: ...
     def acquire_all(
-        self, names: list[str], shared: bool, permits: int | None, wait: float | None
+        self,
+        names: list[str],
+        shared: bool,
+        permits: int | None,
+        wait: float | None,
+        at_most: float | None,
     ) -> Call[Guard]: ...
     def once(
         self,
@@ -38,6 +47,7 @@ class Clerk:
         occasion: tuple[str | None, float],
         schedule: tuple[float | None, float | None],
         wait: float | None,
+        at_most: float | None,
     ) -> Call[Guard | None]: ...
     def acquire_ticket(
         self, terms: Terms, wait: float | None, lease: float

@@ -29,36 +29,41 @@ class Ask:
 class AskOne(Ask):
     terms: Terms
     campaigns: bool = False
+    at_most: float | None = None
 
     @property
     def is_exclusive(self) -> bool:
         return self.terms.is_exclusive
 
     def call(self, clerk: _native.Clerk, wait: float | None) -> _native.Call[_native.Guard]:
-        return clerk.acquire(self.terms, wait, self.campaigns)
+        return clerk.acquire(self.terms, wait, self.at_most, self.campaigns)
 
 
 @dataclass(frozen=True)
 class AskAny(Ask):
     names: list[str]
+    at_most: float | None = None
 
     waits_if = all
 
     def call(self, clerk: _native.Clerk, wait: float | None) -> _native.Call[_native.Guard]:
-        return clerk.acquire_any(self.names, wait)
+        return clerk.acquire_any(self.names, wait, self.at_most)
 
 
 @dataclass(frozen=True)
 class AskAll(Ask):
     names: list[str]
     terms: Terms
+    at_most: float | None = None
 
     @property
     def is_exclusive(self) -> bool:
         return self.terms.is_exclusive
 
     def call(self, clerk: _native.Clerk, wait: float | None) -> _native.Call[_native.Guard]:
-        return clerk.acquire_all(self.names, self.terms.shared, self.terms.permits, wait)
+        return clerk.acquire_all(
+            self.names, self.terms.shared, self.terms.permits, wait, self.at_most
+        )
 
 
 @dataclass(frozen=True)

@@ -45,6 +45,16 @@ def wait_limit(timeout: Duration | None) -> float | None:
     return None if timeout is None or timeout == -1 else seconds("timeout", timeout)
 
 
+def hold_limit(at_most: Duration | None) -> float | None:
+    """Returns seconds, or None for no limit."""
+    if at_most is None:
+        return None
+    limit = at_most.total_seconds() if isinstance(at_most, timedelta) else at_most
+    if isinstance(limit, (int, float)) and not limit > 0:  # also NaN
+        raise InvalidArgument(f"`at_most` must be above zero, or None for no limit, but is {limit}")
+    return seconds("at_most", limit)
+
+
 def lifetime(remember: Remember | None) -> float | None:
     """Returns seconds, infinity for forever, or None for the default."""
     if remember == "forever":
