@@ -1,0 +1,152 @@
+/**
+ * The API of every release: 0.4.0. Programs depend on it, so add to this file, and remove nothing.
+ * `tsc` checks the types, and the tests check what exists at run time.
+ */
+
+import assert from "node:assert/strict";
+import { createRequire } from "node:module";
+import { resolve } from "node:path";
+import { test } from "node:test";
+
+import * as imported from "lockservice";
+
+import { settingsOf } from "../src/settings";
+import { mock, TOKEN } from "./support/mock.mjs";
+import { PATIENCE } from "./support/programs.mjs";
+
+type Optional<T> = { [Key in keyof T]?: T[Key] | undefined };
+type Callback<L, T> = (lock: L) => T | PromiseLike<T>;
+
+type TlsOptions = Optional<{ ca: string; cert: string; key: string }>;
+type ClientOptions = Optional<{
+  urls: string | readonly string[];
+  leaseMs: number;
+  timeoutMs: number;
+  name: string;
+  tls: TlsOptions;
+  accessTokenFile: string;
+}>;
+type LockOptions = Optional<{
+  mode: "exclusive" | "shared";
+  ifAvailable: boolean;
+  signal: AbortSignal;
+  permits: number;
+  weight: number;
+  value: string;
+}>;
+type WaitingLockOptions = LockOptions & Optional<{ ifAvailable: false }>;
+type ObserveOptions = Optional<{ signal: AbortSignal }>;
+type LockErrorCode = "lost" | "unavailable" | "denied" | "invalid";
+
+interface Lock extends AsyncDisposable {
+  name: string;
+  mode: "exclusive" | "shared" | "permits";
+  token: bigint;
+  signal: AbortSignal;
+  release: () => Promise<void>;
+}
+
+interface Holder {
+  token: bigint;
+  value: string | undefined;
+  sessionName: string | undefined;
+}
+
+interface Client {
+  request: {
+    <T>(name: string, callback: Callback<Lock, T>): Promise<T>;
+    <T>(name: string, options: WaitingLockOptions, callback: Callback<Lock, T>): Promise<T>;
+    <T>(name: string, options: LockOptions, callback: Callback<Lock | null, T>): Promise<T>;
+  };
+  acquire: {
+    (name: string, options?: WaitingLockOptions): Promise<Lock>;
+    (name: string, options: LockOptions): Promise<Lock | null>;
+  };
+  observe: (name: string, options?: ObserveOptions) => AsyncGenerator<Holder[], void>;
+}
+
+interface Module {
+  Client: new (options?: ClientOptions) => Client;
+  LockError: new (
+    code: LockErrorCode,
+    message: string,
+    options?: { mayHaveHappened?: boolean; cause?: unknown },
+  ) => Error & { name: "LockError"; code: LockErrorCode; mayHaveHappened: boolean };
+}
+
+/** Programs both read and make values of these types, so only optional fields may be added. */
+type Stays<Old, New> = [Old, New, keyof Old] extends [New, Old, keyof New] ? true : false;
+type All<Facts extends true[]> = Facts;
+
+export type Types = All<
+  [
+    Stays<TlsOptions, imported.TlsOptions>,
+    Stays<ClientOptions, imported.ClientOptions>,
+    Stays<LockOptions, imported.LockOptions>,
+    Stays<WaitingLockOptions, imported.WaitingLockOptions>,
+    Stays<ObserveOptions, imported.ObserveOptions>,
+    Stays<LockErrorCode, imported.LockErrorCode>,
+    Stays<Lock, imported.Lock>,
+    Stays<Holder, imported.Holder>,
+  ]
+>;
+
+const require = createRequire(import.meta.url);
+const MODULES: Record<string, Module> = {
+  import: imported,
+  require: require("lockservice") as Module,
+};
+
+for (const [way, { Client, LockError }] of Object.entries(MODULES)) {
+  test(`\`${way}\` has the released classes, options and fields`, PATIENCE, async (t) => {
+    const holder = '{"token": 7, "value": "v", "session_name": "n"}';
+    const { url } = await mock(t, {
+      observe: () => [200, `{"version": "1", "holders": [${holder}]}`],
+    });
+    const { signal } = t;
+    const locks = new Client({
+      urls: [url],
+      leaseMs: 600_000,
+      timeoutMs: 60_000,
+      name: "n",
+      tls: { ca: undefined, cert: undefined, key: undefined },
+      accessTokenFile: undefined,
+    });
+    await using lock = await locks.acquire("a", { permits: 2, weight: 1, value: "v", signal });
+    assert.deepEqual([lock.name, lock.mode, lock.token], ["a", "permits", TOKEN]);
+    assert.ok(lock.signal instanceof AbortSignal);
+    await lock.release();
+    assert.equal(await locks.request("a", ({ mode }) => mode), "exclusive");
+    const options = { mode: "shared", ifAvailable: true } as const;
+    assert.equal(await locks.request("a", options, (it) => it?.mode), "shared");
+    const { value: holders } = await locks.observe("a", { signal }).next();
+    assert.deepEqual(holders, [{ token: 7n, value: "v", sessionName: "n" }]);
+
+    const error = new LockError("lost", "m", { mayHaveHappened: true, cause: 1 });
+    assert.ok(error instanceof Error);
+    assert.deepEqual(
+      [error.name, error.code, error.message, error.mayHaveHappened, error.cause],
+      ["LockError", "lost", "m", true, 1],
+    );
+  });
+}
+
+test("the released variables are read, and the manifest is exported", () => {
+  const { urls, name, files } = settingsOf(
+    {},
+    {
+      LOCK_URLS: "https://a",
+      LOCK_SESSION_NAME: "n",
+      LOCK_TLS_CA: "ca",
+      LOCK_TLS_CERT: "cert",
+      LOCK_TLS_KEY: "key",
+      LOCK_ACCESS_TOKEN: "token",
+    },
+  );
+  assert.deepEqual([urls, name], [["https://a"], "n"]);
+  for (const file of ["ca", "cert", "key", "token"] as const) {
+    assert.equal(files[file], resolve(file));
+  }
+  const { engines } = require("lockservice/package.json") as { engines: unknown };
+  assert.deepEqual(engines, { node: ">=20" });
+});
