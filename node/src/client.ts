@@ -1,10 +1,13 @@
+import { inspect } from "node:util";
+
 import { checkCredentials } from "./credentials";
-import { LockError, warn } from "./errors";
+import { hasTimedOut, LockError } from "./errors";
+import { LocalQueue } from "./local-queue";
 import { HeldLock, type Lock } from "./lock";
-import type { Holder, Parameters, Report } from "./messages";
-import { checkOptions, invalid, settingsOf, text } from "./settings";
-import type { ClientOptions, Settings } from "./settings";
-import { Task } from "./task";
+import type { Holder, Outcome, Terms } from "./messages";
+import { checkOptions, type ClientOptions, invalid, settingsOf, text } from "./settings";
+import { Tasks } from "./task";
+import type { Timing } from "./timing";
 
 export interface LockOptions {
   /** Any number of `shared` holders may hold a lock together. Default: `exclusive`. */
@@ -19,6 +22,11 @@ export interface LockOptions {
   weight?: number | undefined;
   /** Up to 1,024 bytes that observers see while the lock is held. */
   value?: string | undefined;
+  /**
+   * The longest time for which the lock is held, from its grant. Then it is lost, and a second
+   * later it is freed, even if the event loop never runs again. Default: no limit.
+   */
+  atMostMs?: number | undefined;
 }
 
 /** The options of a request that waits, and so never yields `null`. */
@@ -31,22 +39,29 @@ export interface ObserveOptions {
 
 type Callback<L, T> = (lock: L) => T | PromiseLike<T>;
 
-/** How long a request waits for a lock of its own client before a deadlock is suspected. */
-const SELF_WAIT_MS = 5000;
+const LOCK_OPTIONS = ["mode", "ifAvailable", "signal", "permits", "weight", "value", "atMostMs"];
+
+const CLOSED = "the client is closed";
 
 /**
  * A client of the lock servers. Each request is a holder of its own, so handlers that share a
  * client exclude each other. It connects at its first request, and needs no closing.
  */
 export class Client {
-  readonly #settings: Settings;
-  /** The latest grant of each lock that is held, unless a waiter has warned of it. */
-  readonly #held = new Map<string, Lock>();
+  /** As JSON. */
+  readonly #settings: string;
+  readonly #timing: Timing;
+  readonly #tasks = new Tasks();
+  /** The locks that are held or awaited. */
+  readonly #queues = new Map<string, LocalQueue>();
+  #isClosed = false;
 
   /** Throws `invalid` if an option, a variable or a file cannot be used. */
   constructor(options: ClientOptions = {}) {
-    this.#settings = settingsOf(options, process.env);
-    checkCredentials(this.#settings.files);
+    const settings = settingsOf(options, process.env);
+    checkCredentials(settings.files);
+    this.#settings = JSON.stringify(settings);
+    this.#timing = settings.timing;
   }
 
   /**
@@ -87,27 +102,19 @@ export class Client {
   acquire(name: string, options?: WaitingLockOptions): Promise<Lock>;
   acquire(name: string, options: LockOptions): Promise<Lock | null>;
   async acquire(name: string, options: LockOptions = {}): Promise<Lock | null> {
-    const parameters = parametersOf(name, options);
-    const { signal, ifAvailable = false } = options;
-    const mode = options.permits === undefined ? (options.mode ?? "exclusive") : "permits";
-    checkSignal(signal);
-    const settings = this.#settings;
-    const task = new Task({ type: "acquire", settings, parameters, waits: !ifAvailable });
-    const suspicion = ifAvailable ? undefined : this.#suspectSelfWait(name);
-    const accept = (report: Report) => {
-      if (report.type === "held") return this.#hold(task, name, mode, report);
-      throwIfFailed(`cannot acquire "${name}"`, report, signal);
+    const terms = termsOf(name, options);
+    checkSignal(options.signal);
+    this.#checkOpen();
+    const result = await this.#queueOf(name).acquire(terms, options.signal);
+    if (!(result instanceof HeldLock)) {
+      throwIfFailed(`cannot acquire "${name}"`, result, options.signal);
       return null;
-    };
-    const lock = await task.first(signal, accept).finally(() => {
-      clearTimeout(suspicion);
-    });
-    // The grant is old if the event loop was blocked.
-    if (lock?.signal.aborted) {
-      task.send("cancel");
-      throw new LockError("lost", (lock.signal.reason as LockError).message);
     }
-    return lock;
+    // The grant is old if the event loop was blocked.
+    const loss = result.check();
+    if (loss === undefined) return result;
+    await result.release().catch(() => undefined);
+    throw new LockError("lost", loss.message);
   }
 
   /**
@@ -119,48 +126,67 @@ export class Client {
     const order = { type: "observe", settings: this.#settings, name: text("name", name) } as const;
     for (let version = ""; ;) {
       checkSignal(options.signal);
-      const report = await new Task({ ...order, version }).first(options.signal, (it) => it);
+      this.#checkOpen();
+      const outcome = await this.#tasks.start({ ...order, version }).run(options.signal);
       options.signal?.throwIfAborted();
-      throwIfFailed(`cannot observe "${name}"`, report, undefined);
-      if (report.type === "observed") {
-        version = report.version;
-        yield report.holders;
+      this.#checkOpen();
+      throwIfFailed(`cannot observe "${name}"`, outcome, undefined);
+      if (outcome.type === "observed") {
+        version = outcome.version;
+        yield outcome.holders;
       }
     }
   }
 
-  #hold(task: Task, name: string, mode: Lock["mode"], grant: Report & { type: "held" }): Lock {
-    const lock: Lock = new HeldLock(task, name, mode, grant, () => {
-      if (this.#held.get(name) === lock) this.#held.delete(name);
-    });
-    this.#held.set(name, lock);
-    return lock;
+  /**
+   * Ends the client, and the worker thread unless another client is using it. Holders lose their
+   * locks, which are freed. Waiters, observers and later requests reject with `invalid`.
+   */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    for (const queue of this.#queues.values()) {
+      queue.failAll({ type: "failed", code: "invalid", message: CLOSED });
+    }
+    await this.#tasks.close(CLOSED);
   }
 
-  /** Warns, once for each grant, if a request waits long for a grant that is older than itself. */
-  #suspectSelfWait(name: string): NodeJS.Timeout | undefined {
-    const own = this.#held.get(name);
-    if (own === undefined) return undefined;
-    return setTimeout(() => {
-      if (this.#held.get(name) !== own) return;
-      this.#held.delete(name);
-      warn(
-        `a request has waited ${SELF_WAIT_MS / 1000} s for "${name}", which its client holds. ` +
-          "Locks are not reentrant: if the holder awaits this request, it waits for itself.",
-      );
-    }, SELF_WAIT_MS);
+  /** Closes the client. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  #checkOpen(): void {
+    if (this.#isClosed) throw invalid(CLOSED);
+  }
+
+  #queueOf(name: string): LocalQueue {
+    const known = this.#queues.get(name);
+    if (known !== undefined) return known;
+    const queue: LocalQueue = new LocalQueue(
+      this.#timing,
+      (terms) => this.#tasks.start({ type: "acquire", settings: this.#settings, terms }),
+      () => this.#queues.get(name) === queue && this.#queues.delete(name),
+    );
+    this.#queues.set(name, queue);
+    return queue;
   }
 }
 
-/** The servers check the values. */
-function parametersOf(name: string, options: LockOptions): Parameters {
-  checkOptions(options, ["mode", "ifAvailable", "signal", "permits", "weight", "value"]);
-  const parameters: Parameters = { name: text("name", name) };
+/** The servers check the values that they are sent. */
+function termsOf(name: string, options: LockOptions): Terms {
+  checkOptions(options, LOCK_OPTIONS);
+  const parameters: Terms["parameters"] = { name: text("name", name) };
   if (options.value !== undefined) parameters.value = text("value", options.value);
   for (const key of ["mode", "permits", "weight"] as const) {
     if (options[key] !== undefined) parameters[key] = String(options[key]);
   }
-  return parameters;
+  const { atMostMs = Infinity } = options;
+  if (typeof atMostMs !== "number" || !(atMostMs > 0)) {
+    throw invalid(`\`atMostMs\` must be a number above 0, not ${inspect(atMostMs)}`);
+  }
+  const plainMode = options.mode === "shared" ? "shared" : "exclusive";
+  const mode = options.permits === undefined ? plainMode : "permits";
+  return { parameters, mode, waits: !options.ifAvailable, atMostMs };
 }
 
 function checkSignal(signal: AbortSignal | undefined): void {
@@ -170,12 +196,11 @@ function checkSignal(signal: AbortSignal | undefined): void {
   signal?.throwIfAborted();
 }
 
-function throwIfFailed(what: string, report: Report, signal: AbortSignal | undefined): void {
-  const cause: unknown = signal?.reason;
+function throwIfFailed(what: string, outcome: Outcome, signal: AbortSignal | undefined): void {
   // A timeout would say that others hold the lock, and hide an outage.
-  const isTimeout = cause instanceof DOMException && cause.name === "TimeoutError";
-  if (report.type === "failed" && (isTimeout || !signal?.aborted)) {
-    throw new LockError(report.code, `${what}: ${report.message}`, isTimeout ? { cause } : {});
+  if (outcome.type === "failed" && (hasTimedOut(signal) || !signal?.aborted)) {
+    const options = signal?.aborted ? { cause: signal.reason as unknown } : {};
+    throw new LockError(outcome.code, `${what}: ${outcome.message}`, options);
   }
   signal?.throwIfAborted();
 }

@@ -11,13 +11,24 @@ export type CredentialFiles = Record<"ca" | "cert" | "key" | "token", string | u
 
 /** Throws `invalid` unless all files can be used. */
 export function checkCredentials(files: CredentialFiles): void {
-  if (files.ca !== undefined || files.cert !== undefined) loadTls(files);
+  if (files.ca !== undefined || files.cert !== undefined) tlsLoader(files)();
   loadToken(files);
 }
 
-export function loadTls(files: CredentialFiles): SecureContext {
+/** Returns a function that reads the files, and parses them only if they have changed. */
+export function tlsLoader(files: CredentialFiles): () => SecureContext {
   const paths = [files.ca, files.cert, files.key];
-  const [ca, cert, key] = paths.map((path) => path && readText(path, path));
+  let last: { contents: string; context: SecureContext } | undefined;
+  return () => {
+    const texts = paths.map((path) => path && readText(path, path));
+    const contents = texts.join();
+    if (last?.contents !== contents) last = { contents, context: parseTls(paths, texts) };
+    return last.context;
+  };
+}
+
+function parseTls(paths: (string | undefined)[], texts: (string | undefined)[]): SecureContext {
+  const [ca, cert, key] = texts;
   try {
     // `createSecureContext` takes an empty file for none, and ignores a CA that it cannot parse.
     if ([ca, cert, key].includes("")) throw new Error("a file is empty");

@@ -6,6 +6,9 @@
  */
 export type LockErrorCode = "lost" | "unavailable" | "denied" | "invalid";
 
+/** Marks the errors of every copy of the package: `import` and `require` each load their own. */
+const BRAND = Symbol.for("lockservice.LockError");
+
 /** Why an operation failed. */
 export class LockError extends Error {
   override readonly name = "LockError";
@@ -25,6 +28,28 @@ export class LockError extends Error {
     this.code = code;
     this.mayHaveHappened = options.mayHaveHappened ?? false;
   }
+}
+
+Object.defineProperty(LockError.prototype, BRAND, { value: true });
+Object.defineProperty(LockError, Symbol.hasInstance, {
+  value(this: unknown, value: unknown): boolean {
+    // A subclass inherits this method, and must not claim all errors.
+    if (this !== LockError) return Function.prototype[Symbol.hasInstance].call(this, value);
+    return typeof value === "object" && value !== null && BRAND in value;
+  },
+});
+
+export function hasCode(error: unknown, code: LockErrorCode): error is LockError {
+  return error instanceof LockError && error.code === code;
+}
+
+export function hasTimedOut(signal: AbortSignal | undefined): boolean {
+  return signal?.reason instanceof DOMException && signal.reason.name === "TimeoutError";
+}
+
+/** The reason of a loss by `atMostMs`. */
+export function heldTooLong(atMostMs: number): string {
+  return `it was held for longer than its \`atMostMs\` of ${atMostMs}`;
 }
 
 export function messageOf(error: unknown): string {

@@ -1,8 +1,8 @@
 /**
  * Distributed locks with leases, fair queues and fencing tokens, over the HTTP API of lockservice.
  *
- * The application's thread only starts tasks and receives their reports. A worker thread, in
- * `worker/`, sends all requests, so a blocked event loop delays no renewal and no release.
+ * The application's thread queues the callers of each lock, and tells holders of a loss. A worker
+ * thread, in `worker/`, sends all requests, so a blocked event loop delays no renewal or release.
  */
 
 export { Client } from "./client";

@@ -1,9 +1,9 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import { LockError, warn } from "./errors";
-import type { Report } from "./messages";
+import { now, setAlarm } from "./clock";
+import { heldTooLong, LockError, warn } from "./errors";
+import type { Grant, Report, Terms } from "./messages";
 import type { Task } from "./task";
-import { now } from "./timing";
 
 /** A lock that is held. Its lease is renewed until it is released or lost. */
 export interface Lock extends AsyncDisposable {
@@ -25,38 +25,57 @@ export interface Lock extends AsyncDisposable {
   release(): Promise<void>;
 }
 
-type Grant = Extract<Report, { type: "held" }>;
-
+/** This thread ends a lease by its own clock, so a worker that is late cannot delay the news. */
 export class HeldLock implements Lock {
   readonly name: string;
   readonly mode: Lock["mode"];
   readonly token: bigint;
   readonly #task: Task;
   readonly #onEnd: () => void;
-  readonly #loss = new AbortController();
+  readonly #atMostMs: number;
+  readonly #endsAt: number;
+  readonly #aborter = new AbortController();
   #safeUntil: number;
+  /** Why the current renewal is late. */
+  #stall: string | undefined;
+  #loss: LockError | undefined;
   #release: Promise<void> | undefined;
+  #cancelAlarm: () => void;
 
   /** `onEnd` is called when the lock is lost, or its release begins. */
-  constructor(task: Task, name: string, mode: Lock["mode"], grant: Grant, onEnd: () => void) {
-    this.name = name;
-    this.mode = mode;
+  constructor(task: Task, terms: Terms, grant: Grant, onEnd: () => void) {
+    this.name = terms.parameters.name;
+    this.mode = terms.mode;
     this.token = grant.token;
     this.#task = task;
     this.#onEnd = onEnd;
+    this.#atMostMs = terms.atMostMs;
+    this.#endsAt = grant.endsAt;
     this.#safeUntil = grant.safeUntil;
-    const onReport = (report: Report) => {
-      if (report.type === "failed") this.#lose(report.message);
-      // The clock has beaten a renewal. The worker would go on renewing a lock that nobody uses.
-      else if (this.#loss.signal.aborted) task.send("cancel");
-      else if (report.type === "held") this.#safeUntil = report.safeUntil;
+    this.#cancelAlarm = this.#setAlarm();
+    task.keepAlive(false);
+    task.listener = (report) => {
+      this.#receive(report);
     };
-    task.listen(onReport, { keepsAlive: false });
   }
 
   get signal(): AbortSignal {
-    if (this.#release === undefined) this.#check();
-    return this.#loss.signal;
+    this.check();
+    return this.#aborter.signal;
+  }
+
+  /** Returns the loss, if there is one. It needs no turn of the event loop to learn of it. */
+  check(): LockError | undefined {
+    if (this.#release !== undefined || this.#loss !== undefined) return this.#loss;
+    const time = now();
+    this.#task.drain();
+    if (time >= this.#endsAt) {
+      this.#lose(heldTooLong(this.#atMostMs));
+    } else if (time >= this.#safeUntil) {
+      this.#task.send("expire");
+      this.#lose(`its lease was not renewed${this.#stall ? `: ${this.#stall}` : " in time"}`);
+    }
+    return this.#loss;
   }
 
   release(): Promise<void> {
@@ -74,33 +93,50 @@ export class HeldLock implements Lock {
   }
 
   async #startRelease(): Promise<void> {
-    this.#check();
-    if (this.#loss.signal.aborted) {
-      this.#task.send("cancel");
-    } else {
-      this.#onEnd();
-      const report = await this.#task.ask("release");
-      if (report.type !== "failed") return;
-      if (report.code !== "lost") {
-        const message = `the release of "${this.name}" is not confirmed: ${report.message}`;
-        throw new LockError("unavailable", message, { mayHaveHappened: true });
-      }
-      this.#lose(report.message);
+    const loss = this.check();
+    if (loss !== undefined) {
+      // After `atMostMs` the lock is still held, and the caller may want to take it again at once.
+      if (now() >= this.#endsAt) await this.#task.end("cancel");
+      else this.#task.send("cancel");
+      throw loss;
     }
-    this.#loss.signal.throwIfAborted();
-  }
-
-  /** Compares with the clock too: after a pause of the process, the worker may not have run yet. */
-  #check(): void {
-    const time = now();
-    this.#task.drain();
-    if (time >= this.#safeUntil) this.#lose("its lease was not renewed in time");
-  }
-
-  #lose(why: string): void {
-    if (this.#loss.signal.aborted) return;
+    const ending = this.#task.end("release");
+    this.#task.listener = undefined;
+    this.#cancelAlarm();
     this.#onEnd();
+    const outcome = await ending;
+    if (outcome.type !== "failed") return;
+    if (outcome.code === "lost") throw this.#lose(outcome.message);
+    const message = `the release of "${this.name}" is not confirmed: ${outcome.message}`;
+    throw new LockError("unavailable", message, { mayHaveHappened: true });
+  }
+
+  #receive(report: Report): void {
+    if (report.type === "renewed") {
+      this.#safeUntil = report.safeUntil;
+      this.#stall = undefined;
+    } else if (report.type === "stalled") {
+      this.#stall = report.message;
+    } else if (report.type === "lost") {
+      this.#lose(report.message);
+    } else if (report.type === "ended" && report.outcome.type === "failed") {
+      this.#lose(report.outcome.message);
+    }
+  }
+
+  #setAlarm(): () => void {
+    return setAlarm(Math.min(this.#safeUntil, this.#endsAt), () => {
+      if (!this.check() && !this.#release) this.#cancelAlarm = this.#setAlarm();
+    });
+  }
+
+  #lose(why: string): LockError {
+    if (this.#loss !== undefined) return this.#loss;
     const message = `the lock "${this.name}" was lost: ${why}`;
-    this.#loss.abort(new LockError("lost", message, { mayHaveHappened: true }));
+    this.#loss = new LockError("lost", message, { mayHaveHappened: true });
+    this.#cancelAlarm();
+    this.#onEnd();
+    this.#aborter.abort(this.#loss);
+    return this.#loss;
   }
 }

@@ -1,7 +1,6 @@
-/** What the application's thread and the worker tell each other. Each task has its own port. */
+/** What the application's thread and the worker tell each other. */
 
 import type { LockErrorCode } from "./errors";
-import type { Settings } from "./settings";
 
 /** A holder of a lock, as an observer sees it. */
 export interface Holder {
@@ -15,35 +14,61 @@ export interface Holder {
 /** The parameters of an HTTP request. */
 export type Parameters = Record<string, string>;
 
-export interface AcquireOrder {
-  type: "acquire";
-  settings: Settings;
-  parameters: Parameters;
+/** What a request asks for. */
+export interface Terms {
+  parameters: Parameters & { name: string };
+  mode: "exclusive" | "shared" | "permits";
   waits: boolean;
+  atMostMs: number;
 }
 
-export interface ObserveOrder {
-  type: "observe";
-  settings: Settings;
-  name: string;
-  /** The version that the observer knows. Empty at first. */
-  version: string;
+/** Starts a task. `settings` are the client's `Settings` as JSON, which is cheap to send. */
+export type Order =
+  | { type: "acquire"; settings: string; terms: Terms }
+  /** `version` is the one that the observer knows, and is empty at first. */
+  | { type: "observe"; settings: string; name: string; version: string };
+
+/**
+ * - `release`: frees the lock, and reports whether it was held to the end.
+ * - `cancel`: ends the task, and frees whatever it has.
+ * - `expire`: the holder was told that its lease has ended, and may still be stopping its work.
+ */
+export type Command = "release" | "cancel" | "expire";
+
+/** `stop` closes all sessions, and ends the worker. */
+export type ToWorker = [task: number, message: Order | Command] | "stop";
+
+export type FromWorker = [task: number, report: Report][] | { idleAfterTask: number };
+
+/** The times are those of `now()`. */
+export interface Grant {
+  type: "held";
+  token: bigint;
+  safeUntil: number;
+  /** The end of `atMostMs`. */
+  endsAt: number;
 }
 
-/** Starts a task. */
-export type Order = AcquireOrder | ObserveOrder;
+export type Progress =
+  /** The request is in the servers' queue. Each renewal repeats this. */
+  | { type: "queued" }
+  | Grant
+  | { type: "renewed"; safeUntil: number }
+  /** A renewal is late, and the message says what each server did. */
+  | { type: "stalled"; message: string }
+  | { type: "lost"; message: string };
 
-/** Ends a task. Both free its lock, but `release` first checks that it is still held. */
-export type Command = "release" | "cancel";
-
-export type Report =
-  /** The lock was granted or renewed. `safeUntil` is a time of `now()`. */
-  | { type: "held"; token: bigint; safeUntil: number }
+/** The last report of a task. */
+export type Outcome =
   /** Others held the lock: at a try, or when the wait was cancelled. */
   | { type: "busy" }
+  /** The request was cancelled, and no server had said that others hold the lock. */
+  | { type: "cancelled" }
   | { type: "released" }
   | { type: "observed"; version: string; holders: Holder[] }
   | Failure;
+
+export type Report = Progress | { type: "ended"; outcome: Outcome };
 
 export interface Failure {
   type: "failed";

@@ -1,129 +1,71 @@
-/**
- * The application's end of a task that the worker runs. One worker serves all clients.
- *
- * A task keeps the process alive only while somebody awaits its next report. When the process
- * exits, all holders are told, and then their locks are freed.
- */
+/** The application's end of what the worker runs: a request for a lock, or a blocking read. */
 
-import { MessageChannel, receiveMessageOnPort, Worker } from "node:worker_threads";
-
-import { messageOf } from "./errors";
-import type { Command, Order, Report } from "./messages";
-import { CLEANUP_MS } from "./timing";
-
-/** `worker/main.ts`, compiled. It is a string because bundlers do not copy a worker's file. */
-declare const WORKER_SOURCE: string;
-
-/** The tasks that the worker has not finished. It may be closing their sessions. */
-const running = new Set<Task>();
-
-let worker: Worker | undefined;
+import type { Command, Order, Outcome, Report } from "./messages";
+import { Thread } from "./thread";
 
 export class Task {
-  readonly #port;
-  #listener: (report: Report) => void = () => undefined;
+  /** It is called synchronously, so a listener that replaces itself misses no report. */
+  listener: ((report: Report) => void) | undefined;
+  readonly outcome: Promise<Outcome>;
+  readonly #thread = Thread.get();
+  readonly #number: number;
 
   constructor(order: Order) {
-    const { port1, port2 } = new MessageChannel();
-    worker ??= startWorker();
-    worker.postMessage({ order, port: port2 }, [port2]);
-    running.add(this);
-    this.#port = port1;
-    port1.on("message", (report: Report) => {
-      this.#listener(report);
-    });
-    port1.on("close", () => {
-      running.delete(this);
-      this.fail("the client's worker thread has ended");
+    let settle: (outcome: Outcome) => void;
+    this.outcome = new Promise((resolve) => (settle = resolve));
+    this.#number = this.#thread.start(order, (report) => {
+      if (report.type === "ended") settle(report.outcome);
+      this.listener?.(report);
     });
   }
 
-  /** Replaces the listener. It is called synchronously, so none misses a report of its phase. */
-  listen(listener: (report: Report) => void, { keepsAlive }: { keepsAlive: boolean }): void {
-    this.#listener = listener;
-    if (keepsAlive) this.#port.ref();
-    else this.#port.unref();
+  /** Returns the outcome. If `signal` aborts before, cancels the task. */
+  async run(signal: AbortSignal | undefined): Promise<Outcome> {
+    const cancel = () => {
+      this.send("cancel");
+    };
+    signal?.addEventListener("abort", cancel);
+    const outcome = await this.outcome;
+    signal?.removeEventListener("abort", cancel);
+    return outcome;
   }
 
-  /** Ends the task by `command`, and returns its last report. */
-  ask(command: Command): Promise<Report> {
+  end(command: "release" | "cancel"): Promise<Outcome> {
     this.send(command);
-    return new Promise((resolve) => {
-      const onReport = (report: Report) => {
-        if (report.type === "held") return;
-        this.detach();
-        resolve(report);
-      };
-      this.listen(onReport, { keepsAlive: true });
-    });
-  }
-
-  /**
-   * Returns what `accept` makes of the first report. If `signal` aborts before, cancels the task,
-   * and passes its last report instead.
-   */
-  first<T>(signal: AbortSignal | undefined, accept: (report: Report) => T): Promise<T> {
-    return new Promise((resolve) => {
-      const onAbort = () => {
-        resolve(this.ask("cancel").then(accept));
-      };
-      const onReport = (report: Report) => {
-        signal?.removeEventListener("abort", onAbort);
-        this.detach();
-        // Not after an `await`: `accept` may have to listen for the next report.
-        resolve(
-          new Promise<T>((accepted) => {
-            accepted(accept(report));
-          }),
-        );
-      };
-      signal?.addEventListener("abort", onAbort, { once: true });
-      this.listen(onReport, { keepsAlive: true });
-    });
-  }
-
-  /** Ignores further reports. The worker finishes in the background. */
-  detach(): void {
-    this.listen(() => undefined, { keepsAlive: false });
-  }
-
-  /** Delivers the reports that have arrived, without waiting for the event loop. */
-  drain(): void {
-    for (let next; (next = receiveMessageOnPort(this.#port));) {
-      this.#listener(next.message as Report);
-    }
+    this.keepAlive(true);
+    return this.outcome;
   }
 
   send(command: Command): void {
-    this.#port.postMessage(command);
+    this.#thread.post([this.#number, command]);
   }
 
-  fail(message: string): void {
-    this.#listener({ type: "failed", code: "unavailable", message });
+  /** Sets whether the task keeps the process alive, as it does at first. */
+  keepAlive(isAwaited: boolean): void {
+    this.#thread.keepAlive(this.#number, isAwaited);
+  }
+
+  /** Delivers the reports that have arrived, also those of other tasks. */
+  drain(): void {
+    this.#thread.drain();
   }
 }
 
-function startWorker(): Worker {
-  // Without `execArgv`, the worker would inherit the application's loaders and `--input-type`.
-  const started = new Worker(WORKER_SOURCE, { eval: true, execArgv: [], name: "lockservice" });
-  const onExit = () => {
-    freeAll(started);
-  };
-  process.on("exit", onExit);
-  started.on("error", (error) => {
-    process.off("exit", onExit);
-    worker = undefined;
-    for (const task of running) task.fail(`the client's worker thread failed: ${messageOf(error)}`);
-  });
-  started.unref();
-  return started;
-}
+/** The tasks of one client. */
+export class Tasks {
+  readonly #running = new Set<Task>();
 
-/** Blocks, as the event loop runs no more. */
-function freeAll(worker: Worker): void {
-  if (running.size === 0) return;
-  for (const task of running) task.fail("the process is exiting");
-  const done = new Int32Array(new SharedArrayBuffer(4));
-  worker.postMessage(done);
-  Atomics.wait(done, 0, 0, CLEANUP_MS);
+  start(order: Order): Task {
+    const task = new Task(order);
+    this.#running.add(task);
+    void task.outcome.then(() => this.#running.delete(task));
+    return task;
+  }
+
+  /** Tells all holders `message`, and then cancels all tasks. */
+  async close(message: string): Promise<void> {
+    for (const task of this.#running) task.listener?.({ type: "lost", message });
+    await Promise.all(Array.from(this.#running, (task) => task.end("cancel")));
+    await Thread.stopIfUnused();
+  }
 }

@@ -3,11 +3,11 @@
 /** How long a cancelled request, or a process that exits, waits for the servers to free locks. */
 export const CLEANUP_MS = 1000;
 
-/**
- * The longest time between renewals, whatever the lease. A renewal is how a holder learns of a
- * break, and a waiter of a hung server.
- */
-export const MAX_RENEWAL_INTERVAL_MS = 2500;
+/** How long after `atMostMs` a lock is freed. The work has this time to stop. */
+export const AT_MOST_MARGIN_MS = 1000;
+
+/** The longest time between renewals, whatever the lease, since they tell a holder of a break. */
+const MAX_RENEWAL_INTERVAL_MS = 2500;
 
 export interface Timing {
   lease: number;
@@ -20,10 +20,6 @@ export interface Timing {
   renewalInterval: number;
   /** How long a server may be silent before the next one is asked too. */
   hedgeDelay: number;
-  /** How long a server may be silent before it is asked again, on a new connection. */
-  attemptTimeout: number;
-  /** The `wait` of a request in the queue: the longest that the API accepts. */
-  queueWait: number;
   /** The `wait` of a blocking read. A hung server is noticed only after it. */
   observeWait: number;
 }
@@ -36,13 +32,6 @@ export function timing(lease: number, timeout: number): Timing {
     safeFor: (lease * 15) / 16,
     renewalInterval: Math.min(lease / 4, MAX_RENEWAL_INTERVAL_MS),
     hedgeDelay: Math.min(lease / 10, timeout / 4, 1000),
-    attemptTimeout: 3000,
-    queueWait: 3_600_000,
     observeWait: 5000,
   };
-}
-
-/** Reads a monotonic clock that all threads of the process share. */
-export function now(): number {
-  return Number(process.hrtime.bigint()) / 1e6;
 }

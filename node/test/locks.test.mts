@@ -140,6 +140,84 @@ for (const engine of ENGINES) {
       await assert.rejects(next, /^enough$/);
     });
 
+    it("requests of one tick are granted in the order of the calls", async (name) => {
+      const order: number[] = [];
+      const requests = Array.from({ length: 21 }, (_, index) =>
+        locks.request(name, { mode: index % 2 ? "exclusive" : "shared" }, () => order.push(index)),
+      );
+      await Promise.all(requests);
+      assert.deepEqual(order, Array.from(requests.keys()));
+    });
+
+    it("a few waiters keep their order against another client", async (name) => {
+      const other = servers.client();
+      const giveUp = new AbortController();
+      const order: number[] = [];
+      const lock = await other.acquire(name);
+      const requests = [];
+      for (const place of [1, 2, 3, 4, 5]) {
+        const signal = place === 1 ? giveUp.signal : undefined;
+        requests.push(
+          (place % 2 ? locks : other).request(name, { signal }, () => order.push(place)),
+        );
+        await servers.queued(name, place);
+      }
+      giveUp.abort();
+      await Promise.allSettled([...requests, lock.release()]);
+      assert.deepEqual(order, [2, 3, 4, 5]);
+    });
+
+    it("a crowd has eight places, which outlast the callers that give up", async (name) => {
+      const other = servers.client();
+      const lock = await other.acquire(name);
+      const limits = Array.from({ length: 1000 }, () => new AbortController());
+      const crowd = Promise.allSettled(limits.map(({ signal }) => locks.acquire(name, { signal })));
+      const patient = Array.from({ length: 8 }, () => locks.request(name, ({ token }) => token));
+      await servers.queued(name, 8);
+      assert.equal(await locks.acquire(name, TRY), null);
+      const later = other.request(name, ({ token }) => token);
+      await servers.queued(name, 9);
+      for (const limit of limits) limit.abort("enough");
+      await crowd;
+      await lock.release();
+      for (const token of await Promise.all(patient)) assert.ok(token < (await later));
+    });
+
+    it("more waiters than sessions each get their lock", async (prefix) => {
+      const holder = servers.client({ timeoutMs: 61_000 });
+      const waiter = servers.client({ timeoutMs: 62_000 });
+      const names = Array.from({ length: 60 }, (_, index) => `${prefix}/${index}`);
+      const held = await Promise.all(names.map((name) => holder.acquire(name)));
+      const waits = names.map((name) => waiter.request(name, (lock) => lock.name));
+      await servers.queued(`${prefix}/59`, 1);
+      await held[59]?.release();
+      await waits[59];
+      await Promise.all(held.map((lock) => lock.release()));
+      assert.deepEqual(await Promise.all(waits), names);
+    });
+
+    it("`atMostMs` aborts the signal, and may exceed the longest timer", async (name) => {
+      const start = performance.now();
+      const request = locks.request(name, { atMostMs: 1000 }, (it) => once(it.signal, "abort"));
+      await assert.rejects(request, { code: "lost", message: /its `atMostMs` of 1000$/ });
+      assert.ok(performance.now() - start >= 1000);
+      await locks.request(name, { atMostMs: 2 ** 32 }, () => servers.show(name));
+    });
+
+    it("`close` ends holders, waiters, observers and later requests", async (name) => {
+      const client = servers.client();
+      const lock = await client.acquire(name);
+      const observer = client.observe(name);
+      await observer.next();
+      const pending = [observer.next(), ...Array.from({ length: 10 }, () => client.acquire(name))];
+      const closed = { code: "invalid", message: /the client is closed/ };
+      await Promise.all([client.close(), ...pending.map((it) => assert.rejects(it, closed))]);
+      assert.ok(lock.signal.aborted);
+      await assert.rejects(lock.release(), { ...closed, code: "lost" });
+      await assert.rejects(client.acquire(name), closed);
+      await locks.request(name, () => client.close());
+    });
+
     it("a wrong argument is named", async (name) => {
       const wrong: [unknown, unknown, RegExp][] = [
         ["", {}, /invalid `name`/],
@@ -152,6 +230,9 @@ for (const engine of ENGINES) {
         [name, { mode: "shared", permits: 2 }, /`permits` conflicts with `mode`/],
         [name, { permits: NaN }, /invalid `permits`/],
         [name, { weight: 2 }, /`weight` requires `permits`/],
+        [name, { atMostMs: 0 }, /`atMostMs` must be a number above 0, not 0/],
+        [name, { atMostMs: NaN }, /`atMostMs` must be a number above 0, not NaN/],
+        [name, { atMostMs: "5" }, /`atMostMs` must be a number above 0, not '5'/],
         [name, { value: {} }, /`value` must be a string/],
         [name, { value: "x".repeat(1025) }, /invalid `value`/],
       ];

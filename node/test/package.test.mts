@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { copyFileSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { get } from "node:http";
-import { join } from "node:path";
+import { delimiter, dirname, join } from "node:path";
 import { test, type TestContext } from "node:test";
 
 import { buildSync } from "esbuild";
@@ -106,6 +106,60 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
       buildSync({ entryPoints: [entry], target: "node20", outfile });
       assert.equal(await run(t, outfile).finish(), "db-1.example:7000");
       await until(() => servers.isFree("db/leader"));
+    },
+
+    async "runs the test of the manual"(t) {
+      const file = write("billing.test.mjs", documented("../docs/testing.md", "node:test"));
+      const env = { PATH: dirname(LOCKD) + delimiter + String(process.env.PATH) };
+      const program = new Program(t, process.execPath, ["--test-reporter=tap", file], { cwd, env });
+      assert.match(await program.finish(), /^# pass 2$/m);
+    },
+
+    async "runs the recipe for several locks, also crosswise, cancelled and broken"(t) {
+      const source = `import { Client } from "lockservice"; const locks = new Client();
+        const transfer = (tokens) => console.log([...tokens.keys()].join());
+        ${documented("../docs/node.md", "withLocks")}
+        const orders = Array(5).fill([["x", "y"], ["y", "x", "y"]]).flat();
+        await Promise.all(orders.map((names) => withLocks(names, {}, () => {})));
+        const limit = new AbortController();
+        process.stdin.once("data", () => limit.abort("cancelled")).resume();
+        await withLocks(["x", "z"], limit, transfer).catch(console.log);
+        await withLocks(["x", "y"], {}, (tokens, signal) => {
+          console.log(String(tokens.get("x")));
+          return new Promise((resolve) => (signal.onabort = resolve));
+        }).catch((error) => console.log(error.code));`;
+      await using taken = await servers.client().acquire("z");
+      const program = run(t, write("several.mjs", source));
+      assert.equal(await program.line(), "account/alice,account/bob");
+      await servers.queued(taken.name, 1);
+      program.child.stdin.write("\n");
+      assert.equal(await program.line(), "cancelled");
+      await servers.break({ name: "x", token: BigInt(await program.line()) });
+      assert.equal(await program.line(), "lost");
+      await until(() => servers.isFree("y"));
+    },
+
+    async "runs the scheduled job once on three replicas, of which the first is killed"(t) {
+      const source = `import { Client } from "lockservice"; const locks = new Client();
+        import { readFileSync, writeFileSync } from "node:fs";
+        Date.now = () => 7_200_000;
+        const store = {
+          lastHour: () => Number(readFileSync("hour")),
+          setLastHour: (hour) => writeFileSync("hour", String(hour)),
+        };
+        async function report(hour) {
+          console.log("report", hour);
+          if (process.argv[2] === "hang") await new Promise(() => process.stdin.resume());
+        }
+        ${documented("../docs/node.md", "reportHourly")}
+        await reportHourly();`;
+      write("hour", "1");
+      const first = run(t, write("hourly.mjs", source), "hang");
+      assert.equal(await first.line(), "report 2");
+      const others = [run(t, "hourly.mjs"), run(t, "hourly.mjs")];
+      first.child.kill("SIGKILL");
+      const outputs = await Promise.all(others.map((replica) => replica.finish()));
+      assert.deepEqual(outputs.sort(), ["", "report 2"]);
     },
 
     async "runs the Express handler of the manual, also broken and killed"(t) {

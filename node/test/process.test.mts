@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { HELD, mock } from "./support/mock.mjs";
+import { mock, refusal } from "./support/mock.mjs";
 import { PATIENCE, Program, until } from "./support/programs.mjs";
 import { ENGINES, LONG_LEASE_MS, Servers } from "./support/servers.mjs";
 
@@ -57,7 +57,34 @@ for (const engine of ENGINES) {
       });
     });
 
-    await Promise.all([...exits, idle, paused]);
+    const hung = t.test(
+      "`atMostMs` frees the locks of a blocked process, and no other",
+      async (t) => {
+        const source = `import { readSync, writeSync } from "node:fs";
+        const other = await locks.acquire("other");
+        const hang = (lock) => {
+          writeSync(1, "held\\n");
+          readSync(0, Buffer.alloc(1));
+          console.log(lock.signal.aborted, other.signal.aborted);
+        };
+        const requests = [1, 2].map(() => locks.request("c", { atMostMs: 3000 }, hang));
+        for (const { reason } of await Promise.allSettled(requests)) console.log(reason.message);`;
+        const first = await servers.client().acquire("c");
+        const program = Program.script(t, servers.urls, LONG_LEASE_MS, source);
+        await servers.queued("c", 2);
+        const start = performance.now();
+        await first.release();
+        assert.equal(await program.line(), "held");
+        await servers.client().request("c", () => {
+          assert.ok(performance.now() - start >= 2 * (3000 + 1000), "the work had no time to stop");
+        });
+        program.child.stdin.end("\n");
+        const loss = 'the lock "c" was lost: it was held for longer than its `atMostMs` of 3000';
+        assert.equal(await program.finish(), `true false\n${loss}\n${loss}`);
+      },
+    );
+
+    await Promise.all([...exits, idle, paused, hung]);
   });
 }
 
@@ -68,12 +95,12 @@ test("silent servers do not keep a process from exiting", PATIENCE, async (t) =>
 });
 
 test("a grant that is lost before the event loop sees it runs no callback", PATIENCE, async (t) => {
-  const server = await mock(t, { try: () => HELD, renew: () => undefined });
+  const server = await mock(t, { renew: () => refusal(410, "session_ended") });
   const source = `const request = locks.request("a", () => console.log("ran"));
     (await import("node:fs")).readSync(0, Buffer.alloc(1));
     await request.catch((error) => console.log(error.code, error.mayHaveHappened))`;
   const program = Program.script(t, [server.url], 4000, source);
-  await until(() => server.count("close"));
+  await until(() => server.count("renew") && server.sessions.size === 0);
   program.child.stdin.end("\n");
   assert.equal(await program.finish(), "lost false");
 });

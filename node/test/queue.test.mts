@@ -3,13 +3,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { settingsOf } from "../src/settings";
-import { now } from "../src/timing";
-import { Servers as Failover } from "../src/worker/failover";
-import { waitInQueue } from "../src/worker/queue";
-import { Session } from "../src/worker/session";
-import { PATIENCE, Program, until } from "./support/programs.mjs";
-import { ENGINES, Servers } from "./support/servers.mjs";
+import { PATIENCE, Program } from "./support/programs.mjs";
+import { ENGINES, loadBalancer, LONG_LEASE_MS, Servers } from "./support/servers.mjs";
 
 test("queues", { ...PATIENCE, concurrency: true }, async (t) => {
   const cases = ENGINES.flatMap((engine) => [
@@ -35,27 +30,42 @@ test("queues", { ...PATIENCE, concurrency: true }, async (t) => {
       assert.notEqual((await change).value?.[0]?.token, lock.token);
     }),
 
-    t.test(`a waiter at a ${engine} keeps its place beyond the longest \`wait\``, async (t) => {
+    t.test(`paused waiters leave a ${engine}'s queue, and live ones stay`, async (t) => {
       const servers = await Servers.start(t, engine);
       const lock = await servers.client().acquire("a");
-      const settings = settingsOf({ urls: servers.urls, leaseMs: 60_000 }, {});
-      Object.assign(settings.timing, { queueWait: 8000, renewalInterval: 250 });
-      const limits = { deadline: now() + PATIENCE.timeout };
-      const session = await Session.open(new Failover(settings), "first", limits);
-      const { server } = await session.renew(limits);
-      const request = session.acquireRequest({ name: "a" });
-      const first = waitInQueue(session, request, server, t.signal);
-      await servers.queued("a", 1);
-      const start = session.renewedAt;
-      const second = servers.client().request("a", ({ token }) => token);
-      const queue = await servers.queued("a", 2);
-      await until(() => session.renewedAt > start + 10_000);
-      assert.deepEqual((await servers.show("a")).queue, queue);
+      const source = `await Promise.all([1, 2, 3, 4, 5, 6].map(() => locks.request("a", () => {})))`;
+      const paused = Program.script(t, servers.urls, LONG_LEASE_MS, source);
+      await servers.queued("a", 6);
+      const live = servers.client({ name: "live" });
+      const waiters = [1, 2].map(() => live.request("a", () => undefined));
+      const sessions = (await servers.queued("a", 8)).map(({ session }) => session);
+      // Its connections stay open, as those of a machine that has vanished.
+      paused.child.kill("SIGSTOP");
+      const rest = (await servers.queued("a", 2)).map(({ session }) => session);
+      assert.deepEqual(rest, sessions.slice(6));
       await lock.release();
-      const token = await first;
-      await session.close();
-      assert.ok(token < (await second));
+      await Promise.all(waiters);
+      paused.child.kill("SIGCONT");
+      await paused.finish();
     }),
+
+    t.test(
+      `holders and a waiter outlast a hung server of a ${engine} behind one URL`,
+      async (t) => {
+        const servers = await Servers.start(t, engine);
+        const hung = ((await servers.leader()) + 1) % servers.urls.length;
+        const urls = [...servers.urls.slice(hung), ...servers.urls.slice(0, hung)];
+        const locks = servers.client({ urls: await loadBalancer(t, urls) });
+        const rival = await servers.client().acquire("awaited");
+        const held = await Promise.all(["a", "b", "c", "d"].map((name) => locks.acquire(name)));
+        const waiter = locks.request("awaited", ({ token }) => token);
+        await servers.queued("awaited", 1);
+        servers.programs[hung]?.child.kill("SIGSTOP");
+        await rival.release();
+        assert.ok((await waiter) > rival.token);
+        await Promise.all(held.map((lock) => lock.release()));
+      },
+    ),
 
     t.test(`a paused waiter whose session at a ${engine} has ended queues again`, async (t) => {
       const servers = await Servers.start(t, engine);
@@ -64,7 +74,7 @@ test("queues", { ...PATIENCE, concurrency: true }, async (t) => {
       const waiter = Program.script(t, servers.urls, 5000, source);
       await servers.queued("a", 1);
       waiter.child.kill("SIGSTOP");
-      // Its open request gets the grant, which then expires.
+      // Its place gets the grant, which then expires.
       await lock.release();
       const rival = await servers.client().acquire("a");
       waiter.child.kill("SIGCONT");

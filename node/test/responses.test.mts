@@ -5,22 +5,21 @@ import { once } from "node:events";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { Client, type ClientOptions } from "lockservice";
+import { Client, type ClientOptions, type LockError } from "lockservice";
 
-import { HeldLock } from "../src/lock";
-import type { Command, Report } from "../src/messages";
 import { settingsOf } from "../src/settings";
-import type { Task } from "../src/task";
 import { Servers } from "../src/worker/failover";
-import { Hold } from "../src/worker/hold";
 import {
+  DONE,
   GRANTED,
   HELD,
   mock,
   NO_TOKENS,
   OPENED,
+  QUEUED,
   refusal,
   RENEWED,
+  type Response,
   TOKEN,
 } from "./support/mock.mjs";
 import { PATIENCE, until } from "./support/programs.mjs";
@@ -28,14 +27,23 @@ import { PATIENCE, until } from "./support/programs.mjs";
 const client = (url: string | string[], options: ClientOptions = {}) =>
   new Client({ urls: url, leaseMs: 600_000, timeoutMs: 60_000, ...options });
 
-/** Runs the worker's part here, without the timeout that a busy machine would run into. */
-function patientHold(urls: string[]) {
-  const settings = settingsOf({ urls, leaseMs: 600_000, timeoutMs: 600_000 }, {});
-  settings.timing.attemptTimeout = PATIENCE.timeout;
-  const order = { type: "acquire", settings, parameters: { name: "a" }, waits: true } as const;
-  const end = new AbortController();
-  return { end, done: new Hold(new Servers(settings), order, end.signal, () => undefined).run() };
+const RENEWAL = {
+  method: "POST",
+  path: "/v1/sessions/renew",
+  expects: ["tokens"],
+  deadline: Infinity,
+} as const;
+
+/** Runs the worker's failover here, without the hedges that a busy machine would cause. */
+function failover(urls: string[]): Servers {
+  const settings = settingsOf({ urls }, {});
+  return new Servers({ ...settings, timing: { ...settings.timing, hedgeDelay: PATIENCE.timeout } });
 }
+
+const notHeld = (broken?: boolean): Response => [
+  404,
+  JSON.stringify({ error: "not_held", message: "", broken }),
+];
 
 const warnings: string[] = [];
 process.removeAllListeners("warning").on("warning", ({ message }) => warnings.push(message));
@@ -55,9 +63,11 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
       mock(t, { open: () => refusal(429, "quota") }),
       mock(t, { open: () => undefined }),
     ]);
-    const { end, done } = patientHold([foreign.url, full.url, silent.url]);
+    const limit = new AbortController();
+    const urls = [foreign.url, full.url, silent.url];
+    const done = client(urls).acquire("a", { signal: limit.signal });
     await until(() => foreign.count("open") > 1 && full.count("open") > 1 && silent.count("open"));
-    end.abort("cancel");
+    limit.abort(new DOMException("timed out", "TimeoutError"));
     const message = /status 200, not from a lockservice server; .*refused: quota; .*: no response$/;
     await assert.rejects(done, { code: "unavailable", message });
     assert.ok(full.count("open") < 100, "it does not back off");
@@ -87,86 +97,147 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     });
     const waiting = client(server.url).acquire("a", { signal: limit.signal });
     await assert.rejects(waiting, { code: "unavailable" });
-    await until(() => server.count("close"));
+    await until(() => server.sessions.size === 0);
   },
 
   async "a wait does not take the connection that renews"(t) {
-    const server = await mock(t, {
-      try: () => HELD,
-      wait: () => undefined,
-      renew: () => NO_TOKENS,
-    });
-    const { end, done } = patientHold([server.url]);
-    await until(() => server.count("renew"));
-    end.abort("cancel");
-    await done;
-    assert.equal(server.ports[server.steps.indexOf("renew")], server.ports[0]);
+    const server = await mock(t);
+    const servers = failover([server.url]);
+    await servers.call(RENEWAL);
+    await servers.call(RENEWAL);
+    await servers.call({ ...RENEWAL, wait: 1 });
+    assert.equal(server.ports[1], server.ports[0]);
+    assert.notEqual(server.ports[2], server.ports[0]);
   },
 
-  async "a release during a renewal does not drop its connection"(t) {
-    const server = await mock(t, {
-      async renew(count) {
-        if (count === 1) await until(() => server.count("close"));
-        return RENEWED;
-      },
+  async "a renewal is hedged at one URL until it meets a live server"(t) {
+    // Without hedges there would be time for four attempts, and with slow ones for eight.
+    const server = await mock(t, { renew: (count) => (count < 10 ? undefined : RENEWED) });
+    await client(server.url, { leaseMs: 10_000 }).request("a", async (lock) => {
+      await until(() => server.answered.includes("renew") || lock.signal.aborted);
     });
-    const { end, done } = patientHold([server.url]);
-    await until(() => server.count("renew"));
-    end.abort("release");
-    await done;
-    await until(() => server.answered.length + server.dropped.length === server.steps.length);
-    assert.deepEqual(server.dropped, []);
+  },
+
+  async "a session is used again, and closed when it is idle"(t) {
+    const server = await mock(t);
+    const locks = client(server.url);
+    for (let cycle = 0; cycle < 20; cycle++) await locks.request("a", () => undefined);
+    assert.ok(server.count("open") + server.count("renew") < 20);
+    await until(() => server.sessions.size === 0);
+  },
+
+  async "a lock that a late request takes in a shared session is released"(t) {
+    let tokens = `${TOKEN}`;
+    let attempts = 0;
+    const released: string[] = [];
+    const server = await mock(t, {
+      open: () => (server.count("try") === 0 ? OPENED : refusal(429, "quota")),
+      try: (_, parameters) =>
+        parameters.get("name") === "late" && attempts++ === 0 ? [502, ""] : GRANTED,
+      renew: () => [200, `{"tokens": [${tokens}]}`],
+      release: (_, parameters) => (released.push(parameters.toString()), DONE),
+    });
+    const locks = client(server.url);
+    await locks.request("kept", async () => {
+      await locks.request("late", () => undefined);
+      tokens += ", 5";
+      await until(() => released.includes("name=late"));
+      assert.ok(!released.includes("name=kept"));
+      // That release could come late too.
+      const again = locks.acquire("late", { signal: AbortSignal.timeout(100) });
+      await assert.rejects(again, { code: "unavailable" });
+    });
+  },
+
+  async "a repeated release tells a break from its own first attempt"(t) {
+    for (const [response, expected] of [
+      [notHeld(false), undefined],
+      [notHeld(true), "lost"],
+      [notHeld(), "unavailable"],
+    ] as const) {
+      const server = await mock(t, { release: (count) => (count === 1 ? [502, ""] : response) });
+      const lock = await client(server.url).acquire("a");
+      const code = await lock.release().catch((error: unknown) => (error as LockError).code);
+      assert.equal(code, expected);
+    }
+  },
+
+  async "a server of 0.4.0 gets long waits that are dropped, and a check before a release"(t) {
+    const unknown = JSON.stringify({ error: "invalid", message: "unknown parameter `poll`" });
+    const waits = new Set<string | null>();
+    const server = await mock(t, {
+      try: (_, parameters) => (parameters.has("poll") ? [400, unknown] : HELD),
+      wait: (count, it) => (waits.add(it.get("wait")), count < 3 ? undefined : GRANTED),
+      release: (count) => (count === 1 ? [502, ""] : notHeld()),
+    });
+    const lock = await client(server.url).acquire("a");
+    const renewals = server.count("renew");
+    await lock.release();
+    assert.ok(server.count("renew") > renewals);
+    assert.deepEqual(waits, new Set(["3600000ms"]));
   },
 
   async "a grant whose response was lost is asked for again"(t) {
-    const server = await mock(t, { try: () => HELD, wait: (n) => (n === 1 ? undefined : GRANTED) });
+    const server = await mock(t, {
+      try: () => QUEUED,
+      wait: (n) => (n === 1 ? undefined : GRANTED),
+    });
     assert.equal(await client(server.url).request("a", ({ token }) => token), TOKEN);
-    assert.equal(server.count("open"), 1);
   },
 
   async "a waiter whose session has ended, or whose place is gone, queues again"(t) {
-    const responses = [refusal(410, "session_ended"), refusal(409, "withdrawn"), HELD];
-    const server = await mock(t, { try: () => HELD, wait: (n) => responses[n - 1] ?? GRANTED });
+    const responses = [refusal(410, "session_ended"), refusal(409, "withdrawn"), QUEUED];
+    const server = await mock(t, { try: () => QUEUED, wait: (n) => responses[n - 1] ?? GRANTED });
     assert.equal(await client(server.url).request("a", ({ token }) => token), TOKEN);
-    assert.equal(server.count("open"), 2);
+    assert.ok(server.count("open") >= 2);
   },
 
-  async "a waiter that was cut off repeats its request, as its place may be gone"(t) {
-    let [cutAt, isGranted] = [0, false];
+  async "a waiter without a poll asks again after a cut, as its place may be gone"(t) {
+    let cutAt = Infinity;
+    const isCut = () => Date.now() < cutAt + 10_000;
     const server = await mock(t, {
-      try: () => HELD,
-      wait(count) {
-        [cutAt, isGranted] = [Date.now(), count > 1];
-        return isGranted ? GRANTED : undefined;
+      try(_, parameters) {
+        if (!parameters.has("value")) return QUEUED;
+        cutAt = Math.min(cutAt, Date.now());
+        return isCut() ? QUEUED : GRANTED;
       },
-      renew() {
-        if (isGranted) return RENEWED;
-        return Date.now() < cutAt + 10_000 ? undefined : NO_TOKENS;
-      },
+      wait: () => undefined,
+      renew: () => (isCut() ? refusal(503, "not_ready") : NO_TOKENS),
     });
-    assert.equal(await client(server.url).request("a", ({ token }) => token), TOKEN);
+    await using locks = client(server.url);
+    void locks.acquire("a").catch(() => undefined);
+    assert.equal((await locks.acquire("a", { value: "second" })).token, TOKEN);
   },
 
   async "a waiter that queues again outlasts the timeout of a call"(t) {
     let endedAt = 0;
     const server = await mock(t, {
       open: () => (Date.now() < endedAt + 6000 ? refusal(503, "not_ready") : OPENED),
-      try: () => (endedAt ? GRANTED : HELD),
+      try: () => (endedAt ? GRANTED : QUEUED),
       wait: () => ((endedAt = Date.now()), refusal(410, "session_ended")),
     });
     const locks = client(server.url, { timeoutMs: 5000 });
     assert.equal(await locks.request("a", ({ token }) => token), TOKEN);
   },
 
-  async "a wait that is refused fails with the reason"(t) {
-    const server = await mock(t, { try: () => HELD, wait: () => refusal(503, "overloaded") });
-    const waiting = client(server.url, { timeoutMs: 5000 }).acquire("a");
-    await assert.rejects(waiting, { code: "unavailable", message: /refused: overloaded/ });
-    await until(() => server.count("close"));
+  async "a waiter whose polls are refused still gets its lock"(t) {
+    const server = await mock(t, {
+      try: () => (server.count("wait") > 0 ? GRANTED : QUEUED),
+      wait: () => refusal(503, "overloaded"),
+    });
+    assert.equal(await client(server.url).request("a", ({ token }) => token), TOKEN);
+  },
+
+  async "a waiter fails when no server renews its session"(t) {
+    const down = () => refusal(503, "not_ready");
+    const server = await mock(t, { try: () => QUEUED, wait: down, renew: down });
+    const waiting = client(server.url, { leaseMs: 5000, timeoutMs: 8000 }).acquire("a");
+    await assert.rejects(waiting, { code: "unavailable", message: /refused: not_ready/ });
+    await until(() => server.sessions.size === 0);
   },
 
   async "a time limit says whether the lock was held, or the servers were silent"(t) {
-    const waits = { try: () => HELD, wait: () => undefined, renew: () => NO_TOKENS };
+    const waits = { try: () => QUEUED, wait: () => undefined, renew: () => NO_TOKENS };
     for (const [handlers, name] of [
       [waits, "TimeoutError"],
       [{ ...waits, close: () => undefined }, "LockError"],
@@ -203,24 +274,24 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     const request = client(server.url, { leaseMs: 5000 }).request("a", async ({ signal }) => {
       await once(signal, "abort");
       await sleep(100);
-      assert.equal(server.count("close"), 0);
+      assert.equal(server.sessions.size, 1);
     });
     const message = /its lease was not renewed: .*refused: not_ready/;
     await assert.rejects(request, (error: Error) => message.test(error.message) && !error.cause);
-    await until(() => server.count("close"));
+    await until(() => server.sessions.size === 0);
   },
 
-  async "an expiry is reported, although closing the session succeeds"(t) {
-    const server = await mock(t, { renew: () => refusal(410, "session_ended") });
+  async "an expiry is reported at the release"(t) {
+    const server = await mock(t, { release: () => refusal(410, "session_ended") });
     const request = client(server.url).request("a", () => "done");
     await assert.rejects(request, { code: "lost", message: /its session has ended/ });
   },
 
   async "an unconfirmed release is retried, and `request` only warns of it"(t) {
     let isDown = true;
-    let closed = 0;
-    const close = () => (isDown ? refusal(503, "not_ready") : (closed++, [204, ""] as [204, ""]));
-    const locks = client((await mock(t, { close })).url, { timeoutMs: 5000 });
+    let released = 0;
+    const release = () => (isDown ? refusal(503, "not_ready") : (released++, DONE));
+    const locks = client((await mock(t, { release })).url, { timeoutMs: 5000 });
     const lock = await locks.acquire("a");
     const [result] = await Promise.all([
       locks.request("unconfirmed", () => "done"),
@@ -229,14 +300,17 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     assert.equal(result, "done");
     await until(() => warnings.some((it) => it.includes('"unconfirmed" is not confirmed')));
     isDown = false;
-    await until(() => closed >= 2);
+    await until(() => released >= 2);
   },
 
   async "a long wait for the client's own lock is warned of once"(t) {
-    const server = await mock(t, { try: (n) => (n === 1 ? GRANTED : HELD), wait: () => undefined });
+    const server = await mock(t, {
+      try: (_, it) => (it.has("value") ? GRANTED : QUEUED),
+      wait: () => undefined,
+    });
     const [locks, giveUp] = [client(server.url), new AbortController()];
     const own = () => warnings.filter((it) => it.includes('"own", which its client holds'));
-    await locks.request("own", async () => {
+    await locks.request("own", { value: "outer" }, async () => {
       const inner = [1, 2].map(() => locks.acquire("own", { signal: giveUp.signal }));
       await until(() => own().length);
       giveUp.abort();
@@ -260,21 +334,4 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
 
 test("responses", { ...PATIENCE, concurrency: true }, async (t) => {
   await Promise.all(Object.entries(CASES).map(([fact, body]) => t.test(fact, body)));
-});
-
-test("a renewal that comes after the holder was told of a loss is the last", () => {
-  const sent: Command[] = [];
-  let listener: ((report: Report) => void) | undefined;
-  const task: Partial<Task> = {
-    listen: (it) => (listener = it),
-    detach: () => (listener = undefined),
-    drain: () => undefined,
-    send: (command) => sent.push(command),
-  };
-  const grant = { type: "held", token: TOKEN, safeUntil: 0 } as const;
-  const lock = new HeldLock(task as Task, "a", "exclusive", grant, () => undefined);
-  assert.ok(lock.signal.aborted);
-  assert.deepEqual(sent, []);
-  listener?.({ ...grant, safeUntil: Infinity });
-  assert.deepEqual(sent, ["cancel"]);
 });

@@ -9,8 +9,12 @@ import { TLSSocket } from "node:tls";
 
 import { Client } from "lockservice";
 
+import { tlsLoader } from "../src/credentials";
 import { PATIENCE, Program, until } from "./support/programs.mjs";
 import { ENGINES, freeAddresses, Servers } from "./support/servers.mjs";
+
+/** How many locks are held at once. Before a release, run it with 10,000. */
+const BURST = Number(process.env.BURST ?? 500);
 
 for (const engine of ENGINES) {
   test(`TLS at a ${engine}`, { ...PATIENCE, concurrency: true }, async (t) => {
@@ -90,6 +94,8 @@ for (const engine of ENGINES) {
         rotateTo("client");
         const locks = servers.client({ urls, tls });
         await assert.rejects(locks.acquire("a"), /DNS:client/);
+        const load = tlsLoader({ ...tls, token: undefined });
+        assert.equal(load(), load(), "unchanged files are parsed again");
         rotateTo("new");
         await assert.rejects(locks.acquire("a"), /DNS:new/);
       }),
@@ -100,8 +106,8 @@ for (const engine of ENGINES) {
         // Requests at the same time need more connections than are open.
         let connections = 0;
         const isAllowed = async (name: string) => {
-          const tries = Array.from({ length: (connections += 2) }, () =>
-            locks.request(name, { mode: "shared" }, () => true),
+          const tries = Array.from({ length: (connections += 2) }, (_, index) =>
+            locks.request(`${name}${index}`, () => true),
           );
           return (await Promise.allSettled(tries)).map(({ status }) => status === "fulfilled");
         };
@@ -112,5 +118,22 @@ for (const engine of ENGINES) {
         await until(async () => connections < 20 && (await isAllowed("new/a")).some(Boolean));
       }),
     ]);
+
+    await t.test("a burst succeeds on 200 descriptors, and costs no other lock", async (t) => {
+      const env = { LOCK_URLS: servers.urls.join(), ...variables("client") };
+      const source = `const locks = new (require("lockservice").Client)({ timeoutMs: 60_000 });
+        let most = 0;
+        const count = () => (most = Math.max(most, require("fs").readdirSync("/dev/fd").length));
+        setInterval(count, 50).unref();
+        locks.request("client/leader", async () => {
+          const names = Array.from({ length: ${BURST} }, (_, index) => "client/" + index);
+          const held = await Promise.all(names.map((name) => locks.acquire(name)));
+          await Promise.all(held.map((lock) => lock.release()));
+          console.log(count());
+        })`;
+      const most = await new Program(t, process.execPath, ["--eval", source], { env }).finish();
+      t.diagnostic(`${most} descriptors`);
+      assert.ok(Number(most) <= 200, `${most} descriptors`);
+    });
   });
 }

@@ -1,65 +1,105 @@
 /**
  * Sends a request until a server responds. The API lets every request be repeated at any server,
- * so a slow server is not given up: the next one is asked too, and the first response counts.
+ * so a slow server is not given up: the request is hedged, and the first response counts.
  */
 
-import { loadTls, loadToken, reloading } from "../credentials";
+import { now } from "../clock";
+import { loadToken, reloading, tlsLoader } from "../credentials";
 import { LockError, messageOf } from "../errors";
 import type { Settings } from "../settings";
-import { now, type Timing } from "../timing";
-import { type Body, type Request, Server } from "./server";
+import type { Timing } from "../timing";
+import { Semaphore } from "./semaphore";
+import { type Body, LimitError, type Request, Server } from "./server";
 
 export interface Call extends Request {
   /** When to give up, as a time of `now()`. */
   deadline: number;
   /** Gives up earlier. */
   signal?: AbortSignal | undefined;
-  /** The server to ask first. Default: the last one that responded. */
-  first?: Server | undefined;
   /** Asks on after a denial, as one server may not have reloaded its access policy yet. */
   retriesDenied?: boolean;
+  /** Hedges more often, and beyond the budget of connections, as a lease depends on it. */
+  isUrgent?: boolean;
+  /** Says whether to give up when a server is at a limit. */
+  yieldsToLimit?: () => boolean;
+  /** Gets what each server did, at each hedge. */
+  onStall?: (message: string) => void;
   /** Gets the replies that come after the call has ended. */
   onLate?: (reply: Reply) => void;
 }
 
 export interface Reply {
   body: Body;
-  server: Server;
   /** When the attempt was sent that got this reply. */
   sentAt: number;
+  /** Whether there were other attempts. They may have been executed, or may still be. */
+  isRepeated: boolean;
 }
 
 /** The pause after all servers have failed once. It doubles, up to the hedge delay. */
 const FIRST_BACKOFF_MS = 25;
 
+/** After this time without a response, an attempt is dropped if its connection is wanted. */
+const OVERDUE_MS = 3000;
+
+/** The open attempts of one call at one URL. The oldest stays, as its server may only be slow. */
+const MAX_ATTEMPTS = 4;
+
+/** Behind a load balancer, each hedge may meet the hung server again, so a renewal needs many. */
+const URGENT_HEDGES_PER_DELAY = 4;
+
+/** From this many connections on, idle ones are closed, and a hedge replaces an attempt. */
+const CONNECTION_BUDGET = 128;
+
 /** The servers of a client. */
 export class Servers {
   readonly timing: Timing;
-  readonly #all: Server[];
-  #last: Server | undefined;
+  /** The calls in flight. Each kind has its own limit, so that nothing can delay a renewal. */
+  readonly lanes = {
+    acquire: new Semaphore(32, "adaptive-lifo"),
+    poll: new Semaphore(48),
+    release: new Semaphore(32),
+    renew: new Semaphore(32),
+  };
+  /** When an acquire was last answered. */
+  acquiredAt = -Infinity;
+  /** When a release was last confirmed. */
+  releasedAt = -Infinity;
+  /** Until when the servers are taken for those of 0.4.0. */
+  legacyUntil = -Infinity;
+  /** What each server did when a call last failed, for the calls that waited behind it. */
+  lastCauses = "";
+  /** Begins with the last server that responded. */
+  #all: Server[];
 
   constructor({ urls, files, timing }: Settings) {
     const credentials = {
-      tls: reloading(() => loadTls(files)),
+      tls: reloading(tlsLoader(files)),
       token: reloading(() => loadToken(files)),
     };
     this.timing = timing;
-    this.#all = urls.map((url) => new Server(url, credentials, timing));
+    this.#all = urls.map((url) => new Server(url, credentials));
+  }
+
+  get areLegacy(): boolean {
+    return now() < this.legacyUntil;
   }
 
   /** Rejects with a `LockError`. That is `unavailable` at the deadline, or if the signal aborts. */
-  async call(call: Call): Promise<Reply> {
-    const first = call.first ?? this.#last;
-    const order = first === undefined ? [...this.#all] : this.from(first);
-    const reply = await new Failover(this, order, call).run();
-    this.#last = reply.server;
-    return reply;
+  call(call: Call): Promise<Reply> {
+    return new Failover(this, this.#all, call).run();
   }
 
-  /** All servers in turn, beginning with `server`. */
-  from(server: Server): Server[] {
+  prefer(server: Server): void {
     const start = this.#all.indexOf(server);
-    return [...this.#all.slice(start), ...this.#all.slice(0, start)];
+    if (start > 0) this.#all = [...this.#all.slice(start), ...this.#all.slice(0, start)];
+  }
+
+  /** Returns whether the budget has room for a connection to `server`, and tries to make some. */
+  makeRoom(server: Server): boolean {
+    const open = this.#all.reduce((sum, it) => sum + it.connections, 0);
+    if (open < CONNECTION_BUDGET) return true;
+    return this.#all.some((it) => it !== server && it.closeSpareConnection());
   }
 
   /** The pause after `failures` failed attempts, with jitter. None until all servers had one. */
@@ -70,95 +110,142 @@ export class Servers {
   }
 }
 
+interface Attempt {
+  server: Server;
+  sentAt: number;
+  drop: () => void;
+}
+
 /**
- * The attempts of one call. A silent connection may be dead, or its server slow. So each server
- * has at most two: an overdue one that stays open, and one that is replaced when it is overdue.
+ * The attempts of one call. A failure is retried at the server with the fewest open attempts.
+ * Hedges go round all URLs, also the silent ones: their connection may be dead, or a load balancer
+ * may choose another server.
  */
 class Failover {
   readonly #servers: Servers;
+  readonly #order: Server[];
   readonly #call: Call;
-  /** The servers that are due for an attempt, in the order in which to ask them. */
-  readonly #idle: Server[];
   readonly #causes = new Map<Server, string>();
-  /** What drops the overdue attempt of each server. */
-  readonly #overdue = new Map<Server, () => void>();
-  readonly #dropping = new AbortController();
+  readonly #open = new Set<Attempt>();
   /** Unset once the call has ended. */
   #settle: ((outcome: Reply | LockError) => void) | undefined;
+  #attempts = 0;
   #failures = 0;
-  #next: NodeJS.Timeout | undefined;
+  #hedges = 0;
+  #retryTimer: NodeJS.Timeout | undefined;
+  #hedgeTimer: NodeJS.Timeout | undefined;
 
   constructor(servers: Servers, order: Server[], call: Call) {
     this.#servers = servers;
-    this.#idle = order;
+    this.#order = order;
     this.#call = call;
   }
 
   async run(): Promise<Reply> {
-    const { deadline, signal, wait } = this.#call;
+    const { deadline, signal, wait = 0 } = this.#call;
+    if (signal?.aborted || now() >= deadline) throw unavailable(this.#servers.lastCauses);
     const ended = new Promise<Reply | LockError>((resolve) => (this.#settle = resolve));
-    const timer = setTimeout(this.#giveUp, Math.max(deadline - now(), 0));
     signal?.addEventListener("abort", this.#giveUp);
-    if (signal?.aborted || now() >= deadline) this.#giveUp();
-    else this.#askNext();
+    this.#hedgeIn(wait + this.#servers.timing.hedgeDelay);
+    void this.#attempt(this.#server(0), this.#call);
     const outcome = await ended;
-    clearTimeout(timer);
     signal?.removeEventListener("abort", this.#giveUp);
     // Dropping an attempt closes its connection, which the next renewal may need.
-    if (wait) this.#dropping.abort();
-    for (const drop of this.#overdue.values()) drop();
-    if (outcome instanceof LockError) throw outcome;
+    for (const { drop, sentAt } of this.#open) {
+      setTimeout(drop, wait > 0 ? 0 : Math.max(sentAt + OVERDUE_MS - now(), 0));
+    }
+    if (outcome instanceof Error) throw outcome;
     return outcome;
   }
 
-  readonly #askNext = (): void => {
-    const server = this.#idle.shift();
-    if (server === undefined) return;
+  async #attempt(server: Server, request: Request, isFresh = false): Promise<void> {
+    const attempt: Attempt = { server, sentAt: now(), drop: () => undefined };
+    this.#attempts++;
+    this.#open.add(attempt);
     if (!this.#causes.has(server)) this.#causes.set(server, "no response");
-    this.#askNextIn(this.#servers.timing.hedgeDelay + (this.#call.wait ?? 0));
-    void this.#attempt(server);
-  };
-
-  #askNextIn(delay: number): void {
-    clearTimeout(this.#next);
-    this.#next = setTimeout(this.#askNext, delay);
-  }
-
-  async #attempt(server: Server): Promise<void> {
-    const sentAt = now();
-    let dropThis: (() => void) | undefined;
-    const onOverdue = (drop: () => void) => {
-      if (this.#settle && !this.#overdue.has(server)) {
-        this.#overdue.set(server, (dropThis = drop));
-        this.#retry(server, "no response");
-      } else drop();
-    };
     try {
-      const body = await server.send(this.#call, this.#dropping.signal, onOverdue);
-      if (this.#settle) this.#end({ body, server, sentAt });
-      else this.#call.onLate?.({ body, server, sentAt });
+      this.#servers.makeRoom(server);
+      const exchange = server.send(request, isFresh);
+      attempt.drop = exchange.drop;
+      const body = await exchange.body;
+      this.#open.delete(attempt);
+      const reply = { body, sentAt: attempt.sentAt, isRepeated: this.#attempts > 1 };
+      if (this.#settle) this.#servers.prefer(server);
+      else this.#call.onLate?.(reply);
+      this.#end(reply);
     } catch (error) {
-      if (error instanceof LockError && !this.#call.retriesDenied) this.#end(error);
-      else if (dropThis === undefined) this.#retry(server, messageOf(error));
-    } finally {
-      if (dropThis !== undefined) this.#overdue.delete(server);
+      if (this.#open.delete(attempt) && this.#settle) this.#fail(server, error);
     }
   }
 
-  #retry(server: Server, cause: string): void {
-    this.#idle.push(server);
-    this.#causes.set(server, cause);
-    if (this.#settle) this.#askNextIn(this.#servers.backoff(++this.#failures));
+  #fail(server: Server, error: unknown): void {
+    this.#causes.set(server, messageOf(error));
+    if (error instanceof LockError && !this.#call.retriesDenied) this.#end(error);
+    else if (error instanceof LimitError && this.#call.yieldsToLimit?.()) this.#giveUp();
+    else this.#retryTimer ??= setTimeout(this.#retry, this.#servers.backoff(++this.#failures));
+  }
+
+  readonly #retry = (): void => {
+    this.#retryTimer = undefined;
+    const server = this.#order
+      .map((_, index) => this.#server(this.#failures + index))
+      .reduce((best, it) => (this.#openAt(it).length < this.#openAt(best).length ? it : best));
+    if (this.#openAt(server).length < MAX_ATTEMPTS) void this.#attempt(server, this.#call);
+  };
+
+  #hedgeIn(delay: number): void {
+    const timeLeft = Math.max(this.#call.deadline - now(), 0);
+    const next = timeLeft <= delay ? this.#giveUp : this.#hedge;
+    this.#hedgeTimer = setTimeout(next, Math.min(timeLeft, delay));
+  }
+
+  readonly #hedge = (): void => {
+    const { isUrgent, onStall } = this.#call;
+    this.#hedgeIn(this.#servers.timing.hedgeDelay / (isUrgent ? URGENT_HEDGES_PER_DELAY : 1));
+    onStall?.(unavailable(this.#describe()).message);
+    const server = this.#server(this.#hedges + 1);
+    const silent = this.#openAt(server);
+    if (silent.length >= MAX_ATTEMPTS) {
+      this.#drop(silent[1]);
+    } else if (!isUrgent && !this.#servers.makeRoom(server) && !server.closeSpareConnection()) {
+      const newest = Array.from(this.#open).at(-1);
+      if (newest !== undefined && now() - newest.sentAt < OVERDUE_MS) return;
+      this.#drop(newest);
+    }
+    this.#hedges++;
+    // The wait is over, and a prompt response shows which server is alive.
+    void this.#attempt(server, { ...this.#call, wait: 0 }, silent.length > 0);
+  };
+
+  #drop(attempt: Attempt | undefined): void {
+    if (attempt !== undefined && this.#open.delete(attempt)) attempt.drop();
+  }
+
+  #server(turn: number): Server {
+    return this.#order[turn % this.#order.length] as Server;
+  }
+
+  #openAt(server: Server): Attempt[] {
+    return Array.from(this.#open).filter((attempt) => attempt.server === server);
+  }
+
+  #describe(): string {
+    return Array.from(this.#causes, ([server, cause]) => `; ${server.url}: ${cause}`).join("");
   }
 
   readonly #giveUp = (): void => {
-    const causes = Array.from(this.#causes, ([server, cause]) => `; ${server.url}: ${cause}`);
-    this.#end(new LockError("unavailable", `no server took the request in time${causes.join("")}`));
+    this.#servers.lastCauses = this.#describe();
+    this.#end(unavailable(this.#servers.lastCauses));
   };
 
   #end(outcome: Reply | LockError): void {
-    clearTimeout(this.#next);
+    clearTimeout(this.#retryTimer);
+    clearTimeout(this.#hedgeTimer);
     this.#settle?.(outcome);
     this.#settle = undefined;
   }
+}
+
+function unavailable(causes: string): LockError {
+  return new LockError("unavailable", `no server took the request in time${causes}`);
 }

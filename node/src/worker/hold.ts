@@ -1,145 +1,265 @@
-/** The life of one lock: open a session, acquire, renew, and close the session whatever happens. */
+/** The life of one request: join the queue, wait, hold, and free the lock whatever happens. */
 
-import { setTimeout as sleep } from "node:timers/promises";
-
-import { LockError, messageOf } from "../errors";
-import type { AcquireOrder, Command, Failure, Report } from "../messages";
-import { CLEANUP_MS, now } from "../timing";
-import type { Servers } from "./failover";
-import { waitInQueue } from "./queue";
-import { isLoss, Session } from "./session";
+import { now, setAlarm, within } from "../clock";
+import { hasCode, heldTooLong, LockError, messageOf } from "../errors";
+import type { Command, Failure, Outcome, Report, Terms } from "../messages";
+import { AT_MOST_MARGIN_MS, CLEANUP_MS } from "../timing";
+import { join } from "./acquire";
+import type { Contender, Contenders } from "./contenders";
+import type { SessionPool } from "./pool";
+import type { Entry, Session } from "./session";
+import { Waiter } from "./waiter";
 
 const SILENT: Failure = { type: "failed", code: "unavailable", message: "no server responded" };
-const TOO_LATE: Failure = { ...SILENT, message: "it was free, but the time limit ended first" };
+const CANCELLED = new Error("the request was cancelled");
 
 export function failure(error: unknown): Failure {
   const code = error instanceof LockError ? error.code : "unavailable";
   return { type: "failed", code, message: messageOf(error) };
 }
 
-export class Hold {
-  readonly #servers: Servers;
-  readonly #order: AcquireOrder;
-  /** Aborts with a `Command`. */
-  readonly #end: AbortSignal;
-  /** Aborts a little later, so that even a short time limit learns whether the lock is held. */
-  readonly #grace = new AbortController();
+export class Hold implements Entry, Contender {
+  token: bigint | undefined;
+  readonly #pool: SessionPool;
+  readonly #contenders: Contenders;
+  readonly #terms: Terms;
+  readonly #name: string;
   readonly #report: (report: Report) => void;
+  /** Ends the steps before the wait in the queue. */
+  readonly #aborter = new AbortController();
+  #state: "pending" | "joining" | "waiting" | "holding" | "leaving" = "pending";
+  #session: Session | undefined;
+  #waiter: Waiter | undefined;
   /** Whether a server has told the current session that others hold the lock. */
   #isContended = false;
+  #isCancelled = false;
+  #loss: Failure | undefined;
+  /** Ends the state `holding`. */
+  #leave: ((command: "release" | "cancel") => void) | undefined;
+  readonly #alarms: (() => void)[] = [];
 
   constructor(
-    servers: Servers,
-    order: AcquireOrder,
-    end: AbortSignal,
-    report: (it: Report) => void,
+    pool: SessionPool,
+    contenders: Contenders,
+    terms: Terms,
+    report: (report: Report) => void,
   ) {
-    this.#servers = servers;
-    this.#order = order;
-    this.#end = end;
+    this.#pool = pool;
+    this.#contenders = contenders;
+    this.#terms = terms;
+    this.#name = terms.parameters.name;
     this.#report = report;
-    end.addEventListener("abort", () => {
-      if (end.reason === "cancel")
-        setTimeout(() => {
-          this.#grace.abort();
-        }, CLEANUP_MS);
-    });
   }
 
-  /** Reports each step, and returns once the session is closed. */
+  get isWaiting(): boolean {
+    return this.#state === "waiting";
+  }
+
+  get holdsExclusively(): boolean {
+    return this.token !== undefined && this.#terms.mode === "exclusive";
+  }
+
+  get needsLease(): boolean {
+    return this.#loss === undefined;
+  }
+
+  /** Reports each step, and returns when nothing is left to free. */
   async run(): Promise<void> {
-    const { timeout, waiterTimeout } = this.#servers.timing;
-    for (let deadline = now() + timeout; ;) {
-      const limits = { deadline, signal: this.#grace.signal };
-      const session = await Session.open(this.#servers, this.#order.settings.name, limits);
-      let token;
-      try {
-        token = await this.#acquire(session, deadline);
-      } catch (error) {
-        if (this.#end.aborted && this.#isContended) return this.#withdraw(session);
-        if (this.#end.aborted || !isLoss(error)) {
-          this.#report(failure(error));
-          return session.abandon();
-        }
-        // The application has not seen this loss, so another session can queue again.
-        void session.abandon();
-        if (this.#isContended) deadline = now() + waiterTimeout;
-        continue;
-      }
-      return token === undefined ? this.#withdraw(session) : this.#keep(session, token);
-    }
-  }
-
-  /** Tries before it waits, since only a try can tell a held lock from a silent server. */
-  async #acquire(session: Session, deadline: number): Promise<bigint | undefined> {
-    const [signal, { lease, waiterTimeout }] = [this.#end, this.#servers.timing];
-    const request = session.acquireRequest(this.#order.parameters);
-    this.#isContended = false;
-    const { body, server } = await session.call(request, { deadline, signal: this.#grace.signal });
-    this.#isContended = body.token === undefined;
-    if (body.token === undefined && !this.#order.waits) return undefined;
-    const token = BigInt(body.token ?? (await waitInQueue(session, request, server, signal)));
-    // After a pause or an outage, the grant may be old.
-    if (now() > session.renewedAt + lease / 2) {
-      await session.confirm(token, { deadline: now() + waiterTimeout, signal });
-    }
-    return token;
-  }
-
-  async #keep(session: Session, token: bigint): Promise<void> {
-    const [signal, { renewalInterval, lease }] = [this.#end, this.#servers.timing];
     try {
-      for (;;) {
-        this.#report({ type: "held", token, safeUntil: session.safeUntil });
-        const pause = Math.max(session.renewedAt + renewalInterval - now(), 0);
-        await sleep(pause, undefined, { signal });
-        await session.confirm(token, { deadline: session.safeUntil, signal });
-      }
+      const { session, token } = await this.#acquire();
+      if (token === undefined) this.#end({ type: "busy" });
+      else if ((await this.#hold(session, token)) === "cancel") await this.#withdraw();
+      else await this.#release(session, token);
     } catch (error) {
-      const command = signal.reason as Command | undefined;
-      if (command === "cancel") return this.#withdraw(session);
-      if (command === "release") {
-        return this.#reportWithin(
-          this.#servers.timing.timeout,
-          SILENT,
-          this.#release(session, token),
-        );
+      if (error === CANCELLED) {
+        await this.#withdraw();
+      } else {
+        this.#end(failure(error));
+        await this.#free();
       }
-      const why = isLoss(error) ? "" : "its lease was not renewed: ";
-      this.#report({ type: "failed", code: "lost", message: why + messageOf(error) });
+    } finally {
+      for (const cancel of this.#alarms) cancel();
+      this.#detach();
     }
-    // The session may be alive. Closing it now would let in the next holder while the work stops.
-    await sleep(lease, undefined, { signal }).catch(() => undefined);
-    await session.abandon();
   }
 
-  /**
-   * Closing succeeds also after an expiry or a break, so a renewal checks for those first. Unlike a
-   * release by token, it has the same result if it is repeated.
-   */
-  async #release(session: Session, token: bigint): Promise<Report> {
-    const confirmed = session.confirm(token, { deadline: session.safeUntil });
-    const outcome = await confirmed.then((): Report => ({ type: "released" }), failure);
-    if (outcome.type === "failed" && outcome.code === "lost") this.#report(outcome);
-    return session.close().then(() => outcome, failure);
+  command(command: Command): void {
+    if (command === "expire") this.#lose("its lease was not renewed in time");
+    else if (this.#leave !== undefined) this.#leave(command);
+    else this.#cancel();
   }
 
-  /** Closes the session of a request that ends without its lock. */
-  async #withdraw(session: Session): Promise<void> {
-    const outcome: Report = this.#isContended ? { type: "busy" } : TOO_LATE;
+  wake(): void {
+    this.#waiter?.wake();
+  }
+
+  onRenewed(safeUntil: number): void {
+    if (this.#state === "waiting") this.#report({ type: "queued" });
+    if (this.#state === "holding") this.#report({ type: "renewed", safeUntil });
+  }
+
+  onStall(message: string): void {
+    if (this.#state === "holding") this.#report({ type: "stalled", message });
+  }
+
+  onEnd(error: LockError): void {
+    this.#waiter?.abort(error);
+    this.#lose(`${error.code === "lost" ? "" : "its lease was not renewed: "}${error.message}`);
+  }
+
+  /** Has no token if a try has failed. */
+  async #acquire(): Promise<{ session: Session; token: bigint | undefined }> {
+    const { timeout, waiterTimeout } = this.#pool.servers.timing;
+    for (let deadline = now() + timeout; ;) {
+      try {
+        const { session, token: immediate } = await this.#join(deadline);
+        if (immediate === undefined && !this.#terms.waits) return { session, token: undefined };
+        const token = immediate ?? (await this.#wait(session));
+        await this.#confirmIfOld(session, token);
+        return { session, token };
+      } catch (error) {
+        if (this.#isCancelled || !hasCode(error, "lost")) throw error;
+        // The application has not seen this loss, so another session can queue again.
+        if (this.#isContended) deadline = now() + waiterTimeout;
+        this.#session?.retire();
+        this.#detach();
+        this.#state = "pending";
+        this.#isContended = false;
+      }
+    }
+  }
+
+  #join(earliestDeadline: number): Promise<{ session: Session; token: bigint | undefined }> {
+    const { servers } = this.#pool;
+    const { signal } = this.#aborter;
+    const send = async () => {
+      // The time behind other requests does not count while the servers are answering those.
+      const deadline = Math.max(earliestDeadline, servers.acquiredAt + servers.timing.timeout);
+      this.#state = "joining";
+      const session = await this.#pool.assign(this.#name, this, { deadline, signal });
+      this.#session = session;
+      const token = await join(session, this.#terms, { deadline, signal });
+      servers.acquiredAt = now();
+      this.#isContended = token === undefined;
+      this.#contenders.add(this);
+      return { session, token };
+    };
+    return this.#contenders.joining.run(() => servers.lanes.acquire.run(send, signal), signal);
+  }
+
+  #wait(session: Session): Promise<bigint> {
+    if (this.#isCancelled) throw CANCELLED;
+    session.checkAlive();
+    this.#state = "waiting";
+    this.#report({ type: "queued" });
+    this.#waiter = new Waiter(session, this.#terms);
+    return this.#waiter.run(() => this.#contenders.next === this);
+  }
+
+  /** After a pause or an outage, little may be left of the lease of a grant. */
+  async #confirmIfOld(session: Session, token: bigint): Promise<void> {
+    const { lanes, timing } = session.servers;
+    const { signal } = this.#aborter;
+    if (now() > session.renewedAt + timing.lease / 2) {
+      const deadline = now() + timing.waiterTimeout;
+      await lanes.acquire.run(() => session.confirm(token, { deadline, signal }), signal);
+    }
+    session.checkAlive();
+  }
+
+  /** Reports the grant, and returns how to end it. */
+  async #hold(session: Session, token: bigint): Promise<"release" | "cancel"> {
+    if (this.#isCancelled) return "cancel";
+    const { atMostMs } = this.#terms;
+    const endsAt = now() + atMostMs;
+    this.token = token;
+    this.#state = "holding";
+    this.#report({ type: "held", token, safeUntil: session.safeUntil, endsAt });
+    this.#contenders.next?.wake();
+    if (endsAt < Infinity) {
+      const end = () => {
+        this.#tell(heldTooLong(atMostMs));
+        this.#leave?.("cancel");
+      };
+      this.#alarms.push(setAlarm(endsAt + AT_MOST_MARGIN_MS, end));
+    }
+    const command = await new Promise<"release" | "cancel">((resolve) => (this.#leave = resolve));
+    return this.#loss === undefined ? command : "cancel";
+  }
+
+  /** The session may be alive. Freeing the lock now would let in a rival while the work stops. */
+  #lose(message: string): void {
+    if (!this.#tell(message)) return;
+    this.#session?.retire();
+    this.#contenders.remove(this);
+    const freeAt = now() + this.#pool.servers.timing.lease;
+    this.#alarms.push(setAlarm(freeAt, () => this.#leave?.("cancel")));
+  }
+
+  /** Tells a holder of its loss, and returns whether that is news. */
+  #tell(message: string): boolean {
+    if (this.#state !== "holding" || this.#loss !== undefined) return false;
+    this.#loss = { type: "failed", code: "lost", message };
+    this.#report({ type: "lost", message });
+    return true;
+  }
+
+  #cancel(): void {
+    const abort = () => {
+      this.#aborter.abort(CANCELLED);
+      this.#waiter?.abort(CANCELLED);
+    };
+    this.#isCancelled = true;
+    // Even a short time limit should learn whether the lock is held.
+    if (this.#state === "joining") this.#alarms.push(setAlarm(now() + CLEANUP_MS, abort));
+    else abort();
+  }
+
+  async #release(session: Session, token: bigint): Promise<void> {
+    this.#state = "leaving";
+    const released = session
+      .release(this.#name, token)
+      .then((): Outcome => ({ type: "released" }), failure);
+    const { servers } = session;
+    let outcome: Outcome | undefined;
+    for (let timeLeft = servers.timing.timeout; outcome === undefined && timeLeft > 0;) {
+      outcome = await within(timeLeft, released);
+      // The time behind other releases does not count while the servers are confirming those.
+      timeLeft = servers.releasedAt + servers.timing.timeout - now();
+    }
+    if (outcome?.type === "released") servers.releasedAt = now();
+    this.#end(outcome ?? SILENT);
+    if ((await released).type === "failed") await this.#free();
+  }
+
+  /** Ends a request that was cancelled, or whose lock was lost. */
+  async #withdraw(): Promise<void> {
+    const outcome: Outcome = { type: this.#isContended ? "busy" : "cancelled" };
+    const freed = this.#free();
     // If a wait cannot be withdrawn, its servers have failed since they said that the lock is held.
-    const late = this.#order.waits ? SILENT : outcome;
-    const closed = session.close().then(
-      () => outcome,
-      () => late,
-    );
-    await this.#reportWithin(CLEANUP_MS, late, closed);
+    const isFreed = await within(CLEANUP_MS, freed);
+    this.#end(this.#loss ?? (isFreed ? outcome : SILENT));
+    await freed;
   }
 
-  /** Reports `outcome`, or `late` if that takes longer than `limit`. */
-  async #reportWithin(limit: number, late: Report, outcome: Promise<Report>): Promise<void> {
-    const timer = setTimeout(this.#report, limit, late);
-    this.#report(await outcome);
-    clearTimeout(timer);
+  /** Returns whether the servers have confirmed it. */
+  async #free(): Promise<boolean> {
+    this.#state = "leaving";
+    try {
+      await this.#session?.withdraw(this.#name);
+      return true;
+    } catch {
+      return false;
+    }
+  }
+
+  #detach(): void {
+    this.#session?.remove(this.#name);
+    this.#session = undefined;
+    this.#contenders.remove(this);
+  }
+
+  #end(outcome: Outcome): void {
+    this.#report({ type: "ended", outcome });
   }
 }

@@ -1,60 +1,146 @@
-/** The worker thread: runs each task until its session is closed, and then closes its port. */
+/** The worker thread: runs the tasks, and sends their reports in one batch for each turn. */
 
-import { type MessagePort, parentPort } from "node:worker_threads";
+import tls from "node:tls";
+import { workerData } from "node:worker_threads";
 
-import type { Command, Order, Report } from "../messages";
+import { adoptClock } from "../clock";
+import type { Command, FromWorker, Order, Report, Terms, ToWorker } from "../messages";
 import type { Settings } from "../settings";
+import type { WorkerData } from "../thread";
+import { Contenders } from "./contenders";
 import { Servers } from "./failover";
 import { failure, Hold } from "./hold";
 import { observe } from "./observe";
+import { SessionPool } from "./pool";
 
-/** Clients with equal settings share their connections. */
-const serversBySettings = new Map<string, Servers>();
+/** A thread without a task ends after this time: a test runner starts one for each file. */
+const IDLE_MS = 10_000;
 
-/** The tasks that run, by what ends them. The reason of an abort is the `Command`. */
-const tasks = new Map<AbortController, Promise<void>>();
+interface Task {
+  /** The pool is kept while a task has it. */
+  pool: SessionPool;
+  command: (command: Command) => void;
+  done: Promise<void>;
+}
 
-parentPort?.on("message", (message: { order: Order; port: MessagePort } | Int32Array) => {
-  if (message instanceof Int32Array) void cancelAll(message);
-  else start(message.order, message.port);
+/** What the clients share whose settings are equal but for their names. */
+interface Service {
+  servers: Servers;
+  locks: Map<string, Contenders>;
+}
+
+/** What the clients share whose settings are equal. */
+interface Client {
+  service: Service;
+  pool: SessionPool;
+}
+
+const { port, clock, stopped, minTlsVersion } = workerData as WorkerData;
+const services = new Map<string, Service>();
+const clients = new Map<string, Client>();
+const tasks = new Map<number, Task>();
+const reports: [number, Report][] = [];
+let lastTask = 0;
+
+adoptClock(clock);
+tls.DEFAULT_MIN_VERSION = minTlsVersion;
+setInterval(forgetClients, IDLE_MS);
+
+const idleTimer = setTimeout(() => {
+  if (tasks.size === 0) post({ idleAfterTask: lastTask });
+}, IDLE_MS);
+
+port.on("message", (message: ToWorker) => {
+  if (message === "stop") return void stop();
+  const [number, content] = message;
+  if (typeof content === "string") tasks.get(number)?.command(content);
+  else start(number, content);
 });
 
-function start(order: Order, port: MessagePort): void {
-  const ending = new AbortController();
+function post(message: FromWorker): void {
+  port.postMessage(message);
+}
+
+function flush(): void {
+  post(reports.splice(0));
+}
+
+function start(number: number, order: Order): void {
   const report = (report: Report) => {
-    port.postMessage(report);
+    if (reports.length === 0) setImmediate(flush);
+    reports.push([number, report]);
   };
-  port.on("message", (command: Command) => {
-    ending.abort(command);
+  const client = clientOf(order.settings);
+  const task =
+    order.type === "acquire"
+      ? startHold(client, order.terms, report)
+      : startObserver(client, order, report);
+  lastTask = number;
+  tasks.set(number, task);
+  void task.done.then(() => {
+    tasks.delete(number);
+    idleTimer.refresh();
   });
-  const task = run(order, ending.signal, report)
-    .catch((error: unknown) => {
-      report(failure(error));
-    })
-    .finally(() => {
-      tasks.delete(ending);
-      port.close();
+}
+
+function startHold({ service, pool }: Client, terms: Terms, report: (it: Report) => void): Task {
+  const { name } = terms.parameters;
+  const contenders = service.locks.get(name) ?? new Contenders();
+  service.locks.set(name, contenders);
+  contenders.requests++;
+  const hold = new Hold(pool, contenders, terms, report);
+  const done = hold.run().then(() => {
+    if (--contenders.requests === 0) service.locks.delete(name);
+  });
+  return { pool, command: hold.command.bind(hold), done };
+}
+
+function startObserver(
+  { pool }: Client,
+  { name, version }: Order & { type: "observe" },
+  report: (it: Report) => void,
+): Task {
+  const aborter = new AbortController();
+  const done = observe(pool.servers, name, version, aborter.signal)
+    .catch(failure)
+    .then((outcome) => {
+      report({ type: "ended", outcome });
     });
-  tasks.set(ending, task);
+  return { pool, command: aborter.abort.bind(aborter), done };
 }
 
-async function run(order: Order, end: AbortSignal, report: (it: Report) => void): Promise<void> {
-  const servers = serversOf(order.settings);
-  if (order.type === "acquire") await new Hold(servers, order, end, report).run();
-  else report(await observe(servers, order, end));
-}
-
-function serversOf(settings: Settings): Servers {
+function clientOf(json: string): Client {
+  const known = clients.get(json);
+  if (known !== undefined) return known;
+  const settings = JSON.parse(json) as Settings;
   const key = JSON.stringify({ ...settings, name: undefined });
-  const servers = serversBySettings.get(key) ?? new Servers(settings);
-  serversBySettings.set(key, servers);
-  return servers;
+  const service: Service = services.get(key) ?? {
+    servers: new Servers(settings),
+    locks: new Map(),
+  };
+  const client = { service, pool: new SessionPool(service.servers, settings.name) };
+  services.set(key, service);
+  clients.set(json, client);
+  return client;
 }
 
-/** Frees all locks of a process that exits, whose thread waits on `done`. */
-async function cancelAll(done: Int32Array): Promise<void> {
-  for (const ending of tasks.keys()) ending.abort("cancel" satisfies Command);
-  await Promise.all(tasks.values());
-  Atomics.store(done, 0, 1);
-  Atomics.notify(done, 0);
+/** A program may give each of its jobs a client with a name of its own. */
+function forgetClients(): void {
+  const used = new Set(Array.from(tasks.values(), (task) => task.pool));
+  for (const [json, { pool }] of clients) {
+    if (pool.isEmpty && !used.has(pool)) clients.delete(json);
+  }
+}
+
+/** Frees all locks, and ends this thread. A process that exits waits on `stopped`. */
+async function stop(): Promise<void> {
+  const closeSessions = () => Promise.all(Array.from(clients.values(), ({ pool }) => pool.close()));
+  for (const task of tasks.values()) task.command("cancel");
+  await closeSessions();
+  await Promise.all(Array.from(tasks.values(), (task) => task.done));
+  // A task may have been opening another one.
+  await closeSessions();
+  Atomics.store(stopped, 0, 1);
+  Atomics.notify(stopped, 0);
+  process.exit();
 }

@@ -1,15 +1,16 @@
-import type { ObserveOrder, Report } from "../messages";
-import { now } from "../timing";
+import { now } from "../clock";
+import type { Outcome } from "../messages";
 import type { Servers } from "./failover";
 
 /** Repeats a blocking read until the holders differ from the version that the observer knows. */
 export async function observe(
   servers: Servers,
-  { name, version }: ObserveOrder,
+  name: string,
+  version: string,
   signal: AbortSignal,
-): Promise<Report> {
+): Promise<Outcome> {
   const wait = version === "" ? 0 : servers.timing.observeWait;
-  const request = { method: "GET", path: "/v1/locks/observe", expects: "version", wait } as const;
+  const request = { method: "GET", path: "/v1/locks/observe", expects: ["version"], wait } as const;
   for (;;) {
     // One wait at a server that hangs, and one at the next.
     const deadline = now() + 2 * wait + servers.timing.timeout;

@@ -1,14 +1,12 @@
-/** One HTTP request to one server. */
+/** One URL: its connections, and the encoding of requests and responses. */
 
-import { once } from "node:events";
-import http from "node:http";
-import https from "node:https";
-import { text } from "node:stream/consumers";
-import type { SecureContext } from "node:tls";
+import { connect, isIP, type Socket } from "node:net";
+import { connect as connectTls, type SecureContext } from "node:tls";
 
 import { LockError } from "../errors";
 import type { Parameters } from "../messages";
-import type { Timing } from "../timing";
+import { Connection } from "./connection";
+import type { Response } from "./response";
 
 export interface Request {
   method: "GET" | "POST" | "DELETE";
@@ -17,8 +15,8 @@ export interface Request {
   parameters?: Parameters;
   /** How long the server may hold its response back, in milliseconds. */
   wait?: number;
-  /** A field that a success has. Without it, something else than a lock server has responded. */
-  expects?: keyof Body;
+  /** A success has one of these fields. Otherwise, no lock server has responded. */
+  expects?: readonly (keyof Body)[];
 }
 
 /** The fields of all responses. Numbers are strings, as `parseJson` returns them. */
@@ -28,6 +26,8 @@ export interface Body {
   session?: string;
   token?: string;
   tokens?: string[];
+  queued?: boolean;
+  broken?: boolean;
   version?: string;
   holders?: { token: string; value?: string; session_name?: string }[];
 }
@@ -37,93 +37,118 @@ export interface Credentials {
   token: () => string | undefined;
 }
 
+/** A request that was sent. */
+export interface Exchange {
+  /**
+   * The body of a success, or of a refusal that the caller must decide on (404, 409, 410). Rejects
+   * with a `LockError` if the request is wrong, and with any other error if it should be repeated.
+   */
+  body: Promise<Body>;
+  /** Closes the connection, unless the response has arrived. */
+  drop: () => void;
+}
+
+/** The server is at a limit or a quota. */
+export class LimitError extends Error {}
+
 export class Server {
   readonly url: string;
+  readonly #socketPath: string | undefined;
+  readonly #base: URL;
   readonly #credentials: Credentials;
-  readonly #timing: Timing;
-  /** Requests that wait have connections of their own, and never take the one that renews. */
-  readonly #agents: Record<"short" | "waiting", http.Agent>;
+  readonly #connections = new Set<Connection>();
+  /** The latest is used first, as a load balancer may have tied older ones to a hung server. */
+  #idle: Connection[] = [];
 
-  constructor(url: string, credentials: Credentials, timing: Timing) {
+  constructor(url: string, credentials: Credentials) {
     this.url = url;
+    this.#socketPath = /^unix:(.*)/s.exec(url)?.[1];
+    this.#base = new URL(this.#socketPath === undefined ? url : "http://localhost");
     this.#credentials = credentials;
-    this.#timing = timing;
-    const agent = () =>
-      url.startsWith("https:") ? tlsAgent(credentials.tls) : new http.Agent({ keepAlive: true });
-    this.#agents = { short: agent(), waiting: agent() };
   }
 
-  /**
-   * Returns the body of a success, or of a refusal that the caller must decide on (409, 410).
-   * Throws a `LockError` if the request is wrong, and any other error if it should be repeated.
-   * A request that is overdue is dropped, unless `onOverdue` leaves that for later.
-   */
-  async send(
-    request: Request,
-    signal: AbortSignal,
-    onOverdue = (drop: () => void) => {
-      drop();
-    },
-  ): Promise<Body> {
-    const agent = this.#agents[request.wait ? "waiting" : "short"];
-    const outgoing = this.#open(request, agent, signal);
-    const timeout = this.#timing.attemptTimeout + (request.wait ?? 0);
-    const timer = setTimeout(() => {
-      // What has silenced this connection has probably silenced the idle ones too.
-      for (const socket of Object.values(agent.freeSockets).flat()) socket?.destroy();
-      onOverdue(() => outgoing.destroy(new Error("no response")));
-    }, timeout);
-    try {
-      // An error after the head of the response also fails the read of its body.
-      outgoing.on("error", () => undefined);
-      const [response] = (await once(outgoing, "response")) as [http.IncomingMessage];
-      return interpret(request, response.statusCode ?? 0, await text(response));
-    } finally {
-      clearTimeout(timer);
-    }
+  get connections(): number {
+    return this.#connections.size;
   }
 
-  #open(request: Request, agent: http.Agent, signal: AbortSignal): http.ClientRequest {
-    const { method, path, session, wait } = request;
-    const form = new URLSearchParams(request.parameters);
-    if (wait) form.set("wait", `${wait}ms`);
-    const token = this.#credentials.token();
-    const headers = {
-      ...(method === "POST" && { "content-type": "application/x-www-form-urlencoded" }),
-      ...(session !== undefined && { "lock-session": session }),
-      ...(token !== undefined && { authorization: `Bearer ${token}` }),
+  /** `isFresh` asks for a new connection. Throws `invalid` if the credentials cannot be read. */
+  send(request: Request, isFresh: boolean): Exchange {
+    const message = this.#encode(request);
+    // A request that waits leaves a connection for renewals, in case no new one is accepted.
+    const reuses = !isFresh && this.#idle.length > (request.wait ? 1 : 0);
+    const connection = (reuses ? this.#idle.pop() : undefined) ?? this.#connect();
+    let isAnswered = false;
+    const body = connection.send(message).then((response) => {
+      isAnswered = true;
+      if (this.#connections.has(connection)) this.#idle.push(connection);
+      return interpret(request, response);
+    });
+    const drop = () => {
+      if (!isAnswered) connection.close(new Error("no response"));
     };
-    const socketPath = /^unix:(.*)/s.exec(this.url)?.[1];
-    const url = new URL((socketPath === undefined ? this.url : "http://localhost") + path);
-    if (method === "GET") url.search = form.toString();
-    const { request: open } = url.protocol === "https:" ? https : http;
-    const outgoing = open(url, { method, headers, agent, signal, socketPath });
-    return outgoing.end(method === "POST" ? form.toString() : undefined);
+    return { body, drop };
+  }
+
+  /** Closes the longest idle connection, but not the last one. Returns whether it did. */
+  closeSpareConnection(): boolean {
+    const spare = this.#idle.length > 1 ? this.#idle[0] : undefined;
+    spare?.close();
+    return spare !== undefined;
+  }
+
+  #encode({ method, path, session, parameters, wait }: Request): string {
+    const form = new URLSearchParams(parameters);
+    if (wait) form.set("wait", `${wait}ms`);
+    const query = method === "GET" ? `?${form.toString()}` : "";
+    const content = method === "POST" ? form.toString() : "";
+    const prefix = this.#base.pathname === "/" ? "" : this.#base.pathname;
+    const token = this.#credentials.token();
+    const lines = [`${method} ${prefix}${path}${query} HTTP/1.1`, `host: ${this.#base.host}`];
+    if (session !== undefined) lines.push(`lock-session: ${session}`);
+    if (token !== undefined) lines.push(`authorization: Bearer ${token}`);
+    if (method === "POST") {
+      lines.push("content-type: application/x-www-form-urlencoded");
+      lines.push(`content-length: ${content.length}`);
+    }
+    return `${lines.join("\r\n")}\r\n\r\n${content}`;
+  }
+
+  #connect(): Connection {
+    const connection = new Connection(this.#dial(), () => {
+      this.#connections.delete(connection);
+      this.#idle = this.#idle.filter((it) => it !== connection);
+    });
+    this.#connections.add(connection);
+    return connection;
+  }
+
+  #dial(): Socket {
+    if (this.#socketPath !== undefined) return connect(this.#socketPath);
+    const { protocol, hostname, port } = this.#base;
+    const host = hostname.replace(/^\[|]$/g, "");
+    if (protocol === "http:") return connect({ host, port: Number(port || 80) });
+    return connectTls({
+      host,
+      port: Number(port || 443),
+      ...(isIP(host) === 0 && { servername: host }),
+      secureContext: this.#credentials.tls(),
+      rejectUnauthorized: true,
+    });
   }
 }
 
-/** Reads the certificates for each new connection. */
-function tlsAgent(tls: () => SecureContext): https.Agent {
-  // A resumed TLS session would keep the certificate that began it.
-  const agent = new https.Agent({
-    keepAlive: true,
-    maxCachedSessions: 0,
-    rejectUnauthorized: true,
-  });
-  const connect = agent.createConnection.bind(agent);
-  agent.createConnection = (options, callback) =>
-    connect({ ...options, secureContext: tls() } as typeof options, callback);
-  return agent;
-}
-
-function interpret(request: Request, status: number, content: string): Body {
+function interpret({ expects }: Request, { status, content }: Response): Body {
+  if (status === 204 && expects === undefined) return {};
   const body = parseJson(content);
   if (status >= 200 && status < 300) {
-    if (request.expects === undefined ? status === 204 : request.expects in body) return body;
+    // A session goes into the headers of later requests.
+    const isPrintable = /^[!-~]*$/.test(body.session ?? "");
+    if (isPrintable && expects?.some((field) => field in body)) return body;
   } else if (typeof body.error === "string" && typeof body.message === "string") {
-    if (status === 409 || status === 410) return body;
+    if (status === 409 || status === 410 || body.error === "not_held") return body;
     if (status === 400) throw new LockError("invalid", body.message);
     if (status === 401 || status === 403) throw new LockError("denied", body.message);
+    if (status === 429 || body.error === "overloaded") throw new LimitError(body.message);
     throw new Error(body.message);
   }
   throw new Error(`status ${status}, not from a lockservice server`);

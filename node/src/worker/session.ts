@@ -1,82 +1,262 @@
 /**
- * The session of one lock. Sharing a session would let two tasks hold one grant. Closing it frees
- * exactly this lock, and voids every request of it that a slow server may still execute.
+ * A session, which has at most one entry for each name, and renews them all with one request.
+ *
+ * The race: a request that was hedged or dropped may still be executed, by a server that was
+ * paused. It could take a lock again after its release, or release a later grant. So its name is
+ * tainted: the session never uses it again, releases it if a renewal shows an unknown token, and is
+ * closed as soon as it is empty, which voids the request.
  */
 
+import { now } from "../clock";
 import { LockError } from "../errors";
 import type { Parameters } from "../messages";
-import { now } from "../timing";
 import type { Call, Reply, Servers } from "./failover";
-import type { Body, Request } from "./server";
 
-type Limits = Pick<Call, "deadline" | "signal" | "first" | "retriesDenied">;
+/** A request for a lock, as its session sees it. */
+export interface Entry {
+  /** Set from the grant on. */
+  readonly token: bigint | undefined;
+  /** False for a lost lock, which alone is no reason to renew. */
+  readonly needsLease: boolean;
+  onRenewed(safeUntil: number): void;
+  onStall(message: string): void;
+  /** A waiter must ask for its lock: it may have been granted, or have lost its place. */
+  wake(): void;
+  /** The lock was broken, or the session has ended. */
+  onEnd(error: LockError): void;
+}
+
+/** How long an empty session waits for another request. It counts against the servers' limits. */
+const LINGER_MS = 1000;
+
+/** The servers take a waiter out of the queue after 10 s of silence. This has a margin. */
+const LONGEST_SILENCE_MS = 8000;
+
+/** A renewal can overtake the response with a grant. After this time, its token is unknown. */
+const OVERTAKING_MS = 100;
+
+/** A session with this many tainted names takes no more entries, so that it ends some day. */
+const MAX_TAINTED = 256;
+
+const BROKEN = "it was broken";
+const CLOSED = new LockError("unavailable", "its session is closed");
 
 export class Session {
   readonly servers: Servers;
-  readonly #secret: string;
   /** When the last answered request was sent. The servers count the lease from a later time. */
   renewedAt: number;
+  /** How long the last renewal took, or the opening. */
+  roundTrip: number;
+  /** The servers let a session have one poll at a time. */
+  isPolling = false;
+  readonly #secret: string;
+  readonly #onClose: (closing: Promise<void>) => void;
+  readonly #entries = new Map<string, Entry>();
+  readonly #tainted = new Set<string>();
+  /** The tokens of the entries that have left since the last renewal was sent. */
+  readonly #released = new Set<bigint | undefined>();
+  readonly #ended = new AbortController();
+  readonly #lingerTimer: NodeJS.Timeout;
+  #renewalTimer: NodeJS.Timeout;
+  #isRetired = false;
+  #closing: Promise<void> | undefined;
 
-  private constructor(servers: Servers, { body, sentAt }: Reply) {
+  constructor(servers: Servers, opened: Reply, onClose: (closing: Promise<void>) => void) {
     this.servers = servers;
-    this.#secret = String(body.session);
-    this.renewedAt = sentAt;
+    this.renewedAt = opened.sentAt;
+    this.roundTrip = now() - opened.sentAt;
+    this.#secret = String(opened.body.session);
+    this.#onClose = onClose;
+    this.#renewalTimer = this.#renewAfter(opened.sentAt);
+    const linger = Math.min(LINGER_MS, servers.timing.renewalInterval);
+    this.#lingerTimer = setTimeout(() => {
+      if (this.size === 0) void this.close();
+    }, linger);
   }
 
-  static async open(servers: Servers, name: string, limits: Limits): Promise<Session> {
-    const parameters = { lease: `${servers.timing.lease}ms`, name };
-    const request = { method: "POST", path: "/v1/sessions", expects: "session" } as const;
-    // An unused session would count against the limits for its whole lease.
-    const onLate = (reply: Reply) => void new Session(servers, reply).abandon();
-    return new Session(servers, await servers.call({ ...request, ...limits, parameters, onLate }));
-  }
-
-  /** Until when no other session can get this one's lock, unless it is broken. */
+  /** Until when no other session can get this one's locks, unless they are broken. */
   get safeUntil(): number {
     return this.renewedAt + this.servers.timing.safeFor;
   }
 
-  acquireRequest(parameters: Parameters): Request {
-    const path = "/v1/locks/acquire";
-    return { method: "POST", path, session: this.#secret, parameters, expects: "token" };
+  get size(): number {
+    return this.#entries.size;
+  }
+
+  accepts(name: string): boolean {
+    return !this.#isRetired && !this.#entries.has(name) && !this.#tainted.has(name);
+  }
+
+  add(name: string, entry: Entry): void {
+    this.#entries.set(name, entry);
+  }
+
+  remove(name: string): void {
+    this.#released.add(this.#entries.get(name)?.token);
+    this.#entries.delete(name);
+    if (this.size > 0 || this.#closing) return;
+    if (this.#isRetired || this.#tainted.size > 0) void this.close();
+    else this.#lingerTimer.refresh();
+  }
+
+  taint(name: string): void {
+    this.#tainted.add(name);
+    if (this.#tainted.size >= MAX_TAINTED) this.retire();
+  }
+
+  /** Takes no more entries. */
+  retire(): void {
+    this.#isRetired = true;
   }
 
   /** Sends a request that renews the lease. Throws `lost` if the session has ended. */
-  async call(request: Request, limits: Limits): Promise<Reply> {
-    const reply = await this.servers.call({ ...request, ...limits });
-    checkAlive(reply.body);
+  async call(call: Call): Promise<Reply> {
+    const reply = await this.servers.call({ ...call, session: this.#secret });
+    if (reply.body.error === "session_ended") {
+      throw this.#end(new LockError("lost", "its session has ended"));
+    }
+    const wasCutOff = now() - this.renewedAt > LONGEST_SILENCE_MS;
     this.renewedAt = Math.max(this.renewedAt, reply.sentAt);
+    if (wasCutOff) for (const entry of this.#entries.values()) entry.wake();
     return reply;
   }
 
-  renew(limits: Limits): Promise<Reply> {
-    const path = "/v1/sessions/renew";
-    return this.call({ method: "POST", path, session: this.#secret, expects: "tokens" }, limits);
+  /** Throws why the session has ended, if it has. */
+  checkAlive(): void {
+    this.#ended.signal.throwIfAborted();
   }
 
   /** Renews the lease. Throws `lost` unless the session still holds `token`. */
-  async confirm(token: bigint, limits: Limits): Promise<void> {
-    const { body } = await this.renew({ ...limits, retriesDenied: true });
-    if (!body.tokens?.includes(String(token))) throw new LockError("lost", "it was broken");
+  async confirm(token: bigint, limits: Pick<Call, "deadline" | "signal">): Promise<void> {
+    if (!(await this.#tokens(limits)).has(token)) throw this.#broken();
   }
 
-  /** Tries for a lease, after which the session has ended anyway. */
-  async close(): Promise<void> {
+  /** Renews the lease, and returns the tokens that the session holds. */
+  async #tokens(limits: Omit<Call, "method" | "path">): Promise<Set<bigint>> {
+    const request = { method: "POST", path: "/v1/sessions/renew", expects: ["tokens"] } as const;
+    const { body, sentAt } = await this.call({ ...request, ...limits, retriesDenied: true });
+    this.roundTrip = now() - sentAt;
+    return new Set(body.tokens?.map(BigInt));
+  }
+
+  /** Releases a grant. Throws `lost` unless it was held to the end. */
+  async release(name: string, token: bigint): Promise<void> {
+    // A server of 0.4.0 answers a repeated release as it does that of a broken lock.
+    const checksFirst = this.servers.areLegacy;
+    if (checksFirst) {
+      await this.servers.lanes.release.run(() => this.confirm(token, { deadline: this.safeUntil }));
+    }
+    const { body, isRepeated } = await this.#release({ name, token: String(token) });
+    if (body.error === undefined || checksFirst) return;
+    if (!isRepeated || body.broken) throw this.#broken();
+    if (body.broken === undefined) {
+      throw new LockError("unavailable", "the lock is not held, but a response was lost");
+    }
+  }
+
+  /** Frees whatever the session has of `name`: a grant, a place in the queue, or nothing. */
+  async withdraw(name: string): Promise<void> {
+    if (this.size === 1 || this.#closing) return this.close();
+    this.taint(name);
+    await this.#release({ name });
+  }
+
+  /** Tries for a lease, after which the session has ended anyway. Need not be awaited. */
+  close(): Promise<void> {
+    if (this.#closing !== undefined) return this.#closing;
     const deadline = now() + this.servers.timing.lease;
     const request = { method: "DELETE", path: "/v1/sessions", session: this.#secret } as const;
-    await this.servers.call({ ...request, deadline, retriesDenied: true });
+    this.#stop(CLOSED);
+    this.#closing = this.servers.lanes.release.run(async () => {
+      await this.servers.call({ ...request, deadline, retriesDenied: true });
+    });
+    this.#onClose(this.#closing.catch(() => undefined));
+    return this.#closing;
   }
 
-  /** Closes the session when nobody asks whether that has worked. */
-  async abandon(): Promise<void> {
-    await this.close().catch(() => undefined);
+  /** Tries for a lease from its turn, unless the session has ended by then. */
+  #release(parameters: Parameters): Promise<Reply> {
+    const request = { method: "POST", path: "/v1/locks/release", parameters } as const;
+    return this.servers.lanes.release.run(() => {
+      this.checkAlive();
+      const deadline = now() + this.servers.timing.lease;
+      return this.call({ ...request, deadline, retriesDenied: true });
+    });
   }
-}
 
-export function checkAlive(body: Body): void {
-  if (body.error === "session_ended") throw new LockError("lost", "its session has ended");
-}
+  #renewAfter(last: number): NodeJS.Timeout {
+    const delay = Math.max(last + this.servers.timing.renewalInterval - now(), 0);
+    return setTimeout(() => void this.#keepAlive(), delay);
+  }
 
-export function isLoss(error: unknown): boolean {
-  return error instanceof LockError && error.code === "lost";
+  async #keepAlive(): Promise<void> {
+    const { signal } = this.#ended;
+    const start = now();
+    this.#released.clear();
+    try {
+      if (Array.from(this.#entries.values()).some((entry) => entry.needsLease)) {
+        await this.servers.lanes.renew.run(() => this.#renew(start), signal);
+      }
+      if (!signal.aborted) this.#renewalTimer = this.#renewAfter(start);
+    } catch (error) {
+      if (!signal.aborted) this.#end(error as LockError);
+    }
+  }
+
+  async #renew(start: number): Promise<void> {
+    // The response need not have a token that is granted after this moment.
+    const before = Array.from(this.#entries.values(), (entry) => ({ entry, token: entry.token }));
+    let lastStall = "";
+    const tokens = await this.#tokens({
+      deadline: start + this.servers.timing.waiterTimeout,
+      signal: this.#ended.signal,
+      isUrgent: true,
+      onStall: (message) => {
+        if (message !== lastStall) for (const { entry } of before) entry.onStall(message);
+        lastStall = message;
+      },
+    });
+    for (const { entry, token } of before) {
+      if (token !== undefined && !tokens.delete(token)) entry.onEnd(new LockError("lost", BROKEN));
+    }
+    for (const entry of this.#entries.values()) entry.onRenewed(this.safeUntil);
+    if (tokens.size === 0) return;
+    setTimeout(() => {
+      this.#reconcile(tokens);
+    }, OVERTAKING_MS);
+  }
+
+  /** A token that no entry knows belongs to a waiter, or to a tainted name. */
+  #reconcile(tokens: Set<bigint | undefined>): void {
+    for (const token of this.#released) tokens.delete(token);
+    for (const entry of this.#entries.values()) tokens.delete(entry.token);
+    if (tokens.size === 0) return;
+    for (const entry of this.#entries.values()) entry.wake();
+    for (const name of this.#tainted) {
+      // The next renewal repeats a release that fails.
+      if (!this.#entries.has(name)) this.#release({ name }).catch(() => undefined);
+    }
+  }
+
+  /** The servers remember a broken lock until its session is closed, and limit their number. */
+  #broken(): LockError {
+    this.retire();
+    return new LockError("lost", BROKEN);
+  }
+
+  /** The session is closed when the last entry has left, as holders may still be stopping. */
+  #end(error: LockError): LockError {
+    if (this.#ended.signal.aborted) return error;
+    this.#stop(error);
+    for (const entry of this.#entries.values()) entry.onEnd(error);
+    if (this.size === 0) void this.close();
+    return error;
+  }
+
+  #stop(reason: LockError): void {
+    this.retire();
+    this.#ended.abort(reason);
+    clearTimeout(this.#renewalTimer);
+    clearTimeout(this.#lingerTimer);
+  }
 }

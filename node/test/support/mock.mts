@@ -9,7 +9,8 @@ import type { TestContext } from "node:test";
 /** A status and a body. `undefined` leaves the request unanswered. */
 export type Response = [number, string] | undefined;
 
-export type Step = "open" | "try" | "wait" | "renew" | "close" | "observe";
+/** A `try` is any acquire without a `wait`. */
+export type Step = "open" | "try" | "wait" | "renew" | "release" | "close" | "observe";
 
 export const refusal = (status: number, error: string): Response => [
   status,
@@ -23,33 +24,45 @@ export const OPENED: Response = [201, '{"session": "secret"}'];
 export const GRANTED: Response = [200, `{"token": ${TOKEN}, "already_held": false}`];
 export const RENEWED: Response = [200, `{"tokens": [${TOKEN}]}`];
 export const NO_TOKENS: Response = [200, '{"tokens": []}'];
+export const QUEUED: Response = [202, '{"queued": true}'];
 export const HELD = refusal(409, "held");
+export const DONE: Response = [204, ""];
 
-const DEFAULTS: Record<Step, Response> = {
-  open: OPENED,
+const DEFAULTS: Record<Exclude<Step, "open">, Response> = {
   try: GRANTED,
   wait: GRANTED,
   renew: RENEWED,
-  close: [204, ""],
+  release: DONE,
+  close: DONE,
   observe: undefined,
 };
 
-/** Each handler gets the number of its request, from 1. */
-type Handlers = Partial<Record<Step, (count: number) => Response | Promise<Response>>>;
+/** Each handler gets the number of its request, from 1, and its parameters. */
+type Handler = (count: number, parameters: URLSearchParams) => Response | Promise<Response>;
+type Handlers = Partial<Record<Step, Handler>>;
 
 export async function mock(t: TestContext, handlers: Handlers = {}) {
   const steps: Step[] = [];
   const count = (step: Step) => steps.filter((it) => it === step).length;
   /** The client's port of each step. */
   const ports: (number | undefined)[] = [];
+  /** The sessions that have asked for a lock, and are not closed. A hedge opens unused ones. */
+  const sessions = new Set<unknown>();
+  const defaultOf = (step: Step): Response =>
+    step === "open" ? [201, `{"session": "secret-${steps.length}"}`] : DEFAULTS[step];
   const [answered, dropped]: [Step[], Step[]] = [[], []];
   const server = createServer({ keepAliveTimeout: 0 }, (request, response) => {
     void text(request).then(async (body) => {
       const step = stepOf(request, body);
       steps.push(step);
+      if (step === "try") sessions.add(request.headers["lock-session"]);
+      if (step === "close") sessions.delete(request.headers["lock-session"]);
       ports.push(request.socket.remotePort);
       response.on("close", () => (response.writableEnded ? answered : dropped).push(step));
-      const answer = await (handlers[step] ?? (() => DEFAULTS[step]))(count(step));
+      const answer = await (handlers[step] ?? (() => defaultOf(step)))(
+        count(step),
+        new URLSearchParams(body),
+      );
       if (answer !== undefined) response.writeHead(answer[0]).end(answer[1]);
     });
   });
@@ -58,13 +71,14 @@ export async function mock(t: TestContext, handlers: Handlers = {}) {
     server.close().closeAllConnections();
   });
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  return { url, steps, ports, answered, dropped, count };
+  return { url, steps, ports, sessions, answered, dropped, count };
 }
 
 function stepOf({ method, url = "" }: IncomingMessage, body: string): Step {
   if (method === "DELETE") return "close";
   if (method === "GET") return "observe";
   if (url.endsWith("/renew")) return "renew";
+  if (url.endsWith("/release")) return "release";
   if (url.endsWith("/acquire")) return new URLSearchParams(body).has("wait") ? "wait" : "try";
   return "open";
 }

@@ -5,6 +5,7 @@ import { execFile } from "node:child_process";
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer } from "node:net";
 import { dirname, join } from "node:path";
+import { pipeline } from "node:stream";
 import type { TestContext } from "node:test";
 import { promisify } from "node:util";
 
@@ -138,4 +139,16 @@ async function reserveAddress(): Promise<string> {
 
 export async function freeAddresses(count: number): Promise<string[]> {
   return Promise.all(Array.from({ length: count }, reserveAddress));
+}
+
+/** Returns one URL that gives each connection to the next of these Unix sockets. */
+export async function loadBalancer(t: TestContext, urls: string[]): Promise<string> {
+  let turn = 0;
+  const listener = createServer((client) => {
+    const server = connect(String(urls[turn++ % urls.length]).slice("unix:".length));
+    pipeline(client.unref(), server.unref(), client, () => undefined);
+  });
+  await once(listener.listen(0, "127.0.0.1"), "listening");
+  t.after(() => listener.close());
+  return `http://127.0.0.1:${(listener.address() as AddressInfo).port}`;
 }

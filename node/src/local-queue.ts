@@ -1,0 +1,252 @@
+/**
+ * The callers of one client for one lock, in the order of their calls.
+ *
+ * Only the first few have a place in the servers' queue, so a thousand cost what a few do. The rest
+ * are the backlog. Under overload, the first caller is the next to reach its time limit. If its
+ * place left with it, no place would last until its turn. So while there is a backlog, the places
+ * stay, and the callers move up.
+ */
+
+import { clearTimeout, now, setTimeout, within } from "./clock";
+import { hasTimedOut, warn } from "./errors";
+import { HeldLock } from "./lock";
+import type { Failure, Grant, Outcome, Report, Terms } from "./messages";
+import type { Task } from "./task";
+import { CLEANUP_MS, type Timing } from "./timing";
+
+/** How many callers have a place, and so keep their order against other processes. */
+const PLACES = 8;
+
+/** A place that no caller can inherit, as their terms differ, makes room for more, up to this. */
+const MAX_PLACES = 64;
+
+/** Each holder of one lock needs a session, so this limits how many may share it. */
+const MAX_RENEWALS_PER_SECOND = 400;
+
+/** How long a request waits for a lock of its own client before a deadlock is suspected. */
+const SELF_WAIT_MS = 5000;
+
+const BUSY: Outcome = { type: "busy" };
+
+const TOO_LATE: Failure = {
+  type: "failed",
+  code: "unavailable",
+  message: "the time limit ended before a server granted it, or said that others hold it",
+};
+
+interface Caller {
+  terms: Terms;
+  since: number;
+  settle: (result: HeldLock | Outcome | Promise<Outcome>) => void;
+}
+
+interface Place {
+  task: Task;
+  caller: Caller;
+  since: number;
+  isQueued: boolean;
+}
+
+export class LocalQueue {
+  readonly #timing: Timing;
+  readonly #start: (terms: Terms) => Task;
+  readonly #onEmpty: () => void;
+  readonly #holders = new Set<HeldLock>();
+  /** The latest grant, while it is held and no waiter has warned of it. */
+  #suspect: HeldLock | undefined;
+  #places: Place[] = [];
+  #maxPlaces = PLACES;
+  readonly #backlog = new Set<Caller>();
+  /** The callers of the backlog that do not wait. */
+  readonly #tries = new Set<Caller>();
+  /** When the lock was last known to be held. */
+  #heldAt = -Infinity;
+  /** The tasks of the places, also of cancelled ones, that no server has answered yet. */
+  readonly #unanswered = new Set<Task>();
+  readonly #onAnswer: (() => void)[] = [];
+
+  constructor(timing: Timing, start: (terms: Terms) => Task, onEmpty: () => void) {
+    this.#timing = timing;
+    this.#start = start;
+    this.#onEmpty = onEmpty;
+  }
+
+  acquire(terms: Terms, signal: AbortSignal | undefined): Promise<HeldLock | Outcome> {
+    return new Promise((resolve) => {
+      const suspicion = terms.waits ? this.#suspectSelfWait() : undefined;
+      const giveUp = () => {
+        const outcome = this.#withdraw(caller);
+        settle(hasTimedOut(signal) ? this.#explainTimeout(outcome) : outcome);
+        this.#advance();
+      };
+      const settle: Caller["settle"] = (result) => {
+        clearTimeout(suspicion);
+        signal?.removeEventListener("abort", giveUp);
+        this.#backlog.delete(caller);
+        this.#tries.delete(caller);
+        resolve(result);
+      };
+      const caller: Caller = { terms, since: now(), settle };
+      signal?.addEventListener("abort", giveUp);
+      this.#backlog.add(caller);
+      if (!terms.waits) this.#tries.add(caller);
+      this.#advance();
+    });
+  }
+
+  failAll(failure: Failure): void {
+    for (const place of this.#places.splice(0)) {
+      void this.#cancel(place);
+      place.caller.settle(failure);
+    }
+    for (const caller of this.#backlog) caller.settle(failure);
+  }
+
+  /** Gives the vacant places to the backlog. */
+  #advance(): void {
+    const maxHolders = (MAX_RENEWALS_PER_SECOND * this.#timing.renewalInterval) / 1000;
+    const room = Math.min(this.#maxPlaces, maxHolders - this.#holders.size);
+    for (const caller of this.#backlog) {
+      if (this.#places.length >= room) break;
+      this.#backlog.delete(caller);
+      this.#tries.delete(caller);
+      this.#addPlace(caller);
+    }
+    if (room <= 0 || this.#places.some((place) => place.isQueued)) {
+      for (const caller of this.#tries) caller.settle(BUSY);
+    }
+    if (this.#places.length < PLACES) this.#maxPlaces = PLACES;
+    if (this.#places.length === 0 && this.#holders.size === 0) this.#onEmpty();
+  }
+
+  #addPlace(caller: Caller): void {
+    const place = { task: this.#start(caller.terms), caller, since: now(), isQueued: false };
+    this.#places.push(place);
+    this.#unanswered.add(place.task);
+    place.task.listener = (report) => {
+      this.#receive(place, report);
+    };
+  }
+
+  #receive(place: Place, report: Report): void {
+    if (report.type === "queued") {
+      place.isQueued = true;
+      this.#heldAt = now();
+    } else if (report.type === "held" || report.type === "ended") {
+      this.#places = this.#places.filter((it) => it !== place);
+      if (report.type === "held") this.#grant(place, report);
+      else this.#refuse(place, report.outcome);
+    }
+    this.#noteAnswer(place.task);
+    this.#advance();
+  }
+
+  #grant({ task, caller }: Place, grant: Grant): void {
+    const lock = new HeldLock(task, caller.terms, grant, () => {
+      if (this.#suspect === lock) this.#suspect = undefined;
+      this.#holders.delete(lock);
+      this.#advance();
+    });
+    this.#holders.add(lock);
+    this.#suspect = lock;
+    if (lock.mode !== "shared") this.#heldAt = now();
+    caller.settle(lock);
+  }
+
+  /** Ends the caller of a place, and those of the backlog for which the outcome is true too. */
+  #refuse(place: Place, outcome: Outcome): void {
+    place.caller.settle(outcome);
+    if (outcome.type === "busy") {
+      for (const caller of this.#tries) {
+        if (caller.since > place.since) break;
+        if (isAlike(caller, place.caller)) caller.settle(outcome);
+      }
+    } else if (outcome.type === "failed" && outcome.code === "unavailable") {
+      // A burst takes a moment to arrive, and fails as one.
+      const latest = now() - this.#timing.timeout + this.#timing.hedgeDelay;
+      for (const caller of this.#backlog) {
+        if (caller.since > latest) break;
+        caller.settle(outcome);
+      }
+    }
+  }
+
+  /** Takes a caller's place away, if it has one. */
+  async #withdraw(caller: Caller): Promise<Outcome> {
+    const index = this.#places.findIndex((place) => place.caller === caller);
+    const place = this.#places[index];
+    if (place !== undefined && this.#backlog.size === 0) {
+      this.#places.splice(index, 1);
+      return this.#cancel(place);
+    }
+    if (place !== undefined) this.#moveUp(index);
+    return { type: "cancelled" };
+  }
+
+  /** Hands the places from `index` on to the callers behind it, and cancels those that misfit. */
+  #moveUp(index: number): void {
+    const places = this.#places.splice(index);
+    const heirs = places.slice(1).map((place) => place.caller);
+    for (const place of places) {
+      const [heir] = heirs.length > 0 ? heirs : this.#backlog;
+      if (heir !== undefined && isAlike(heir, place.caller)) {
+        heirs.shift();
+        this.#backlog.delete(heir);
+        this.#tries.delete(heir);
+        place.caller = heir;
+        this.#places.push(place);
+      } else {
+        void this.#cancel(place);
+        this.#maxPlaces = Math.min(this.#maxPlaces + 1, MAX_PLACES);
+      }
+    }
+  }
+
+  async #cancel({ task }: Place): Promise<Outcome> {
+    task.listener = undefined;
+    const outcome = await task.end("cancel");
+    if (outcome.type === "busy") this.#heldAt = now();
+    this.#noteAnswer(task);
+    return outcome;
+  }
+
+  /** Decides whether a time limit has ended because the lock is held, or for lack of a server. */
+  async #explainTimeout(withdrawal: Promise<Outcome>): Promise<Outcome> {
+    // A waiter hears of each renewal, so older news means that the servers have gone silent.
+    const wasHeld = () => now() - this.#heldAt < 2 * this.#timing.renewalInterval;
+    const hadHolder = this.#holders.size > 0;
+    const deadline = now() + CLEANUP_MS;
+    const outcome = await withdrawal;
+    if (outcome.type !== "cancelled") return outcome;
+    while (!hadHolder && !wasHeld()) {
+      const timeLeft = deadline - now();
+      if (this.#unanswered.size === 0 || timeLeft <= 0) return TOO_LATE;
+      await within(timeLeft, new Promise<void>((resolve) => this.#onAnswer.push(resolve)));
+    }
+    return BUSY;
+  }
+
+  #noteAnswer(task: Task): void {
+    this.#unanswered.delete(task);
+    for (const resolve of this.#onAnswer.splice(0)) resolve();
+  }
+
+  /** Warns, once for each grant, if a request waits long for a grant that is older than itself. */
+  #suspectSelfWait(): NodeJS.Timeout | undefined {
+    const own = this.#suspect;
+    if (own === undefined) return undefined;
+    return setTimeout(() => {
+      if (this.#suspect !== own) return;
+      this.#suspect = undefined;
+      warn(
+        `a request has waited ${SELF_WAIT_MS / 1000} s for "${own.name}", which its client ` +
+          "holds. Locks are not reentrant: if the holder awaits this request, it waits for itself.",
+      );
+    }, SELF_WAIT_MS);
+  }
+}
+
+/** Whether a place of one caller can serve the other. */
+function isAlike(one: Caller, other: Caller): boolean {
+  return JSON.stringify(one.terms) === JSON.stringify(other.terms);
+}

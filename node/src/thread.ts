@@ -1,0 +1,159 @@
+/**
+ * The application's end of the worker thread, which serves all clients.
+ *
+ * The thread starts with the first task, and ends when it has been idle for a while. It keeps the
+ * process alive only while somebody awaits a report. When the process exits, all holders are told,
+ * and then their locks are freed.
+ */
+
+import tls from "node:tls";
+import {
+  MessageChannel,
+  type MessagePort,
+  receiveMessageOnPort,
+  Worker,
+} from "node:worker_threads";
+
+import { shareClock, within } from "./clock";
+import { messageOf } from "./errors";
+import type { FromWorker, Order, Report, ToWorker } from "./messages";
+import { CLEANUP_MS } from "./timing";
+
+/** `worker/main.ts`, compiled. It is a string because bundlers do not copy a worker's file. */
+declare const WORKER_SOURCE: string;
+
+export interface WorkerData {
+  port: MessagePort;
+  clock: BigInt64Array;
+  /** The worker sets its one element to 1 when it has closed all sessions. */
+  stopped: Int32Array;
+  /** The application may have raised it by `NODE_OPTIONS`, which the worker does not get. */
+  minTlsVersion: tls.SecureVersion;
+}
+
+let current: Thread | undefined;
+
+export class Thread {
+  readonly #port: MessagePort;
+  readonly #stopped = new Int32Array(new SharedArrayBuffer(4));
+  readonly #exited: Promise<unknown>;
+  /** The tasks that have not ended. */
+  readonly #listeners = new Map<number, (report: Report) => void>();
+  readonly #awaited = new Set<number>();
+  /** The rest of the batch that is being delivered. A listener may call `drain` meanwhile. */
+  #batch: Iterable<[number, Report]> = [];
+  #lastTask = 0;
+
+  static get(): Thread {
+    return (current ??= new Thread());
+  }
+
+  /** Ends the thread unless it has a task. */
+  static async stopIfUnused(): Promise<void> {
+    const thread = current;
+    if (thread === undefined || thread.#listeners.size > 0) return;
+    thread.#stop();
+    await within(CLEANUP_MS, thread.#exited);
+  }
+
+  private constructor() {
+    const { port1, port2 } = new MessageChannel();
+    const worker = startWorker(port2, this.#stopped);
+    this.#port = port1;
+    this.#exited = new Promise((resolve) => worker.once("exit", resolve));
+    port1.on("message", (message: FromWorker) => {
+      this.#receive(message);
+    });
+    port1.unref();
+    process.on("exit", this.#onExit);
+    let why = "has ended";
+    worker.on("error", (error) => (why = `failed: ${messageOf(error)}`));
+    worker.on("exit", () => {
+      process.off("exit", this.#onExit);
+      this.#stop();
+      const message = `the client's worker thread ${why}`;
+      const outcome = { type: "failed", code: "unavailable", message } as const;
+      for (const task of this.#listeners.keys()) this.#deliver(task, { type: "ended", outcome });
+    });
+    worker.unref();
+  }
+
+  /** Starts a task, and returns its number. */
+  start(order: Order, listener: (report: Report) => void): number {
+    const task = ++this.#lastTask;
+    this.post([task, order]);
+    this.#listeners.set(task, listener);
+    this.keepAlive(task, true);
+    return task;
+  }
+
+  post(message: ToWorker): void {
+    this.#port.postMessage(message);
+  }
+
+  keepAlive(task: number, isAwaited: boolean): void {
+    if (isAwaited && this.#listeners.has(task)) this.#awaited.add(task);
+    else this.#awaited.delete(task);
+    if (this.#awaited.size > 0) this.#port.ref();
+    else this.#port.unref();
+  }
+
+  /** Delivers the reports that have arrived, without waiting for the event loop. */
+  drain(): void {
+    this.#deliverBatch();
+    for (let next; (next = receiveMessageOnPort(this.#port));) {
+      this.#receive(next.message as FromWorker);
+    }
+  }
+
+  #receive(message: FromWorker): void {
+    if (Array.isArray(message)) {
+      this.#batch = message.values();
+      this.#deliverBatch();
+    } else if (message.idleAfterTask === this.#lastTask) {
+      this.#stop();
+    }
+  }
+
+  #deliverBatch(): void {
+    for (const [task, report] of this.#batch) this.#deliver(task, report);
+  }
+
+  #deliver(task: number, report: Report): void {
+    const listener = this.#listeners.get(task);
+    if (report.type === "ended") {
+      this.#listeners.delete(task);
+      this.keepAlive(task, false);
+    }
+    listener?.(report);
+  }
+
+  #stop(): void {
+    if (current !== this) return;
+    current = undefined;
+    this.post("stop");
+  }
+
+  /** Blocks, as the event loop runs no more. */
+  readonly #onExit = (): void => {
+    for (const listener of this.#listeners.values()) {
+      listener({ type: "lost", message: "the process is exiting" });
+    }
+    this.#stop();
+    Atomics.wait(this.#stopped, 0, 0, CLEANUP_MS);
+  };
+}
+
+function startWorker(port: MessagePort, stopped: Int32Array): Worker {
+  const minTlsVersion = tls.DEFAULT_MIN_VERSION;
+  const workerData: WorkerData = { port, clock: shareClock(), stopped, minTlsVersion };
+  return new Worker(WORKER_SOURCE, {
+    eval: true,
+    name: "lockservice",
+    // The worker would otherwise run the application's loaders and preloaded modules again.
+    execArgv: [],
+    env: { ...process.env, NODE_OPTIONS: "" },
+    workerData,
+    transferList: [port],
+  });
+}

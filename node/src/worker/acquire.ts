@@ -1,0 +1,81 @@
+/**
+ * The requests that acquire a lock. Each returns the token, or `undefined` if others hold it.
+ *
+ * A server of 0.4.0 lacks `poll`. There, a request whose `wait` ends gives up its place, but one
+ * that the client drops does not. So a poll is the longest wait, which is dropped early.
+ */
+
+import { now } from "../clock";
+import { hasCode } from "../errors";
+import type { Terms } from "../messages";
+import type { Call } from "./failover";
+import type { Session } from "./session";
+
+type Limits = Pick<Call, "deadline" | "signal" | "wait">;
+type Parameters = Terms["parameters"];
+
+/** How long it takes until servers of 0.4.0 are asked again whether they were upgraded. */
+const LEGACY_MS = 60_000;
+
+const LONGEST_WAIT_MS = 3_600_000;
+
+/** A server of 0.4.0 does not say that a request has joined the queue. It gets this much time. */
+const LEGACY_JOIN_MS = 250;
+
+/** An acquire takes up to this many writes there, and a renewal takes one. */
+const LEGACY_WRITES = 3;
+
+/** Tries the lock. A request that waits is in the queue when this returns without a token. */
+export async function join(session: Session, { parameters, waits }: Terms, limits: Limits) {
+  if (!waits) return send(session, parameters, limits);
+  return pollOr(session, parameters, limits, async () => {
+    // Only a try can tell a held lock from a silent server.
+    const token = await send(session, parameters, limits);
+    return token ?? legacyPoll(session, parameters, limits);
+  });
+}
+
+/** Asks whether a waiter has its lock, and queues it again if its place is gone. */
+export async function poll(session: Session, { parameters }: Terms, limits: Limits) {
+  const legacy = () => legacyPoll(session, parameters, limits);
+  return pollOr(session, parameters, limits, legacy).catch(ignoreSilence);
+}
+
+async function pollOr(
+  session: Session,
+  parameters: Parameters,
+  limits: Limits,
+  legacy: () => Promise<bigint | undefined>,
+): Promise<bigint | undefined> {
+  if (session.servers.areLegacy) return legacy();
+  try {
+    return await send(session, { ...parameters, poll: "true" }, limits);
+  } catch (error) {
+    if (!hasCode(error, "invalid") || error.message !== "unknown parameter `poll`") throw error;
+    session.servers.legacyUntil = now() + LEGACY_MS;
+    return legacy();
+  }
+}
+
+function legacyPoll(session: Session, parameters: Parameters, { signal, wait = 0 }: Limits) {
+  const deadline = now() + wait + LEGACY_JOIN_MS + LEGACY_WRITES * session.roundTrip;
+  const limits = { deadline, signal, wait: LONGEST_WAIT_MS };
+  return send(session, parameters, limits).catch(ignoreSilence);
+}
+
+/** The renewals of a waiter's session decide when the servers have been silent for too long. */
+function ignoreSilence(error: unknown): undefined {
+  if (!hasCode(error, "unavailable")) throw error;
+}
+
+async function send(session: Session, parameters: Parameters, limits: Limits) {
+  const request = { method: "POST", path: "/v1/locks/acquire", parameters } as const;
+  try {
+    const reply = await session.call({ ...request, ...limits, expects: ["token", "queued"] });
+    if (reply.isRepeated) session.taint(parameters.name);
+    return reply.body.token === undefined ? undefined : BigInt(reply.body.token);
+  } catch (error) {
+    session.taint(parameters.name);
+    throw error;
+  }
+}

@@ -1,0 +1,82 @@
+/**
+ * The sessions of the clients that have equal settings.
+ *
+ * While requests are few, each has a session to itself: the servers drop a dead waiter after 10 s
+ * only if its session holds nothing. More requests share the sessions, which bounds the renewals.
+ */
+
+import type { Call, Reply, Servers } from "./failover";
+import { type Entry, Session } from "./session";
+
+/** More are opened only for a name that all of these have already. */
+const SESSIONS = 48;
+
+export class SessionPool {
+  readonly servers: Servers;
+  readonly #name: string;
+  readonly #sessions = new Set<Session>();
+  readonly #closing = new Set<Promise<void>>();
+  #opening = 0;
+
+  constructor(servers: Servers, name: string) {
+    this.servers = servers;
+    this.#name = name;
+  }
+
+  get isEmpty(): boolean {
+    return this.#sessions.size + this.#closing.size + this.#opening === 0;
+  }
+
+  /** Adds `entry` to a session that has no other entry for `name`, and returns the session. */
+  async assign(name: string, entry: Entry, limits: Pick<Call, "deadline" | "signal">) {
+    let session = this.#leastUsed(name);
+    const isFull = this.#sessions.size + this.#opening >= SESSIONS;
+    if (session === undefined || (session.size > 0 && !isFull)) {
+      const yieldsToLimit = () => this.#leastUsed(name) !== undefined;
+      this.#opening++;
+      try {
+        session = this.#adopt(await this.#open({ ...limits, yieldsToLimit }));
+      } catch (error) {
+        session = this.#leastUsed(name);
+        if (session === undefined) throw error;
+      } finally {
+        this.#opening--;
+      }
+    }
+    session.add(name, entry);
+    return session;
+  }
+
+  /** Closes all sessions, which frees their locks. */
+  async close(): Promise<void> {
+    for (const session of this.#sessions) void session.close();
+    await Promise.all(this.#closing);
+  }
+
+  #leastUsed(name: string): Session | undefined {
+    let best: Session | undefined;
+    for (const session of this.#sessions) {
+      if (session.size < (best?.size ?? Infinity) && session.accepts(name)) best = session;
+      if (best?.size === 0) break;
+    }
+    return best;
+  }
+
+  #open(limits: Omit<Call, "method" | "path">): Promise<Reply> {
+    const parameters = { lease: `${this.servers.timing.lease}ms`, name: this.#name };
+    const request = { method: "POST", path: "/v1/sessions", expects: ["session"] } as const;
+    // An unused session would count against the limits for its whole lease.
+    const onLate = (reply: Reply) => void this.#adopt(reply).close();
+    return this.servers.call({ ...request, ...limits, parameters, onLate });
+  }
+
+  #adopt(opened: Reply): Session {
+    const session = new Session(this.servers, opened, (closing) => {
+      this.#sessions.delete(session);
+      this.#closing.add(closing);
+      void closing.then(() => this.#closing.delete(closing));
+    });
+    this.#sessions.add(session);
+    return session;
+  }
+}

@@ -1,0 +1,40 @@
+/** Bursts at slow servers. In a file of their own, they delay the worker of no other test. */
+
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { Client } from "lockservice";
+
+import { GRANTED, mock, TOKEN } from "./support/mock.mjs";
+import { PATIENCE, until } from "./support/programs.mjs";
+
+const client = (urls: string, { timeoutMs = 60_000 } = {}) =>
+  new Client({ urls, leaseMs: 600_000, timeoutMs });
+
+const CASES: Record<string, (t: TestContext) => Promise<void>> = {
+  async "requests that hang keep to their connections, and delay no renewal"(t) {
+    const isLeader = (parameters: URLSearchParams) => parameters.get("name") === "leader";
+    const server = await mock(t, { try: (_, it) => (isLeader(it) ? GRANTED : undefined) });
+    await using locks = client(server.url);
+    const leader = await locks.acquire("leader");
+    void Promise.allSettled(Array.from({ length: 1000 }, (_, index) => locks.acquire(`${index}`)));
+    await until(() => server.dropped.includes("try"));
+    const renewals = server.count("renew");
+    await until(() => server.count("renew") > renewals);
+    assert.ok(server.steps.length - server.answered.length - server.dropped.length < 200);
+    await leader.release();
+  },
+
+  async "a burst may take longer than the timeout, while the servers answer"(t) {
+    const server = await mock(t, { try: () => sleep(500, GRANTED) });
+    const locks = client(server.url, { timeoutMs: 8000 });
+    const names = Array.from({ length: 32 * 18 }, (_, index) => `${index}`);
+    const tokens = await Promise.all(names.map((name) => locks.request(name, (it) => it.token)));
+    assert.deepEqual(new Set(tokens), new Set([TOKEN]));
+  },
+};
+
+test("load", { ...PATIENCE, concurrency: true }, async (t) => {
+  await Promise.all(Object.entries(CASES).map(([fact, body]) => t.test(fact, body)));
+});

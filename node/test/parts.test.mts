@@ -1,0 +1,164 @@
+/** The parts that need no server. */
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+
+import { now } from "../src/clock";
+import { LocalQueue } from "../src/local-queue";
+import { HeldLock } from "../src/lock";
+import type { Command, Grant, Outcome, Report, Terms } from "../src/messages";
+import type { Task } from "../src/task";
+import { timing } from "../src/timing";
+import { parseResponse } from "../src/worker/response";
+import { Semaphore } from "../src/worker/semaphore";
+import { PATIENCE, until } from "./support/programs.mjs";
+
+const TERMS: Terms = {
+  parameters: { name: "a" },
+  mode: "exclusive",
+  waits: true,
+  atMostMs: Infinity,
+};
+const GRANT: Grant = { type: "held", token: 1n, safeUntil: Infinity, endsAt: Infinity };
+
+/** A task whose worker reports only what the test says. */
+function fakeTask() {
+  const sent: Command[] = [];
+  const task: Partial<Task> = {
+    keepAlive: () => undefined,
+    drain: () => undefined,
+    send: (command) => sent.push(command),
+    end(command) {
+      sent.push(command);
+      return Promise.resolve({ type: "cancelled" });
+    },
+  };
+  return { task: task as Task, sent, report: (report: Report) => task.listener?.(report) };
+}
+
+function queueOf(count: number, termsOf: (index: number) => Partial<Terms>, timeoutMs = 600_000) {
+  const places: ReturnType<typeof fakeTask>[] = [];
+  const start = () => {
+    const place = fakeTask();
+    places.push(place);
+    return place.task;
+  };
+  const queue = new LocalQueue(timing(10_000, timeoutMs), start, () => undefined);
+  const callers = Array.from({ length: count }, (_, index) => {
+    const limit = new AbortController();
+    const result = queue.acquire({ ...TERMS, ...termsOf(index) }, limit.signal);
+    const timeOut = () => {
+      limit.abort(new DOMException("timed out", "TimeoutError"));
+      return result as Promise<Outcome>;
+    };
+    return { result, timeOut };
+  });
+  return { places, callers };
+}
+
+test("a holder is told although the worker says nothing", PATIENCE, async () => {
+  const { task, sent } = fakeTask();
+  const safeUntil = now() + 700;
+  const { signal } = new HeldLock(task, TERMS, { ...GRANT, safeUntil }, () => undefined);
+  await until(() => signal.aborted);
+  assert.ok(now() >= safeUntil);
+  assert.deepEqual(sent, ["expire"]);
+});
+
+test("a place is not inherited on other terms, and more callers get one instead", async () => {
+  const { places, callers } = queueOf(200, (index) => ({ atMostMs: index + 1 }));
+  const open = () => places.filter(({ sent }) => sent.length === 0).length;
+  places[0]?.report({ type: "queued" });
+  assert.equal(open(), 8);
+  await callers[0]?.timeOut();
+  assert.deepEqual([places[0]?.sent, open()], [["cancel"], 9]);
+  for (const caller of callers.slice(1, 100)) await caller.timeOut();
+  assert.equal(open(), 64);
+});
+
+test("a timeout in the backlog says that the lock is held only if a server has", async () => {
+  const { places, callers } = queueOf(10, () => ({}));
+  assert.equal((await callers[8]?.timeOut())?.type, "failed");
+  const outcome = callers[9]?.timeOut();
+  await new Promise(setImmediate);
+  places[0]?.report({ type: "queued" });
+  assert.deepEqual(await outcome, { type: "busy" });
+});
+
+test("the backlog fails with the request that it has waited behind", PATIENCE, async () => {
+  const { places, callers } = queueOf(100, () => ({}), 1);
+  const outcome = { type: "failed", code: "unavailable", message: "silence" } as const;
+  const start = now();
+  await until(() => now() > start + 1);
+  places[0]?.report({ type: "ended", outcome });
+  assert.equal(await callers[99]?.result, outcome);
+});
+
+test("one answer serves the tries that were made before its request", async () => {
+  const { places, callers } = queueOf(1000, () => ({ waits: false }));
+  for (const place of places) place.report({ type: "ended", outcome: { type: "busy" } });
+  assert.deepEqual(await callers[999]?.result, { type: "busy" });
+  assert.ok(places.length <= 16);
+});
+
+test("a client has at most 1,000 holders of one lock", async () => {
+  const { places, callers } = queueOf(1002, () => ({ mode: "shared" }));
+  for (const place of places) place.report(GRANT);
+  assert.equal(places.length, 1000);
+  await ((await callers[0]?.result) as HeldLock).release();
+  assert.equal(places.length, 1001);
+});
+
+test("an overloaded lane serves the newest first, and now and then the oldest", async (t) => {
+  t.mock.method(process, "uptime", () => 1);
+  const served = async (givesUp: boolean) => {
+    const lane = new Semaphore(1, "adaptive-lifo");
+    const limit = new AbortController();
+    const order: number[] = [];
+    const runs = Array.from({ length: 12 }, (_, index) =>
+      lane.run(() => Promise.resolve(order.push(index)), index === 1 ? limit.signal : undefined),
+    );
+    if (givesUp) limit.abort();
+    await Promise.allSettled(runs);
+    return order.join(" ");
+  };
+  assert.equal(await served(false), "0 1 2 3 4 5 6 7 8 9 10 11");
+  assert.equal(await served(true), "0 11 10 9 8 7 6 5 2 4 3");
+});
+
+test("a response is complete at its last byte, however it is framed", () => {
+  const ok = "HTTP/1.1 200 OK\r\n";
+  const responses: [string, number, string, boolean][] = [
+    [`${ok}Content-Length: 3\r\n\r\näb`, 200, "äb", true],
+    [`${ok}content-length:1\r\nConnection: Close\r\n\r\na`, 200, "a", false],
+    ["HTTP/1.0 503\r\nContent-Length: 0\r\n\r\n", 503, "", false],
+    ["HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 204 No Content\r\n\r\n", 204, "", true],
+    [
+      `${ok}Transfer-Encoding: chunked\r\n\r\n1;x\r\na\r\n2\r\n\r\n\r\n0\r\n\r\n`,
+      200,
+      "a\r\n",
+      true,
+    ],
+    [`${ok}Transfer-Encoding: chunked\r\n\r\n0\r\nTrailer: 1\r\n\r\n`, 200, "", true],
+  ];
+  for (const [text, status, content, isReusable] of responses) {
+    const bytes = Buffer.from(text);
+    for (let end = 0; end < bytes.length; end++) {
+      assert.equal(parseResponse(bytes.subarray(0, end), true), undefined);
+    }
+    assert.deepEqual(parseResponse(bytes, false), { status, content, isReusable });
+    assert.equal(parseResponse(Buffer.from(`${text}more`), false)?.isReusable, false);
+  }
+  const unframed = Buffer.from(`${ok}\r\na`);
+  assert.equal(parseResponse(unframed, false), undefined);
+  assert.deepEqual(parseResponse(unframed, true), { status: 200, content: "a", isReusable: false });
+  for (const text of [
+    "SSH-2.0",
+    "HTTP/1.1 OK\r\n\r\n",
+    ok + "x".repeat(20_000),
+    `${ok}Content-Length: -1\r\n\r\n`,
+    `${ok}Transfer-Encoding: chunked\r\n\r\n-5\r\n`,
+  ]) {
+    assert.throws(() => parseResponse(Buffer.from(text), false), /not an HTTP response/);
+  }
+});
