@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use crate::TIMEOUT;
 use crate::process::CpuMeter;
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Load {
     /// On each connection. A task has one call in flight.
     pub(super) tasks: u32,

@@ -4,12 +4,15 @@
 //! sides. The floor is the control: its work never changes, so if its rounds differ, the machine is
 //! too noisy for ratios.
 
+mod chart;
 mod load;
 mod rivals;
 
+use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use self::chart::Bar;
 use self::load::{Figures, Load, Span};
 use self::rivals::Rival;
 use crate::deployment::{Deployment, Engine, Plan};
@@ -34,6 +37,9 @@ pub(crate) struct Options {
     /// Also compare with the lockd and lockc in this directory
     #[arg(long, value_name = "DIR")]
     baseline: Option<PathBuf>,
+    /// Draw the throughput into this SVG file, unless the run is too noisy for ratios
+    #[arg(long, value_name = "FILE")]
+    chart: Option<PathBuf>,
     /// How long to measure in each round, after a warm-up of a third of that
     #[arg(long, value_parser = round, default_value = "2s")]
     duration: Duration,
@@ -98,7 +104,9 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
     let warm_up = measured / 3;
     let span = Span { warm_up, measured };
     let floor = System::Rival(Rival::floor().await);
-    let (mut ratios, mut noise) = (Vec::new(), 1.0_f64);
+    let mut ratios = Vec::new();
+    let mut bars = Vec::new();
+    let mut noise = 1.0_f64;
     for engine in &common.engine {
         let systems = start(*engine, options).await;
         println!(
@@ -130,6 +138,14 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
             let compared = turns.len() - usize::from(control.is_none());
             for (index, (other, ..)) in turns.iter().enumerate().take(compared) {
                 println!("| {load} | {other} | {} |", medians(&rounds[index]));
+                if !matches!(*other, "floor" | "baseline") {
+                    bars.push(Bar {
+                        load,
+                        system: (*other).to_owned(),
+                        is_ours: index == 0,
+                        per_second: median_rate(&rounds[index]),
+                    });
+                }
                 if index > 0 {
                     let (ours, ratio) = (name(engine), ratio(&rounds[0], &rounds[index]));
                     ratios.push(format!("| {load} | {ours} to {other} | {ratio} |"));
@@ -150,6 +166,9 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
     } else {
         println!("| load | throughput | of medians | lowest | highest |\n|---|---|---|---|---|");
         println!("{}", ratios.join("\n"));
+        if let Some(file) = &options.chart {
+            fs::write(file, chart::draw(&options.load, &bars)).expect("the chart is written");
+        }
     }
 }
 
@@ -200,10 +219,16 @@ fn medians(rounds: &[Figures]) -> String {
     )
 }
 
+fn median_rate(rounds: &[Figures]) -> f64 {
+    spread(rounds.iter().map(|it| it.calls_per_second))[1]
+}
+
 /// The ratio of the median throughputs, and the lowest and the highest ratio of a round.
 fn ratio(ours: &[Figures], theirs: &[Figures]) -> String {
-    let median = |rounds: &[Figures]| spread(rounds.iter().map(|it| it.calls_per_second))[1];
     let rounds = ours.iter().zip(theirs);
     let [min, _, max] = spread(rounds.map(|(a, b)| a.calls_per_second / b.calls_per_second));
-    format!("{:.2} | {min:.2} | {max:.2}", median(ours) / median(theirs))
+    format!(
+        "{:.2} | {min:.2} | {max:.2}",
+        median_rate(ours) / median_rate(theirs)
+    )
 }
