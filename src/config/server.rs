@@ -125,7 +125,8 @@ pub struct Limits {
     /// some 25 MiB, or 120 MiB if each has 4,096 calls in flight.
     pub clients: u64,
     /// Held locks, queue entries and retentions together; an owned lock counts as two. Default
-    /// 4,000,000: some 500 MiB of unowned locks, or 700 MiB of owned ones, with short names.
+    /// 4,000,000: some 500 MiB of unowned locks, or 700 MiB of owned ones, with short names. The
+    /// records of jobs that are running when the limit is reached may exceed it by 3,072.
     pub locks: u64,
     /// How much memory the process may use, in bytes; `None` for no limit. `lockd` reads it from
     /// its control group.
@@ -168,6 +169,21 @@ impl Limits {
     #[must_use]
     pub(crate) fn lock_bytes(&self) -> u64 {
         self.state_bytes() / 8 * 7
+    }
+
+    /// Returns the limits for the record of a job that is running already. They have room for 1,024
+    /// more records, and for almost half of the memory that is kept for sessions.
+    #[must_use]
+    pub(crate) fn with_record_reserve(&self) -> Self {
+        const RECORDS: u64 = 1_024;
+        /// A lock, its queue entry and its retention.
+        const LOCKS_IN_RECORD: u64 = 3;
+        let widened = |memory: u64| memory.max(MIN_MEMORY).saturating_add(self.share(1));
+        Self {
+            locks: self.locks.saturating_add(RECORDS * LOCKS_IN_RECORD),
+            memory: self.memory.map(widened),
+            ..*self
+        }
     }
 
     /// How much memory the unacknowledged commands may take, in bytes. They share an eighth with
@@ -279,7 +295,9 @@ mod tests {
             let taken = limits.state_bytes() + copy + limits.unacked_bytes() + clients;
             let taken = taken + limits.history;
             assert!(taken + PROGRAM_BYTES <= memory, "{memory}: {limits:?}");
-            assert!(limits.lock_bytes() < limits.state_bytes(), "{limits:?}");
+            let with_records = limits.with_record_reserve().lock_bytes();
+            assert!(limits.lock_bytes() < with_records, "{limits:?}");
+            assert!(with_records < limits.state_bytes(), "{limits:?}");
             assert!(limits.calls > 0 && limits.connections > 0, "{limits:?}");
         }
     }

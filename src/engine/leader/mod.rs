@@ -28,6 +28,7 @@ mod plan;
 mod polls;
 mod quotas;
 mod reads;
+mod record_reserve;
 mod retentions;
 mod sessions;
 #[cfg(test)]

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use super::limits::{lacking_for_client, lacking_for_lock};
 use super::polls::PollRequest;
 use super::reads::notifications;
+use super::record_reserve::records_running_job;
 use super::sessions::{lease_for_polls, lease_of, owned_by};
 use super::{Hold, Leader, Now, QuotaTable};
 use crate::config::{Limits, MAX_HOLDINGS};
@@ -69,8 +70,14 @@ impl PlanContext<'_> {
 impl<T> Leader<T> {
     /// Plans a request, and renews its session, because its client is alive.
     pub(crate) fn plan(&mut self, context: PlanContext<'_>, request: &Request) -> Plan {
-        let exceeded = |command| context.quotas.exceeded(context.machine, command);
-        match self.plan_within_quotas(context, request) {
+        let is_record = || records_running_job(context.machine, request);
+        let exceeded = |command| context.quotas.exceeded(context.machine, command, is_record);
+        let mut plan = self.plan_within_quotas(context, request);
+        if matches!(plan, Plan::Read(Err(Refusal::Overloaded(_)))) && is_record() {
+            let limits = &context.limits.with_record_reserve();
+            plan = self.plan_within_quotas(PlanContext { limits, ..context }, request);
+        }
+        match plan {
             Plan::Propose(command) if let Some(server) = context.outdated(&command) => {
                 Plan::Read(Err(server.into()))
             }

@@ -40,8 +40,14 @@ impl FromIterator<(IdentityHash, Quotas)> for QuotaTable {
 }
 
 impl QuotaTable {
-    /// Returns the quota that a command would exceed.
-    pub(super) fn exceeded(&self, machine: &Machine, command: &Command) -> Option<Quota> {
+    /// Returns the quota that a command would exceed. `is_record` tells whether the command may use
+    /// the [reserve for records](super::record_reserve).
+    pub(super) fn exceeded(
+        &self,
+        machine: &Machine,
+        command: &Command,
+        is_record: impl FnOnce() -> bool,
+    ) -> Option<Quota> {
         if self.0.is_empty() {
             return None;
         }
@@ -60,9 +66,12 @@ impl QuotaTable {
             | Command::Acquire { id, .. }
             | Command::AcquireWith { id, .. } => {
                 let identity = id.client.identity()?;
-                let quota = self.0.get(&identity)?.locks;
-                let quota = quota.filter(|it| is_used_up(it, machine.locks_of(identity)));
-                quota.map(Quota::Locks)
+                let quota = self.0.get(&identity)?.locks?;
+                let used = machine.locks_of(identity);
+                // Each lock within the quota can be that of a job, which needs one record.
+                let has_reserve = used < 2 * u64::from(quota.get());
+                let has_room = !is_used_up(&quota, used) || (has_reserve && is_record());
+                (!has_room).then_some(Quota::Locks(quota))
             }
             Command::Release { .. }
             | Command::Retain { .. }

@@ -161,3 +161,57 @@ fn an_acquisition_with_a_value_counts_as_a_lock_but_a_new_value_does_not() {
     leader.limits.locks = 1;
     assert_eq!(leader.set_value(0, 100), Ok(()));
 }
+
+impl Fixture {
+    fn take(&mut self, name: &str) -> Result<(), Refusal> {
+        self.run(&Request::Acquire {
+            id: self.id,
+            name: name.parse().expect("a name"),
+            options: AcquireOptions {
+                mode: LockMode::Shared,
+                waits: false,
+            },
+        })
+    }
+
+    fn record(&mut self, name: &str) -> Result<(), Refusal> {
+        let acquired = self.id.seq;
+        self.take(name)?;
+        self.run(&Request::Retain {
+            id: self.id,
+            acquired,
+            retention: Retention::new(Retention::MAX).expect("at most a day"),
+        })
+    }
+
+    /// Begins a job, uses up all room, and returns how many records of the job still fit.
+    fn reserve(mut self) -> usize {
+        assert_eq!(self.take("job"), Ok(()));
+        while self.take(&"x".repeat(LockName::MAX_BYTES)).is_ok() {}
+        while self.take("x").is_ok() {}
+        assert!(self.take("idle/.once/key").is_err());
+        let fits = |key: &u32| self.record(&format!("job/.once/{key}")).is_ok();
+        let records = (0..2_000).take_while(fits).count();
+        assert!(self.machine.footprint() < self.limits.state_bytes());
+        records
+    }
+}
+
+#[test]
+fn only_the_records_of_running_jobs_exceed_a_limit_and_only_by_the_reserve() {
+    let mut few_locks = Fixture::new();
+    few_locks.limits.locks = 2;
+    assert_eq!(few_locks.reserve(), 1_024);
+
+    let mut little_memory = Fixture::new();
+    little_memory.limits.memory = Some(MIN_MEMORY);
+    assert!((1..1_024).contains(&little_memory.reserve()));
+
+    let mut small_quota = Fixture::new();
+    let quotas = Quotas {
+        locks: NonZeroU32::new(3),
+        ..Quotas::default()
+    };
+    small_quota.quotas = QuotaTable::from_iter([(IdentityHash::of("app"), quotas)]);
+    assert_eq!(small_quota.reserve(), 3);
+}
