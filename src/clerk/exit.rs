@@ -20,7 +20,7 @@ use tokio::task::{self, coop::unconstrained};
 use tokio::time::{Sleep, sleep};
 
 use super::driven::expect_runtime;
-use super::releases::PendingReleases;
+use super::releases::{IS_STANDBY, PendingReleases};
 use super::single_flight::locked;
 use crate::transport::Network;
 
@@ -57,7 +57,8 @@ impl Exit {
     /// `network` on which the standby thread can send them.
     pub(super) fn watch_current_runtime(&self, network: &dyn Network) {
         let id = expect_runtime().id();
-        if !network.is_reached_from_any_runtime() {
+        // The runtime of the standby thread never ends.
+        if !network.is_reached_from_any_runtime() || IS_STANDBY.get() {
             return;
         }
         let mut runtimes = locked(&self.runtimes);

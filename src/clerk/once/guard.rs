@@ -1,17 +1,12 @@
-//! The guard of a job that is due, and the recording of its success.
+//! The guard of a job that is due.
 
 use std::ops::Deref;
 
-use futures::future::join;
-use tokio::time::{Instant, sleep};
-
 use super::record::Record;
 use crate::clerk::Clerk;
-use crate::clerk::driven::Driven;
-use crate::clerk::error::{AcquireError, LossReason, OnceError, ReleaseError, Unavailable};
+use crate::clerk::driven::expect_runtime;
+use crate::clerk::error::{LossReason, OnceError, ReleaseError};
 use crate::clerk::guard::LockGuard;
-use crate::clerk::request::LockRequest;
-use crate::config::RETRY_DELAY_MAX;
 
 /// Whether a job has to run.
 #[derive(Debug)]
@@ -55,7 +50,9 @@ impl OnceGuard {
 
     /// Records the success, and then releases the lock.
     ///
-    /// If no server answers, it retries for as long as the lock is held, so at most for a lease.
+    /// During an outage it retries until a server answers, even beyond the lease, because servers
+    /// that were down still have the lock. It gives up after the time for which the success would
+    /// be remembered, or after a day.
     ///
     /// # Errors
     ///
@@ -68,20 +65,12 @@ impl OnceGuard {
     ///
     /// # Cancel safety
     ///
-    /// Safe, but the success may or may not be recorded. The lock is released in the background.
+    /// Safe: after the first poll the recording continues in the background, until the clerk is
+    /// closed or the process exits.
     pub async fn succeed(self) -> Result<(), OnceError> {
-        self.lock.acquisition.stop_hold_limit();
-        Driven::call(async move {
-            let record = tokio::select! {
-                biased;
-                reason = self.lock.lost() => return Err(OnceError::Lost(reason)),
-                record = self.record_while_unanswered() => record?,
-            };
-            // The record stands, and a release that fails goes on in the background.
-            let _ = join(record.release(), self.lock.release()).await;
-            Ok(())
-        })
-        .await
+        expect_runtime();
+        let recorded = self.start_recording()?.await;
+        recorded.unwrap_or(Err(OnceError::Lost(LossReason::Closed)))
     }
 
     /// Releases the lock without a record, so that the next candidate runs the job.
@@ -109,51 +98,6 @@ impl OnceGuard {
         // The job's own error says more than one of the release.
         let _ = self.release().await;
         Ok(())
-    }
-
-    /// Without a record the job runs again, so a timeout is no reason to give up.
-    async fn record_while_unanswered(&self) -> Result<LockGuard, OnceError> {
-        let begun = Instant::now();
-        loop {
-            match self.record().await {
-                Err(OnceError::NotRecorded(reason @ Unavailable::Unanswered { .. }))
-                    if reason.is_outage()
-                        && begun.elapsed() < self.clerk.shared.terms.lease.duration() =>
-                {
-                    sleep(RETRY_DELAY_MAX).await;
-                }
-                recorded => return recorded,
-            }
-        }
-    }
-
-    async fn record(&self) -> Result<LockGuard, OnceError> {
-        // A guard learns of a break only afterwards, so the servers are asked.
-        self.lock.confirm().await.map_err(not_recorded)?;
-        let Record { name, lifetime, .. } = &self.record;
-        let request = self.clerk.request(name).shared();
-        let request = lifetime
-            .value()
-            .into_iter()
-            .fold(request, LockRequest::value);
-        let record = match request.try_acquire().await {
-            Ok(record) => record.acquired(),
-            Err(AcquireError::Unavailable(reason)) => return Err(OnceError::NotRecorded(reason)),
-            Err(AcquireError::Closed) => return Err(OnceError::Lost(LossReason::Closed)),
-            Err(AcquireError::Ended) => return Err(OnceError::Lost(LossReason::Broken)),
-            Err(_) => return Err(OnceError::Lost(LossReason::SessionLost)),
-        };
-        let record = record.ok_or_else(|| OnceError::RecordHeld(name.clone()))?;
-        let retained = record.retain(lifetime.retention(lifetime.duration())).await;
-        retained.map(|()| record).map_err(not_recorded)
-    }
-}
-
-fn not_recorded(error: ReleaseError) -> OnceError {
-    match error {
-        ReleaseError::Unavailable { reason, .. } => OnceError::NotRecorded(reason),
-        ReleaseError::Lost(reason) => OnceError::Lost(reason),
-        _ => OnceError::Lost(LossReason::Broken),
     }
 }
 

@@ -12,16 +12,17 @@
 //! - **The read that decides is made under the job's lock**, which a success releases last. Reads
 //!   before that only spare a late candidate the wait for another period's run.
 //! - **A waiter misses no record.** It may wait for longer than a record is kept, so it reads
-//!   several times within that time.
+//!   several times within that time, and once more when its time limit ends.
 
 mod guard;
 mod record;
+mod recording;
 
 use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 pub use self::guard::{Once, OnceGuard};
 
@@ -38,6 +39,10 @@ use crate::types::{Lifetime, LockName, LockValue, NameError};
 
 /// How often a waiter reads a record within its retention. 4: two reads in a row may fail.
 const READS_IN_RETENTION: u32 = 4;
+
+/// How long the last read of a record may outlast the time limit of its request. 1.5 s: enough for a
+/// distant server, and half of the 3 s by which the contract lets a request be late.
+const LAST_READ: Duration = Duration::from_millis(1_500);
 
 impl Clerk {
     /// Returns a request to run the job `name` until it has succeeded once for `key`, such as a
@@ -208,7 +213,8 @@ impl OnceRequest {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, so is the job, and the lock is released in the background.
+    /// If the future is dropped, so is the job, and the lock is released in the background. If the
+    /// job has succeeded by then, that is still recorded.
     pub async fn with_guard<T, E>(
         self,
         job: impl AsyncFnOnce(&OnceGuard) -> Result<T, E>,
@@ -251,8 +257,8 @@ impl OnceRequest {
             guard.begin_on_thread()?;
             let output = job(&guard);
             // The caller's runtime may have ended. Its shutdown waits for this thread.
-            let (runtime, (tell, told)) =
-                (guard.acquisition.background().clone(), oneshot::channel());
+            let runtime = guard.acquisition.background().clone();
+            let (tell, told) = oneshot::channel();
             runtime.spawn(guard.finish(output.is_ok()).map(|it| tell.send(it)));
             let finished = told.blocking_recv();
             finished.unwrap_or(Err(OnceError::Lost(LossReason::Closed)))?;
@@ -322,14 +328,21 @@ impl Candidate {
         }
         let lock = tokio::select! {
             biased;
-            lock = self.request.guard(&self.name, waits) => lock?,
+            lock = self.request.guard(&self.name, waits) => lock,
             () = self.recorded() => return Ok(DONE),
         };
+        // The job may have succeeded while this candidate waited behind the run of another key.
+        if matches!(lock, Err(AcquireError::TimedOut { .. }))
+            && self.is_recorded(TimeLimit::new(LAST_READ)).await == Ok(true)
+        {
+            return Ok(DONE);
+        }
+        let lock = lock?;
         // Also without the lock: its holder may be a candidate that only reads the record.
-        if self.is_recorded(self.call_limit()).await? {
+        if self.is_recorded(self.last_read_limit()).await? {
             if let Some(lock) = lock {
                 // A release that fails goes on in the background.
-                let _ = lock.release().await;
+                let _ = timeout(LAST_READ, lock.release()).await;
             }
             return Ok(DONE);
         }
@@ -374,6 +387,15 @@ impl Candidate {
                 None => limit.resume(None),
             }
         }
+    }
+
+    /// A grant may come just before the time limit ends, and the read after it still needs time.
+    fn last_read_limit(&self) -> TimeLimit {
+        let limit = self.request.answer_limit();
+        if limit.deadline < limit.now + LAST_READ {
+            return TimeLimit::new(LAST_READ);
+        }
+        limit
     }
 
     fn call_limit(&self) -> TimeLimit {

@@ -184,6 +184,7 @@ impl SessionHandle {
             acquisitions: Acquisitions::new(opened.view, shared.exit.releases.clone()),
             inside: opened.inside,
             urgent: watch::Sender::default(),
+            recordings: watch::Sender::default(),
             task_ended: CancellationToken::new(),
             closed: CancellationToken::new(),
             shared,

@@ -29,7 +29,6 @@ pub(super) use self::current::{SessionHandle, Sessions};
 pub(super) use self::hold_limit::HoldLimit;
 pub(super) use self::lease::Sent;
 pub(super) use self::pending_acquisition::{AcquireAnswer, GuardView, PendingAcquisition};
-#[cfg(test)]
 pub(super) use self::standby::runtime_for as standby_runtime;
 
 use self::acquisitions::Acquisitions;
@@ -74,6 +73,9 @@ struct LeasedSession {
     standby: Option<Handle>,
     /// Has a receiver for each party that needs the task to run more often than the lease does.
     urgent: watch::Sender<()>,
+    /// Has a receiver for each job that is recording its success. An expiry by the local clock
+    /// closes the session at the servers only after them, as that frees the jobs' locks.
+    recordings: watch::Sender<()>,
     /// Cancelled when its task has finished, or is gone with its runtime.
     task_ended: CancellationToken,
     /// Cancelled when the servers have been told of its end, or nobody tells them any more.

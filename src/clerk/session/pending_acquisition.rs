@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::task;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -334,6 +335,17 @@ impl PendingAcquisition {
         loss
     }
 
+    /// Until the result is dropped, an expiry by the local clock does not close the session at the
+    /// servers. They may still have it, as time without a leader does not count there.
+    pub(in crate::clerk) fn keep_session_open(&self) -> watch::Receiver<()> {
+        self.session().recordings.subscribe()
+    }
+
+    /// Waits until the servers have been told of the session's end, or nobody tells them any more.
+    pub(in crate::clerk) async fn session_closed(&self) {
+        self.session().closed.cancelled().await;
+    }
+
     /// Keeps the session and the lock for one more lease, or until the process exits.
     fn release_after_a_lease(&self) {
         let (handle, acquired) = (self.handle.clone(), self.acquisition.acquired);
@@ -392,7 +404,7 @@ impl PendingAcquisition {
                 Err(ReleaseError::Lost(LossReason::SessionLost))
             }
             _ => Err(ReleaseError::Lost(
-                self.loss().unwrap_or(LossReason::Diverged),
+                self.acquisition.loss().unwrap_or(LossReason::Diverged),
             )),
         }
     }

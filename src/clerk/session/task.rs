@@ -35,6 +35,7 @@ pub(super) async fn renew_and_close(session: &LeasedSession, servers: &Arc<Serve
         close_within_a_lease(session, servers).await;
     } else {
         session.acquisitions.close();
+        session.recordings.closed().await;
         // After an expiry here, the servers release the locks a little sooner. But another bearer
         // of a ticket may have taken over from this one.
         if is_given_up || (reason == LossReason::Expired && session.kind != Kind::Resumed) {

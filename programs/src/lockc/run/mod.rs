@@ -234,17 +234,25 @@ async fn run_under(
     Ok(exit)
 }
 
-/// Records the success of a job, which may take a whole lease. A signal ends that only after
-/// `timeout`, because without a record the job runs again.
+/// Records the success of a job, which waits for the end of an outage. A signal ends that only
+/// after `timeout`, because without a record the job runs again.
 async fn record(
     job: OnceGuard,
     signals: &mut Signals,
     timeout: Duration,
     report: impl FnOnce(),
 ) -> Result<Exit, Unfinished> {
+    let interrupted = async {
+        sleep(timeout).await;
+        complain(
+            "lockc",
+            &"the job has succeeded; waiting for a server to record that",
+        );
+        interruption(signals).await
+    };
     tokio::select! {
         biased;
-        exit = sleep(timeout).then(|()| interruption(signals)) => {
+        exit = interrupted => {
             complain("lockc", &"the job has succeeded, but its record was not confirmed");
             Ok(exit)
         }

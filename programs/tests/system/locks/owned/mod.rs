@@ -13,6 +13,7 @@ mod once;
 #[cfg(target_os = "linux")]
 mod permits;
 mod queue;
+mod recording;
 mod retained;
 mod session;
 mod tickets;

@@ -1,0 +1,123 @@
+//! A job's success is recorded and found, whatever happens after the job has ended.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use lockservice::testkit::{Cluster, Uplink, wait_until};
+use lockservice::{Clerk, GuardState, LossReason, Once, OnceError, OnceGuard};
+use tokio::sync::oneshot;
+
+use super::fixture::{Engine, LONG, clerk, has_waiters};
+use crate::support::group::Group;
+
+const LEASE: Duration = Duration::from_secs(10);
+
+async fn due(clerk: &Clerk, key: &str) -> OnceGuard {
+    let once = clerk.once("job", key).begin().await.expect("an answer");
+    once.due().expect("it is due")
+}
+
+async fn is_done(clerk: &Clerk, key: &str) -> bool {
+    let once = clerk.once("job", key).timeout(LONG).begin().await;
+    matches!(once.expect("an answer"), Once::Done)
+}
+
+#[tokio::test]
+async fn a_success_is_recorded_although_its_caller_is_cancelled_during_a_cut() {
+    for engine in Engine::BOTH {
+        let replicas = engine.start().await;
+        let uplink = Uplink::to(replicas.servers()).await;
+        let holder = uplink.builder().lease(LONG).connect().await;
+        let holder = holder.expect("it answers");
+        let (succeed, has_succeeded) = oneshot::channel();
+        let job = holder.once("job", "key").with_guard(async |_| {
+            uplink.cut();
+            succeed.send(())
+        });
+        tokio::select! {
+            result = job => panic!("no server is reachable: {result:?}"),
+            _ = has_succeeded => {}
+        }
+        uplink.mend();
+        assert!(is_done(&replicas.clerk(LONG).await, "key").await);
+    }
+}
+
+/// A pair that loses both servers forgets the session, so this is about a cluster.
+#[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+async fn a_success_is_recorded_after_all_members_were_down_for_longer_than_the_lease() {
+    let mut cluster = Cluster::start(3).await;
+    let holder = clerk(cluster.servers(), LEASE).await;
+    let other_lock = holder.acquire("other").await.expect("granted");
+    let job = due(&holder, "key").await;
+    let members: Vec<_> = cluster.servers().ids().collect();
+    for member in &members {
+        cluster.kill(*member);
+    }
+    let recording = tokio::spawn(job.succeed());
+    assert_eq!(other_lock.lost().await, LossReason::Expired);
+    for member in members {
+        cluster.run(member);
+    }
+
+    cluster.wait_whole().await;
+    let rival = cluster.clerk().await;
+    assert!(is_done(&rival, "key").await);
+    assert_eq!(recording.await.expect("no panic"), Ok(()));
+    assert_eq!(other_lock.state(), GuardState::Lost);
+    let is_free = async || rival.list("other").await.expect("an answer").is_empty();
+    wait_until("the expired session is closed", LEASE / 2, is_free).await;
+}
+
+#[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+async fn the_recording_fails_once_the_servers_have_ended_the_session() {
+    join_all(Engine::BOTH.map(async |engine| {
+        let replicas = engine.start().await;
+        let uplink = Uplink::to(replicas.servers()).await;
+        let holder = uplink.builder().lease(LEASE).connect().await;
+        let job = due(&holder.expect("it answers"), "key").await;
+        uplink.cut();
+        let recording = tokio::spawn(job.succeed());
+        let _next = due(&replicas.clerk(LONG).await, "key").await;
+        uplink.mend();
+        let lost = OnceError::Lost(LossReason::Expired);
+        assert_eq!(recording.await.expect("no panic"), Err(lost));
+    }))
+    .await;
+}
+
+#[tokio::test]
+async fn at_the_limit_of_locks_a_job_is_either_recorded_or_not_begun() {
+    for group in [Group::pair(), Group::cluster()] {
+        let mut group = group.with(&["--max-locks=8".to_owned()]);
+        group.start_all().await;
+        let clerk = group.clerk().await;
+        // A record counts as three, so the third one exceeds the limit.
+        for key in ["a", "b", "c"] {
+            assert_eq!(due(&clerk, key).await.succeed().await, Ok(()), "{key}");
+            assert!(is_done(&clerk, key).await);
+        }
+        let refused = clerk.once("job", "d").begin().await;
+        assert!(!refused.expect_err("there is no room").was_begun());
+    }
+}
+
+#[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+async fn a_waiter_whose_time_ends_behind_another_key_finds_the_success_of_its_own() {
+    join_all(Engine::BOTH.map(async |engine| {
+        let replicas = engine.start().await;
+        let clerk = replicas.clerk(LONG).await;
+        let running = due(&clerk, "a").await;
+        let _next = tokio::spawn(clerk.once("job", "b").begin());
+        has_waiters(&clerk, "job", 1).await;
+        let waiter = tokio::spawn(clerk.once("job", "a").timeout(LEASE).begin());
+        has_waiters(&clerk, "job", 2).await;
+        running.succeed().await.expect("it is held");
+        let found = waiter.await.expect("no panic");
+        assert!(matches!(found, Ok(Once::Done)), "{found:?}");
+    }))
+    .await;
+}
