@@ -4,19 +4,30 @@
 //! The tasks queue at a semaphore with one permit. The first takes an ordinary guard, and each
 //! holder leaves that guard for the next task. No task of ours watches a guard that was left. It
 //! needs none: the last task to leave the cohort drops it, whether it has held the lock or not.
+//!
+//! The request to the servers belongs to the cohort in the same way. Under load, the first task is
+//! always the next one to time out, and it must not take the place of the process with it.
 
+use std::future::poll_fn;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 use std::{fmt, mem};
 
 use futures::FutureExt as _;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use futures::future::BoxFuture;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task;
 use tokio::time::Instant;
+use tracing::Instrument as _;
+use tracing::instrument::WithSubscriber as _;
 
-use super::error::{AcquireError, LossReason, ReleaseError};
+use super::acquire::AcquireTerms;
+use super::driven::{Driven, expect_runtime};
+use super::error::{AcquireError, LossReason, ReleaseError, WithLockError};
+use super::session::standby_runtime;
 use super::single_flight::locked;
+use super::with_lock::unless;
 use super::{Clerk, GuardState, LockGuard, checked};
 use crate::types::{LockName, NameError, Token};
 
@@ -41,8 +52,10 @@ impl Clerk {
             queue: Arc::new(Semaphore::new(1)),
             state: Mutex::default(),
         };
-        let (cohort, turn) = (Arc::new(cohort), TURN);
-        Ok(CohortMutex { cohort, turn })
+        Ok(CohortMutex {
+            cohort: Arc::new(cohort),
+            turn: TURN,
+        })
     }
 }
 
@@ -60,15 +73,13 @@ impl Clerk {
 /// ```no_run
 /// # async fn example(clerk: lockservice::Clerk) -> Result<(), lockservice::Error> {
 /// let ledger = clerk.mutex("ledger")?;
-/// let guard = ledger.lock().await?;
-/// println!("appending with token {}", guard.token());
-/// guard.release().await?;
+/// ledger.with_guard(async |guard| println!("appending with token {}", guard.token())).await?;
 /// # Ok(())
 /// # }
 /// ```
 #[derive(Clone)]
 #[doc(alias = "Mutex")]
-#[must_use = "nothing happens before `lock`"]
+#[must_use = "nothing happens before `with_guard` or `lock`"]
 pub struct CohortMutex {
     cohort: Arc<Cohort>,
     turn: Duration,
@@ -88,10 +99,36 @@ struct State {
     members: usize,
     /// The grant that the last holder has left for the next one.
     left: Option<Grant>,
+    /// The request to the servers, until a task has taken its result.
+    request: Option<SharedRequest>,
     /// When the last request to the servers began, and its error, if it failed.
     failure: Option<(Instant, AcquireError)>,
     holder: Option<Caller>,
     has_warned: bool,
+}
+
+/// The cohort's request to the servers. Dropping it leaves the queue, or releases the lock.
+struct SharedRequest {
+    begun: Instant,
+    _task: Driven<BoxFuture<'static, ()>>,
+    result: oneshot::Receiver<Result<LockGuard, AcquireError>>,
+}
+
+impl SharedRequest {
+    /// Runs the request on the standby thread, because the runtime of the task that starts it may
+    /// stop while tasks of other runtimes still wait.
+    fn start(clerk: &Clerk, name: LockName) -> Result<Self, AcquireError> {
+        let network = &*clerk.shared.servers.dialer.network;
+        let runtime = standby_runtime(network).unwrap_or_else(expect_runtime);
+        let request = AcquireTerms::new().begin(clerk.clone())?;
+        let (finish, result) = oneshot::channel();
+        let work = async move { drop(finish.send(request.acquire(&name).await)) };
+        Ok(Self {
+            begun: Instant::now(),
+            _task: Driven::on(&runtime, work.in_current_span().with_current_subscriber()),
+            result,
+        })
+    }
 }
 
 /// A task, or a thread in `block_on`.
@@ -128,7 +165,40 @@ impl CohortMutex {
         &self.cohort.name
     }
 
+    /// Waits for the lock, runs `work` while it is held, and passes the lock on or releases it.
+    ///
+    /// The lock is passed on only after `work` has returned. Work that is cancelled or panics may
+    /// leave a write in flight, so the lock is released then, and the next holder gets a higher
+    /// token. If the lock is lost, `work` is dropped at its current await.
+    ///
+    /// # Errors
+    ///
+    /// [`WithLockError`], as for [`Clerk::with_guard`].
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `work` panics.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, so is `work`, and the lock is released in the background.
+    pub async fn with_guard<T>(
+        &self,
+        work: impl AsyncFnOnce(&CohortGuard) -> T,
+    ) -> Result<T, WithLockError> {
+        let mut guard = self.lock().await?;
+        guard.drop_is_cancellation = true;
+        let output = unless(guard.lost(), work(&guard)).await?;
+        if let Some(lock) = guard.pass_on() {
+            lock.release_after_work().await?;
+        }
+        Ok(output)
+    }
+
     /// Waits for the lock, for any length of time.
+    ///
+    /// Prefer [`with_guard`](Self::with_guard) in a task that can be cancelled. A guard cannot tell
+    /// a cancellation from the end of its scope, so it passes its token on in both cases.
     ///
     /// # Errors
     ///
@@ -141,10 +211,11 @@ impl CohortMutex {
     ///
     /// # Cancel safety
     ///
-    /// Safe. If this task was asking the servers, the next one asks anew, behind other clients.
+    /// Safe: the process keeps its place in the queue for as long as any of its tasks waits.
     /// A future that is kept but no longer polled still gets the lock, as with `acquire`: drop it.
     pub async fn lock(&self) -> Result<CohortGuard, AcquireError> {
-        let (member, called) = (Member::join(self), Instant::now());
+        let member = Member::join(self);
+        let called = Instant::now();
         let permit = self.cohort.queue.clone().acquire_owned().await;
         let permit = permit.expect("the semaphore is never closed");
         let left = locked(&self.cohort.state).left.take();
@@ -155,6 +226,7 @@ impl CohortMutex {
         locked(&self.cohort.state).holder = Some(Caller::current());
         Ok(CohortGuard {
             grant: Some(grant),
+            drop_is_cancellation: false,
             _permit: permit,
             member,
         })
@@ -162,18 +234,48 @@ impl CohortMutex {
 
     /// Asks the servers, for a task that has been queued since it `called`.
     async fn acquire(&self, called: Instant) -> Result<Grant, AcquireError> {
-        let Cohort {
-            clerk, name, state, ..
-        } = &*self.cohort;
-        let failure = locked(state).failure.clone();
-        if let Some((_, error)) = failure.filter(|(begun, _)| called <= *begun) {
-            return Err(error);
+        let Cohort { clerk, state, .. } = &*self.cohort;
+        let network = &*clerk.shared.servers.dialer.network;
+        clerk.shared.exit.watch_current_runtime(network);
+        loop {
+            let failure = locked(state).failure.clone();
+            if let Some((_, error)) = failure.filter(|(begun, _)| called <= *begun) {
+                return Err(error);
+            }
+            let begun = self.ensure_request()?;
+            match self.finish_request().await {
+                Ok(guard) => {
+                    locked(state).failure = None;
+                    let since = Instant::now();
+                    return Ok(Grant { guard, since });
+                }
+                Err(error) => locked(state).failure = Some((begun, error)),
+            }
         }
-        let begun = Instant::now();
-        let acquired = clerk.acquire(name).await;
-        locked(state).failure = acquired.as_ref().err().map(|it| (begun, it.clone()));
-        let since = Instant::now();
-        acquired.map(|guard| Grant { guard, since })
+    }
+
+    /// Starts a request, unless an earlier task has left one. Returns when the request began.
+    fn ensure_request(&self) -> Result<Instant, AcquireError> {
+        let cohort = &*self.cohort;
+        if let Some(request) = &locked(&cohort.state).request {
+            return Ok(request.begun);
+        }
+        let request = SharedRequest::start(&cohort.clerk, cohort.name.clone())?;
+        Ok(locked(&cohort.state).request.insert(request).begun)
+    }
+
+    /// Waits for the result of the request. If this is cancelled, the request stays.
+    async fn finish_request(&self) -> Result<LockGuard, AcquireError> {
+        let state = &self.cohort.state;
+        let result = poll_fn(|cx| {
+            let request = &mut locked(state).request;
+            let request = request.as_mut().expect("only the first task ends it");
+            request.result.poll_unpin(cx)
+        });
+        let result = result.await.expect("the clerk's task has panicked");
+        let _finished = locked(state).request.take();
+        // The grant may have waited for this poll for longer than a lease.
+        result?.unless_lost()
     }
 
     /// Whether new work may begin under `grant`.
@@ -219,7 +321,7 @@ impl Drop for Member {
     fn drop(&mut self) {
         let mut state = locked(&self.0.cohort.state);
         state.members -= 1;
-        let unwanted = (state.members == 0).then(|| state.left.take());
+        let unwanted = (state.members == 0).then(|| (state.left.take(), state.request.take()));
         // Dropping a guard can wait, at the end of a runtime.
         drop(state);
         drop(unwanted);
@@ -227,12 +329,15 @@ impl Drop for Member {
 }
 
 /// The turn of one task at a [`CohortMutex`]. Dropping it passes the lock on, or releases it in the
-/// background. It is lost as a [`LockGuard`] is, and a lost lock is never passed on.
+/// background. It is lost as a [`LockGuard`] is, and a lost lock is never passed on. Neither is
+/// the lock of a task that panics.
 #[derive(Debug)]
 #[must_use = "a guard that is dropped releases its lock"]
 pub struct CohortGuard {
     /// None only after the guard has ended.
     grant: Option<Grant>,
+    /// Set by `with_guard`, which ends the guard by itself unless it is cancelled.
+    drop_is_cancellation: bool,
     _permit: OwnedSemaphorePermit,
     member: Member,
 }
@@ -250,6 +355,7 @@ impl CohortGuard {
 
     /// The fencing token of the grant to this process. The next local holder may have the same one,
     /// so it fences other processes, but not a write that an earlier task has left in flight.
+    /// [`CohortMutex::with_guard`] also fences the writes of a task that was cancelled.
     #[must_use]
     pub const fn token(&self) -> Token {
         self.guard().token()
@@ -303,7 +409,8 @@ impl CohortGuard {
 
     /// Leaves the grant for the next task, or else returns its guard.
     fn pass_on(&mut self) -> Option<LockGuard> {
-        let (grant, mutex) = (self.grant.take()?, &self.member.0);
+        let grant = self.grant.take()?;
+        let mutex = &self.member.0;
         let mut state = locked(&mutex.cohort.state);
         state.holder = None;
         if state.members == 1 || !mutex.may_keep(&grant) {
@@ -317,9 +424,11 @@ impl CohortGuard {
 impl Drop for CohortGuard {
     fn drop(&mut self) {
         let cohort = &self.member.0.cohort;
+        // Unfinished work may have a write in flight, which only a higher token fences.
+        let is_unfinished = self.drop_is_cancellation || thread::panicking();
         // Blocking work of a task that a shutdown drops may still run, so no task of another
         // runtime may begin. The guard keeps its lock for one more lease then.
-        if self.grant.is_some() && cohort.clerk.shared.exit.is_dropping_tasks() {
+        if self.grant.is_some() && (is_unfinished || cohort.clerk.shared.exit.is_dropping_tasks()) {
             locked(&cohort.state).holder = None;
             self.grant = None;
         }

@@ -416,7 +416,7 @@ pub(super) async fn blocking<T: Send + 'static, E: From<AcquireError> + Send + '
     }
 }
 
-async fn unless<T>(
+pub(super) async fn unless<T>(
     lost: impl Future<Output = LossReason>,
     work: impl Future<Output = T>,
 ) -> Result<T, WithLockError> {

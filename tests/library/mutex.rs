@@ -6,7 +6,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::poll;
 use lockservice::config::{CALL_TIMEOUT, LEASE};
-use lockservice::{Clerk, CohortGuard, CohortMutex, GuardState};
+use lockservice::testkit::{Pair, PairOptions, wait_until};
+use lockservice::{Clerk, CohortGuard, CohortMutex, GuardState, LossReason, WithLockError};
 use tokio::runtime::Builder;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -134,4 +135,98 @@ async fn a_guard_that_a_shutdown_drops_is_not_passed_to_another_runtime() {
     });
     ending.join().expect("no panic");
     assert!(timeout(20 * TURN, waiter).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_task_that_gives_up_leaves_the_place_in_the_queue_to_the_others() {
+    let (_server, mutex, other) = start().await;
+    let held = other.acquire("x").await.expect("granted");
+    let mut first = Box::pin(mutex.lock());
+    assert!(timeout(TURN, &mut first).await.is_err());
+    let mut second = pin!(mutex.lock());
+    assert!(poll!(&mut second).is_pending());
+    let mut rival = pin!(other.acquire("x"));
+    assert!(timeout(TURN, &mut rival).await.is_err());
+
+    drop(first);
+    drop(held);
+    let granted = timeout(LEASE, second).await;
+    let _guard = granted.expect("it is ahead of the rival").expect("granted");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_task_that_gives_up_leaves_the_queue() {
+    let (_server, mutex, other) = start().await;
+    let held = other.acquire("x").await.expect("granted");
+    assert!(timeout(TURN, mutex.lock()).await.is_err());
+    drop(held);
+    assert!(is_free(&other).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_task_after_a_panic_has_a_higher_token() {
+    let (_server, mutex, _) = start().await;
+    let guard = mutex.lock().await.expect("granted");
+    let token = guard.token();
+    let mut waiter = pin!(mutex.lock());
+    assert!(poll!(&mut waiter).is_pending());
+    let holder = tokio::spawn(async move { panic!("while {} writes", guard.token()) });
+    assert!(holder.await.is_err());
+    assert!(waiter.await.expect("granted").token() > token);
+}
+
+#[tokio::test]
+async fn the_place_in_the_queue_outlives_the_runtime_that_took_it() {
+    let pair = Pair::start(PairOptions::threads()).await;
+    let mutex = pair.clerk().await.mutex("x").expect("a name");
+    let other = pair.clerk().await;
+    let has_waiters = async |count| {
+        let has = async || other.show("x").await.expect("answered").waiters == count;
+        wait_until("the queue has that length", 6 * LEASE, has).await;
+    };
+    let held = other.acquire("x").await.expect("granted");
+    let runtime = Builder::new_multi_thread().enable_all().build();
+    let runtime = runtime.expect("a runtime");
+    let first = mutex.clone();
+    runtime.spawn(async move { first.lock().await });
+    has_waiters(1).await;
+    let mut second = pin!(mutex.lock());
+    assert!(poll!(&mut second).is_pending());
+    let rival = tokio::spawn(other.request("x").with_guard(async |it| it.token()));
+    has_waiters(2).await;
+
+    runtime.shutdown_background();
+    drop(held);
+    let token = second.await.expect("granted").token();
+    assert!(token < rival.await.expect("no panic").expect("granted"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_guard_passes_its_token_on_only_after_work_that_has_ended() {
+    for (work_time, is_passed_on) in [(TURN, true), (LEASE, false)] {
+        let (_server, mutex, _) = start().await;
+        let mut token = None;
+        let first = mutex.with_guard(async |guard| {
+            token = Some(guard.token());
+            sleep(work_time).await;
+        });
+        let second = mutex.with_guard(async |guard| guard.token());
+        let (first, next) = tokio::join!(timeout(LEASE / 2, first), second);
+        assert_eq!(first.is_ok(), is_passed_on);
+        assert_eq!(next.expect("held") == token.expect("it ran"), is_passed_on);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_guard_stops_work_whose_lock_is_lost() {
+    let (_server, mutex, other) = start().await;
+    let work = mutex.with_guard(async |guard| {
+        let _ = other.break_lock("x", guard.token(), "").await;
+        sleep(LEASE).await;
+        unreachable!("the work goes on without its lock");
+    });
+    assert_eq!(
+        work.await,
+        Err::<(), _>(WithLockError::Lost(LossReason::Broken))
+    );
 }
