@@ -9,7 +9,7 @@ from datetime import datetime, timedelta, timezone
 from typing import Any
 
 import pytest
-from support import LONG_LEASE, PATIENCE, Start
+from support import LONG_LEASE, PATIENCE, Start, wait_until
 
 import lockservice
 from lockservice import Client, InvalidArgument, LockLost
@@ -19,7 +19,6 @@ NOON = datetime(2031, 4, 5, 12, tzinfo=timezone.utc)
 
 WAYS = {
     "lock": lambda client, name, limit: client.lock(name, at_most=limit),
-    "try": lambda client, name, limit: client.lock(name, timeout=0, at_most=limit),
     "rlock": lambda client, name, limit: client.rlock(name, at_most=limit),
     "campaign": lambda client, name, limit: client.campaign(name, at_most=limit),
     "any": lambda client, name, limit: client.lock_any([name], at_most=limit),
@@ -71,6 +70,24 @@ def test_a_rival_gets_the_lock_from_a_call_that_keeps_the_gil(
     with rival.lock(name, timeout=PATIENCE):
         program.proceed()
         assert "at_most" in program.line()
+
+
+@pytest.mark.parametrize("way", ["lock", "once"])
+def test_no_block_begins_whose_limit_has_ended_while_the_loop_was_blocked(
+    aclient: lockservice.asyncio.Client, rival: Client, name: str, way: str
+) -> None:
+    async def enter() -> None:
+        async with WAYS[way](aclient, name, 0.2):
+            pytest.fail("entered")
+
+    async def main() -> None:
+        waiter = asyncio.create_task(enter())
+        await asyncio.sleep(0)
+        wait_until(lambda: asyncio.get_running_loop()._selector.select(0))
+        with rival.lock(name), pytest.raises(LockLost, match="at_most"):
+            await waiter
+
+    asyncio.run(main())
 
 
 def test_only_the_outermost_limit_of_an_rlock_applies(client: Client, name: str) -> None:

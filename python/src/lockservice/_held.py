@@ -18,6 +18,12 @@ class BaseHeld:
         self._guard = guard
         self._was_lost: bool | None = None  # known at the release
         self._revocation: str | None = None
+        # A grant waits for a blocked event loop or the GIL, and others may have the lock by now.
+        if guard.is_over:
+            try:
+                guard.check()
+            finally:
+                self._release_in_background()
 
     @property
     def name(self) -> str:
