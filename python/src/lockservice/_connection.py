@@ -12,6 +12,7 @@ from typing import Any
 
 from . import _native, _process, _settings
 from ._errors import ClientClosed, InvalidArgument
+from ._holds import Holds
 from ._own import OwnLocks
 
 # The arguments of a client, by the variable that each overrides.
@@ -25,6 +26,9 @@ _ARGUMENTS = {
     "LOCK_TLS_CA": "tls_ca",
     "LOCK_ACCESS_TOKEN": "access_token_file",
 }
+
+# A bucket for each name would have to be removed when it is empty, which would need a mutex.
+_REENTRANT_BUCKETS = 256
 
 
 class Connection:
@@ -47,7 +51,11 @@ class Connection:
 
     def _hold_nothing(self) -> None:
         self.own = OwnLocks()
-        self.reentrant_holds: list[Any] = []
+        self._reentrant_holds: dict[int, Holds[Any]] = {}
+
+    def reentrant_holds(self, name: str) -> Holds[Any]:
+        """The holds that all reentrant locks of this name share, with those of some other names."""
+        return self._reentrant_holds.setdefault(hash(name) % _REENTRANT_BUCKETS, Holds())
 
     def __getstate__(self) -> dict[str, object]:
         """A copy in another process is a new client with the same settings."""

@@ -3,27 +3,19 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 import os
 import sys
 from collections import deque
-from collections.abc import Callable
-from dataclasses import dataclass, field
-from typing import Any, ClassVar, Generic, Optional, Protocol, TypeVar
+from typing import Any, ClassVar, Generic, Protocol
 
 from . import _native
 from ._connection import Connection
 from ._errors import InvalidArgument, LockLost, NotHeld, Unavailable
-from ._held import BaseHeld
+from ._holds import H, Hold, Holds
 from ._interpreter import Attempt, Site
 from ._process import logger
 from ._requests import Ask
 from ._settings import Duration, wait_limit
-
-H = TypeVar("H", bound=BaseHeld)
-
-Unwatch = Callable[[Optional[BaseException]], Optional[BaseException]]
-"""Stops watching the task of a hold. Takes and returns the error of its `async with` block."""
 
 # How many blocks of a lock object are remembered between the release of their grant and their end.
 # Only a block that never ends stays for long: an `__enter__` that is paired with a `release`.
@@ -32,18 +24,6 @@ _MOST_EMPTY_BLOCKS = 256
 
 class Connected(Protocol):
     _connection: Connection
-
-
-@dataclass(eq=False)
-class Hold(Generic[H]):
-    """An acquisition by a thread or task. Those of a reentrant lock share their grant."""
-
-    name: str
-    owner: object
-    held: H
-    entry: Site | None  # None outside a block
-    unwatch: Unwatch | None = None
-    serial: int = field(default_factory=itertools.count().__next__)
 
 
 # What `acquire` has acquired. Otherwise the collector would release a lock whose object is gone,
@@ -69,7 +49,9 @@ class BaseLock(Generic[H]):
         self._hold_nothing()
 
     def _hold_nothing(self) -> None:
-        self._holds: list[Hold[H]] = self._connection.reentrant_holds if self._is_reentrant else []
+        self._holds: Holds[H] = (
+            self._connection.reentrant_holds(self._name) if self._is_reentrant else Holds()
+        )
         # The blocks whose grant is released, so that their end does not take that of another.
         self._empty_blocks: deque[Hold[H]] = deque(maxlen=_MOST_EMPTY_BLOCKS)
         # An item for each block that has ended while its hold is unknown, by process id.
@@ -99,12 +81,12 @@ class BaseLock(Generic[H]):
         return hold.held if hold else None
 
     def __repr__(self) -> str:
-        state = "locked" if any(it.name == self._name for it in self._holds[:]) else "unlocked"
+        state = "locked" if self._all() else "unlocked"
         kind = f"{self._public_module}.{type(self).__name__}"
         return f"<{state} {kind} object {self._name!r} at {id(self):#x}>"
 
     def _all(self) -> list[Hold[H]]:
-        return [it for it in self._holds[:] if it.name == self._name]
+        return self._holds.named(self._name)
 
     def _of_this_process(self) -> list[Hold[H]]:
         return [it for it in self._all() if not it.held._guard.is_inherited]
@@ -114,6 +96,8 @@ class BaseLock(Generic[H]):
 
         A block releases its grant by itself, so its hold comes last.
         """
+        if cached := self._holds.cached_for_owner(self._name, owner):
+            return cached
         holds = self._all()
         for hold in reversed(holds):
             if hold.owner == owner:
@@ -150,7 +134,7 @@ class BaseLock(Generic[H]):
         if entry is None:
             _pinned.add(hold)
             self._refill_block(hold)
-        self._holds.append(hold)
+        self._holds.add(hold)
         self._connection.own.note(owner, held)
         return hold
 
@@ -177,6 +161,8 @@ class BaseLock(Generic[H]):
 
     def _of_block(self, end: Site) -> Hold[H] | None:
         """The hold of the block that ends at `end`, or None if it may be any of several."""
+        if (cached := self._holds.cached_for_block(self._name, end)) and not self._empty_blocks:
+            return cached
         holds = self._all()
         if empty := self._empty_blocks.copy():
             holds = sorted([*holds, *empty], key=lambda it: it.serial)
@@ -199,14 +185,10 @@ class BaseLock(Generic[H]):
     def _discard(self, hold: Hold[H]) -> bool:
         """Returns False if the hold has ended before."""
         _pinned.discard(hold)
-        try:
-            self._holds.remove(hold)
-        except ValueError:
-            return False
-        return True
+        return self._holds.remove(hold)
 
     def _is_needed(self, held: H) -> bool:
-        return any(it.held is held for it in self._holds[:])
+        return self._is_reentrant and any(it.held is held for it in self._all())
 
     def _take(self, owner: object, failed: Attempt | None) -> Hold[H]:
         """Ends the hold that `release` releases. The caller's last attempt may have `failed`."""

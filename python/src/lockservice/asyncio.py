@@ -19,9 +19,10 @@ from ._cancel import CancelOnLoss
 from ._decorator import P, check_decorated, check_result
 from ._errors import LockLost, NotHeld
 from ._held import BaseHeld
+from ._holds import Hold
 from ._info import Entry, History, LockInfo, Ticket, history_of, lock_info, secret_of
 from ._interpreter import Attempt, calling_site, coroutine_function, is_being_closed
-from ._lock import BaseLock, Hold, LeavingBlock, is_collected_at_exit
+from ._lock import BaseLock, LeavingBlock, is_collected_at_exit
 from ._settings import Duration, Terms, wait_limit
 from ._wait import Dispatcher, TaskTie, complete
 
