@@ -17,8 +17,6 @@ from lockservice import Client, LockLost
 
 AsyncClient = lockservice.asyncio.Client
 
-pytestmark = pytest.mark.interpreter
-
 
 @pytest.fixture(autouse=True)
 def without_collector() -> Iterator[None]:

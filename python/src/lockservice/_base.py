@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from types import FunctionType
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, Optional, TypeVar
 
 from . import _native
 from ._connection import Connection
@@ -34,7 +34,7 @@ J = TypeVar("J", bound="BaseOnce")
 class BaseOnce:
     """A job that succeeds once for each key or period."""
 
-    _at_most: float | None = None  # the pickles of 0.4.0 lack it
+    _at_most: Optional[float] = None  # the pickles of 0.4.0 lack it
 
     def __init__(
         self,

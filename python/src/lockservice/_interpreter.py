@@ -7,7 +7,7 @@ Python has no public interface for these questions:
 - How does a task get another exception than `CancelledError`? See `resume_with`.
 
 A reference to a frame keeps its variables alive after it has returned, and an abandoned generator
-among them would never release its lock. The tests with the mark `interpreter` cover this module.
+among them would never release its lock. `run-tests --on` tests this module on another Python.
 """
 
 from __future__ import annotations
