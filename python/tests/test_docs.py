@@ -7,12 +7,13 @@ import re
 import shutil
 import subprocess
 import sys
+import threading
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import httpx
 import pytest
-from fastapi import HTTPException
+from fastapi import Depends, HTTPException, Response
 from support import LOCKD, PATIENCE, ROOT, Servers, free_addresses
 
 from lockservice import Client
@@ -40,19 +41,68 @@ def test_the_handler(rival: Client) -> None:
     book.assert_awaited_once()
 
 
-def test_the_dependency_serves_more_requests_than_there_are_threads(servers: Servers) -> None:
-    async def post(count: int) -> list[httpx.Response]:
-        transport = httpx.ASGITransport(app, raise_app_exceptions=False)
-        async with httpx.AsyncClient(transport=transport, base_url="http://test") as http:
-            return await asyncio.gather(*(http.post("/accounts/8/close") for _ in range(count)))
+async def post(app: Any, path: str) -> int:
+    transport = httpx.ASGITransport(app, raise_app_exceptions=False)
+    async with httpx.AsyncClient(transport=transport, base_url="http://test") as http:
+        return (await http.post(path)).status_code
 
-    close_account = Mock()
-    app = run_example("Depends", close_account=close_account)["app"]
-    assert {it.status_code for it in asyncio.run(post(200))} == {200}
-    tokens = [it.kwargs["token"] for it in close_account.call_args_list]
-    assert tokens == sorted(set(tokens)) and len(tokens) == 200
-    close_account.side_effect = lambda _, token: servers.break_lock("account/8", token)
-    assert asyncio.run(post(1))[0].status_code == 500
+
+@pytest.mark.parametrize(("verb", "mock"), [("close", Mock), ("freeze", AsyncMock)])
+def test_a_route_serves_more_requests_than_there_are_threads(
+    servers: Servers, verb: str, mock: type[Mock]
+) -> None:
+    async def burst(count: int) -> set[int]:
+        return set(await asyncio.gather(*(post(app, f"/accounts/8/{verb}") for _ in range(count))))
+
+    work = mock()
+    app = run_example(f"{verb}_account", **{f"{verb}_account": work})["app"]
+    assert asyncio.run(burst(100)) == {200}
+    tokens = [it.kwargs["token"] for it in work.call_args_list]
+    assert tokens == sorted(set(tokens)) and len(tokens) == 100
+    work.side_effect = lambda _, token: servers.break_lock("account/8", token)
+    assert asyncio.run(burst(1)) == {500}
+
+
+def test_a_def_route_keeps_its_lock_after_a_middleware_has_timed_out(rival: Client) -> None:
+    def close_account(account: int, token: int) -> None:
+        begun.set()
+        may_end.wait(PATIENCE)
+
+    async def middleware(*request: Any) -> None:
+        handler = asyncio.create_task(app(*request))
+        assert await asyncio.to_thread(begun.wait, PATIENCE)
+        try:
+            await asyncio.wait_for(handler, 0.01)
+        except asyncio.TimeoutError:
+            await Response(status_code=504)(*request)
+
+    async def main() -> None:
+        assert await post(middleware, "/accounts/9/close") == 504
+        is_locked = rival.show("account/9").locked
+        may_end.set()
+        assert is_locked
+        assert await post(app, "/accounts/9/close") == 200
+
+    begun = threading.Event()
+    may_end = threading.Event()
+    app = run_example("close_account", close_account=close_account)["app"]
+    asyncio.run(main())
+
+
+def test_the_dependency_refuses_a_def_route(servers: Servers) -> None:
+    example = run_example("Depends")
+
+    @example["app"].post("/{account}", dependencies=[Depends(example["account_token"])])
+    def route() -> None:
+        pass
+
+    assert asyncio.run(post(example["app"], "/10")) == 500
+
+
+def test_the_limit_on_a_hold(servers: Servers) -> None:
+    import_feed = Mock()
+    held = run_example("import_feed", import_feed=import_feed)["held"]
+    import_feed.assert_called_once_with(token=held.token)
 
 
 def test_the_scheduled_jobs(servers: Servers) -> None:
