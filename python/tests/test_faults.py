@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import signal
+import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -89,20 +89,54 @@ def test_an_unconfirmed_release_is_an_error_of_release_but_not_of_a_block(
     assert Client().campaign(name).acquire(timeout=PATIENCE)
 
 
-def test_a_success_without_a_record_is_an_error(own_servers: Servers, name: str) -> None:
-    """The record is retried until the lease ends, which either error may report."""
-    client = Client(lease=5 * SHORT_LEASE, timeout=1)
+def test_a_success_is_recorded_after_an_interrupt_during_an_outage(
+    own_servers: Servers, name: str
+) -> None:
+    def interrupt(frame: Any, event: str, _: object) -> None:
+        if event == "call" and frame.f_code.co_name == "block":
+            raise KeyboardInterrupt
 
-    def enter() -> object:
-        with contextlib.suppress(Unavailable):  # a busy machine can take longer than the timeout
-            return stack.enter_context(client.once(name, "a"))
-        return None
-
-    errors = LockLost, lockservice.NotRecorded
-    with pytest.raises(errors) as raised, contextlib.ExitStack() as stack:
-        wait_until(enter)
+    client = Client(lease=LONG_LEASE, timeout=PATIENCE)
+    with pytest.raises(KeyboardInterrupt), client.once(name, "a"):
         own_servers.send(signal.SIGSTOP)
+        sys.setprofile(interrupt)  # its exception removes it
+    own_servers.send(signal.SIGCONT)
+    with client.once(name, "a") as due:
+        assert due is None
+
+
+def test_a_cancelled_task_leaves_its_record_to_the_background_after_a_lease(
+    own_servers: Servers, name: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def job() -> None:
+        async with client.once(name, "a"):
+            own_servers.send(signal.SIGSTOP)
+            asyncio.current_task().cancel()
+
+    client = lockservice.asyncio.Client(lease=3 * SHORT_LEASE, timeout=PATIENCE)
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(job())
+    assert "not confirmed yet" in caplog.text
+    own_servers.send(signal.SIGCONT)
+    with Client(timeout=PATIENCE).once(name, "a") as due:
+        assert due is None
+
+
+def test_a_success_without_a_record_is_an_error(client: Client, rival: Client, name: str) -> None:
+    with pytest.raises(lockservice.NotRecorded) as raised, client.once(name, "a"):
+        rival.lock(f"{name}/.once/a").acquire()
     assert raised.value.may_have_happened
+
+
+@pytest.mark.parametrize("engine", ["pair", "cluster"])
+def test_a_job_without_room_for_its_record_does_not_begin(engine: str) -> None:
+    job = Mock()
+    with running(engine, "--max-locks=3") as servers, Client(servers.addresses) as client:
+        for key in "abc":
+            client.once("job", key)(job)()
+        with pytest.raises(Unavailable):
+            client.once("job", "d", timeout=0)(job)()
+    assert job.call_count == 3
 
 
 def test_a_denial_is_an_error_of_its_own(tmp_path: Path) -> None:
