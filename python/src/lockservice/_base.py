@@ -48,7 +48,9 @@ class BaseOnce:
     ) -> None:
         expect("name", name, str, "a string")
         expect("at", at, (datetime, type(None)), "a datetime")
-        self._connection, self._name, self._occasion = connection, name, occasion
+        self._connection = connection
+        self._name = name
+        self._occasion = occasion
         self._schedule = None if at is None else seconds("at", at.timestamp()), lifetime(remember)
         self._timeout = wait_limit(timeout)
         self._at_most = hold_limit(at_most)
@@ -73,7 +75,8 @@ class BaseObserver:
     """Follows the holders of a lock. After an exception it begins anew, with the current ones."""
 
     def __init__(self, connection: Connection, name: str) -> None:
-        self._connection, self._name = connection, name
+        self._connection = connection
+        self._name = name
         self._rest: _native.Observation | None = None
 
     def _next(self) -> _native.Call[tuple[list[tuple[Any, ...]], _native.Observation]]:
@@ -251,7 +254,9 @@ class BaseClient(Generic[L, R, J]):
     @classmethod
     def _specialize(cls, lock: type[L], rlock: type[R], once: type[J]) -> None:
         """Sets the types that a subclass returns, also in the signatures that `help` shows."""
-        cls._lock_type, cls._rlock_type, cls._once_type = lock, rlock, once
+        cls._lock_type = lock
+        cls._rlock_type = rlock
+        cls._once_type = once
         types = {"L": lock, "R": rlock, "J": once}
         for name, method in vars(BaseClient).items():
             if isinstance(method, FunctionType) and method.__annotations__["return"] in types:
@@ -260,7 +265,8 @@ class BaseClient(Generic[L, R, J]):
     def _ticket(
         self, terms: Terms, lease: Duration, timeout: Duration | None, owner: object
     ) -> _native.Call[tuple[str, int, str]]:
-        clerk, limit = self._connection.clerk(), wait_limit(timeout)
+        clerk = self._connection.clerk()
+        limit = wait_limit(timeout)
         if terms.checked().is_exclusive and limit != 0:
             self._connection.own.warn(owner, [terms.name])
         return clerk.acquire_ticket(terms, limit, seconds("lease", lease))
@@ -274,7 +280,9 @@ class BaseClient(Generic[L, R, J]):
         owner: object,
     ) -> _native.Call[tuple[str, int, str]]:
         expect("value", value, (str, type(None)), "a string")
-        clerk, limit, each = self._connection.clerk(), wait_limit(timeout), _strings("names", names)
+        clerk = self._connection.clerk()
+        limit = wait_limit(timeout)
+        each = _strings("names", names)
         if limit != 0:
             self._connection.own.warn(owner, each, all)
         return clerk.acquire_any_ticket(each, value, limit, seconds("lease", lease))

@@ -94,11 +94,13 @@ class Lock(BaseLock[Held]):
         return self._add(self._acquire(self._timeout), self._owner(), calling_site()).held
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        hold, is_searched = None, False
+        hold = None
+        is_searched = False
         try:
             if is_collected_at_exit(error):
                 return
-            hold, is_searched = self._of_block(calling_site()), True
+            hold = self._of_block(calling_site())
+            is_searched = True
             with LeavingBlock(error):
                 if not hold:
                     self._end_unmatched()

@@ -43,7 +43,8 @@ class Connection:
                 # It would count as unset, and so select the default servers, or plaintext.
                 if not value.strip():
                     raise InvalidArgument(f"`{argument}` must not be empty")
-                self._variables[variable], self._given[variable] = value, f"`{argument}`"
+                self._variables[variable] = value
+                self._given[variable] = f"`{argument}`"
         self._is_closed = False
         self._clerk: _native.Clerk | None = None
         self._settings: _native.Settings | None = self._read_settings()

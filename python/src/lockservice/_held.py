@@ -66,7 +66,8 @@ class BaseHeld:
 
     def _revoke(self, cause: str) -> None:
         """Makes a loss of the release that follows, which the holder has not asked for."""
-        self._revocation, self._was_lost = f"{self.name!r}: {cause}", True
+        self._revocation = f"{self.name!r}: {cause}"
+        self._was_lost = True
         logger.warning("the lock is lost name=%r token=%d reason=%s", self.name, self.token, cause)
 
     def _begin_release(self, has_succeeded: bool) -> _native.Call[object]:

@@ -75,7 +75,9 @@ class Attempt:
     """
 
     def __init__(self, lock: object) -> None:
-        self.has_failed, self.waits, self._lock = False, True, id(lock)
+        self.has_failed = False
+        self.waits = True
+        self._lock = id(lock)
         self._frame: FrameType | None = sys._getframe(1).f_back
         self._instruction = self._frame.f_lasti if self._frame else None
         others = [it for it in _attempts.get() if it._frame is self._frame and it._lock != id(lock)]

@@ -44,8 +44,11 @@ class BaseLock(Generic[H]):
     def __init__(
         self, client: Connected, names: list[str], ask: Ask, timeout: Duration | None
     ) -> None:
-        self._connection, self._ask, self._timeout = client._connection, ask, wait_limit(timeout)
-        self._names, self._name = names, ", ".join(names)
+        self._connection = client._connection
+        self._ask = ask
+        self._timeout = wait_limit(timeout)
+        self._names = names
+        self._name = ", ".join(names)
         self._hold_nothing()
 
     def _hold_nothing(self) -> None:
@@ -142,7 +145,9 @@ class BaseLock(Generic[H]):
         """A block that releases and acquires again, as `Condition.wait` does, has the new grant."""
         for block in reversed(self._empty_blocks.copy()):
             if block.owner == hold.owner and self._forget_empty(block):
-                hold.entry, hold.unwatch, hold.serial = block.entry, block.unwatch, block.serial
+                hold.entry = block.entry
+                hold.unwatch = block.unwatch
+                hold.serial = block.serial
                 return
 
     def _forget_empty(self, block: Hold[H]) -> bool:

@@ -32,15 +32,18 @@ _keys = itertools.count()
 
 def block(call: _native.Call[T]) -> T:
     """Runs `call`, and blocks the thread or greenlet until it ends. Signal handlers run."""
-    idle, key = _process.current().idle_bells, next(_keys)
+    idle = _process.current().idle_bells
+    key = next(_keys)
     try:
         try:
             bell, wait, made_by = idle.pop()
         except IndexError:
-            bell, made_by = _native.Bell(), None
+            bell = _native.Bell()
+            made_by = None
         # gevent may have patched `select` since the bell's last use.
         if made_by is not select.select:
-            wait, made_by = _process.waiter(bell.fileno()), select.select
+            wait = _process.waiter(bell.fileno())
+            made_by = select.select
         call.start(bell, key)
         wait()
         while key not in bell.take():
@@ -137,7 +140,8 @@ class _Reader:
     """A loop's callback for the bell. A loop has no hook for `close`, but drops its readers."""
 
     def __init__(self, dispatcher: Dispatcher) -> None:
-        self._dispatcher, self._process = dispatcher, os.getpid()
+        self._dispatcher = dispatcher
+        self._process = os.getpid()
 
     def __call__(self) -> None:
         self._dispatcher._dispatch()
@@ -153,8 +157,10 @@ async def complete(call: _native.Call[T], *, shield_for: float = 0) -> T:
     The result stays in the call until the task runs, so a cancellation cannot lose a grant.
     A cancellation first waits up to `shield_for` seconds for the end of the call.
     """
-    loop, key = asyncio.get_running_loop(), -1
-    dispatcher, done = Dispatcher.of(loop), loop.create_future()
+    loop = asyncio.get_running_loop()
+    key = -1
+    dispatcher = Dispatcher.of(loop)
+    done = loop.create_future()
 
     def wake() -> None:
         if not done.done():

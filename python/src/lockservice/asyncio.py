@@ -137,7 +137,8 @@ class Lock(BaseLock[Held]):
         self._note_abandonment()
         was_held = self._empty(hold) if hold.entry else self._discard(hold)
         _unwatch(hold, None)
-        hold.owner, hold.entry = object(), hold.entry and hold.entry.weakened()
+        hold.owner = object()
+        hold.entry = hold.entry and hold.entry.weakened()
         if was_held:
             hold.held._abandon_with_loop()
 
@@ -180,7 +181,8 @@ class Lock(BaseLock[Held]):
         return run
 
     async def __aenter__(self) -> Held:
-        entry, owner = calling_site(), self._owner()
+        entry = calling_site()
+        owner = self._owner()
         held = await self._grant(self._timeout, owner)
         watch = CancelOnLoss(held, lambda: self._abandon_with_loop(hold))
         hold = self._add(held, owner, entry)
@@ -209,7 +211,8 @@ class Lock(BaseLock[Held]):
 def _unwatch(hold: Hold[Held] | None, error: BaseException | None) -> BaseException | None:
     if hold is None or hold.unwatch is None:
         return error
-    unwatch, hold.unwatch = hold.unwatch, None
+    unwatch = hold.unwatch
+    hold.unwatch = None
     return unwatch(error)
 
 

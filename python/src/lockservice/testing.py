@@ -142,7 +142,8 @@ class _Server:
     """A `lockd`, and a shell that kills it if the test process dies, which closes its input."""
 
     def __init__(self, lockd: Path, role: str, environment: dict[str, str]) -> None:
-        self.role, self.is_killed = role, False
+        self.role = role
+        self.is_killed = False
         with contextlib.ExitStack() as stack:
             self._log = stack.enter_context(tempfile.TemporaryFile())
             command = [str(lockd), role, f"--peer-timeout={_PEER_TIMEOUT}"]
