@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import sys
 from collections.abc import AsyncIterator, Iterator
 from contextvars import ContextVar
 from typing import Any
@@ -161,4 +162,31 @@ def test_a_holder_that_only_its_loop_knows_is_not_collected(
         gc.collect()
         held.check()
 
+    asyncio.run(main())
+
+
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="a frame owns its generator's variables")
+@pytest.mark.parametrize("way", ["lock", "wrapper", "once"])
+def test_the_collector_frees_the_lock_of_a_generator_in_a_cycle(
+    aclient: AsyncClient, name: str, way: str
+) -> None:
+    @contextlib.asynccontextmanager
+    async def wrapper() -> AsyncIterator[None]:
+        async with lock:
+            yield
+
+    class Stream:
+        def __init__(self) -> None:
+            self.rows = self.read()
+
+        async def read(self) -> AsyncIterator[None]:
+            async with wrapper() if way == "wrapper" else lock:
+                yield
+
+    async def main() -> None:
+        await Stream().rows.__anext__()
+        gc.collect()
+        assert await aclient.lock(name).acquire(timeout=PATIENCE)
+
+    lock = aclient.once(name, "a") if way == "once" else aclient.lock(name)
     asyncio.run(main())
