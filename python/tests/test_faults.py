@@ -130,8 +130,9 @@ def test_a_success_without_a_record_is_an_error(client: Client, rival: Client, n
 
 @pytest.mark.parametrize("engine", ["pair", "cluster"])
 def test_a_job_without_room_for_its_record_does_not_begin(engine: str) -> None:
+    """A record counts as three locks, so the third one exceeds the limit."""
     job = Mock()
-    with running(engine, "--max-locks=3") as servers, Client(servers.addresses) as client:
+    with running(engine, "--max-locks=8") as servers, Client(servers.addresses) as client:
         for key in "abc":
             client.once("job", key)(job)()
         with pytest.raises(Unavailable):
