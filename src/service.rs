@@ -58,7 +58,7 @@ pub use self::owned::{
 };
 pub use self::quota::Quota;
 pub use self::refusal::{Refusal, Resource};
-pub use self::request::{Answer, Request};
+pub use self::request::{Answer, EntryChange, Request};
 pub use self::session::{Opened, SessionTerms};
 pub use self::status::{MemberStatus, PeerStatus, ServerStatus};
 #[cfg(feature = "server")]

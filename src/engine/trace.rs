@@ -68,6 +68,7 @@ impl RequestTrace {
         server: Outdated,
         request: Request,
     ) -> Result<Result<Answer, Refusal>, Failure> {
+        let request = request.relayed_in(to.version());
         // That server would close the connection, which also carries the requests of others.
         if request.since() > to.version() {
             return Ok(Err(server.into()));

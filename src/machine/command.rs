@@ -141,6 +141,24 @@ impl Command {
         }
     }
 
+    /// The id of the call, if the command is one.
+    pub(crate) const fn call_id(&self) -> Option<&CallId> {
+        match self {
+            Self::Call { id, .. }
+            | Self::Acquire { id, .. }
+            | Self::AcquireWith { id, .. }
+            | Self::SetValue { id, .. }
+            | Self::Release { id, .. }
+            | Self::Retain { id, .. }
+            | Self::Break { id, .. } => Some(id),
+            Self::OpenSession { .. }
+            | Self::CloseSession { .. }
+            | Self::Expire { .. }
+            | Self::Clock { .. }
+            | Self::Elapse { .. } => None,
+        }
+    }
+
     /// An upper estimate of the memory that the queued command takes, in bytes. It counts twice the
     /// size of an entry, because a queue may reserve twice what it uses.
     pub(crate) fn queued_bytes(&self) -> u64 {

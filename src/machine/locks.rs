@@ -1,11 +1,13 @@
 //! The lock table. A lock that is not in it is free: free locks take no memory.
 
+use std::num::NonZeroU32;
+
 use super::digest::{self, EntryHash, Sum};
 use super::footprint;
 use super::owned::{AcquireRequest, Grant, Holder, Owned, QueueEntry, Ticket, Unowned};
 use super::shards::{self, Table, Walk};
 use super::usage::Usage;
-use crate::service::Revision;
+use crate::service::{LockMode, Revision};
 use crate::types::{IdentityHash, LockName, Token, UnixTime};
 #[cfg(test)]
 use crate::types::{Seq, SessionId};
@@ -137,11 +139,11 @@ impl Locks {
     }
 
     /// Whether a new request would be granted at once.
-    pub(super) fn admits(&self, name: &LockName, request: &AcquireRequest) -> bool {
+    pub(super) fn admits(&self, name: &LockName, mode: LockMode, weight: NonZeroU32) -> bool {
         match self.entry(name) {
             None => true,
             Some(None) => false,
-            Some(Some(owned)) => owned.admits(request),
+            Some(Some(owned)) => owned.admits(mode, weight),
         }
     }
 
@@ -292,7 +294,7 @@ impl Locks {
         self.table.get(slot(digest::of_lock(name)), name)
     }
 
-    fn owned(&self, name: &LockName) -> Option<&Owned> {
+    pub(super) fn owned(&self, name: &LockName) -> Option<&Owned> {
         self.entry(name)?.as_deref()
     }
 

@@ -136,13 +136,13 @@ impl Owned {
     }
 
     /// Whether a new request would be granted at once.
-    pub(super) fn admits(&self, request: &AcquireRequest) -> bool {
-        self.queue.is_empty() && self.has_room_for(request)
+    pub(super) fn admits(&self, mode: LockMode, weight: NonZeroU32) -> bool {
+        self.queue.is_empty() && self.has_room_for(mode, weight)
     }
 
-    fn has_room_for(&self, request: &AcquireRequest) -> bool {
-        let most = self.most_holders.min(request.mode.most_holders());
-        self.unowned.is_none() && self.weight + u64::from(request.weight.get()) <= u64::from(most)
+    fn has_room_for(&self, mode: LockMode, weight: NonZeroU32) -> bool {
+        let most = self.most_holders.min(mode.most_holders());
+        self.unowned.is_none() && self.weight + u64::from(weight.get()) <= u64::from(most)
     }
 
     pub(super) fn is_owned(&self) -> bool {
@@ -259,7 +259,8 @@ impl Owned {
     /// The first waiter, if it can be granted the lock.
     pub(super) fn next_in_turn(&self) -> Option<Ticket> {
         let (ticket, request) = self.queue.first_key_value()?;
-        self.has_room_for(request).then_some(*ticket)
+        self.has_room_for(request.mode, request.weight)
+            .then_some(*ticket)
     }
 
     /// The new `most_holders` after a holder has left. The search is rarely long, because most

@@ -4,6 +4,7 @@
 //! what another call has acquired since, and a repeated call finds its entry. Every command that
 //! may free a lock then grants it to the next waiters.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use super::command::{Command, Outcome, Touched};
@@ -14,7 +15,8 @@ use super::session_index::EntryRef;
 use super::{BreakNote, DuplicateLookup, Machine, Step};
 use crate::service::{
     AcquireAttributes, AcquireOptions, Acquired, CallId, Change, FoundEntry, GrantEnd, Holding,
-    HoldingState, Holdings, Notifications, Refusal, Resource, Revision, SessionEntry, Verb,
+    HoldingState, Holdings, LockMode, Notifications, Refusal, Resource, Revision, SessionEntry,
+    Verb,
 };
 use crate::types::{
     ClientId, LockName, LockValue, OpNumber, Retention, Seq, ServerId, SessionId, Token,
@@ -44,7 +46,7 @@ impl Machine {
             identity: id.client.identity(),
             weight: attributes.weight,
         };
-        let is_admitted = self.locks.admits(name, &request);
+        let is_admitted = self.admits(name, options.mode, attributes.weight);
         let comes_in = is_admitted || options.waits;
         self.clients.store_outcome(id, comes_in);
         if !comes_in {
@@ -65,6 +67,11 @@ impl Machine {
             return Outcome::Acquired(Acquired::Queued);
         };
         Outcome::Acquired(Acquired::Granted(token))
+    }
+
+    /// Whether a new request would be granted at once.
+    pub(crate) fn admits(&self, name: &LockName, mode: LockMode, weight: NonZeroU32) -> bool {
+        self.locks.admits(name, mode, weight)
     }
 
     /// Makes a grant of the lock.
@@ -425,14 +432,11 @@ impl Machine {
         self.sessions.only_waits(session)
     }
 
-    /// Returns what a session has of the lock `name`; `None` if it is not open. Costs a step for
-    /// each of its queue entries.
+    /// Returns what a session has of the lock `name`; `None` if it is not open.
     #[must_use]
     pub fn find_entry(&self, session: SessionId, name: &LockName) -> Option<FoundEntry> {
         let SessionInfo { next_seq, .. } = self.session(session)?;
-        let mut entries = self.sessions.entries_from(session, Seq(0));
-        let entry = entries.find(|(_, entry)| entry.name == *name);
-        let entry = entry.and_then(|(_, entry)| self.locks.entry_at(name, entry.ticket));
+        let entry = self.first_entry(session, name);
         Some(FoundEntry {
             entry: entry.map(|QueueEntry { request, grant }| SessionEntry {
                 acquired: request.seq,
@@ -445,6 +449,25 @@ impl Machine {
             next_call: next_seq,
             through: self.revision,
         })
+    }
+
+    /// The first entry of a session for a lock. The session or the lock may have thousands of
+    /// entries, so this searches the one that has fewer.
+    fn first_entry(&self, session: SessionId, name: &LockName) -> Option<QueueEntry> {
+        let lock = self.locks.owned(name)?;
+        let entries_of_lock = lock.holders().len() as u64 + lock.waiters();
+        if entries_of_lock < self.sessions.entries_of(session) as u64 {
+            return lock
+                .entries(OpNumber(0))
+                .map(|(_, entry)| entry)
+                .filter(|entry| entry.request.session == session)
+                // A retained lock keeps an entry that its session has released.
+                .filter(|entry| self.sessions.find(session, entry.request.seq).is_some())
+                .min_by_key(|entry| entry.request.seq);
+        }
+        let mut entries = self.sessions.entries_from(session, Seq(0));
+        let (_, entry) = entries.find(|(_, entry)| entry.name == *name)?;
+        lock.entry(entry.ticket)
     }
 
     fn is_session(&self, session: SessionId) -> bool {

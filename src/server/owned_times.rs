@@ -47,6 +47,12 @@ enum Kind {
 impl OwnedRequest {
     pub(super) const fn of(request: &Request) -> Option<Self> {
         let (session, kind) = match request {
+            // The gateway times its own waits.
+            Request::Acquire { id, .. } | Request::AcquireWith { id, .. }
+                if id.client.is_stateless() =>
+            {
+                return None;
+            }
             Request::Acquire { id, .. } | Request::AcquireWith { id, .. } => {
                 (id.session, Kind::Acquire(id.seq))
             }
@@ -54,11 +60,14 @@ impl OwnedRequest {
             Request::Poll { session, .. } | Request::LongPoll { session, .. } => {
                 (*session, Kind::Poll)
             }
-            Request::Break { .. }
+            Request::AcquireEntry { .. }
+            | Request::Break { .. }
             | Request::Call { .. }
+            | Request::ChangeEntry { .. }
             | Request::CheckRecords
             | Request::CloseSession { .. }
             | Request::FindEntry { .. }
+            | Request::Grants { .. }
             | Request::HeldName { .. }
             | Request::History(_)
             | Request::Holdings { .. }

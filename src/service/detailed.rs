@@ -93,6 +93,7 @@ macro_rules! without_attributes {
             | Answer::Done
             | Answer::Holdings(_)
             | Answer::Updates(_)
+            | Answer::Grants(_)
             | Answer::Name(_)
             | Answer::History(_)
     };

@@ -375,6 +375,7 @@ returned! {
     Box<super::Updates>: Answer::Updates(updates) => updates,
     Option<LockName>: Answer::Name(name) => name,
     Box<super::HistoryPage>: Answer::History(page) => page,
+    Option<Box<Holdings>>: Answer::Grants(page) => page,
     (): Answer::Done => (),
 }
 

@@ -59,7 +59,8 @@ pub enum Acquired {
     Queued,
     /// The lock is held, or other sessions wait for it, and this call does not wait.
     Held,
-    /// The call was executed before, and its queue entry has ended since.
+    /// The call was executed before, and its queue entry has ended since. To `AcquireEntry`: the
+    /// session has an entry already.
     Ended,
 }
 

@@ -192,6 +192,67 @@ pub enum Request {
     /// Succeeds if every server would keep the record of a job for longer than a day, were it to
     /// lead. Otherwise the refusal names a server to upgrade.
     CheckRecords,
+    /// Acquires a lock for a session of the HTTP gateway, by a call that the leader numbers. If an
+    /// earlier call has made an entry for the lock, nothing changes, and the answer is `Ended`.
+    AcquireEntry {
+        /// The client.
+        client: ClientId,
+        /// The client's session.
+        session: SessionId,
+        /// The name of the lock.
+        name: LockName,
+        /// The mode, and whether to wait.
+        options: AcquireOptions,
+        /// The weight and the value.
+        attributes: Arc<AcquireAttributes>,
+    },
+    /// Changes a queue entry of a session of the HTTP gateway, by a call that the leader numbers.
+    /// Returns true if it has changed the entry of a holder.
+    ChangeEntry {
+        /// The session's next call when the entry was read. Only an older leader uses its number.
+        id: CallId,
+        /// The name of the lock.
+        name: LockName,
+        /// The call that acquired.
+        acquired: Seq,
+        /// What to do with the entry.
+        change: EntryChange,
+    },
+    /// `Holdings`, with the promise that no withdrawal frees a lock that it reports as held.
+    Grants {
+        /// The client.
+        client: ClientId,
+        /// The client's session.
+        session: SessionId,
+        /// The first call to include.
+        from: Seq,
+    },
+}
+
+/// What [`Request::ChangeEntry`] does with a queue entry.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum EntryChange {
+    /// Removes the entry, whether it holds or waits.
+    Release,
+    /// Removes the entry only if it still waits.
+    Withdraw,
+    /// Replaces the value of a holder.
+    SetValue(LockValue),
+}
+
+#[cfg(feature = "server")]
+impl EntryChange {
+    /// The numbered call that makes this change to the entry of the call `acquired`.
+    pub(crate) fn as_call(&self, id: CallId, acquired: Seq) -> Request {
+        match self {
+            Self::Release | Self::Withdraw => Request::Release { id, acquired },
+            Self::SetValue(value) => Request::SetValue {
+                id,
+                acquired,
+                value: value.clone(),
+            },
+        }
+    }
 }
 
 impl Request {
@@ -222,6 +283,25 @@ impl Request {
         }
     }
 
+    /// The form in which the request is relayed to a server that speaks `version`.
+    ///
+    /// A withdrawal becomes a `Release` only on the connection to an older server. If the gateway
+    /// sent that itself, it could arrive after the upgrade, when no fence protects a grant from it.
+    #[cfg(feature = "server")]
+    pub(crate) fn relayed_in(self, version: u16) -> Self {
+        if let Self::ChangeEntry {
+            id,
+            acquired,
+            change: EntryChange::Withdraw,
+            ..
+        } = self
+            && version < self.since()
+        {
+            return Self::Release { id, acquired };
+        }
+        self
+    }
+
     /// Returns the request that acquires a lock, in the oldest form that can express `attributes`.
     #[must_use]
     pub fn acquire(
@@ -247,10 +327,10 @@ impl Request {
 pub enum Answer {
     /// To `OpenSession`.
     Opened(Opened),
-    /// To `Call`: whether it locked or unlocked. To `Release`, `Retain`, `SetValue`, `Break`
-    /// and `IsHeld`: whether the lock was held.
+    /// To `Call`: whether it locked or unlocked. To `Release`, `Retain`, `SetValue`, `Break`,
+    /// `ChangeEntry` and `IsHeld`: whether the lock was held.
     Call(bool),
-    /// To `Acquire` and `AcquireWith`.
+    /// To `Acquire`, `AcquireWith` and `AcquireEntry`.
     Acquired(Acquired),
     /// To `Poll`.
     Notifications(Box<InView<Notifications>>),
@@ -270,4 +350,6 @@ pub enum Answer {
     Name(Option<LockName>),
     /// To `History`.
     History(Box<HistoryPage>),
+    /// To `Grants`: `None` while an older server could break the promise.
+    Grants(Option<Box<Holdings>>),
 }

@@ -12,7 +12,7 @@
 //! | right | what the access policy must allow; `None` for the caller's session, and listings |
 
 use self::Sender::{Anyone, Client, Numbered, Reader};
-use super::{Answer, CallId, Request, Right, Scope, Verb};
+use super::{Answer, CallId, EntryChange, Request, Right, Scope, Verb};
 use crate::types::{ClientId, LockName, LockPatterns};
 
 /// Generates one exhaustive `match` for each column.
@@ -77,8 +77,13 @@ table! {
         11     "acquire"        Call      Small  Acquired       Some((Right::Lock, name));
     Self::AcquireWith { id, name, .. } => Numbered(id),
         13     "acquire"        Call      Small  Acquired       Some((Right::Lock, name));
+    Self::AcquireEntry { client, name, .. } => Client(client),
+        15     "acquire"        Call      Small  Acquired       Some((Right::Lock, name));
     Self::Release { id, .. } => Numbered(id),
         11     "release"        Exempt    Small  Call           None;
+    Self::ChangeEntry { id, change: EntryChange::Release | EntryChange::Withdraw, .. }
+        => Client(&mut id.client),
+        15     "release"        Exempt    Small  Call           None;
     // The batcher sends `Poll` instead of `LongPoll` to a server before version 13.
     Self::Poll { client, .. } | Self::LongPoll { client, .. } => Client(client),
         11     "poll"           Exempt    Held   Notifications  None;
@@ -90,10 +95,14 @@ table! {
         11     "close_session"  Exempt    Small  Done           None;
     Self::Holdings { client, .. } => Client(client),
         11     "holdings"       Exempt    Large  Holdings       None;
+    Self::Grants { client, .. } => Client(client),
+        15     "holdings"       Exempt    Large  Grants         None;
     Self::Retain { id, .. } => Numbered(id),
         11     "retain"         Call      Small  Call           None;
     Self::SetValue { id, .. } => Numbered(id),
         13     "set_value"      Call      Small  Call           None;
+    Self::ChangeEntry { id, change: EntryChange::SetValue(_), .. } => Client(&mut id.client),
+        15     "set_value"      Call      Small  Call           None;
     Self::Show { name } | Self::ShowReleased { name } => Anyone,
         11     "show"           Call      Large  Lock           Some((Right::Look, name));
     Self::List { visible, .. } => Reader(visible),
@@ -213,6 +222,7 @@ mod tests {
                 12 => 12,
                 13..=17 => 13,
                 18..=21 => 14,
+                22..=24 => 15,
                 index => panic!("which version added variant {index}?"),
             };
             assert_eq!(request.since(), added_in, "{request:?}");

@@ -58,9 +58,10 @@ impl Versions {
     /// Those of this release. Version 12 adds the request `FindEntry`, and a preface that names a
     /// range. Version 13 adds batches, values, weights, pushed changes and `LongPoll`. Version 14
     /// adds the reads `IsHeld`, `HeldName`, `History` and `CheckRecords`, and the notes of breaks.
+    /// Version 15 adds the gateway's `AcquireEntry`, `ChangeEntry` and `Grants`, and no command.
     pub const OURS: Self = Self {
         oldest: 11,
-        newest: 14,
+        newest: 15,
     };
 
     /// Returns the newest version that both sides speak, if there is one.

@@ -71,8 +71,8 @@ impl ClientId {
         lease.filter(|_| stated & Self::VERSION == Self::STATES_LEASE)
     }
 
-    /// Whether the client keeps no state: it reads the number of each call from its session, so
-    /// others may use numbers up, and it needs no notifications of broken locks.
+    /// Whether the client keeps no state: the servers number its calls, and it needs no
+    /// notifications of broken locks.
     #[cfg(feature = "server")]
     pub(crate) const fn is_stateless(self) -> bool {
         self.as_u128() & Self::VARIANT == Self::STATELESS

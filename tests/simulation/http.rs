@@ -39,7 +39,7 @@ impl Gateways {
         all.insert(id, (Handle::current(), server.gateway()));
     }
 
-    fn connect(&self, id: ServerId) -> Option<(Handle, Gateway)> {
+    pub(crate) fn connect(&self, id: ServerId) -> Option<(Handle, Gateway)> {
         self.0.lock().expect("no panic holds it").get(&id).cloned()
     }
 }

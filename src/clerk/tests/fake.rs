@@ -408,6 +408,9 @@ impl Fake {
             | Request::IsHeld { .. }
             | Request::History(_)
             | Request::CheckRecords
+            | Request::AcquireEntry { .. }
+            | Request::ChangeEntry { .. }
+            | Request::Grants { .. }
             | Request::List { .. } => script.unleased,
             Request::OpenSession { terms: Some(_), .. } => script.leased,
             // So a watch lists the locks. Real servers test the pushed one.
@@ -614,6 +617,9 @@ fn kind_of(request: &Request) -> Option<Kind> {
         | Request::Watch(_)
         | Request::History(_)
         | Request::CheckRecords
+        | Request::AcquireEntry { .. }
+        | Request::ChangeEntry { .. }
+        | Request::Grants { .. }
         | Request::IsHeld { .. }
         | Request::CloseSession { .. } => return None,
     })

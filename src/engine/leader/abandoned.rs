@@ -5,20 +5,19 @@
 //! silence for [`WAITER_LEASE`]. The leader releases its entries in its place, also those that were
 //! granted meanwhile. A client that is alive queues again with its next request.
 //!
-//! The race: the client may return while such a release is in flight. The gateway reports a grant
-//! only after a fence, which uses up the session's next call number. A release has that number, so
-//! it is executed before the fence or never. That is true of only one call at a time.
+//! The client may return while such a release is in flight. It is then
+//! [not told of a grant](super::entries).
 
 use std::time::Duration;
 
 use super::{Leader, Now};
-use crate::config::WAITER_LEASE;
+use crate::config::{MAX_HOLDINGS, WAITER_LEASE};
 use crate::machine::{Command, Machine, SessionInfo};
-use crate::service::{CallId, HoldingState};
+use crate::service::HoldingState;
 use crate::types::{Seq, SessionId};
 
-/// The time between two releases for one session. 100 ms: the first is usually applied by then, and
-/// is repeated otherwise.
+/// The time until a session is checked again, for entries beyond one page and for releases that
+/// were rejected. 100 ms: a release is usually applied by then.
 const RELEASE_PAUSE: Duration = Duration::from_millis(100);
 
 impl<T> Leader<T> {
@@ -39,33 +38,31 @@ impl<T> Leader<T> {
         }
     }
 
-    /// Returns the next release for each waiter that is silent.
+    /// Returns the releases for the waiters that are silent.
     pub(super) fn release_abandoned(&mut self, now: Now, machine: &Machine) -> Vec<Command> {
-        let silent = self.waits.take_expired(now).into_iter();
-        let release = |session| {
-            let SessionInfo {
-                client, next_seq, ..
-            } = machine.session(session)?;
-            let mut entries = machine.holdings(session, Seq(0), 1).holdings.into_iter();
-            let acquired = entries
-                .find(|it| it.state != HoldingState::Broken)?
-                .acquired;
-            self.waits.begin(session, RELEASE_PAUSE, now);
-            let id = CallId {
-                client,
-                session,
-                seq: next_seq,
-                first_incomplete: next_seq,
+        let mut releases = Vec::new();
+        for session in self.waits.take_expired(now) {
+            let Some(info) = machine.session(session) else {
+                continue;
             };
-            Some(Command::Release { id, acquired })
-        };
-        silent.filter_map(release).collect()
+            let mut entries = machine.holdings(session, Seq(0), MAX_HOLDINGS).holdings;
+            entries.retain(|entry| entry.state != HoldingState::Broken);
+            if !entries.is_empty() {
+                self.waits.begin(session, RELEASE_PAUSE, now);
+            }
+            for entry in entries {
+                if !self.in_flight.releases(session, entry.acquired) {
+                    releases.push(self.in_flight.begin_release(session, info, entry.acquired));
+                }
+            }
+        }
+        releases
     }
 }
 
 /// Whether a session is the gateway's, and could delay a queue for longer than a waiter may.
 ///
-/// The tickets of release 0.3.0 are stateless too, but send no fence. They make a single call.
+/// The tickets of release 0.3.0 are stateless too, but make only the call with the number 0.
 pub(super) fn waits_briefly_at_gateway(info: SessionInfo) -> bool {
     info.client.is_stateless() && info.next_seq > Seq(1) && has_long_lease(info)
 }

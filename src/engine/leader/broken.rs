@@ -8,8 +8,8 @@
 
 use super::{Leader, Now};
 use crate::machine::{Command, Machine};
-use crate::service::{CallId, Refusal, Resource, Revision};
-use crate::types::{LockName, Seq, SessionId, Token};
+use crate::service::{Refusal, Resource, Revision};
+use crate::types::{LockName, SessionId, Token};
 
 impl<T> Leader<T> {
     /// Returns the refusal of a break for which the holder's session had no room.
@@ -29,24 +29,18 @@ impl<T> Leader<T> {
             _ => Refusal::Overloaded(Resource::Broken),
         }
     }
-}
 
-/// Returns the calls that release all broken locks of a session. If one loses its number to a call
-/// of the client, that lock is left for the next time.
-pub(super) fn acknowledgements(machine: &Machine, session: SessionId) -> Vec<Command> {
-    let Some(info) = machine.session(session) else {
-        return Vec::new();
-    };
-    let release = |(acquired, seq): (Seq, Seq)| {
-        let id = CallId {
-            client: info.client,
-            session,
-            seq,
-            first_incomplete: seq,
+    /// Returns the calls that release all broken locks of a session.
+    pub(super) fn acknowledge_broken(
+        &mut self,
+        machine: &Machine,
+        session: SessionId,
+    ) -> Vec<Command> {
+        let Some(info) = machine.session(session) else {
+            return Vec::new();
         };
-        Command::Release { id, acquired }
-    };
-    let broken = machine.notifications(session, Revision(0), 0).broken;
-    let numbers = (info.next_seq.0..u64::MAX).map(Seq);
-    broken.into_iter().zip(numbers).map(release).collect()
+        let broken = machine.notifications(session, Revision(0), 0).broken;
+        let release = |acquired| self.in_flight.begin_release(session, info, acquired);
+        broken.into_iter().map(release).collect()
+    }
 }

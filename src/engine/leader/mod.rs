@@ -19,7 +19,9 @@
 mod abandoned;
 mod broken;
 mod deadlines;
+mod entries;
 mod event;
+mod in_flight;
 mod journal;
 mod last_seen;
 mod leases;
@@ -38,6 +40,7 @@ mod watches;
 use std::time::Duration;
 
 pub use self::event::{LeaderEvent, SessionOwner};
+use self::in_flight::CallsInFlight;
 use self::last_seen::LastSeen;
 use self::leases::Leases;
 use self::limits::UsageWatermark;
@@ -65,6 +68,7 @@ pub(crate) struct Leader<T> {
     leases: Leases,
     /// When the gateway's waiters count as dead: see `abandoned.rs`.
     waits: Leases,
+    in_flight: CallsInFlight,
     retentions: Retentions,
     polls: Polls<T>,
     watches: Watches<T>,
@@ -112,6 +116,7 @@ impl<T> Leader<T> {
             last_seen: LastSeen::new(others.into_iter(), now, session_time_to_live),
             leases,
             waits: Leases::default(),
+            in_flight: CallsInFlight::default(),
             retentions,
             polls: Polls::new(),
             watches: Watches::new(),
@@ -159,6 +164,7 @@ impl<T> Leader<T> {
         command: &Command,
         outcome: Outcome,
     ) -> Result<Answer, Refusal> {
+        self.in_flight.end(command);
         match command {
             Command::OpenSession { terms, .. } => {
                 let lease = terms.as_ref().map(|terms| terms.lease);
@@ -188,13 +194,17 @@ impl<T> Leader<T> {
                 self.retentions.end(*token);
             }
             Command::Acquire { id, .. } | Command::AcquireWith { id, .. } => {
-                if !self.adjust_lease(now, machine, id) {
+                if id.client.is_stateless() {
+                    // The session may have become a waiter or a holder, and a slow disk is not its
+                    // silence. An `Expire` in flight has no effect after this call.
+                    let _ = self.note_seen(now, machine, id.client, id.session);
+                } else if !self.adjust_lease(now, machine, id) {
                     return Err(Refusal::Interrupted);
                 }
             }
             Command::Release { id, .. } => {
                 self.adjust_lease(now, machine, id);
-                // The gateway's fence, which follows each of its acquires, is a release too.
+                // The session may have given up its last lock, or fenced its first acquire.
                 if id.client.is_stateless() {
                     self.begin_wait(now, machine, id.session);
                 }
@@ -231,7 +241,7 @@ impl<T> Leader<T> {
         }));
         // These calls must follow `Expire`, which has no effect on a session that has called since.
         if let Some((_, session)) = self.unacknowledged.take() {
-            commands.extend(broken::acknowledgements(machine, session));
+            commands.extend(self.acknowledge_broken(machine, session));
         }
         commands.extend(self.release_abandoned(now, machine));
         let mut owners = silent.iter();
@@ -247,9 +257,10 @@ impl<T> Leader<T> {
         self.retentions.checkpoint(now, machine)
     }
 
-    /// Restarts the timer that was waiting for `command`, which could not be proposed.
+    /// Forgets a command that could not be proposed, and restarts the timer that waited for it.
     #[cfg(feature = "quorum")]
     pub(crate) fn restart(&mut self, now: Now, machine: &Machine, command: &Command) {
+        self.in_flight.end(command);
         match command {
             Command::Expire { session, .. } => self.begin(now, machine, *session),
             Command::Elapse { token, .. } => self.retentions.begin(*token, machine, now),
@@ -353,14 +364,15 @@ impl<T> Leader<T> {
     }
 }
 
-/// Whether a timer waits for this command to be applied. If it is not proposed, see
+/// Whether the leader waits for this command to be applied. If it is not proposed, see
 /// [`Leader::restart`].
 #[cfg(feature = "quorum")]
-pub(crate) const fn has_timer(command: &Command) -> bool {
-    matches!(
+pub(crate) fn is_awaited(command: &Command) -> bool {
+    let has_timer = matches!(
         command,
         Command::Expire { .. } | Command::Elapse { .. } | Command::Retain { .. }
-    )
+    );
+    has_timer || in_flight::stateless_call(command).is_some()
 }
 
 /// Converts an outcome to the answer for the command's caller.

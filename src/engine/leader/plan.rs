@@ -14,7 +14,7 @@ use super::reads::notifications;
 use super::record_reserve::records_running_job;
 use super::sessions::{lease_for_polls, lease_of, owned_by};
 use super::{Hold, Leader, Now, QuotaTable};
-use crate::config::{Limits, MAX_HOLDINGS};
+use crate::config::Limits;
 use crate::machine::{BreakNote, Command, DuplicateLookup, Machine, footprint};
 use crate::service::{
     AcquireAttributes, AcquireOptions, Answer, CallId, InView, Notifications, Outdated,
@@ -61,6 +61,11 @@ impl PlanContext<'_> {
         (!is_enabled && version < required).then_some(server)
     }
 
+    fn in_view<A>(&self, answer: A) -> Box<InView<A>> {
+        let view = self.view;
+        Box::new(InView { view, answer })
+    }
+
     fn all_speak(&self, version: u16) -> Result<Answer, Refusal> {
         let older = self.oldest.filter(|it| it.version < version);
         older.map_or(Ok(Answer::Done), |it| Err(it.server.into()))
@@ -77,7 +82,7 @@ impl<T> Leader<T> {
             let limits = &context.limits.with_record_reserve();
             plan = self.plan_within_quotas(PlanContext { limits, ..context }, request);
         }
-        match plan {
+        let plan = match plan {
             Plan::Propose(command) if let Some(server) = context.outdated(&command) => {
                 Plan::Read(Err(server.into()))
             }
@@ -89,10 +94,19 @@ impl<T> Leader<T> {
                 plan
             }
             plan => plan,
+        };
+        if let Plan::Propose(command) = &plan {
+            self.in_flight.begin(command);
         }
+        plan
     }
 
-    fn plan_within_quotas(&mut self, context: PlanContext<'_>, request: &Request) -> Plan {
+    #[expect(clippy::too_many_lines, reason = "it has one arm for each request")]
+    pub(super) fn plan_within_quotas(
+        &mut self,
+        context: PlanContext<'_>,
+        request: &Request,
+    ) -> Plan {
         let PlanContext { now, machine, .. } = context;
         match request {
             Request::OpenSession { client, terms } => open(context, *client, terms.as_ref()),
@@ -177,12 +191,44 @@ impl<T> Leader<T> {
                 client,
                 session,
                 from,
-            } => self.holdings(context, *client, *session, *from),
+            } => {
+                let page = self.holdings(context, *client, *session, *from);
+                Plan::Read(page.map(|page| Answer::Holdings(context.in_view(page))))
+            }
+            Request::Grants {
+                client,
+                session,
+                from,
+            } => {
+                let is_upgraded = context.all_speak(request.since()).is_ok();
+                let page = self.holdings(context, *client, *session, *from);
+                Plan::Read(page.map(|page| Answer::Grants(is_upgraded.then(|| page.into()))))
+            }
+            Request::AcquireEntry {
+                client,
+                session,
+                name,
+                options,
+                attributes,
+            } => self
+                .acquire_entry(context, *client, *session, name, *options, attributes)
+                .unwrap_or_else(refused),
+            Request::ChangeEntry {
+                id,
+                name,
+                acquired,
+                change,
+            } => self
+                .change_entry(context, id, name, *acquired, change)
+                .unwrap_or_else(refused),
             Request::FindEntry {
                 client,
                 session,
                 name,
-            } => self.find_entry(context, *client, *session, name),
+            } => {
+                let found = self.find_entry(context, *client, *session, name);
+                Plan::Read(found.map(|found| Answer::Entry(context.in_view(found))))
+            }
             Request::HeldName {
                 client,
                 session,
@@ -317,22 +363,6 @@ impl<T> Leader<T> {
         Plan::Read(Ok(Answer::Notifications(notifications.into())))
     }
 
-    fn holdings(
-        &mut self,
-        context: PlanContext<'_>,
-        client: ClientId,
-        session: SessionId,
-        from: Seq,
-    ) -> Plan {
-        let PlanContext {
-            now, machine, view, ..
-        } = context;
-        Plan::Read(self.renew(now, machine, client, session).map(|()| {
-            let answer = machine.holdings(session, from, MAX_HOLDINGS);
-            Answer::Holdings(InView { view, answer }.into())
-        }))
-    }
-
     fn held_name(
         &mut self,
         context: PlanContext<'_>,
@@ -343,24 +373,6 @@ impl<T> Leader<T> {
         let PlanContext { now, machine, .. } = context;
         let name = Answer::Name(machine.name_of(session, acquired).cloned());
         Plan::Read(self.renew(now, machine, client, session).map(|()| name))
-    }
-
-    fn find_entry(
-        &mut self,
-        context: PlanContext<'_>,
-        client: ClientId,
-        session: SessionId,
-        name: &LockName,
-    ) -> Plan {
-        let PlanContext {
-            now, machine, view, ..
-        } = context;
-        let renewed = self.renew(now, machine, client, session);
-        Plan::Read(renewed.and_then(|()| {
-            let answer = machine.find_entry(session, name);
-            let answer = answer.ok_or(Refusal::UnknownSession)?;
-            Ok(Answer::Entry(InView { view, answer }.into()))
-        }))
     }
 
     fn keep_alive(
@@ -390,6 +402,10 @@ fn close(machine: &Machine, client: ClientId, session: SessionId) -> Plan {
     } else {
         Plan::Read(Ok(Answer::Done))
     }
+}
+
+const fn refused(why: Refusal) -> Plan {
+    Plan::Read(Err(why))
 }
 
 const fn overloaded(resource: Resource) -> Plan {

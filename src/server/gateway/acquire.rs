@@ -1,31 +1,30 @@
-//! Acquires a lock for a session, by the rules of [`session`](super::session).
+//! Acquires a lock for a session: makes its queue entry, and follows that until it is granted.
 //!
-//! **A try never queues**, where it would keep others out. Its call leaves no trace if the lock is
-//! full, and its reply may belong to another call. So a read of the lock decides that it failed.
-//!
-//! **One request makes the entry.** Concurrent requests of a session send the same call, and a
-//! repeated call gets the reply of the first. So each sends a fence along, which makes the machine
-//! forget that reply.
+//! **A try never queues**, where it would keep others out.
 //!
 //! **A waiter that was taken for dead queues again.** The leader releases the entries of a silent
 //! session with a long lease. So an entry that is gone was withdrawn by the client only if this
-//! request has kept the session alive since a fence, which ends any release in flight.
+//! request has kept the session alive, which it fails to do while its server is paused.
 
 use std::cmp::min;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::GatewayClient;
 use super::session::{GatewayError, GatewaySession};
+use super::{GatewayClient, fenced};
 use crate::config::WAITER_LEASE;
 use crate::engine::Permit;
 use crate::server::policy::Identity;
 use crate::service::{
-    AcquireAttributes, AcquireOptions, Acquired, Answer, CallId, FoundEntry, LockInfo, LockMode,
-    QueueEntryInfo, Refusal, Request, Revision, Right, SessionEntry,
+    AcquireAttributes, AcquireOptions, Acquired, CallId, EntryChange, FoundEntry, InView, LockInfo,
+    LockMode, QueueEntryInfo, Refusal, Request, Right,
 };
 use crate::types::{ClientId, LockName, Seq, SessionId, Token};
+
+/// After this time between two reads, the leader may have taken the session for dead. Half of the
+/// leader's limit, and more than a poll takes.
+const MAX_SILENCE: Duration = WAITER_LEASE.checked_div(2).expect("not zero");
 
 /// A lock that a session holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,9 +38,10 @@ pub struct Grant {
 /// A request for a lock that the access policy has allowed and counted.
 pub(super) struct Acquisition<'a> {
     client: &'a GatewayClient,
-    name: &'a LockName,
+    pub(super) name: &'a LockName,
     mode: LockMode,
     attributes: &'a AcquireAttributes,
+    begun: Instant,
     deadline: Instant,
     waiting: Waiting,
 }
@@ -49,11 +49,24 @@ pub(super) struct Acquisition<'a> {
 enum Waiting {
     /// It is a try.
     Unwanted,
+    /// It queues, and returns at once.
+    Deferred,
     Permitted {
         _permit: Permit,
     },
     /// Too many wait. It still gets a lock that is free.
     Refused,
+}
+
+/// What a read says about the session's entry.
+enum EntryState {
+    Gone,
+    /// The grant may be reported.
+    Granted(Token),
+    Queued {
+        found: Box<InView<FoundEntry>>,
+        acquired: Seq,
+    },
 }
 
 impl GatewaySession<'_> {
@@ -77,6 +90,33 @@ impl GatewaySession<'_> {
         let acquisition = Acquisition::admit(self.client, name, mode, attributes, wait)?;
         acquisition.run(self).await
     }
+
+    /// Acquires a lock or queues for it, and returns the grant if the session holds it now.
+    /// Otherwise returns `None` once it may have been granted, or after `wait` or a few seconds.
+    ///
+    /// The session keeps its place, and the wait renews nothing. So only a client that lives to
+    /// repeat the request keeps a grant from the queue.
+    ///
+    /// # Errors
+    ///
+    /// [`GatewayError`], except `Held` and `NotHeld`.
+    ///
+    /// # Cancel safety
+    ///
+    /// The session keeps its place in the queue.
+    pub async fn poll(
+        &self,
+        name: &LockName,
+        mode: LockMode,
+        attributes: &AcquireAttributes,
+        wait: Duration,
+    ) -> Result<Option<Grant>, GatewayError> {
+        let mut acquisition = Acquisition::admit(self.client, name, mode, attributes, wait)?;
+        if wait.is_zero() {
+            acquisition.waiting = Waiting::Deferred;
+        }
+        acquisition.poll(self).await
+    }
 }
 
 impl<'a> Acquisition<'a> {
@@ -92,12 +132,14 @@ impl<'a> Acquisition<'a> {
             Some(Some(permit)) => Waiting::Permitted { _permit: permit },
             Some(None) => Waiting::Refused,
         };
+        let begun = Instant::now();
         let acquisition = Self {
             client,
             name,
             mode,
             attributes,
-            deadline: Instant::now() + wait,
+            begun,
+            deadline: begun + wait,
             waiting,
         };
         client.handler.admit(acquisition.as_a_whole())?;
@@ -106,60 +148,116 @@ impl<'a> Acquisition<'a> {
     }
 
     pub(super) async fn run(&self, session: &GatewaySession<'_>) -> Result<Grant, GatewayError> {
-        let (mut fenced, mut had_entry, mut has_left) = (Revision(0), false, false);
-        let (mut own_call, mut has_called) = (None, false);
-        let mut last_read = None::<Instant>;
         loop {
-            let (sent, found) = (Instant::now(), session.find(self.name).await?);
-            let was_silent =
-                (last_read.replace(sent)).is_none_or(|it| it.elapsed() > WAITER_LEASE / 2);
-            let may_seem_dead = was_silent && session.has_long_lease();
-            if may_seem_dead && sent >= self.deadline {
-                has_left |= had_entry;
-            } else if may_seem_dead {
-                had_entry = false;
-                if found.answer.entry.is_some() {
-                    fenced = session.fence(&found.answer).await?;
-                    continue;
-                }
+            let sent = Instant::now();
+            let is_new = match self.enter(session).await? {
+                Acquired::Granted(token) => return Ok(self.grant(token, true)),
+                Acquired::Held => return Err(self.held().await),
+                Acquired::Queued => true,
+                Acquired::Ended => false,
+            };
+            if let Some(token) = self.follow(session, is_new.then_some(sent)).await? {
+                return Ok(self.grant(token, is_new));
             }
-            match found.answer.entry {
-                Some(entry)
-                    if entry.mode != self.mode || found.answer.attributes != *self.attributes =>
-                {
-                    return Err(GatewayError::OtherMode);
-                }
-                Some(SessionEntry {
-                    token: Some(token),
-                    acquired,
-                    ..
-                }) => {
-                    if token.0 <= fenced.0 {
-                        let is_repeated = own_call != Some(acquired);
-                        return Ok(Grant { token, is_repeated });
-                    }
-                    fenced = session.fence(&found.answer).await?;
-                }
-                Some(_) if matches!(self.waiting, Waiting::Refused) => return Err(self.crowded()),
-                Some(entry) if Instant::now() >= self.deadline => {
-                    session.give_up(&found.answer, entry.acquired).await?;
-                    has_left = true;
-                }
-                Some(entry) => session.wait(&found, entry.acquired, self.deadline).await?,
-                None if has_left => return Err(self.failure(self.client.inspect(self.name).await?)),
-                None if had_entry => return Err(GatewayError::Withdrawn),
-                None => match self.obstacle(has_called).await? {
-                    None => {
-                        own_call = self.call(session, &found.answer).await?;
-                        has_called = true;
-                    }
-                    // Another request of the session may have filled the lock.
-                    Some(_) if session.find(self.name).await?.answer.entry.is_some() => {}
-                    Some(lock) => return Err(self.failure(lock)),
-                },
-            }
-            had_entry = found.answer.entry.is_some();
         }
+    }
+
+    async fn poll(&self, session: &GatewaySession<'_>) -> Result<Option<Grant>, GatewayError> {
+        let is_new = match self.enter(session).await? {
+            Acquired::Granted(token) => return Ok(Some(self.grant(token, true))),
+            Acquired::Held => return Err(self.crowded()),
+            Acquired::Queued => true,
+            Acquired::Ended => false,
+        };
+        match self.read(session).await? {
+            EntryState::Granted(token) => return Ok(Some(self.grant(token, is_new))),
+            EntryState::Queued { found, acquired } if Instant::now() < self.deadline => {
+                session.wait(&found, acquired, self.deadline).await?;
+            }
+            EntryState::Queued { .. } => {}
+            EntryState::Gone => return Err(GatewayError::Withdrawn),
+        }
+        Ok(None)
+    }
+
+    /// Makes the session's entry, unless it has one: see [`Request::AcquireEntry`].
+    async fn enter(&self, session: &GatewaySession<'_>) -> Result<Acquired, Refusal> {
+        let request = Request::AcquireEntry {
+            client: session.secret.client,
+            session: session.secret.session,
+            name: self.name.clone(),
+            options: self.options(),
+            attributes: self.attributes.clone().into(),
+        };
+        match session.ask_leader(request).await {
+            Some(answer) => answer?.try_into(),
+            None => fenced::acquire_entry(session, self).await,
+        }
+    }
+
+    /// Waits until the entry is granted, and withdraws it at the deadline. Returns `None` if it
+    /// must be made again. `last_seen` is when the last step was sent that has shown the entry.
+    async fn follow(
+        &self,
+        session: &GatewaySession<'_>,
+        mut last_seen: Option<Instant>,
+    ) -> Result<Option<Token>, GatewayError> {
+        loop {
+            let sent = Instant::now();
+            match self.read(session).await? {
+                EntryState::Granted(token) => return Ok(Some(token)),
+                EntryState::Queued { found, acquired } if Instant::now() < self.deadline => {
+                    session.wait(&found, acquired, self.deadline).await?;
+                }
+                EntryState::Queued { found, acquired } => {
+                    let withdraw = EntryChange::Withdraw;
+                    session
+                        .change(self.name, &found.answer, acquired, withdraw)
+                        .await?;
+                }
+                EntryState::Gone => break,
+            }
+            last_seen = Some(sent);
+        }
+        match last_seen {
+            None => Ok(None),
+            Some(_) if Instant::now() >= self.deadline => Err(self.held().await),
+            Some(seen) if seen.elapsed() > MAX_SILENCE && session.has_long_lease() => Ok(None),
+            Some(_) => Err(GatewayError::Withdrawn),
+        }
+    }
+
+    /// Reads the session's entry, and confirms its grant.
+    async fn read(&self, session: &GatewaySession<'_>) -> Result<EntryState, GatewayError> {
+        let found = session.find(self.name).await?;
+        let Some(entry) = found.answer.entry else {
+            return Ok(EntryState::Gone);
+        };
+        if entry.mode != self.mode || found.answer.attributes != *self.attributes {
+            return Err(GatewayError::OtherMode);
+        }
+        let acquired = entry.acquired;
+        match entry.token {
+            Some(token) if session.confirm(acquired, token).await? => {
+                Ok(EntryState::Granted(token))
+            }
+            Some(_) => Ok(EntryState::Gone),
+            None if matches!(self.waiting, Waiting::Refused) => Err(self.crowded()),
+            None => Ok(EntryState::Queued { found, acquired }),
+        }
+    }
+
+    /// Returns the grant to report. `is_new`: this request has made the entry.
+    fn grant(&self, token: Token, is_new: bool) -> Grant {
+        if is_new {
+            self.client
+                .shared
+                .metrics
+                .waits
+                .record(self.begun.elapsed());
+        }
+        let is_repeated = !is_new;
+        Grant { token, is_repeated }
     }
 
     /// Returns the lock if it keeps out a request that does not wait. So a client that polls a held
@@ -168,7 +266,7 @@ impl<'a> Acquisition<'a> {
         &self,
         has_called: bool,
     ) -> Result<Option<Box<LockInfo>>, Refusal> {
-        if self.waits() {
+        if self.options().waits {
             return Ok(None);
         }
         let lock = self.client.inspect(self.name).await?;
@@ -181,6 +279,14 @@ impl<'a> Acquisition<'a> {
             };
         }
         Ok(is_full.then_some(lock))
+    }
+
+    /// Reads the lock that the request has not got, for its error.
+    async fn held(&self) -> GatewayError {
+        match self.client.inspect(self.name).await {
+            Ok(lock) => self.failure(lock),
+            Err(refusal) => refusal.into(),
+        }
     }
 
     /// Why the request ends without `lock`.
@@ -198,38 +304,19 @@ impl<'a> Acquisition<'a> {
         self.client.refuse_to_wait(&self.as_a_whole())
     }
 
-    /// Sends the call that acquires. Returns its number if this request has made the entry.
-    async fn call(
-        &self,
-        session: &GatewaySession<'_>,
-        found: &FoundEntry,
-    ) -> Result<Option<Seq>, Refusal> {
-        let id = session.next_call(found);
-        let next = Seq(id.seq.0 + 1);
-        let fence = Request::Release {
-            id: CallId {
-                seq: next,
-                first_incomplete: next,
-                ..id
-            },
-            acquired: next,
-        };
-        match self.client.steps(vec![self.request(id), fence]).await {
-            Ok(Answer::Acquired(Acquired::Granted(_) | Acquired::Queued)) => Ok(Some(id.seq)),
-            Ok(_) | Err(Refusal::GivenUp) => Ok(None),
-            Err(refusal) => Err(refusal),
-        }
-    }
-
-    fn request(&self, id: CallId) -> Request {
-        let (mode, waits) = (self.mode, self.waits());
-        let options = AcquireOptions { mode, waits };
-        Request::acquire(id, self.name.clone(), options, self.attributes.clone())
+    /// The request as a numbered call.
+    pub(super) fn as_call(&self, id: CallId) -> Request {
+        Request::acquire(
+            id,
+            self.name.clone(),
+            self.options(),
+            self.attributes.clone(),
+        )
     }
 
     /// What the access policy and the metrics see. It is never sent, so it needs no session.
     fn as_a_whole(&self) -> Request {
-        self.request(CallId {
+        self.as_call(CallId {
             client: ClientId::from_u128(0),
             session: SessionId(0),
             seq: Seq(0),
@@ -237,8 +324,11 @@ impl<'a> Acquisition<'a> {
         })
     }
 
-    const fn waits(&self) -> bool {
-        matches!(self.waiting, Waiting::Permitted { .. })
+    const fn options(&self) -> AcquireOptions {
+        AcquireOptions {
+            mode: self.mode,
+            waits: matches!(self.waiting, Waiting::Deferred | Waiting::Permitted { .. }),
+        }
     }
 
     /// Whether these holders leave room.

@@ -5,6 +5,7 @@
 //! and how many connections its identity has, is decided for each request.
 
 mod acquire;
+mod fenced;
 mod secret;
 mod session;
 mod single_lock;

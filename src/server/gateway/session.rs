@@ -1,30 +1,19 @@
 //! Acts for the session of a client, without any memory of it.
 //!
 //! Several requests of one session may run at several servers at once, for example because the
-//! client has given one up. Two rules keep that safe.
-//!
-//! **Every change is a compare-and-swap.** It first reads the session's queue entry, and is sent
-//! with the number that the session's next call had then, also as its first incomplete one. The
-//! machine executes it only if no other call of the session was executed since. So a session has at
-//! most one entry for a lock. The reply may belong to another call with the same number, so clients
-//! are told only what a read has shown.
-//!
-//! **A grant is reported only after a fence.** A request whose wait is over leaves the queue by
-//! `Release`. A grant is not a call of the session, so that `Release` also frees a lock that was
-//! granted after the read. A fence is a call without effect that uses up the session's next number.
-//! A `Release` that was decided before the grant has then been executed, which the next read shows,
-//! or never will be.
+//! client has given one up. The leader puts them in order, and keeps that safe: see
+//! `engine/leader/entries.rs`. Where it cannot, its requests are [emulated](fenced).
 
 use std::cmp::min;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{GatewayClient, Secret};
+use super::{GatewayClient, Secret, fenced};
 use crate::config::WAITER_LEASE;
 use crate::service::{
-    Answer, CallId, FoundEntry, HoldingState, Holdings, InView, LockInfo, Notifications, Opened,
-    Refusal, Request, Revision, SessionEntry, SessionTerms,
+    Answer, CallId, EntryChange, FoundEntry, HoldingState, Holdings, InView, LockInfo,
+    Notifications, Opened, Refusal, Request, SessionEntry, SessionTerms,
 };
 use crate::types::{ClientId, LockName, LockValue, Seq, Token};
 
@@ -37,7 +26,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct GatewaySession<'a> {
     pub(super) client: &'a GatewayClient,
-    secret: Secret,
+    pub(super) secret: Secret,
 }
 
 /// Why a lock was not acquired or released.
@@ -97,23 +86,12 @@ impl<'a> GatewaySession<'a> {
     ///
     /// [`Refusal`], as for every client.
     pub async fn renew(&self) -> Result<Vec<Token>, Refusal> {
-        let Secret { client, session } = self.secret;
-        // The read of any lock has the number of the next call.
-        let found = self.find(&LockName::new("-")?).await?;
-        let fenced = self.fence(&found.answer).await?;
-        let (mut tokens, mut next) = (vec![], Some(Seq(0)));
+        let mut tokens = Vec::new();
+        let mut next = Some(Seq(0));
         while let Some(from) = next {
-            let request = Request::Holdings {
-                client,
-                session,
-                from,
-            };
-            let page: Box<InView<Holdings>> = self.client.step(request).await?.try_into()?;
-            tokens.extend(page.answer.holdings.iter().filter_map(|it| match it.state {
-                HoldingState::Held { token, .. } => (token.0 <= fenced.0).then_some(token),
-                HoldingState::Queued | HoldingState::Broken => None,
-            }));
-            next = page.answer.next;
+            let page = self.grants(from).await?;
+            tokens.extend(tokens_in(&page));
+            next = page.next;
         }
         Ok(tokens)
     }
@@ -129,25 +107,15 @@ impl<'a> GatewaySession<'a> {
         token: Option<Token>,
         value: &LockValue,
     ) -> Result<(), GatewayError> {
-        let mut found = self.find(name).await?.answer;
+        let found = self.find(name).await?.answer;
         let is_meant =
             |it: &SessionEntry| it.token.is_some() && (token.is_none() || token == it.token);
         let held = found.entry.filter(is_meant).ok_or(GatewayError::NotHeld)?;
-        let request = |found: &FoundEntry| Request::SetValue {
-            id: self.next_call(found),
-            acquired: held.acquired,
-            value: value.clone(),
-        };
-        self.client.handler.admit(request(&found))?;
-        // Also if it has this value already: a call that sets another one may be on its way.
-        while found.entry == Some(held) {
-            self.call(request(&found)).await?;
-            found = self.find(name).await?.answer;
-            if found.entry == Some(held) && found.attributes.value.as_ref() == Some(value) {
-                return Ok(());
-            }
-        }
-        Err(GatewayError::NotHeld)
+        let change = EntryChange::SetValue(value.clone());
+        let call = change.as_call(self.call_id(found.next_call), held.acquired);
+        self.client.handler.admit(call)?;
+        let is_set = self.change(name, &found, held.acquired, change).await?;
+        is_set.then_some(()).ok_or(GatewayError::NotHeld)
     }
 
     /// Releases a lock, or leaves its queue. With a `token`, releases only that grant.
@@ -162,25 +130,38 @@ impl<'a> GatewaySession<'a> {
         let is_meant = |entry: &SessionEntry| {
             entry.acquired <= newest && (token.is_none() || token == entry.token)
         };
-        if found.entry.is_none() {
-            // An `Acquire` may be on its way.
-            self.fence(&found).await?;
+        if found.entry.is_none() && token.is_none() {
+            // During an upgrade, this sends a fence, which settles an `Acquire` that is on its way.
+            self.grants(newest).await?;
             found = self.find(name).await?.answer;
         }
-        let mut result = Err(GatewayError::NotHeld);
-        while let Some(entry) = found.entry.filter(is_meant) {
-            self.give_up(&found, entry.acquired).await?;
-            found = self.find(name).await?.answer;
-            result = Ok(());
-        }
-        result
+        let entry = found.entry.filter(is_meant).ok_or(GatewayError::NotHeld)?;
+        // The read decides the response, as a pair may execute a request again after a failover.
+        self.change(name, &found, entry.acquired, EntryChange::Release)
+            .await?;
+        Ok(())
     }
 
-    /// Makes sure that no call is executed any more that was decided by this read or an earlier
-    /// one. Returns the highest token that a later read may report.
-    pub(super) async fn fence(&self, found: &FoundEntry) -> Result<Revision, Refusal> {
-        self.give_up(found, found.next_call).await?;
-        Ok(found.through)
+    /// Whether the grant of the call `acquired` may be reported: no withdrawal can free it now.
+    pub(super) async fn confirm(&self, acquired: Seq, token: Token) -> Result<bool, Refusal> {
+        let page = self.grants(acquired).await?;
+        Ok(tokens_in(&page).any(|held| held == token))
+    }
+
+    /// Reads a page of the grants that may be reported, and renews the lease.
+    async fn grants(&self, from: Seq) -> Result<Holdings, Refusal> {
+        let Secret { client, session } = self.secret;
+        let request = Request::Grants {
+            client,
+            session,
+            from,
+        };
+        if let Some(answer) = self.ask_leader(request).await
+            && let Some(page) = Option::<Box<Holdings>>::try_from(answer?)?
+        {
+            return Ok(*page);
+        }
+        fenced::grants(self, from).await
     }
 
     /// Whether the leader releases its entries while it waits in silence, before its lease ends.
@@ -201,27 +182,47 @@ impl<'a> GatewaySession<'a> {
         self.client.step(request).await?.try_into()
     }
 
-    /// Releases what a call has acquired, unless another call comes first.
-    pub(super) async fn give_up(&self, found: &FoundEntry, acquired: Seq) -> Result<(), Refusal> {
-        let id = self.next_call(found);
-        self.call(Request::Release { id, acquired }).await
-    }
-
-    /// The id of a call that is executed only if no other one was since the read.
-    pub(super) const fn next_call(&self, found: &FoundEntry) -> CallId {
-        CallId {
-            client: self.secret.client,
-            session: self.secret.session,
-            seq: found.next_call,
-            first_incomplete: found.next_call,
+    /// Changes the entry of the call `acquired`, which the read `found` has shown. For a new value,
+    /// returns whether it was set.
+    pub(super) async fn change(
+        &self,
+        name: &LockName,
+        found: &FoundEntry,
+        acquired: Seq,
+        change: EntryChange,
+    ) -> Result<bool, Refusal> {
+        let request = Request::ChangeEntry {
+            id: self.call_id(found.next_call),
+            name: name.clone(),
+            acquired,
+            change: change.clone(),
+        };
+        match self.ask_leader(request).await {
+            // At an older leader, a withdrawal can lose its number to another call.
+            Some(Err(Refusal::GivenUp)) => Ok(false),
+            Some(answer) => answer?.try_into(),
+            None => fenced::change_entry(self, name, found, acquired, &change).await,
         }
     }
 
-    /// Sends a call. Whether it was executed is for the next read to say.
-    async fn call(&self, request: Request) -> Result<(), Refusal> {
+    /// Sends a request of protocol version 15. Returns `None` if it must be emulated.
+    pub(super) async fn ask_leader(&self, request: Request) -> Option<Result<Answer, Refusal>> {
+        if !self.secret.client.is_stateless() {
+            return None;
+        }
         match self.client.step(request).await {
-            Ok(_) | Err(Refusal::GivenUp) => Ok(()),
-            Err(refusal) => Err(refusal),
+            Err(Refusal::Outdated(_)) => None,
+            answer => Some(answer),
+        }
+    }
+
+    /// The id of a call that is executed only if no other call has used the number `seq`.
+    pub(super) const fn call_id(&self, seq: Seq) -> CallId {
+        CallId {
+            client: self.secret.client,
+            session: self.secret.session,
+            seq,
+            first_incomplete: seq,
         }
     }
 
@@ -251,6 +252,15 @@ impl<'a> GatewaySession<'a> {
         }
         Ok(())
     }
+}
+
+fn tokens_in(page: &Holdings) -> impl Iterator<Item = Token> {
+    page.holdings
+        .iter()
+        .filter_map(|holding| match holding.state {
+            HoldingState::Held { token, .. } => Some(token),
+            HoldingState::Queued | HoldingState::Broken => None,
+        })
 }
 
 /// Opens a session by `send`, and returns its secret.

@@ -49,6 +49,9 @@ fn each_request_needs_its_right_to_its_lock() {
                     Request::IsHeld { .. } => "IsHeld",
                     Request::CheckRecords => "CheckRecords",
                     Request::HeldName { .. } => "HeldName",
+                    Request::AcquireEntry { .. } => "Acquire",
+                    Request::ChangeEntry { .. } => "Release",
+                    Request::Grants { .. } => "Holdings",
                     Request::LongPoll { .. } => "Poll",
                     other => LockServiceRequest::from(other.clone()).kind(),
                 };

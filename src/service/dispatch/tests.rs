@@ -7,7 +7,9 @@ use tarpc::server::Serve as _;
 use super::*;
 use crate::config::LEASE;
 use crate::inspect::samples::free;
-use crate::service::{LockMode, Position, Scope, SessionEntry, Updates, WatchCursor, WatchRequest};
+use crate::service::{
+    EntryChange, LockMode, Position, Scope, SessionEntry, Updates, WatchCursor, WatchRequest,
+};
 use crate::types::{ClusterId, Lease, OpNumber, ServerId};
 
 /// Notes each request, and gives all of them the same answer.
@@ -228,7 +230,8 @@ pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
         },
     };
     let [polled, long_polled] = polls();
-    vec![
+    let of_gateway = gateway_exchanges(&name);
+    let mut all = vec![
         (open, Answer::Opened(opened)),
         (call(Verb::Lock), Answer::Call(true)),
         (call(Verb::Unlock), Answer::Call(false)),
@@ -250,6 +253,37 @@ pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
         (compare, Answer::Holdings(holdings.into())),
         (Request::KeepAlive { client, session }, Answer::Done),
         (Request::CloseSession { client, session }, Answer::Done),
+    ];
+    all.extend(of_gateway);
+    all
+}
+
+fn gateway_exchanges(name: &LockName) -> [(Request, Answer); 3] {
+    let acquire = Request::AcquireEntry {
+        client: CLIENT,
+        session: SESSION,
+        name: name.clone(),
+        options: AcquireOptions {
+            mode: LockMode::Shared,
+            waits: true,
+        },
+        attributes: Arc::default(),
+    };
+    let release = Request::ChangeEntry {
+        id: ID,
+        name: name.clone(),
+        acquired: Seq(1),
+        change: EntryChange::Release,
+    };
+    let grants = Request::Grants {
+        client: CLIENT,
+        session: SESSION,
+        from: Seq(2),
+    };
+    [
+        (acquire, Answer::Acquired(Acquired::Queued)),
+        (release, Answer::Call(true)),
+        (grants, Answer::Grants(None)),
     ]
 }
 

@@ -175,6 +175,7 @@ impl<'de> Visitor<'de> for Fields {
                 Value::Null => {}
                 Value::String(text) => pairs.push((key, text)),
                 Value::Number(number) => pairs.push((key, number.to_string())),
+                Value::Bool(flag) if key == "poll" => pairs.push((key, flag.to_string())),
                 _ => {
                     let why = format!("`{key}` must be a string or a number");
                     return Err(A::Error::custom(why));

@@ -14,7 +14,9 @@ use crate::lockd::http::answer::{self, Answer, JSON, MAX_LOCKS, closing, empty, 
 use crate::lockd::tls::check_local;
 use crate::view::locks::{HoldersView, State, prefix};
 use lockservice::config::LONGEST_WAIT;
-use lockservice::server::{Gateway, GatewayClient, GatewayConnection, GatewaySession, Secret};
+use lockservice::server::{
+    Gateway, GatewayClient, GatewayConnection, GatewaySession, Grant, Secret,
+};
 use lockservice::service::{self, LockInfo, SessionTerms};
 use lockservice::transport::{Addr, Stream};
 use lockservice::types::{Lease, LockValue, SessionName, Token};
@@ -66,6 +68,11 @@ struct AcquiredView {
     /// The session, if the request has opened it.
     #[serde(flatten)]
     opened: Option<OpenedView>,
+}
+
+#[derive(Serialize)]
+struct QueuedView {
+    queued: bool,
 }
 
 #[derive(Serialize)]
@@ -238,37 +245,38 @@ impl LockRequest {
     }
 
     async fn acquire(&self, mut parameters: Parameters) -> Result<Answer, Failure> {
-        let (name, mode) = (parameters.lock()?, parameters.mode()?);
-        let (attributes, wait) = (parameters.attributes(mode)?, parameters.wait()?);
-        let acquired = if let Some(lease) = parameters.lease()? {
-            let terms = terms(lease, parameters.take("session_name", str::parse)?);
+        let name = parameters.lock()?;
+        let mode = parameters.mode()?;
+        let attributes = parameters.attributes(mode)?;
+        let wait = parameters.wait()?;
+        let is_poll = parameters.take("poll", str::parse)?.unwrap_or(false);
+        let Some(lease) = parameters.lease()? else {
             parameters.end()?;
-            if self.has_session {
-                let why = "`lease` opens a session, so it conflicts with the `Lock-Session` header";
-                return Err(Failure::Invalid(why.to_owned()));
-            }
-            let (secret, token) = self
-                .client
-                .acquire(terms, &name, mode, &attributes, wait)
-                .await?;
-            AcquiredView {
-                token: token.into(),
-                already_held: false,
-                opened: Some(OpenedView::new(secret, lease)),
-            }
-        } else {
-            parameters.end()?;
-            let grant = self
-                .session()?
-                .acquire(&name, mode, &attributes, wait)
-                .await?;
-            AcquiredView {
-                token: grant.token.into(),
-                already_held: grant.is_repeated,
-                opened: None,
-            }
+            let session = self.session()?;
+            let grant = if is_poll {
+                session.poll(&name, mode, &attributes, wait).await?
+            } else {
+                Some(session.acquire(&name, mode, &attributes, wait).await?)
+            };
+            return Ok(grant.map_or_else(queued, |grant| granted(grant, None)));
         };
-        Ok(json(StatusCode::OK, &acquired))
+        let terms = terms(lease, parameters.take("session_name", str::parse)?);
+        parameters.end()?;
+        if self.has_session {
+            let why = "`lease` opens a session, so it conflicts with the `Lock-Session` header";
+            return Err(Failure::Invalid(why.to_owned()));
+        }
+        if is_poll {
+            let why = "`poll` conflicts with `lease`: open a session first";
+            return Err(Failure::Invalid(why.to_owned()));
+        }
+        let acquired = self.client.acquire(terms, &name, mode, &attributes, wait);
+        let (secret, token) = acquired.await?;
+        let grant = Grant {
+            token,
+            is_repeated: false,
+        };
+        Ok(granted(grant, Some(OpenedView::new(secret, lease))))
     }
 
     async fn set_value(&self, mut parameters: Parameters) -> Result<Answer, Failure> {
@@ -330,6 +338,19 @@ impl LockRequest {
         let lock = self.client.request(service::Request::Show { name }).await?;
         Ok(answer::lock(&*Box::<LockInfo>::try_from(lock)?))
     }
+}
+
+fn granted(grant: Grant, opened: Option<OpenedView>) -> Answer {
+    let acquired = AcquiredView {
+        token: grant.token.into(),
+        already_held: grant.is_repeated,
+        opened,
+    };
+    json(StatusCode::OK, &acquired)
+}
+
+fn queued() -> Answer {
+    json(StatusCode::ACCEPTED, &QueuedView { queued: true })
 }
 
 const fn terms(lease: Lease, name: Option<SessionName>) -> SessionTerms {

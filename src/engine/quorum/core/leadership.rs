@@ -9,7 +9,7 @@ use super::retries::{CallKey, Retries};
 use super::{Effect, ISSUER, Reply, Settings, VIEW, set_clock};
 use crate::config::{MAX_BATCH_COMMANDS, MAX_PAYLOAD_BYTES};
 use crate::engine::leader::{
-    Leader, LeaderEvent, PendingRequest, Plan, PlanContext, Poll, has_timer, poll_answer,
+    Leader, LeaderEvent, PendingRequest, Plan, PlanContext, Poll, is_awaited, poll_answer,
 };
 use crate::engine::quorum::entry::{Batch, Entry, Round};
 use crate::engine::{Now, Via};
@@ -74,8 +74,8 @@ struct Proposed<T> {
     round: Round,
     /// One for each command.
     callers: Vec<Caller<T>>,
-    /// The commands whose timers must restart if Raft rejects the batch.
-    timed: Vec<Command>,
+    /// The commands of which the leader must be told if Raft rejects the batch.
+    awaited: Vec<Command>,
 }
 
 impl<T> Leadership<T> {
@@ -304,8 +304,8 @@ impl<T> Leadership<T> {
             let rest = planned.split_off(batch_length(&planned));
             let commands = planned.into_iter().map(|it| (it.command, it.caller));
             let (commands, callers): (Vec<_>, Vec<Caller<T>>) = commands.unzip();
-            let timed = commands.iter().filter(|command| has_timer(command));
-            let timed = timed.cloned().collect();
+            let awaited = commands.iter().filter(|command| is_awaited(command));
+            let awaited = awaited.cloned().collect();
             let round = self.reads.begin();
             assert!(
                 self.proposed.back().is_none_or(|last| last.round < round),
@@ -322,7 +322,7 @@ impl<T> Leadership<T> {
             self.proposed.push_back(Proposed {
                 round,
                 callers,
-                timed,
+                awaited,
             });
             planned = rest;
         }
@@ -392,7 +392,7 @@ impl<T> Leadership<T> {
         if let Some(own) = place.and_then(|place| self.proposed.remove(place)) {
             self.before_handover = self.before_handover.saturating_sub(own.callers.len());
             self.refuse(own.callers, Refusal::NotReady, effects);
-            for command in &own.timed {
+            for command in &own.awaited {
                 self.leader.restart(now, machine, command);
             }
         }

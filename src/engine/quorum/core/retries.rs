@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::service::Request;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::service::{CallId, Request};
 use crate::types::{ClientId, Seq, SessionId};
 
 /// What all attempts of a call have in common.
@@ -18,6 +20,9 @@ pub(super) enum CallKey {
         has_lease: bool,
     },
     Close(SessionId, ClientId),
+    /// The gateway's requests about one lock take turns, as each depends on the last one's outcome.
+    /// The number is a hash of the name: a collision only makes a request wait.
+    Entry(SessionId, u64),
 }
 
 impl CallKey {
@@ -29,7 +34,17 @@ impl CallKey {
         if let Request::CloseSession { client, session } = request {
             return Some(Self::Close(*session, *client));
         }
-        // Requests of an HTTP session can share a number, and rely on their order in the log.
+        if let Request::AcquireEntry { session, name, .. }
+        | Request::FindEntry { session, name, .. }
+        | Request::ChangeEntry {
+            id: CallId { session, .. },
+            name,
+            ..
+        } = request
+        {
+            return Some(Self::Entry(*session, xxh3_64(name.as_str().as_bytes())));
+        }
+        // Calls that a gateway has numbered can share a number, and rely on their order in the log.
         let id = request.call_id().filter(|id| !id.client.is_stateless())?;
         Some(Self::Numbered(id.session, id.seq, id.client))
     }
