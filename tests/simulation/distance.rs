@@ -1,5 +1,7 @@
 //! How soon a cluster serves, with distant members and slow disks: the bounds of its manual.
 
+mod http;
+
 use std::rc::Rc;
 use std::time::Duration;
 

@@ -44,6 +44,15 @@ impl Gateways {
     }
 }
 
+/// Connects to a server. Returns `None` if it does not run.
+pub(crate) fn client_of(gateway: &Gateway) -> Option<GatewayClient> {
+    let stream = Stream::of_user(tokio::io::duplex(1).0, geteuid().as_raw());
+    gateway
+        .connect(&stream, "http".to_owned())?
+        .client(None)
+        .ok()
+}
+
 /// Runs one session of an owner.
 pub(crate) async fn session(context: &Context, number: usize, owners: &Owners, rng: Rng) {
     let mut client = Client {
@@ -86,9 +95,7 @@ impl Client<'_> {
         if let Some((process, gateway)) = self.context.gateways().connect(server) {
             let serve = async move {
                 pass(delay).await;
-                let stream = Stream::of_user(tokio::io::duplex(1).0, geteuid().as_raw());
-                let connection = gateway.connect(&stream, "http".to_owned())?;
-                let request = request(connection.client(None).ok()?);
+                let request = request(client_of(&gateway)?);
                 let result = timeout(hangs_up.unwrap_or(Duration::from_hours(1)), request).await;
                 respond.send(result.ok()?).ok()
             };
@@ -164,11 +171,15 @@ impl Client<'_> {
                 self.rng.millis(0..short)
             };
             let name = name.clone();
+            let is_poll = !is_patient && self.rng.one_in(4);
             let acquire = async move |client| {
                 let session = GatewaySession::new(&client, secret);
-                session
-                    .acquire(&name, mode, &AcquireAttributes::default(), wait)
-                    .await
+                let attributes = AcquireAttributes::default();
+                if is_poll && let Some(grant) = session.poll(&name, mode, &attributes, wait).await?
+                {
+                    return Ok(grant);
+                }
+                session.acquire(&name, mode, &attributes, wait).await
             };
             self.send(acquire).boxed_local()
         });

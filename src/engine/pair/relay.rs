@@ -169,7 +169,7 @@ mod tests {
     /// That server would close the connection, on which there are also the requests of others.
     #[tokio::test]
     async fn a_request_is_not_relayed_to_a_server_that_cannot_read_it() {
-        for version in [11, 12, 13] {
+        for version in [11, 12, 13, 14] {
             refuses_what_is_newer_than(version).await;
         }
     }

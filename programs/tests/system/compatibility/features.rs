@@ -3,6 +3,8 @@
 //! An "old" server is one of this build to which the others speak version 12. `scripts/upgrade`
 //! does the same with the real release.
 
+mod gateway;
+
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,6 +13,7 @@ use std::{fs, io};
 use lockservice::clerk::{Obstacle, Outdated, Refusal, is_whole, status};
 use lockservice::config::MAX_FRAME_BYTES;
 use lockservice::rpc::{Purpose, client_transport, dial};
+use lockservice::server::Gateway;
 use lockservice::service::{CallId, LockServiceClient, Request, RoleName, ServerStatus};
 use lockservice::testkit::wait_until;
 use lockservice::transport::{BoxFuture, Listener, Stream};
@@ -65,6 +68,7 @@ struct Site {
     servers: Servers,
     old: Arc<Mutex<BTreeSet<Addr>>>,
     running: [Option<JoinHandle<()>>; 3],
+    gateways: [Option<Gateway>; 3],
     directory: TempDir,
 }
 
@@ -76,6 +80,7 @@ impl Site {
             servers: servers.parse().expect("addresses"),
             old: Arc::default(),
             running: Default::default(),
+            gateways: Default::default(),
             directory: tempfile::tempdir().expect("a directory"),
         };
         for index in 0..site.servers.addresses().len() {
@@ -123,7 +128,9 @@ impl Site {
             server.is_some()
         })
         .await;
-        let running = server.expect("it is bound").run(std::future::pending());
+        let server = server.expect("it is bound");
+        self.gateways[index] = Some(server.gateway());
+        let running = server.run(std::future::pending());
         self.running[index] = Some(tokio::spawn(async { running.await.expect("it runs") }));
     }
 

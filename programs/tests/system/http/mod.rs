@@ -11,3 +11,4 @@ mod queue;
 mod requests;
 mod single_lock;
 mod values;
+mod writes;

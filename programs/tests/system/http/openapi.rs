@@ -77,6 +77,7 @@ async fn the_openapi_document_describes_every_request_and_answer() {
             "name=b&mode=exclusive",
         ),
         ("post", "/v1/locks/acquire", "", other, "name=a"),
+        ("post", "/v1/locks/acquire", "", other, "name=b&poll=true"),
         (
             "post",
             "/v1/locks/acquire",

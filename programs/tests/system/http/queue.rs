@@ -2,6 +2,7 @@
 
 use futures::future::join_all;
 use rustix::process::Signal;
+use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
@@ -165,4 +166,32 @@ async fn a_session_may_wait_for_several_locks_at_once() {
     };
     let (tokens, ()) = tokio::join!(join_all(waits), releases);
     assert!(tokens[2] < tokens[0] && tokens[0] < tokens[1], "{tokens:?}");
+}
+
+#[tokio::test]
+async fn a_poll_keeps_its_place_when_its_wait_ends() {
+    for group in [Group::pair(), Group::cluster()] {
+        let api = Api::start(group).await;
+        let holder = api.open(0, "").await;
+        let first = api.open(0, "").await;
+        let second = api.open(0, "").await;
+        let token = api
+            .acquire(0, &holder, r#"{"name": "job", "poll": true}"#)
+            .await;
+        let poll = async |session: &str, more: &str| {
+            api.try_acquire(1, session, &format!("name=job&poll=true&{more}"))
+                .await
+        };
+        let queued = (202, json!({"queued": true}));
+        assert_eq!(poll(&first, "").await, queued);
+        assert_eq!(poll(&second, "").await, queued);
+        assert_eq!(poll(&first, "wait=0.01").await, queued);
+        assert_eq!(poll(&first, "mode=shared").await.1["error"], "other_mode");
+        assert_eq!(poll("", "lease=9s").await.1["error"], "invalid");
+        api.release(0, &holder, "name=job").await;
+        assert_eq!(poll(&second, "").await, queued);
+        assert!(poll(&first, "").await.1["token"].as_u64() > Some(token));
+        api.release(0, &second, "name=job").await;
+        api.has_waiters(0, "job", 0).await;
+    }
 }

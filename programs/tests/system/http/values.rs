@@ -111,16 +111,3 @@ async fn a_try_that_does_not_fit_keeps_nobody_out_and_writes_nothing() {
             .await;
     }
 }
-
-/// A renewal uses up the number of a call, which then has the reply of a try that has failed.
-#[tokio::test]
-#[ignore = "takes long: `.ci/run exhaustive` runs it"]
-async fn a_try_gets_a_free_lock_while_its_session_is_renewed() {
-    let api = Api::start(Group::cluster()).await;
-    let session = api.open(0, "").await;
-    for round in 0..20 {
-        let form = format!("name={round}");
-        let renewal = |server| api.ask(server, "POST /v1/sessions/renew", &session, "");
-        tokio::join!(api.acquire(0, &session, &form), renewal(1), renewal(2));
-    }
-}

@@ -2,6 +2,7 @@
 //! exploration.
 
 mod broken;
+mod entries;
 mod reads;
 mod records;
 mod reports;

@@ -224,11 +224,11 @@ fn a_silent_waiter_of_the_gateway_loses_its_entries_and_keeps_its_session() {
     waiter.engine.run(at(1), &second).expect("queued");
     waiter.renew(at(3));
     waiter.grant(at(5));
-    for (second, left) in [(13, 1), (14, 0)] {
-        let (due, release) = waiter.release().expect("it is silent");
-        assert_eq!(waiter.engine.apply(at(due), &release).map(drop), Ok(()));
-        assert_eq!((due, waiter.entries()), (second, left));
+    assert_eq!(waiter.engine.expire(at(12)), []);
+    for release in waiter.engine.expire(at(13)) {
+        waiter.engine.apply(at(13), &release).expect("released");
     }
+    assert_eq!(waiter.entries(), 0);
     assert_eq!(waiter.release(), None);
     assert_eq!(waiter.expiry(), 3_603);
 }
