@@ -171,8 +171,8 @@ impl<'a> Acquisition<'a> {
         };
         match self.read(session).await? {
             EntryState::Granted(token) => return Ok(Some(self.grant(token, is_new))),
-            EntryState::Queued { found, acquired } if Instant::now() < self.deadline => {
-                session.wait(&found, acquired, self.deadline).await?;
+            EntryState::Queued { found, .. } if Instant::now() < self.deadline => {
+                session.wait(&found, self.deadline).await?;
             }
             EntryState::Queued { .. } => {}
             EntryState::Gone => return Err(GatewayError::Withdrawn),
@@ -206,8 +206,8 @@ impl<'a> Acquisition<'a> {
             let sent = Instant::now();
             match self.read(session).await? {
                 EntryState::Granted(token) => return Ok(Some(token)),
-                EntryState::Queued { found, acquired } if Instant::now() < self.deadline => {
-                    session.wait(&found, acquired, self.deadline).await?;
+                EntryState::Queued { found, .. } if Instant::now() < self.deadline => {
+                    session.wait(&found, self.deadline).await?;
                 }
                 EntryState::Queued { found, acquired } => {
                     let withdraw = EntryChange::Withdraw;

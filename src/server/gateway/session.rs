@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::{GatewayClient, Secret, fenced};
 use crate::config::WAITER_LEASE;
 use crate::service::{
-    Answer, CallId, EntryChange, FoundEntry, HoldingState, Holdings, InView, LockInfo,
+    Answer, CallId, EntryChange, FoundEntry, Holding, HoldingState, Holdings, InView, LockInfo,
     Notifications, Opened, Refusal, Request, SessionEntry, SessionTerms,
 };
 use crate::types::{ClientId, LockName, LockValue, Seq, Token};
@@ -86,14 +86,17 @@ impl<'a> GatewaySession<'a> {
     ///
     /// [`Refusal`], as for every client.
     pub async fn renew(&self) -> Result<Vec<Token>, Refusal> {
-        let mut tokens = Vec::new();
-        let mut next = Some(Seq(0));
-        while let Some(from) = next {
-            let page = self.grants(from).await?;
-            tokens.extend(tokens_in(&page));
-            next = page.next;
-        }
-        Ok(tokens)
+        Ok(tokens_in(&self.all_grants().await?).collect())
+    }
+
+    /// Whether any lock of the session was broken. A session does not record which.
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal`], as for every client.
+    pub async fn has_broken_lock(&self) -> Result<bool, Refusal> {
+        let holdings = self.all_grants().await?;
+        Ok(holdings.iter().any(|it| it.state == HoldingState::Broken))
     }
 
     /// Replaces the value of a lock that the session holds. With a `token`, only of that grant.
@@ -145,7 +148,18 @@ impl<'a> GatewaySession<'a> {
     /// Whether the grant of the call `acquired` may be reported: no withdrawal can free it now.
     pub(super) async fn confirm(&self, acquired: Seq, token: Token) -> Result<bool, Refusal> {
         let page = self.grants(acquired).await?;
-        Ok(tokens_in(&page).any(|held| held == token))
+        Ok(tokens_in(&page.holdings).any(|held| held == token))
+    }
+
+    async fn all_grants(&self) -> Result<Vec<Holding>, Refusal> {
+        let mut holdings = Vec::new();
+        let mut next = Some(Seq(0));
+        while let Some(from) = next {
+            let page = self.grants(from).await?;
+            holdings.extend(page.holdings);
+            next = page.next;
+        }
+        Ok(holdings)
     }
 
     /// Reads a page of the grants that may be reported, and renews the lease.
@@ -226,12 +240,10 @@ impl<'a> GatewaySession<'a> {
         }
     }
 
-    /// Waits until the call `acquired` may have got its lock since the read, but not beyond
-    /// `deadline`.
+    /// Waits until the session may have got a lock since the read, but not beyond `deadline`.
     pub(super) async fn wait(
         &self,
         found: &InView<FoundEntry>,
-        acquired: Seq,
         deadline: Instant,
     ) -> Result<(), Refusal> {
         let poll = Request::Poll {
@@ -246,21 +258,18 @@ impl<'a> GatewaySession<'a> {
             return Ok(());
         };
         let notifications = Box::<InView<Notifications>>::try_from(answer?)?;
-        let mut changes = notifications.answer.changes.iter();
-        if !changes.any(|change| change.acquired == acquired) {
+        if notifications.answer.changes.is_empty() {
             sleep_until(min(deadline, Instant::now() + PAUSE)).await;
         }
         Ok(())
     }
 }
 
-fn tokens_in(page: &Holdings) -> impl Iterator<Item = Token> {
-    page.holdings
-        .iter()
-        .filter_map(|holding| match holding.state {
-            HoldingState::Held { token, .. } => Some(token),
-            HoldingState::Queued | HoldingState::Broken => None,
-        })
+fn tokens_in(holdings: &[Holding]) -> impl Iterator<Item = Token> {
+    holdings.iter().filter_map(|holding| match holding.state {
+        HoldingState::Held { token, .. } => Some(token),
+        HoldingState::Queued | HoldingState::Broken => None,
+    })
 }
 
 /// Opens a session by `send`, and returns its secret.

@@ -32,6 +32,10 @@ pub(super) enum Failure {
     Rejected(#[from] Rejection),
     #[error("{0}")]
     Session(#[from] GatewayError),
+    /// A release has not found its grant. Unless a lock of the session is `broken`, an earlier
+    /// release has succeeded.
+    #[error("{}", GatewayError::NotHeld)]
+    NotReleased { broken: bool },
     /// Whether the client may still do this is for its next request to find out.
     #[error("the request was ended: {0}")]
     Ended(&'static str),
@@ -50,6 +54,8 @@ struct FailureView {
     message: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     lock: Option<LockView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    broken: Option<bool>,
 }
 
 impl Failure {
@@ -62,7 +68,9 @@ impl Failure {
             Self::Host(_) => (StatusCode::FORBIDDEN, "host"),
             Self::NoPath => (StatusCode::NOT_FOUND, "no_path"),
             Self::Method(_) => (StatusCode::METHOD_NOT_ALLOWED, "no_path"),
-            Self::Session(GatewayError::NotHeld) => (StatusCode::NOT_FOUND, "not_held"),
+            Self::Session(GatewayError::NotHeld) | Self::NotReleased { .. } => {
+                (StatusCode::NOT_FOUND, "not_held")
+            }
             Self::Session(GatewayError::Held(_)) => (StatusCode::CONFLICT, "held"),
             Self::Session(GatewayError::Withdrawn) => (StatusCode::CONFLICT, "withdrawn"),
             Self::Session(GatewayError::OtherMode) => (StatusCode::CONFLICT, "other_mode"),
@@ -85,10 +93,15 @@ impl Failure {
             Self::Session(GatewayError::Held(lock)) => lock.as_deref().map(LockView::whole),
             _ => None,
         };
+        let broken = match self {
+            Self::NotReleased { broken } => Some(broken),
+            _ => None,
+        };
         let failure = FailureView {
             error,
             message,
             lock,
+            broken,
         };
         let mut answer = json(status, &failure);
         let (name, value) = match (self, status) {

@@ -15,7 +15,7 @@ use crate::lockd::tls::check_local;
 use crate::view::locks::{HoldersView, State, prefix};
 use lockservice::config::LONGEST_WAIT;
 use lockservice::server::{
-    Gateway, GatewayClient, GatewayConnection, GatewaySession, Grant, Secret,
+    Gateway, GatewayClient, GatewayConnection, GatewayError, GatewaySession, Grant, Secret,
 };
 use lockservice::service::{self, LockInfo, SessionTerms};
 use lockservice::transport::{Addr, Stream};
@@ -293,8 +293,15 @@ impl LockRequest {
         let name = parameters.lock()?;
         let token = parameters.take("token", str::parse::<Token>)?;
         parameters.end()?;
-        self.session()?.release(&name, token).await?;
-        Ok(empty())
+        let session = self.session()?;
+        match session.release(&name, token).await {
+            Ok(()) => Ok(empty()),
+            Err(GatewayError::NotHeld) if token.is_some() => {
+                let broken = session.has_broken_lock().await?;
+                Err(Failure::NotReleased { broken })
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
     async fn list(&self, mut parameters: Parameters) -> Result<Answer, Failure> {

@@ -14,15 +14,29 @@ async fn tokens(api: &Api, session: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_repeated_release_with_a_token_spares_the_next_grant() {
+async fn a_repeated_release_with_a_token_spares_the_next_grant_and_reports_a_break() {
     for group in [Group::pair(), Group::cluster()] {
         let api = Api::start(group).await;
         let session = api.open(0, "").await;
         let form = format!("name=a&token={}", api.acquire(0, &session, "name=a").await);
         assert_eq!(api.release(0, &session, &form).await, 204);
         let next = api.acquire(0, &session, "name=a").await;
-        assert_eq!(api.release(1, &session, &form).await, 404);
+        let release = async |form: &str| {
+            let (status, mut error) = api.ask(1, "POST /v1/locks/release", &session, form).await;
+            (status, error["broken"].take())
+        };
+        assert_eq!(release(&form).await, (404, json!(false)));
         assert_eq!(tokens(&api, &session).await, json!([next]));
+
+        let clerk = api.group.clerk().await;
+        let broken = clerk.break_lock("a", Token::new(next), "stuck").await;
+        assert!(broken.expect("it answers").is_broken());
+        for _ in 0..2 {
+            assert_eq!(
+                release(&format!("name=a&token={next}")).await,
+                (404, json!(true))
+            );
+        }
     }
 }
 
