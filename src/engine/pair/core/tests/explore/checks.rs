@@ -73,6 +73,7 @@ pub(super) fn deliver_answer(
             | Answer::Notifications(_)
             | Answer::Holdings(_)
             | Answer::Entry(_)
+            | Answer::Grants(_)
             | Answer::Name(_)
             | Answer::History(_)
             | Answer::Lock(_)
