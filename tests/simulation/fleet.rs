@@ -140,8 +140,10 @@ fn default_pair() -> Software {
     Rc::new(|context, network, me, stop| {
         let mut config = ServerConfig::new(context.servers(), me);
         config.network = network;
-        let serving = async {
+        let gateways = context.gateways();
+        let serving = async move {
             let server = Server::bind(config).await.map_err(|it| it.to_string())?;
+            gateways.publish(me, &server);
             let ended = server.run(stop.map(drop)).await;
             ended.map_err(|it| it.to_string())
         };

@@ -24,6 +24,7 @@ mod pauses;
 mod process;
 mod rng;
 mod run;
+mod silent_waiters;
 mod simulated_host;
 mod slowness;
 
