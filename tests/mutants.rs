@@ -1,5 +1,5 @@
 //! Checks that the patches in `tests/mutants/` still apply. Each takes a rule out, and
-//! `tests/mutants/refute` shows that exploration or simulation notices.
+//! `tests/mutants/refute` shows that exploration, simulation or a client test notices.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -60,7 +60,7 @@ fn every_mutant_fits_the_source() {
 }
 
 #[test]
-fn every_mutant_names_a_scope_of_the_exploration_or_seeds_of_the_simulation() {
+fn every_mutant_names_what_refutes_it() {
     let scopes = read("src/engine/pair/core/tests/explore/scope.rs");
     for path in patches() {
         let patch = read(&path);
@@ -72,7 +72,11 @@ fn every_mutant_names_a_scope_of_the_exploration_or_seeds_of_the_simulation() {
                 assert!(scopes.contains(&format!("name: \"{scope}\"")), "{scope}");
             }
             (None, Some(seeds)) => assert!(seeds.contains(".."), "{seeds}"),
-            _ => panic!("{} names neither, or both", path.display()),
+            (None, None) if named("Run: ").is_some() => {
+                let verdict = named("Fails with: ").unwrap_or_default();
+                assert!(!verdict.is_empty(), "{} names no verdict", path.display());
+            }
+            _ => panic!("{} must name a scope, seeds or a command", path.display()),
         }
     }
 }
