@@ -6,6 +6,8 @@ import { createInterface } from "node:readline";
 import { Client, type Lock, LockError, type LockOptions } from "lockservice";
 
 const { CONTRACT_LEASE, CONTRACT_NAMES, CONTRACT_UNBLOCK, LOCK_TIMEOUT } = process.env;
+const { CONTRACT_AT_MOST, CONTRACT_HANGS } = process.env;
+const atMostMs = CONTRACT_AT_MOST === undefined ? undefined : Number(CONTRACT_AT_MOST) * 1000;
 const name = String(CONTRACT_NAMES);
 const client = new Client({
   leaseMs: Number(CONTRACT_LEASE) * 1000,
@@ -30,6 +32,12 @@ function block(): void {
   while (!existsSync(String(CONTRACT_UNBLOCK))) Atomics.wait(never, 0, 0, 100);
 }
 
+/** Loops without yielding, for 2 minutes at most: the end of stdin cannot stop it. */
+function spin(): void {
+  const end = performance.now() + 120_000;
+  while (!existsSync(String(CONTRACT_UNBLOCK)) && performance.now() < end);
+}
+
 async function holding(options: LockOptions, work: (lock: Lock | null) => Promise<string>) {
   if (process.argv[2] === "request") return client.request(name, options, work);
   await using lock = await client.acquire(name, options);
@@ -45,6 +53,10 @@ async function work(attempt: Attempt, lock: Lock | null): Promise<string> {
       finish();
     };
     say(`held ${lock.token}`);
+    if (CONTRACT_HANGS !== undefined) {
+      spin();
+      finish();
+    }
   });
   attempt.work = undefined;
   attempt.cancel.signal.throwIfAborted();
@@ -62,7 +74,7 @@ async function acquire(limit: number | undefined): Promise<void> {
   const attempt: Attempt = { cancel: new AbortController() };
   current = attempt;
   const signal = limit ? AbortSignal.timeout(limit) : attempt.cancel.signal;
-  const options = { signal, ifAvailable: limit === 0 };
+  const options = { signal, ifAvailable: limit === 0, atMostMs };
   const report = await holding(options, (lock) => work(attempt, lock)).catch(describe);
   if (current !== attempt) return;
   current = undefined;

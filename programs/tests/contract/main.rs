@@ -5,14 +5,10 @@
 //! second client with the servers' listing ([`scene`]), not the driver's own word.
 //!
 //! Cells mostly wait for leases, so all run side by side, and share their [`servers`].
-//!
-//! ```sh
-//! cargo test --test contract -- short_cut/             # cells are SITUATION::WAY::ENGINE
-//! cargo test --test contract -- --include-ignored      # every cell, on both engines
-//! CONTRACT_WAYS=$PWD/ways.toml cargo test --test contract    # the ways of another language
-//! ```
+//! `README.md` says how to run them, and how to add a way.
 
 mod child;
+mod control;
 mod driver;
 mod manual;
 mod protocol;

@@ -1,4 +1,4 @@
-//! Reads the exceptions from the manual, so that the table has none that a user cannot read there.
+//! Reads the exceptions from a page, so that the table skips no cell without a written reason.
 
 use std::fs;
 use std::path::Path;
@@ -18,7 +18,7 @@ struct Exception {
     reason: String,
 }
 
-/// A page of the manual.
+/// A page in Markdown.
 pub(crate) struct Page {
     text: String,
     exceptions: Vec<Exception>,

@@ -8,6 +8,8 @@
 //! | `CONTRACT_NAMES` | the lock, or several for a way that takes any or all, separated by spaces |
 //! | `CONTRACT_LEASE` | the lease, in whole seconds from 10 |
 //! | `CONTRACT_UNBLOCK` | a file that ends [`Order::Block`] once it exists |
+//! | `CONTRACT_AT_MOST` | if set, the longest time to hold the lock, in whole seconds |
+//! | `CONTRACT_HANGS` | if set, the work says `held`, hangs until that file exists, and then ends |
 //!
 //! Each [`Order::Acquire`] begins an *attempt*, which ends with one of the reports from
 //! [`Report::Released`] on. The driver is then idle, and ignores a `release`.
@@ -102,6 +104,8 @@ pub(crate) enum Report {
     Unavailable(String),
     /// Any other error.
     Failed(String),
+    /// The driver has died, or has said something that is not a report. No client's error is this.
+    Defunct(String),
 }
 
 const REPORTS: [(&str, Report); 11] = [
@@ -119,7 +123,7 @@ const REPORTS: [(&str, Report); 11] = [
 ];
 
 impl Report {
-    /// Returns `Failed` for a line that is not a report.
+    /// Returns `Defunct` for a line that is not a report.
     pub(crate) fn parse(line: &str) -> Self {
         let (word, rest) = line.split_once(' ').unwrap_or((line, ""));
         match (word, rest.parse()) {
@@ -128,7 +132,7 @@ impl Report {
             ("failed", _) => Self::Failed(rest.to_owned()),
             _ => match REPORTS.into_iter().find(|it| it.0 == line) {
                 Some((_, report)) => report,
-                None => Self::Failed(format!("expected a report, found {line:?}")),
+                None => Self::Defunct(format!("expected a report, found {line:?}")),
             },
         }
     }
@@ -140,6 +144,7 @@ impl Display for Report {
             Self::Held(Some(token)) => write!(f, "held {token}"),
             Self::Unavailable(why) => write!(f, "unavailable {why}"),
             Self::Failed(why) => write!(f, "failed {why}"),
+            Self::Defunct(why) => write!(f, "defunct: {why}"),
             _ => f.write_str(REPORTS.iter().find(|it| it.1 == *self).ok_or(fmt::Error)?.0),
         }
     }

@@ -4,7 +4,7 @@
 //! cannot wait for half an hour.
 
 use crate::ways::Ability::{self, Any, Once, Processes, Sigterm};
-use crate::ways::{Kind, Way};
+use crate::ways::{Kind, Layer, Way};
 
 const PAGE: &str = include_str!("../../../docs/recipes.md");
 
@@ -31,30 +31,26 @@ const NAMES: [(&str, &str); 10] = [
 pub(crate) fn ways() -> Vec<Way> {
     let cron = runs("A cron job on several machines");
     let single = |heading| runs(heading).remove(0);
-    let commands: [(&str, String, &[Ability]); 6] = [
+    let commands: [(&str, String, &[Ability]); 9] = [
         ("hourly", cron[0].clone(), &[Once]),
         ("daily", cron[1].clone(), &[Once]),
         ("devices", single("One of several devices"), &[Any]),
         ("systemd", single("A systemd unit"), &[]),
         ("membership", single("Group membership"), &[]),
         ("workers", single("At most five workers at once"), &[]),
+        ("timer", single("A systemd timer"), &[Once]),
+        ("cronjob", single("A Kubernetes CronJob"), &[Once]),
+        ("migration", single("A migration"), &[Once]),
     ];
     let pipeline = block("A lock across the steps of a pipeline");
     let pipeline = replace(pipeline, "--lease 30m", "--lease $CONTRACT_LEASE");
-    let mut ways = Vec::new();
-    for shell in [&["bash"], &["dash"]] {
-        let named = |name| format!("{name}-{}", shell[0]);
-        ways.push(way(&named("pipeline"), shell, &pipeline, &[]));
-        for (name, script, abilities) in &commands {
-            ways.push(way(&named(name), shell, script, abilities).variant());
-        }
-    }
-    for (name, heading) in [
-        ("timer", "A systemd timer"),
-        ("cronjob", "A Kubernetes CronJob"),
-        ("migration", "A migration"),
-    ] {
-        ways.push(way(name, &["sh"], &single(heading), &[Once]).variant());
+    // The shells differ in their traps. The other recipes are one command each.
+    let mut ways = vec![
+        way("pipeline-bash", &["bash"], &pipeline, &[]).variant(Layer::Holding),
+        way("pipeline-dash", &["dash"], &pipeline, &[]).variant(Layer::Holding),
+    ];
+    for (name, script, abilities) in commands {
+        ways.push(way(name, &["sh"], &script, abilities).variant(Layer::Surface));
     }
     ways
 }

@@ -1,7 +1,7 @@
 //! One cell while it runs: its driver, the proxies on the driver's path, and the judge's checks.
 //!
-//! No check depends on being scheduled promptly. A lock that must be released has a lease that no
-//! test waits out, and work that must have stopped is asked after the judge has got its lock.
+//! A check with a bound on time runs beside a [`Control`]. The others do not depend on being
+//! scheduled promptly: work that must have stopped is asked after the judge has got its lock.
 
 use std::fs;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use lockservice::{LockGuards, LockInfo, Token};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::sleep;
 
+use crate::control::Control;
 use crate::driver::{Driver, Launcher};
 use crate::protocol::{Order, Report};
 use crate::servers::{Preparing, Servers};
@@ -23,12 +24,16 @@ use crate::ways::{Ability, Way};
 /// How long a lock must stay held for work that is slow to stop.
 const LINGER: Duration = Duration::from_secs(1);
 
+/// How soon a lock that was given up must be free, once a server can be reached. No lease ends
+/// so soon after its last renewal, not even that of a waiter, so only a release is in time.
+const FREED: Duration = Duration::from_secs(3);
+
 pub(crate) struct Scene<'a> {
     pub(crate) way: &'a Way,
     pub(crate) driver: Driver,
     pub(crate) launcher: &'a Launcher,
+    pub(crate) control: Control<'a>,
     servers: &'a Servers,
-
     proxies: Vec<Proxy>,
     /// The tokens of the driver's latest grant, by the listing.
     tokens: Vec<Token>,
@@ -47,7 +52,8 @@ impl Scene<'_> {
     ) -> Verdict {
         let preparing = Some(servers.prepare());
         let starting = Some(starting.acquire().await?);
-        let (mut rpc, mut http) = (servers.site.rpc(), servers.site.http());
+        let mut rpc = servers.site.rpc();
+        let mut http = servers.site.http();
         let mut proxies = Vec::new();
         if situation.has_proxies {
             proxies = interpose(rpc.iter_mut().chain(&mut http)).await?;
@@ -59,8 +65,8 @@ impl Scene<'_> {
             way,
             driver,
             launcher: &launcher,
+            control: Control(&servers.judge),
             servers,
-
             proxies,
             tokens: Vec::new(),
             preparing,
@@ -89,7 +95,8 @@ impl Scene<'_> {
         let locks = self.locks().await.unwrap_or_default();
         let describe = |it: &LockInfo| (it.name.to_string(), tokens_of([it]), it.waiters);
         let locks: Vec<_> = locks.iter().take(4).map(describe).collect();
-        let (dialogue, stderr) = (self.driver.transcript(), self.launcher.stderr());
+        let dialogue = self.driver.transcript();
+        let stderr = self.launcher.stderr();
         format!("{failure}\n{dialogue}locks, tokens, waiters: {locks:?}\nstderr: {stderr}")
     }
 
@@ -100,7 +107,8 @@ impl Scene<'_> {
 
     /// Waits for the fault of the servers, which comes when all their cells wait for it.
     pub(crate) async fn fault(&mut self) -> Verdict {
-        (self.starting, self.preparing) = (None, None);
+        self.starting = None;
+        self.preparing = None;
         self.servers.fault().await
     }
 
@@ -171,9 +179,8 @@ impl Scene<'_> {
         let is_queued = async || {
             match self.driver.try_report() {
                 // A short limit or timeout on a busy machine.
-                Some(Report::Busy | Report::Unavailable(_)) => {
-                    self.driver.tell(Order::Acquire(limit));
-                }
+                Some(Report::Busy) if limit.is_some() => self.driver.tell(Order::Acquire(limit)),
+                Some(Report::Unavailable(_)) => self.driver.tell(Order::Acquire(limit)),
                 Some(report) => return Err(format!("expected it to wait, found `{report}`").into()),
                 None => {}
             }
@@ -215,11 +222,13 @@ impl Scene<'_> {
         } else {
             1
         };
+        let control = self.control;
         let has_share = async || {
             self.tokens = tokens_of(&self.locks().await?);
             Ok(self.tokens.len() == share)
         };
-        until("as many held locks as the way takes", has_share).await
+        let what = "as many held locks as the way takes";
+        control.within(FREED, what, until(what, has_share)).await
     }
 
     /// Lets more than a lease pass, and checks that the driver's grant is still listed.
@@ -256,10 +265,12 @@ impl Scene<'_> {
     }
 
     /// Has the driver give its attempt up. The lock must stay held while the work still runs.
-    pub(crate) async fn give_up(&mut self, order: Order) -> Verdict {
+    /// Returns whether the work was cut short.
+    pub(crate) async fn give_up(&mut self, order: Order) -> Verdict<bool> {
         self.driver.tell(order);
         let mut report = self.driver.report().await?;
-        if report == Report::Running {
+        let is_cut_short = report != Report::Running;
+        if !is_cut_short {
             sleep(LINGER).await;
             let listed = self.is_still_listed().await;
             ensure!(listed.is_ok(), "the lock was freed while its work ran");
@@ -270,28 +281,39 @@ impl Scene<'_> {
             report == Report::Cancelled,
             "expected `cancelled`, found `{report}`"
         );
-        Ok(())
+        Ok(is_cut_short)
     }
 
     /// Checks that the work has stopped, or was told to, when the judge gets the lock.
     pub(crate) async fn has_stopped_for_the_judge(&mut self) -> Verdict<LockGuards> {
         let held = self.take_over().await?;
+        self.has_stopped().await?;
+        Ok(held)
+    }
+
+    pub(crate) async fn has_stopped(&mut self) -> Verdict {
         ensure!(
             !self.driver.is_working().await?,
             "the work runs beside the next holder's"
         );
-        Ok(held)
+        Ok(())
     }
 
     /// Checks that the driver reports a loss, and leaves the judge's grant alone.
     pub(crate) async fn has_lost_to(&mut self, judge: LockGuards) -> Verdict {
         self.driver.expect(Report::Lost).await?;
         self.has_no_record().await?;
-        Ok(judge.release().await?)
+        let released = judge.release().await;
+        ensure!(
+            released.is_ok(),
+            "the next holder has lost its grant: {released:?}"
+        );
+        Ok(())
     }
 
     pub(crate) async fn comes_free(&self) -> Verdict {
-        until("a free lock", async || self.is_free().await).await
+        let freed = until("a free lock", async || self.is_free().await);
+        self.control.within(FREED, "a free lock", freed).await
     }
 
     pub(crate) async fn is_free(&self) -> Verdict<bool> {
@@ -300,7 +322,8 @@ impl Scene<'_> {
 
     pub(crate) async fn leaves_the_queue(&self) -> Verdict {
         let has_left = async || Ok(self.locks().await?.iter().all(|it| it.waiters == 0));
-        until("an empty queue", has_left).await
+        let left = until("an empty queue", has_left);
+        self.control.within(FREED, "an empty queue", left).await
     }
 
     pub(crate) fn unblock(&self) -> Verdict {

@@ -182,7 +182,8 @@ impl Site {
 
     /// Returns the arguments of `env` that run a server.
     fn command_line(&self, engine: Engine, server: usize, cells: usize) -> String {
-        let (dir, servers) = (self.dir.path().display(), list(&self.rpc()));
+        let dir = self.dir.path().display();
+        let servers = list(&self.rpc());
         // A busy machine must not cause a failover of its own, least of all in a pair, which would
         // split. A cluster keeps its default, as each failed election takes longer than the last.
         let silence = match (self.fault, engine) {
@@ -223,7 +224,8 @@ impl Site {
 
     /// Returns the variables by which a client reaches the servers at these addresses alone.
     pub(crate) fn variables(&self, identity: &str, rpc: &[Addr], http: &[Addr]) -> Variables {
-        let (dir, is_tls) = (self.dir.path().display(), self.fault == Fault::Policy);
+        let dir = self.dir.path().display();
+        let is_tls = self.fault == Fault::Policy;
         let scheme = if is_tls { "https" } else { "http" };
         let urls: Vec<_> = http.iter().map(|it| format!("{scheme}://{it}")).collect();
         let mut variables = vec![

@@ -8,29 +8,34 @@ use std::rc::Rc;
 use std::thread;
 
 use futures::FutureExt as _;
-use futures::future::join_all;
+use futures::future::{join_all, ready};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use libtest_mimic::{Arguments, Completion, Trial};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::Builder;
 use tokio::sync::{Semaphore, oneshot};
 
+use crate::control::is_inconclusive;
 use crate::manual::Page;
 use crate::scene::Scene;
 use crate::servers::{Engine, Fault, Servers};
 use crate::situations::{self, Situation};
 use crate::variable;
 use crate::wait::Verdict;
-use crate::ways::{Way, Ways};
+use crate::ways::{Layer, Way, Ways};
 
 /// How many cells start their drivers at a time. More would starve those that hold a lease.
 const STARTING: usize = 6;
+
+/// How often a cell is played while the machine is too busy for a verdict. Then it fails.
+const ROUNDS: u32 = 4;
 
 /// A cell that runs.
 struct Cell<'a> {
     name: String,
     situation: &'a Situation,
     way: &'a Way,
+    engine: Engine,
     verdict: oneshot::Sender<Verdict>,
 }
 
@@ -43,20 +48,19 @@ pub(crate) fn run() -> ExitCode {
     let Ways { ways, page } = file.as_ref().map_or_else(Ways::built_in, |file| {
         Ways::of_file(file.as_ref()).unwrap_or_else(|error| panic!("cannot use {file}: {error}"))
     });
-    let (situations, page) = (situations::all(), Page::read(&page));
-    let (mut trials, mut groups, mut cells) = (Vec::new(), Groups::new(), Vec::new());
+    let situations = situations::all();
+    let page = Page::read(&page);
+    let mut trials = Vec::new();
+    let mut chosen = Vec::new();
+    let mut cells = Vec::new();
     for (row, situation) in situations.iter().enumerate() {
         for (column, way) in ways.iter().enumerate().filter(|it| situation.meets(it.1)) {
             cells.push((situation, way));
-            for engine in Engine::BOTH {
+            for (engine, is_default) in engines(situation, way, row + column) {
                 let (trial, cell) = test_of(situation, way, engine, &page);
-                let is_default = is_default(situation, way, engine, row + column);
                 let trial = trial.with_ignored_flag(!is_default);
                 let is_chosen = !arguments.is_filtered_out(&trial) && !arguments.is_ignored(&trial);
-                if let Some(cell) = cell.filter(|_| is_chosen && !arguments.list) {
-                    let group = groups.entry((situation.fault, engine));
-                    group.or_default().push(cell);
-                }
+                chosen.extend(cell.filter(|_| is_chosen && !arguments.list));
                 trials.push(trial);
             }
         }
@@ -65,28 +69,29 @@ pub(crate) fn run() -> ExitCode {
     trials.push(Trial::test("each_exception_names_its_cells", || checked));
     if file.is_none() {
         let checked = page.check_lists(&situations, &ways);
-        trials.push(Trial::test("the_manual_lists_the_table", || checked));
+        trials.push(Trial::test("the_readme_lists_the_table", || checked));
     }
-    // A reload verifies the certificates of all its clients at once, for which the other cells of
-    // the whole table, and those of the other engine, leave too little processor time.
-    let is_whole = arguments.ignored || arguments.include_ignored;
-    let (late, early): (Groups<'_>, _) =
-        (groups.into_iter()).partition(|((fault, _), _)| is_whole && *fault == Fault::Policy);
     let harness = thread::spawn(move || libtest_mimic::run(&arguments, trials).exit_code());
     allow_all_descriptors();
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.expect("a runtime");
-    runtime.block_on(play_all(early));
-    for group in late {
-        runtime.block_on(play_all(Groups::from([group])));
+    for round in 1..=ROUNDS {
+        chosen = runtime.block_on(play_all(chosen, round == ROUNDS));
     }
     harness.join().expect("the harness does not panic")
 }
 
-/// Whether a cell runs without `--ignored`. The engines take turns, so that each meets every
-/// situation and every way.
-fn is_default(situation: &Situation, way: &Way, engine: Engine, turn: usize) -> bool {
-    Engine::BOTH[turn % 2] == engine && (way.is_thorough || situation.is_basic)
+/// Returns the engines of a cell, and whether each runs without `--ignored`.
+///
+/// The engines take turns, so that each meets every situation and every way. They differ to a
+/// client only in faults of the servers, so a thorough way meets those on both.
+fn engines(situation: &Situation, way: &Way, turn: usize) -> Vec<(Engine, bool)> {
+    let is_default = way.is_thorough || situation.layer == Layer::Surface;
+    let mut engines = vec![(Engine::BOTH[turn % 2], is_default)];
+    if way.is_thorough && situation.fault != Fault::None {
+        engines.push((Engine::BOTH[(turn + 1) % 2], false));
+    }
+    engines
 }
 
 /// Returns a test that waits for the verdict of a cell, or says why there is no cell to run.
@@ -109,6 +114,7 @@ fn test_of<'a>(
         name,
         situation,
         way,
+        engine,
         verdict,
     };
     (trial, Some(cell))
@@ -129,7 +135,15 @@ fn allow_all_descriptors() {
     let _ = setrlimit(Resource::Nofile, Rlimit { current, maximum });
 }
 
-async fn play_all(groups: Groups<'_>) {
+/// Plays cells on new servers, and returns those that have to be played again.
+async fn play_all<'a>(cells: Vec<Cell<'a>>, is_last_round: bool) -> Vec<Cell<'a>> {
+    let mut groups = Groups::new();
+    for cell in cells {
+        groups
+            .entry((cell.situation.fault, cell.engine))
+            .or_default()
+            .push(cell);
+    }
     let start = groups.iter();
     let start = start.map(|(&(fault, engine), cells)| Servers::start(engine, fault, cells.len()));
     // The last cell of a group stops its servers.
@@ -139,16 +153,24 @@ async fn play_all(groups: Groups<'_>) {
         .flat_map(|(cells, servers)| cells.into_iter().map(move |cell| (cell, servers.clone())))
         .collect();
     cells.sort_by_key(|(cell, _)| (cell.situation.fault, cell.situation.is_quick));
-    let play = async |(cell, servers): (Cell<'_>, Rc<Verdict<Servers>>)| {
+    let play = async |(cell, servers): (Cell<'a>, Rc<Verdict<Servers>>)| {
         let played = async {
             let servers = (*servers).as_ref().map_err(Clone::clone)?;
             Scene::play(&cell.name, cell.situation, cell.way, servers, &starting).await
         };
         let verdict = AssertUnwindSafe(played).catch_unwind().await;
-        let _ = cell
-            .verdict
-            .send(verdict.unwrap_or_else(|_| Err("it panicked".into())));
+        match verdict.unwrap_or_else(|_| Err("it panicked".into())) {
+            Err(failed) if is_inconclusive(&failed) && !is_last_round => {
+                let why = failed.message().and_then(|it| it.lines().next());
+                eprintln!("{} runs again: {}", cell.name, why.unwrap_or_default());
+                Some(cell)
+            }
+            verdict => {
+                let _ = cell.verdict.send(verdict);
+                None
+            }
+        }
     };
     let playing: FuturesUnordered<_> = cells.into_iter().map(play).collect();
-    playing.count().await;
+    playing.filter_map(ready).collect().await
 }

@@ -11,8 +11,9 @@ pub(crate) type Verdict<T = ()> = Result<T, Failed>;
 /// Far longer than any step takes, even on a busy machine, and far shorter than a long lease.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
 
-/// The first and the longest pause between two evaluations of a condition.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(25), Duration::from_secs(1));
+/// The pause between two evaluations of a condition doubles from the first to the longest.
+const FIRST_PAUSE: Duration = Duration::from_millis(25);
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 /// Fails the cell with a message unless the condition holds.
 macro_rules! ensure {
@@ -36,10 +37,10 @@ pub(crate) async fn until(
     mut condition: impl AsyncFnMut() -> Verdict<bool>,
 ) -> Verdict {
     let polling = async {
-        let (mut pause, longest) = PAUSES;
+        let mut pause = FIRST_PAUSE;
         while !condition().await? {
             sleep(pause).await;
-            pause = longest.min(pause * 2);
+            pause = LONGEST_PAUSE.min(pause * 2);
         }
         Ok(())
     };

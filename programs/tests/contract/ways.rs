@@ -8,8 +8,10 @@ use std::process::Command;
 use serde::Deserialize;
 
 use self::Ability::{
-    All, Any, Async, Cancel, Client, End, Limit, Once, Processes, Sigterm, Thread, Try,
+    All, Any, Async, AtMost, Cancel, Client, End, Limit, Once, Processes, Sigterm, Thread, Try,
+    ZeroLimit,
 };
+use self::Layer::{Holding, Session, Surface};
 use crate::child::ROLE;
 use crate::recipes;
 
@@ -18,12 +20,16 @@ pub(crate) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// What a way has, and a situation may need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 pub(crate) enum Ability {
     /// It takes a time limit.
     Limit,
     /// It can decline to wait.
     Try,
+    /// Its try is a time limit of zero, and so does not wait for the timeout of a call.
+    ZeroLimit,
+    /// It takes a limit on how long it holds the lock.
+    AtMost,
     /// Its client is connected before it acquires.
     Client,
     /// Its work is code on a thread of the program, which can block, or drop the lock.
@@ -44,6 +50,19 @@ pub(crate) enum Ability {
     All,
     /// It records a success.
     Once,
+}
+
+/// The layers of a client, from the top. A way meets the situations of those layers in which it has
+/// code of its own. Below them, its cells would only repeat those of the way that it builds on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Layer {
+    /// Passes arguments in, and results out.
+    Surface,
+    /// Waits, watches the work, and releases.
+    Holding,
+    /// Keeps a lease and makes calls, through failovers and at limits.
+    Session,
 }
 
 /// What every client library has.
@@ -72,7 +91,9 @@ pub(crate) struct Way {
     pub(crate) name: String,
     pub(crate) kind: Kind,
     abilities: Vec<Ability>,
-    /// Whether it meets every situation by default. If not, only the basic ones.
+    /// The lowest layer in which it has code of its own.
+    pub(crate) layer: Layer,
+    /// Whether it meets all its situations by default. If not, only those of the surface.
     pub(crate) is_thorough: bool,
     /// The programs that must be installed.
     pub(crate) needs: &'static [&'static str],
@@ -84,6 +105,7 @@ impl Way {
             name: name.to_owned(),
             kind,
             abilities: abilities.concat(),
+            layer: Session,
             is_thorough: true,
             needs: &[],
         }
@@ -94,7 +116,8 @@ impl Way {
     }
 
     /// Marks a way that is mostly made of another one, or is only an example.
-    pub(crate) const fn variant(mut self) -> Self {
+    pub(crate) const fn variant(mut self, layer: Layer) -> Self {
+        self.layer = layer;
         self.is_thorough = false;
         self
     }
@@ -105,7 +128,7 @@ impl Way {
     }
 }
 
-/// Some ways, and the page of the manual that has their exceptions.
+/// Some ways, and the page that has their exceptions.
 pub(crate) struct Ways {
     pub(crate) ways: Vec<Way>,
     pub(crate) page: PathBuf,
@@ -117,7 +140,7 @@ impl Ways {
         let ways = [asynchronous(), blocking(), lockc(), http(), recipes::ways()];
         Self {
             ways: ways.into_iter().flatten().collect(),
-            page: Path::new(ROOT).join("docs/contract.md"),
+            page: Path::new(ROOT).join("programs/tests/contract/README.md"),
         }
     }
 
@@ -127,6 +150,7 @@ impl Ways {
         let directory = path.parent().unwrap_or(&path);
         let file: File = toml::from_str(&fs::read_to_string(&path)?)?;
         let way = |entry: Entry| Way {
+            layer: entry.layer.unwrap_or(Session),
             is_thorough: entry.thorough.unwrap_or(true),
             ..Way::new(
                 &entry.name,
@@ -157,6 +181,7 @@ struct Entry {
     /// Beyond those of [`LIBRARY`].
     #[serde(default)]
     can: Vec<Ability>,
+    layer: Option<Layer>,
     thorough: Option<bool>,
 }
 
@@ -171,34 +196,34 @@ fn asynchronous() -> Vec<Way> {
     let task: &[_] = &[Limit, Client, Thread, Cancel, Async];
     let mutex: &[_] = &[Client, Thread, Cancel, Async, End];
     vec![
-        rust("rust-guard", &[task, &[Try, End]]),
-        rust("rust-guard-on-workers", &[task, &[Try]]).variant(),
-        rust("rust-with-guard", &[task, &[End]]).variant(),
-        rust("rust-with-guard-blocking", &[task, &[End]]).variant(),
-        rust("rust-mutex", &[mutex]).variant(),
-        rust("rust-mutex-passed", &[mutex]).variant(),
-        rust("rust-all", &[task, &[Try, End, All]]).variant(),
-        rust("rust-any", &[task, &[Try, End, Any]]),
-        rust("rust-any-on-thread", &[task, &[End, Any]]).variant(),
-        rust("rust-once", &[task, &[End, Once]]),
-        rust("rust-once-on-thread", &[task, &[End, Once]]).variant(),
-        rust("rust-once-forever", &[task, &[End, Once]]).variant(),
+        rust("rust-guard", &[task, &[Try, End, AtMost]]),
+        rust("rust-guard-on-workers", &[task, &[Try, AtMost]]).variant(Surface),
+        rust("rust-with-guard", &[task, &[End, AtMost]]).variant(Holding),
+        rust("rust-with-guard-blocking", &[task, &[End, AtMost]]).variant(Holding),
+        rust("rust-mutex", &[mutex]).variant(Holding),
+        rust("rust-mutex-passed", &[mutex]).variant(Session),
+        rust("rust-all", &[task, &[Try, End, All, AtMost]]).variant(Holding),
+        rust("rust-any", &[task, &[Try, End, Any, AtMost]]),
+        rust("rust-any-on-thread", &[task, &[End, Any]]).variant(Surface),
+        rust("rust-once", &[task, &[End, Once, AtMost]]),
+        rust("rust-once-on-thread", &[task, &[End, Once, AtMost]]).variant(Holding),
+        rust("rust-once-forever", &[task, &[End, Once]]).variant(Surface),
         rust("rust-ticket", &[task, &[Try, End]]),
-        rust("rust-any-ticket", &[task, &[Try, End, Any]]).variant(),
-        rust("rust-ticket-on-thread", &[task, &[Try, End]]).variant(),
+        rust("rust-any-ticket", &[task, &[Try, End, Any]]).variant(Holding),
+        rust("rust-ticket-on-thread", &[task, &[Try, End]]).variant(Surface),
     ]
 }
 
 fn blocking() -> Vec<Way> {
     vec![
-        rust("blocking-guard", &[LIBRARY]).variant(),
-        rust("blocking-with-lock", &[&[Limit, Client, Thread]]).variant(),
-        rust("blocking-all", &[&[Client, Thread, All]]).variant(),
-        rust("blocking-any", &[LIBRARY, &[Any]]).variant(),
-        rust("blocking-once", &[LIBRARY, &[Once]]).variant(),
-        rust("blocking-once-forever", &[LIBRARY, &[Once]]).variant(),
-        rust("blocking-any-ticket", &[LIBRARY, &[Any]]).variant(),
-        rust("blocking-ticket", &[LIBRARY]).variant(),
+        rust("blocking-guard", &[LIBRARY, &[AtMost]]).variant(Holding),
+        rust("blocking-with-lock", &[&[Limit, Client, Thread, AtMost]]).variant(Surface),
+        rust("blocking-all", &[&[Client, Thread, All]]).variant(Surface),
+        rust("blocking-any", &[LIBRARY, &[Any, AtMost]]).variant(Surface),
+        rust("blocking-once", &[LIBRARY, &[Once, AtMost]]).variant(Holding),
+        rust("blocking-once-forever", &[LIBRARY, &[Once]]).variant(Surface),
+        rust("blocking-any-ticket", &[LIBRARY, &[Any]]).variant(Surface),
+        rust("blocking-ticket", &[LIBRARY]).variant(Surface),
     ]
 }
 
@@ -206,31 +231,31 @@ fn lockc() -> Vec<Way> {
     let run = |name, options, abilities| {
         let script = format!(
             "exec lockc run --lease $CONTRACT_LEASE ${{CONTRACT_WAIT:+-w $CONTRACT_WAIT}} \
-             {options} $CONTRACT_NAMES -- ./work"
+             ${{CONTRACT_AT_MOST:+--at-most $CONTRACT_AT_MOST}} {options} $CONTRACT_NAMES -- ./work"
         );
-        let common = &[Limit, Try, Processes, Sigterm];
+        let common = &[Limit, Try, ZeroLimit, AtMost, Processes, Sigterm];
         Way::new(name, Kind::Script("sh", script), &[common, abilities])
     };
-    let ticket: &[_] = &[Limit, Try, Sigterm];
+    let ticket: &[_] = &[Limit, Try, ZeroLimit, Sigterm];
     vec![
         run("lockc-run", "", &[]),
-        run("lockc-run-any", "--any", &[Any]).variant(),
-        run("lockc-run-once", "--once key", &[Once]).variant(),
+        run("lockc-run-any", "--any", &[Any]).variant(Holding),
+        run("lockc-run-once", "--once key", &[Once]).variant(Session),
         run(
             "lockc-run-forever",
             "--once key --remember forever",
             &[Once],
         )
-        .variant(),
+        .variant(Surface),
         Way::new("lockc-acquire", Kind::Ticket(&[]), &[ticket]),
         Way::new(
             "lockc-acquire-any",
             Kind::Ticket(&["--any"]),
             &[ticket, &[Any]],
         )
-        .variant(),
-        Way::new("lockc-elect", Kind::Elect, &[&[Sigterm]]).variant(),
-        Way::new("lockc-shell", Kind::Shell, &[&[Limit, Try]]).variant(),
+        .variant(Surface),
+        Way::new("lockc-elect", Kind::Elect, &[&[Sigterm]]).variant(Holding),
+        Way::new("lockc-shell", Kind::Shell, &[&[Limit, Try]]).variant(Holding),
     ]
 }
 
@@ -249,10 +274,10 @@ fn http() -> Vec<Way> {
         Way::new("http", Kind::Http, &[&[Limit, Try, Client, Sigterm]]),
         Way::new("lock.sh", Kind::Script("sh", script), &[command])
             .needing(&["curl", "awk"])
-            .variant(),
+            .variant(Session),
         Way::new("lock.py", python, &[&[Limit, Try, Thread]])
             .needing(&["python3"])
-            .variant(),
+            .variant(Session),
     ]
 }
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ctypes
 import inspect
 import logging
 import os
@@ -20,6 +21,8 @@ import lockservice
 FORM, WAY = sys.argv[1:]
 LEASE = int(os.environ["CONTRACT_LEASE"])
 NAMES = os.environ["CONTRACT_NAMES"].split()
+AT_MOST = int(os.environ.get("CONTRACT_AT_MOST", "0")) or None
+HANGS = "CONTRACT_HANGS" in os.environ
 POLL_SECONDS = 0.1
 
 
@@ -64,18 +67,24 @@ def block_thread() -> None:
         time.sleep(POLL_SECONDS)
 
 
+def keep_the_gil() -> None:
+    """Waits in one C call, for 2 minutes at most: the thread that ends this process cannot run."""
+    script = b'for _ in $(seq 600); do [ -e "$CONTRACT_UNBLOCK" ] && break; sleep 0.2; done'
+    ctypes.PyDLL(None).system(script)
+
+
 def limit(order: str) -> float | None:
     return int(order.split()[1]) / 1000 if " " in order else None
 
 
 def lock(client: Any, names: list[str], timeout: float | None) -> Any:
     if WAY == "once":
-        return client.once(names[0], "key", timeout=timeout)
+        return client.once(names[0], "key", timeout=timeout, at_most=AT_MOST)
     if WAY == "forever":
-        return client.once(names[0], "key", timeout=timeout, remember="forever")
+        return client.once(names[0], "key", timeout=timeout, at_most=AT_MOST, remember="forever")
     if WAY == "lock":
-        return client.lock(names[0], timeout=timeout)
-    return getattr(client, f"lock_{WAY}")(names, timeout=timeout)
+        return client.lock(names[0], timeout=timeout, at_most=AT_MOST)
+    return getattr(client, f"lock_{WAY}")(names, timeout=timeout, at_most=AT_MOST)
 
 
 def acquire_ticket(client: Any, names: list[str], timeout: float | None) -> Any:
@@ -146,6 +155,9 @@ class Blocking:
 
     def work(self, held: lockservice.Held) -> None:
         say(f"held {held.token}")
+        if HANGS:
+            keep_the_gil()
+            return
         while True:
             try:
                 order = self.orders.get(timeout=POLL_SECONDS)
@@ -215,6 +227,9 @@ class Asyncio:
         self.is_working = True
         say(f"held {held.token}")
         try:
+            if HANGS:
+                keep_the_gil()
+                return
             while (order := await self.orders.get()) != "release":
                 if order == "again":
                     await (await self.enter(list(held.tokens), None)).__aenter__()

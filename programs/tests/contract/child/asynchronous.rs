@@ -1,7 +1,7 @@
 //! The drivers of the async client. Each way is written as the manual shows it.
 
 use std::convert::identity;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,11 +12,12 @@ use lockservice::{
 };
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 use super::errors::{acquired, not_due};
 use super::{
-    CAPACITY, Outcome, answer_check, block, builder, lease, limited, name, names, pause,
-    read_orders, say,
+    CAPACITY, Outcome, POLL, answer_check, at_most, block, builder, hang, hangs, lease, limited,
+    name, names, pause, read_orders, say,
 };
 use crate::protocol::{Order, Report};
 
@@ -41,7 +42,8 @@ struct Running<F> {
 }
 
 pub(super) fn run(way: &str) {
-    let (mut orders, runtime) = (read_orders(), current_thread());
+    let mut orders = read_orders();
+    let runtime = current_thread();
     if way == "guard-on-workers" {
         let workers = Builder::new_multi_thread()
             .worker_threads(2)
@@ -87,9 +89,9 @@ async fn serve<F: Future<Output = Outcome>>(
                 continue;
             }
         };
-        let (clerk, (work, inbox)) = (clerk.clone(), mpsc::channel(CAPACITY));
+        let (work, inbox) = mpsc::channel(CAPACITY);
         let future = Box::pin(way(Attempt {
-            clerk,
+            clerk: clerk.clone(),
             limit,
             orders: inbox,
         }));
@@ -168,7 +170,7 @@ async fn attempt(way: &str, it: Attempt) -> Outcome {
 }
 
 async fn guard(it: Attempt) -> Outcome {
-    let request = it.clerk.request(name());
+    let request = at_most!(it.clerk.request(name()));
     let guard = match it.limit {
         Some(Duration::ZERO) => acquired(request.try_acquire().await?)?,
         limit => limited!(request, limit).acquire().await?,
@@ -177,7 +179,7 @@ async fn guard(it: Attempt) -> Outcome {
 }
 
 async fn any(it: Attempt) -> Outcome {
-    let request = it.clerk.request_any(names());
+    let request = at_most!(it.clerk.request_any(names()));
     let guard = match it.limit {
         Some(Duration::ZERO) => acquired(request.try_acquire().await?)?,
         limit => limited!(request, limit).acquire().await?,
@@ -197,13 +199,31 @@ fn mutex(it: &Attempt) -> &'static CohortMutex {
     MUTEX.get_or_init(|| it.clerk.mutex(name()).expect("a name").turn(Duration::MAX))
 }
 
-/// Works as the second of two local holders.
+/// Works as the second of three local holders, so the lock is passed on under the cell's fault.
+/// The third releases it at once.
 async fn passed_mutex(it: Attempt) -> Outcome {
     let mutex = mutex(&it);
-    // Both queue before either holds, so this task does not wait for itself.
+    // All queue before any holds, so this task does not wait for itself.
     let first = async { mutex.lock().await.map(drop) };
-    let ((), second) = futures::future::try_join(first, mutex.lock()).await?;
-    hold_mutex(second, it).await
+    let mut third = pin!(mutex.lock());
+    let ((), second) = tokio::select! {
+        biased;
+        both = futures::future::try_join(first, mutex.lock()) => both?,
+        early = &mut third => {
+            drop(early?);
+            return Err(Report::Failed("the third task came before the second".to_owned()));
+        }
+    };
+    let token = second.token();
+    let Err(report) = hold_mutex(second, it).await else {
+        return Ok(third.await?.release().await?);
+    };
+    match timeout(POLL, third).await {
+        Ok(Ok(third)) if third.token() == token => Err(Report::Failed(format!(
+            "the lock was passed on after `{report}`"
+        ))),
+        _ => Err(report),
+    }
 }
 
 async fn hold_mutex(guard: CohortGuard, it: Attempt) -> Outcome {
@@ -215,7 +235,7 @@ async fn hold_mutex(guard: CohortGuard, it: Attempt) -> Outcome {
 }
 
 async fn all(it: Attempt) -> Outcome {
-    let request = it.clerk.request_all(names());
+    let request = at_most!(it.clerk.request_all(names()));
     let guards = match it.limit {
         Some(Duration::ZERO) => acquired(request.try_acquire().await?)?,
         limit => limited!(request, limit).acquire().await?,
@@ -228,19 +248,19 @@ async fn all(it: Attempt) -> Outcome {
 }
 
 async fn with_guard(it: Attempt) -> Outcome {
-    let request = limited!(it.clerk.request(name()), it.limit);
+    let request = limited!(at_most!(it.clerk.request(name())), it.limit);
     let work = async |guard: &LockGuard| it.work(guard.token(), || guard.state()).await;
     Ok(request.with_guard(work).await?)
 }
 
 async fn with_guard_blocking(it: Attempt) -> Outcome {
-    let request = limited!(it.clerk.request(name()), it.limit);
+    let request = limited!(at_most!(it.clerk.request(name())), it.limit);
     let work = |guard: &LockGuard| it.work_on_thread(guard.token(), || guard.state());
     Ok(request.with_guard_blocking(work).await?)
 }
 
 async fn once(it: Attempt, remember: fn(OnceRequest) -> OnceRequest) -> Outcome {
-    let request = limited!(remember(it.clerk.once(name(), "key")), it.limit);
+    let request = limited!(remember(at_most!(it.clerk.once(name(), "key"))), it.limit);
     let job = async |job: &OnceGuard| {
         it.work(job.token(), || job.state()).await;
         Ok(())
@@ -249,7 +269,7 @@ async fn once(it: Attempt, remember: fn(OnceRequest) -> OnceRequest) -> Outcome 
 }
 
 async fn once_on_thread(it: Attempt) -> Outcome {
-    let request = limited!(it.clerk.once(name(), "key"), it.limit);
+    let request = limited!(at_most!(it.clerk.once(name(), "key")), it.limit);
     let job = |job: &OnceGuard| -> Outcome {
         it.work_on_thread(job.token(), || job.state());
         Ok(())
@@ -258,7 +278,7 @@ async fn once_on_thread(it: Attempt) -> Outcome {
 }
 
 async fn any_on_thread(it: Attempt) -> Outcome {
-    let request = limited!(it.clerk.request_any(names()), it.limit);
+    let request = limited!(at_most!(it.clerk.request_any(names())), it.limit);
     let work = |guard: &LockGuard| it.work_on_thread(guard.token(), || guard.state());
     Ok(request.with_guard_blocking(work).await?)
 }
@@ -299,6 +319,9 @@ impl Attempt {
     /// Works until it is told to release, or is dropped.
     async fn work(mut self, token: Token, state: impl Fn() -> GuardState) {
         say(&Report::Held(Some(token)));
+        if hangs() {
+            return hang();
+        }
         loop {
             match next(&mut self.orders).await {
                 Order::Check => answer_check(state()),
@@ -315,7 +338,10 @@ impl Attempt {
     fn work_on_thread(mut self, token: Token, state: impl Fn() -> GuardState) {
         IS_ON_THREAD.store(true, Ordering::SeqCst);
         say(&Report::Held(Some(token)));
-        while state() != GuardState::Lost {
+        if hangs() {
+            hang();
+        }
+        while !hangs() && state() != GuardState::Lost {
             match self.orders.try_recv() {
                 Ok(Order::Check) => answer_check(state()),
                 Ok(Order::Again) => drop(Handle::current().block_on(self.clerk.acquire(name()))),

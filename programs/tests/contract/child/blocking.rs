@@ -8,7 +8,8 @@ use tokio::sync::mpsc;
 
 use super::errors::{acquired, not_due};
 use super::{
-    Outcome, answer_check, block, builder, lease, limited, name, names, pause, read_orders, say,
+    Outcome, answer_check, at_most, block, builder, hang, hangs, lease, limited, name, names,
+    pause, read_orders, say,
 };
 use crate::protocol::{Order, Report};
 
@@ -66,7 +67,7 @@ impl Driver {
     }
 
     fn guard(&mut self) -> Outcome {
-        let request = self.clerk.request(name());
+        let request = at_most!(self.clerk.request(name()));
         self.hold(match self.limit {
             Some(Duration::ZERO) => acquired(request.try_acquire()?)?,
             limit => limited!(request, limit).acquire()?,
@@ -74,7 +75,7 @@ impl Driver {
     }
 
     fn any(&mut self) -> Outcome {
-        let request = self.clerk.request_any(names());
+        let request = at_most!(self.clerk.request_any(names()));
         self.hold(match self.limit {
             Some(Duration::ZERO) => acquired(request.try_acquire()?)?,
             limit => limited!(request, limit).acquire()?,
@@ -87,7 +88,7 @@ impl Driver {
     }
 
     fn with_lock(&mut self) -> Outcome {
-        let request = limited!(self.clerk.request(name()), self.limit);
+        let request = limited!(at_most!(self.clerk.request(name())), self.limit);
         request.with_lock(|guard| self.work(guard.token(), || guard.state()))?
     }
 
@@ -97,6 +98,7 @@ impl Driver {
     }
 
     fn once(&mut self, request: OnceRequest) -> Outcome {
+        let request = at_most!(request);
         let once = match self.limit {
             Some(Duration::ZERO) => acquired(request.try_begin()?)?,
             limit => limited!(request, limit).begin()?,
@@ -133,6 +135,10 @@ impl Driver {
     /// Works until an order ends that. Returns `Ok` after a loss, so the way must report it.
     fn work(&mut self, token: Token, state: impl Fn() -> GuardState) -> Outcome {
         say(&Report::Held(Some(token)));
+        if hangs() {
+            hang();
+            return Ok(());
+        }
         while state() != GuardState::Lost {
             match self.orders.try_recv() {
                 Ok(Order::Check) => answer_check(state()),

@@ -117,6 +117,14 @@ fn pause() {
 
 fn block() {
     say(&Report::Blocked);
+    hang();
+}
+
+fn hangs() -> bool {
+    variable("CONTRACT_HANGS").is_some()
+}
+
+fn hang() {
     while !Path::new(&setting("CONTRACT_UNBLOCK")).exists() {
         pause();
     }
@@ -147,3 +155,14 @@ macro_rules! limited {
     };
 }
 use limited;
+
+/// Sets how long a request of any type may hold its lock, if the situation limits that.
+macro_rules! at_most {
+    ($request:expr) => {
+        match crate::variable("CONTRACT_AT_MOST") {
+            Some(it) => $request.at_most(Duration::from_secs(it.parse().expect("seconds"))),
+            None => $request,
+        }
+    };
+}
+use at_most;

@@ -1,7 +1,7 @@
 //! The command that a script runs under its lock.
 //!
 //! After SIGTERM it says `running`, and goes on until it is told to release. It always exits with
-//! 0, so that only the way can report a loss.
+//! 0, so that only the way can report a loss. Work that hangs ignores SIGTERM.
 
 use std::env::{args, current_exe};
 use std::io::{self, BufRead as _};
@@ -12,7 +12,7 @@ use tokio::net::UnixStream;
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::name;
+use super::{hangs, name};
 use crate::protocol::{Order, Report};
 use crate::{recipes, variable};
 
@@ -69,7 +69,7 @@ async fn work() -> io::Result<()> {
     loop {
         let report = tokio::select! {
             biased;
-            _ = terminate.recv(), if !is_told => Report::Running,
+            _ = terminate.recv(), if !is_told && !hangs() => Report::Running,
             line = orders.next_line() => match line?.as_deref().map(Order::parse) {
                 Some(Order::Check) if is_told => Report::Idle,
                 Some(Order::Check) => Report::Working,

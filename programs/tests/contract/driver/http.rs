@@ -43,6 +43,8 @@ struct Client {
     session: String,
     /// How long a server may be silent before the next one is asked.
     silence: Duration,
+    /// Why the last connection failed.
+    failure: String,
 }
 
 pub(super) async fn serve(launcher: &Launcher, link: &mut Link) -> Verdict {
@@ -78,7 +80,7 @@ async fn attempt(
         order = work(link) => order,
     };
     if order == Order::Kill {
-        return Ok(Report::Failed("the client was killed".to_owned()));
+        return Ok(Report::Defunct("the client was killed".to_owned()));
     }
     let deadline = Instant::now() + launcher.lease;
     let held = client.renew(token, deadline).await;
@@ -105,6 +107,7 @@ impl Client {
             connection: None,
             session: String::new(),
             silence: LONGEST_WAIT.min(launcher.lease / 4),
+            failure: String::new(),
         })
     }
 
@@ -113,10 +116,12 @@ impl Client {
         limit: Option<Duration>,
         launcher: &Launcher,
     ) -> Result<u64, Report> {
-        let (begun, name, lease) = (Instant::now(), &launcher.names[0], launcher.lease.as_secs());
+        let name = &launcher.names[0];
+        let lease = launcher.lease.as_secs();
         let wait = limit.unwrap_or(LONGEST_WAIT);
         let query = format!("name={name}&lease={lease}&wait={}ms", wait.as_millis());
-        let (request, mut answered) = (format!("POST /v1/locks/acquire?{query}"), begun);
+        let request = format!("POST /v1/locks/acquire?{query}");
+        let mut answered = Instant::now();
         let margin = limit
             .filter(|it| !it.is_zero())
             .map_or(self.silence, |_| MARGIN);
@@ -130,8 +135,12 @@ impl Client {
                 Some((409, _)) if limit.is_some() => return Err(Report::Busy),
                 Some((409, _)) => answered = Instant::now(),
                 Some((_, error)) => return Err(Report::Failed(error.to_string())),
+                // No retry mends a refused certificate.
+                None if self.failure.contains("Certificate") => {
+                    return Err(Report::Failed(self.failure.clone()));
+                }
                 None if answered.elapsed() < limit.unwrap_or(PATIENCE / 2) => {}
-                None => return Err(Report::Unavailable("no server responded".to_owned())),
+                None => return Err(Report::Unavailable(self.failure.clone())),
             }
         }
     }
@@ -173,6 +182,7 @@ impl Client {
     async fn try_ask(&mut self, request: &str, limit: Duration) -> Option<Response> {
         match timeout(limit, self.exchange(request)).await {
             Ok(Ok(response @ (..500, _))) => return Some(response),
+            Ok(Err(error)) => self.failure = error.to_string(),
             _ => self.connection = None,
         }
         self.addresses.rotate_left(1);
@@ -214,10 +224,8 @@ impl Client {
 fn connector(ca: &str, cert: &str, key: &str) -> Verdict<TlsConnector> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(ca)?)?;
-    let (cert, key) = (
-        CertificateDer::from_pem_file(cert)?,
-        PrivateKeyDer::from_pem_file(key)?,
-    );
+    let cert = CertificateDer::from_pem_file(cert)?;
+    let key = PrivateKeyDer::from_pem_file(key)?;
     #[expect(deprecated, reason = "the library uses the same")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config =

@@ -59,6 +59,8 @@ impl Launcher {
                 "CONTRACT_UNBLOCK",
                 launcher.unblock().to_str().map(Into::into),
             ),
+            ("CONTRACT_AT_MOST", situation.at_most.map(seconds)),
+            ("CONTRACT_HANGS", situation.hangs.then(|| "true".to_owned())),
             ("CONTRACT_NESTING", situation.nesting.map(Into::into)),
         ];
         let settings = settings.into_iter();

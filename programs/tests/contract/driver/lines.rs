@@ -34,7 +34,7 @@ pub(super) async fn relay(
     link.say(if process.is_terminated {
         Report::Cancelled
     } else {
-        Report::Failed(format!("the driver has exited: {status}"))
+        Report::Defunct(format!("the driver has exited: {status}"))
     });
     Ok(())
 }

@@ -58,7 +58,7 @@ pub(super) async fn ticket(
     Ok(match order {
         Order::Release => report_of(lockc("release").await?, true, launcher),
         Order::Terminate => lockc("release").await.map(|_| Report::Cancelled)?,
-        _ => Report::Failed("the script was killed".to_owned()),
+        _ => Report::Defunct("the script was killed".to_owned()),
     })
 }
 
@@ -97,7 +97,8 @@ pub(super) async fn shell(
         command.args(timeout.map(|it| format!("--timeout={}ms", it.as_millis())));
         *shell = Some(launcher.spawn(command.arg("shell"))?);
     }
-    let (shell, name) = (shell.as_mut().expect("it was started"), &launcher.names[0]);
+    let shell = shell.as_mut().expect("it was started");
+    let name = &launcher.names[0];
     let verb = if limit == Some(Duration::ZERO) {
         "try"
     } else {
@@ -116,7 +117,9 @@ pub(super) async fn shell(
 }
 
 fn report_of_shell(answer: Option<String>) -> Report {
-    let answer = answer.unwrap_or_else(|| "the shell has exited".to_owned());
+    let Some(answer) = answer else {
+        return Report::Defunct("the shell has exited".to_owned());
+    };
     let has = |words: [&str; 2]| words.iter().any(|it| answer.contains(it));
     match answer.parse() {
         Ok(token) => Report::Held(Some(token)),

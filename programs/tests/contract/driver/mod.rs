@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
 pub(crate) use self::launcher::Launcher;
+use crate::control::Control;
 use crate::protocol::{Order, Report};
 use crate::wait::{Verdict, ensure, within};
 use crate::ways::{Kind, Way};
@@ -31,7 +32,7 @@ const SHOWN_LINES: usize = 12;
 pub(crate) struct Driver {
     orders: mpsc::Sender<Order>,
     reports: mpsc::Receiver<Report>,
-    /// A report that ended the work, and came in place of the answer to a check.
+    /// A report that was only awaited, or came in place of the answer to a check.
     unread: Option<Report>,
     begun: Instant,
     dialogue: Vec<(Duration, String)>,
@@ -46,7 +47,8 @@ struct Link {
 impl Driver {
     /// Also returns the future that drives the way. It completes only with an error.
     pub(crate) fn new(way: &Way, launcher: &Launcher) -> (Self, impl Future<Output = Verdict>) {
-        let ((orders, taken), (said, reports)) = (mpsc::channel(CAPACITY), mpsc::channel(CAPACITY));
+        let (orders, taken) = mpsc::channel(CAPACITY);
+        let (said, reports) = mpsc::channel(CAPACITY);
         let driver = Self {
             orders,
             reports,
@@ -93,6 +95,16 @@ impl Driver {
         }
     }
 
+    /// Checks that the next report comes within `bound`, and leaves it unread.
+    pub(crate) async fn reports_within(
+        &mut self,
+        bound: Duration,
+        control: Control<'_>,
+    ) -> Verdict {
+        self.unread = Some(control.within(bound, "a report", self.report()).await?);
+        Ok(())
+    }
+
     pub(crate) fn try_report(&mut self) -> Option<Report> {
         let report = self.reports.try_recv().ok()?;
         Some(self.note(report))
@@ -133,9 +145,10 @@ async fn drive(kind: &Kind, launcher: &Launcher, mut link: Link) -> Verdict {
     }
     let mut shell = None;
     loop {
-        let (limit, link) = (link.next_attempt().await, &mut link);
+        let limit = link.next_attempt().await;
+        let link = &mut link;
         let report = match kind {
-            Kind::Lines(..) | Kind::Http => Report::Failed("the driver has exited".to_owned()),
+            Kind::Lines(..) | Kind::Http => Report::Defunct("the driver has exited".to_owned()),
             Kind::Script(name, text) => script::attempt(name, text, limit, launcher, link).await?,
             Kind::Ticket(options) => lockc::ticket(options, limit, launcher, link).await?,
             Kind::Elect => lockc::elect(launcher, link).await?,

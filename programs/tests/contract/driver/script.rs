@@ -17,7 +17,7 @@ use super::{Launcher, Link};
 use crate::child::{ROLE, SOCKET, WORK};
 use crate::protocol::{Order, Report};
 use crate::recipes;
-use crate::wait::Verdict;
+use crate::wait::{Verdict, ensure};
 
 /// The connection of the work, while that runs.
 #[derive(Default)]
@@ -37,10 +37,17 @@ pub(super) async fn attempt(
     // In whole seconds, which every way takes.
     command.envs(limit.map(|it| ("CONTRACT_WAIT", it.as_millis().div_ceil(1_000).to_string())));
     let mut process = launcher.spawn(&mut command)?;
-    let (mut work, mut status, mut has_begun) = (Work::default(), None, false);
+    let mut work = Work::default();
+    let mut status: Option<ExitStatus> = None;
+    let mut has_begun = false;
     loop {
         if let (Some(status), None) = (status, &work.0) {
             let report = report_of(status, has_begun, launcher);
+            let is_lost_with_1 = report == Report::Lost && status.code() == Some(1);
+            ensure!(
+                !is_lost_with_1 || script.contains("lockc release"),
+                "expected the exit code 75 for a loss, found 1"
+            );
             return Ok(if process.is_terminated {
                 Report::Cancelled
             } else {
@@ -50,7 +57,8 @@ pub(super) async fn attempt(
         tokio::select! {
             biased;
             accepted = listener.accept() => {
-                (work, has_begun) = (Work(Some(BufReader::new(accepted?.0).lines())), true);
+                work = Work(Some(BufReader::new(accepted?.0).lines()));
+                has_begun = true;
             }
             report = work.report() => match report {
                 // Only work that the table has signalled is slow to stop.
@@ -80,19 +88,20 @@ fn install(launcher: &Launcher) -> Verdict<UnixListener> {
 
 /// What the exit code of `lockc`, or of a script around it, tells its caller.
 pub(super) fn report_of(status: ExitStatus, has_begun: bool, launcher: &Launcher) -> Report {
+    let why = || format!("{status}: {}", launcher.stderr());
     match (status.code(), has_begun) {
         (Some(0), true) => Report::Released,
         (Some(1 | 75), true) => Report::Lost,
         // `lock.sh` keeps the status of a command that its signals have ended.
         (Some(128..), true) if launcher.stderr().contains("the lock was lost") => Report::Lost,
-        (Some(69), _) => Report::Unavailable(status.to_string()),
+        (Some(69), _) => Report::Unavailable(why()),
         // `lock.sh` has one code for all its failures.
         (Some(1), false) => match launcher.stderr().rsplit_once("lock.sh: ") {
             Some((_, why)) if why.starts_with("no server") => Report::Unavailable(why.to_owned()),
             Some((_, why)) if !why.contains("\"held\"") => Report::Failed(why.to_owned()),
             _ => Report::Busy,
         },
-        _ => Report::Failed(status.to_string()),
+        _ => Report::Failed(why()),
     }
 }
 

@@ -1,5 +1,6 @@
 //! The situations: the rows of the table. Each is written once, for all ways.
 
+mod hold_limit;
 mod network;
 mod program;
 mod servers;
@@ -11,7 +12,7 @@ use futures::future::LocalBoxFuture;
 use crate::scene::Scene;
 use crate::servers::Fault;
 use crate::wait::Verdict;
-use crate::ways::{Ability, Way};
+use crate::ways::{Ability, Layer, Way};
 
 /// No test waits it out, so a lock that comes free was released.
 pub(crate) const LONG_LEASE: Duration = Duration::from_hours(1);
@@ -49,14 +50,23 @@ pub(crate) struct Situation {
     pub(crate) choices: usize,
     /// How a command starts its work, if not in its own process.
     pub(crate) nesting: Option<&'static str>,
-    /// Whether the variants of a way meet it by default too.
-    pub(crate) is_basic: bool,
+    /// The longest time for which the way may hold its lock.
+    pub(crate) at_most: Option<Duration>,
+    /// Whether the work hangs as soon as it has begun.
+    pub(crate) hangs: bool,
+    /// The layer of a client that has to cope with it.
+    pub(crate) layer: Layer,
     /// Whether it waits for no lease or timeout, and so can start last.
     pub(crate) is_quick: bool,
 }
 
 pub(crate) fn all() -> Vec<Situation> {
-    let all = [servers::all(), network::all(), program::all()];
+    let all = [
+        servers::all(),
+        network::all(),
+        program::all(),
+        hold_limit::all(),
+    ];
     all.into_iter().flatten().collect()
 }
 
@@ -76,14 +86,16 @@ impl Situation {
             timeout: Some(LONG_TIMEOUT),
             choices: 3,
             nesting: None,
-            is_basic: false,
+            at_most: None,
+            hangs: false,
+            layer: Layer::Holding,
             is_quick: false,
         }
     }
 
-    /// Whether this can happen to that way.
+    /// Whether this can happen to that way, and reaches code that the way has of its own.
     pub(crate) fn meets(&self, way: &Way) -> bool {
-        self.needs.iter().all(|ability| way.can(*ability))
+        self.layer <= way.layer && self.needs.iter().all(|ability| way.can(*ability))
     }
 
     fn needing(self, needs: &'static [Ability]) -> Self {
@@ -91,7 +103,11 @@ impl Situation {
     }
 
     fn after(self, fault: Fault) -> Self {
-        Self { fault, ..self }
+        Self {
+            fault,
+            layer: Layer::Session,
+            ..self
+        }
     }
 
     fn lease(self, lease: Duration) -> Self {
@@ -107,9 +123,8 @@ impl Situation {
         self
     }
 
-    const fn basic(mut self) -> Self {
-        self.is_basic = true;
-        self
+    fn layer(self, layer: Layer) -> Self {
+        Self { layer, ..self }
     }
 
     const fn quick(mut self) -> Self {

@@ -11,14 +11,18 @@ use tokio::time::{Instant, sleep};
 use super::{ROOMY_LEASE, SHORT_LEASE, SHORT_TIMEOUT, Situation};
 use crate::protocol::{Order, Report};
 use crate::scene::Scene;
-use crate::wait::{Verdict, ensure, until};
-use crate::ways::Ability;
+use crate::wait::{Verdict, ensure};
+use crate::ways::{Ability, Layer};
 
 /// Longer than a call, its clean-up and a last try of that, and than the default lease.
 const OUTAGE: Duration = Duration::from_secs(13);
 
-/// A time limit that no request for many locks keeps if it asks for one after the other.
-const LIMIT: Duration = Duration::from_millis(500);
+/// A time limit that no request for many locks keeps if it asks for one after the other. It is
+/// in whole seconds, which every way takes.
+const LIMIT: Duration = Duration::from_secs(1);
+
+/// A time limit within which the judge sees a request in the queue.
+const QUEUE_LIMIT: Duration = Duration::from_secs(2);
 
 /// How much later than its limit a request may end. `docs/contract.md` states it.
 const MARGIN: Duration = Duration::from_secs(3);
@@ -31,14 +35,20 @@ pub(super) fn all() -> Vec<Situation> {
     let long = |it: Situation| it.lease(SHORT_LEASE);
     let timed = |it: Situation| it.needing(&[Ability::Limit]).timeout(None);
     let all = [
-        short(Situation::new("short_cut/holder", short_cut_holder)).lease(ROOMY_LEASE),
+        short(Situation::new("short_cut/holder", short_cut_holder))
+            .lease(ROOMY_LEASE)
+            .layer(Layer::Session),
         short(Situation::new("short_cut/waiter", short_cut_waiter)),
         short(Situation::new("short_cut/releaser", short_cut_releaser)),
         short(Situation::new("short_cut/timeout", short_cut_timeout)).needing(&[Ability::Limit]),
+        timed(Situation::new("short_cut/deadline", short_cut_deadline)).quick(),
         long(Situation::new("long_cut/waiter", long_cut_waiter)),
         long(Situation::new("long_cut/holder", long_cut_holder)),
         long(Situation::new("long_cut/releaser", long_cut_releaser)),
         timed(Situation::new("no_server/timeout", no_server)).quick(),
+        timed(Situation::new("no_server/try", no_server_for_a_try))
+            .needing(&[Ability::ZeroLimit])
+            .quick(),
         Situation {
             choices: 64,
             ..timed(Situation::new("distant/timeout", distant)).quick()
@@ -88,19 +98,36 @@ async fn short_cut_releaser(scene: &mut Scene<'_>) -> Verdict {
 
 /// Its time limit ends during the cut, and then its turn comes.
 async fn short_cut_timeout(scene: &mut Scene<'_>) -> Verdict {
-    let judge = scene.wait(Some(SHORT_TIMEOUT / 2)).await?;
+    let judge = scene.wait(Some(QUEUE_LIMIT)).await?;
     scene.network(Proxy::cut);
     let outage = sleep(OUTAGE);
-    let report = scene.driver.report().await?;
-    let has_given_up = matches!(report, Report::Busy | Report::Unavailable(_));
-    ensure!(has_given_up, "expected a timeout, found `{report}`");
+    times_out(scene).await?;
     outage.await;
     judge.release().await?;
     scene.network(Proxy::mend);
     scene.comes_free().await
 }
 
-/// It may queue again or fail, but what it says is true.
+/// Its time limit ends during the cut, so it cannot leave the queue before it returns.
+async fn short_cut_deadline(scene: &mut Scene<'_>) -> Verdict {
+    let _judge = scene.wait(Some(QUEUE_LIMIT)).await?;
+    scene.network(Proxy::cut);
+    scene
+        .driver
+        .reports_within(QUEUE_LIMIT + MARGIN, scene.control)
+        .await?;
+    times_out(scene).await
+}
+
+/// Both causes are true of a waiter that is cut off.
+async fn times_out(scene: &mut Scene<'_>) -> Verdict {
+    let report = scene.driver.report().await?;
+    let has_given_up = matches!(report, Report::Busy | Report::Unavailable(_));
+    ensure!(has_given_up, "expected a timeout, found `{report}`");
+    Ok(())
+}
+
+/// It may queue again, or fail with the true cause.
 async fn long_cut_waiter(scene: &mut Scene<'_>) -> Verdict {
     let judge = scene.wait(None).await?;
     scene.network(Proxy::cut);
@@ -109,7 +136,8 @@ async fn long_cut_waiter(scene: &mut Scene<'_>) -> Verdict {
     scene.network(Proxy::mend);
     judge.release().await?;
     match scene.driver.report().await? {
-        Report::Unavailable(_) | Report::Failed(_) => scene.comes_free().await,
+        Report::Unavailable(_) => scene.comes_free().await,
+        Report::Failed(why) if why.contains("the session was lost") => scene.comes_free().await,
         report => scene.confirm(&report).await,
     }
 }
@@ -138,6 +166,15 @@ async fn no_server(scene: &mut Scene<'_>) -> Verdict {
     ends_on_time(scene, LIMIT, |it| matches!(it, Report::Unavailable(_))).await
 }
 
+async fn no_server_for_a_try(scene: &mut Scene<'_>) -> Verdict {
+    scene.network(Proxy::blackhole);
+    scene.has_started();
+    ends_on_time(scene, Duration::ZERO, |it| {
+        matches!(it, Report::Unavailable(_))
+    })
+    .await
+}
+
 async fn distant(scene: &mut Scene<'_>) -> Verdict {
     let _judge = scene.take_over().await?;
     for direction in [Direction::Requests, Direction::Replies] {
@@ -151,25 +188,24 @@ async fn distant(scene: &mut Scene<'_>) -> Verdict {
     scene.leaves_the_queue().await
 }
 
-/// Repeats a request until one ends on time with the true cause. A busy machine can make any one
-/// of them late, or silence its servers, but cannot make it early.
+/// Checks that one request ends on time with the true cause. A busy machine can make it late, or
+/// silence its servers, but cannot make it early.
 async fn ends_on_time(
     scene: &mut Scene<'_>,
     limit: Duration,
     is_cause: fn(&Report) -> bool,
 ) -> Verdict {
-    let is_on_time = async || {
-        let begun = Instant::now();
-        scene.driver.tell(Order::Acquire(Some(limit)));
+    let begun = Instant::now();
+    scene.driver.tell(Order::Acquire(Some(limit)));
+    let ended = async {
         let report = scene.driver.report().await?;
-        let has_given_up = matches!(report, Report::Busy | Report::Unavailable(_));
-        ensure!(has_given_up, "expected a timeout, found `{report}`");
-        ensure!(begun.elapsed() >= limit, "it gave up early");
-        Ok(is_cause(&report) && begun.elapsed() <= limit + MARGIN)
+        ensure!(is_cause(&report), "`{report}` is not the true cause");
+        Ok(())
     };
-    until(
-        "a request that ends on time, with the true cause",
-        is_on_time,
-    )
-    .await
+    scene
+        .control
+        .within(limit + MARGIN, "the end of the request", ended)
+        .await?;
+    ensure!(begun.elapsed() >= limit, "it gave up early");
+    Ok(())
 }

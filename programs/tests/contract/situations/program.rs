@@ -9,8 +9,12 @@ use super::{MOMENT, SHORT_LEASE, Situation};
 use crate::child::{IN_BACKGROUND, IN_SUBGROUP};
 use crate::protocol::{Order, Report};
 use crate::scene::Scene;
-use crate::wait::{Verdict, ensure, until};
+use crate::wait::{Verdict, ensure};
 use crate::ways::Ability::{Any, Async, Cancel, End, Processes, Sigterm, Thread, Try};
+use crate::ways::Layer;
+
+/// How long a dead waiter may delay its queue. `docs/contract.md` states it.
+const DEAD_WAITER: Duration = Duration::from_secs(10);
 
 pub(super) fn all() -> Vec<Situation> {
     let waiter = |name, order| {
@@ -30,10 +34,10 @@ pub(super) fn all() -> Vec<Situation> {
     let slow = [
         Situation::new("blocked/waiter", blocked_waiter).needing(&[Async]),
         Situation::new("blocked/holder", blocked_holder).needing(&[Thread]),
-        Situation::new("killed/holder", killed_holder),
+        Situation::new("killed/holder", killed_holder).layer(Layer::Session),
         nested(
             IN_SUBGROUP,
-            Situation::new("subgroup/killed", killed_holder),
+            Situation::new("subgroup/killed", killed_holder).layer(Layer::Surface),
         ),
         nested(
             IN_SUBGROUP,
@@ -44,19 +48,22 @@ pub(super) fn all() -> Vec<Situation> {
         waiter("cancelled/waiter", Order::Cancel).needing(&[Cancel]),
         Situation::new("cancelled/holder", cancelled_holder)
             .needing(&[Thread])
-            .basic(),
+            .layer(Layer::Surface),
         Situation::new("cancelled/releaser", cancelled_releaser)
             .needing(&[Cancel])
             .with_proxies(),
         Situation::new("blocked/releaser", blocked_releaser)
             .needing(&[Thread])
-            .basic(),
+            .layer(Layer::Surface),
         waiter("ended/waiter", Order::End).needing(&[End]),
         holder("ended/holder", Order::End).needing(&[End]),
         waiter("terminated/waiter", Order::Terminate).needing(&[Sigterm]),
         holder("terminated/holder", Order::Terminate).needing(&[Sigterm]),
         Situation::new("reentry/holder", reentry),
-        nested(IN_SUBGROUP, holder("subgroup/terminated", Order::Terminate)),
+        nested(
+            IN_SUBGROUP,
+            holder("subgroup/terminated", Order::Terminate).layer(Layer::Surface),
+        ),
         nested(
             IN_BACKGROUND,
             Situation::new("background/holder", background),
@@ -77,8 +84,12 @@ async fn waiter_gives_up(scene: &mut Scene<'_>, order: Order) -> Verdict {
 
 async fn holder_gives_up(scene: &mut Scene<'_>, order: Order) -> Verdict {
     scene.hold().await?;
-    scene.give_up(order).await?;
-    scene.comes_free().await
+    let is_cut_short = scene.give_up(order).await?;
+    scene.comes_free().await?;
+    if is_cut_short {
+        scene.has_no_record().await?;
+    }
+    Ok(())
 }
 
 async fn cancelled_holder(scene: &mut Scene<'_>) -> Verdict {
@@ -103,7 +114,15 @@ async fn cancelled_releaser(scene: &mut Scene<'_>) -> Verdict {
     sleep(MOMENT).await;
     scene.driver.tell(Order::Cancel);
     // A way may have left its release to the background, and said `released` already.
-    scene.driver.report().await?;
+    let report = scene.driver.report().await?;
+    let is_true = matches!(
+        report,
+        Report::Cancelled | Report::Released | Report::Running
+    );
+    ensure!(
+        is_true,
+        "expected `cancelled` or `released`, found `{report}`"
+    );
     scene.network(Proxy::mend);
     scene.comes_free().await
 }
@@ -144,14 +163,24 @@ async fn killed_waiter(scene: &mut Scene<'_>) -> Verdict {
     let judge = scene.wait(None).await?;
     scene.driver.tell(Order::Kill);
     scene.driver.report().await?;
-    judge.release().await?;
-    scene.take_over().await.map(drop)
+    let next_turn = async {
+        judge.release().await?;
+        scene.take_over().await.map(drop)
+    };
+    scene
+        .control
+        .within(DEAD_WAITER, "the next waiter's turn", next_turn)
+        .await
 }
 
 async fn killed_holder(scene: &mut Scene<'_>) -> Verdict {
     scene.hold().await?;
     scene.driver.tell(Order::Kill);
-    let _judge = scene.has_stopped_for_the_judge().await?;
+    let _judge = scene
+        .control
+        .within(SHORT_LEASE, "the next holder's turn", scene.take_over())
+        .await?;
+    scene.has_stopped().await?;
     scene.has_no_record().await
 }
 
@@ -159,10 +188,11 @@ async fn killed_holder(scene: &mut Scene<'_>) -> Verdict {
 async fn broken_subgroup(scene: &mut Scene<'_>) -> Verdict {
     scene.hold().await?;
     scene.break_all().await?;
-    until("the end of the work", async || {
-        Ok(!scene.driver.is_working().await?)
-    })
-    .await?;
+    // A script's report comes only when its work has exited too.
+    scene
+        .driver
+        .reports_within(SHORT_LEASE / 2, scene.control)
+        .await?;
     scene.driver.expect(Report::Lost).await
 }
 
@@ -183,8 +213,14 @@ async fn background(scene: &mut Scene<'_>) -> Verdict {
     scene.has_started();
     let _judge = scene.has_stopped_for_the_judge().await?;
     scene.driver.expect(Report::Released).await?;
+    let stderr = scene.launcher.stderr();
+    let notice = stderr
+        .lines()
+        .find_map(|it| it.split_once("terminated processes that outlived the command"));
+    // Only Linux names the processes. The child runs this program.
+    let names_child = |names: &str| names.contains("contract") || !cfg!(target_os = "linux");
     ensure!(
-        !scene.launcher.stderr().is_empty(),
+        notice.is_some_and(|(_, names)| names_child(names)),
         "the child was ended without a word"
     );
     Ok(())

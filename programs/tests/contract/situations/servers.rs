@@ -7,7 +7,7 @@ use crate::protocol::{Order, Report};
 use crate::scene::Scene;
 use crate::servers::Fault;
 use crate::wait::{Verdict, ensure};
-use crate::ways::Ability;
+use crate::ways::{Ability, Layer};
 
 pub(super) fn all() -> Vec<Situation> {
     let killed = |it: Situation| it.after(Fault::LeaderKilled);
@@ -19,10 +19,12 @@ pub(super) fn all() -> Vec<Situation> {
     let waiter = |name| Situation::new(name, waiter).lease(ROOMY_LEASE);
     let holder = |name| Situation::new(name, holder).lease(ROOMY_LEASE);
     vec![
-        Situation::new("healthy/holder", healthy).basic().quick(),
-        killed(waiter("leader_killed/waiter")),
+        Situation::new("healthy/holder", healthy)
+            .layer(Layer::Surface)
+            .quick(),
+        killed(waiter("leader_killed/waiter")).layer(Layer::Holding),
         killed(holder("leader_killed/holder")),
-        killed(Situation::new("leader_killed/releaser", releaser)),
+        killed(Situation::new("leader_killed/releaser", releaser)).layer(Layer::Holding),
         hung(waiter("leader_hung/waiter")),
         hung(holder("leader_hung/holder")),
         hung(Situation::new("leader_hung/releaser", releaser)),
@@ -31,6 +33,7 @@ pub(super) fn all() -> Vec<Situation> {
         holder("connection_limit/holder").after(Fault::ConnectionLimit),
         Situation::new("connection_limit/idle", without_new_connections)
             .needing(&[Ability::Client])
+            .layer(Layer::Session)
             .lease(ROOMY_LEASE)
             .with_proxies(),
         of("sessions", waiter("session_quota/waiter")),
@@ -41,10 +44,12 @@ pub(super) fn all() -> Vec<Situation> {
         ),
         of("calls", holder("call_quota/holder")),
         of("leaver", Situation::new("revoked/holder", revoked_holder)).lease(SHORT_LEASE),
-        of("leaver", Situation::new("revoked/idle", revoked_client)).timeout(Some(SHORT_TIMEOUT)),
+        of("leaver", Situation::new("revoked/idle", revoked_client))
+            .timeout(Some(SHORT_TIMEOUT))
+            .layer(Layer::Holding),
         Situation::new("broken/holder", broken_holder)
             .lease(SHORT_LEASE)
-            .basic()
+            .layer(Layer::Surface)
             .quick(),
         Situation::new("broken/releaser", broken_releaser)
             .with_proxies()
@@ -100,21 +105,41 @@ async fn revoked_holder(scene: &mut Scene<'_>) -> Verdict {
     scene.has_lost_to(judge).await
 }
 
-/// A client has connections from before the revocation, and its lease outlasts the test.
+/// A client has connections from before the revocation, and its lease outlasts the test. Its first
+/// attempt shows that the revocation is what fails the second.
 async fn revoked_client(scene: &mut Scene<'_>) -> Verdict {
+    let control = scene.control;
+    scene.hold().await?;
+    control.beside(scene.finish()).await?;
+    scene.break_all().await?;
     scene.fault().await?;
     scene.driver.tell(Order::Acquire(None));
-    let report = scene.driver.report().await?;
+    let refused = async {
+        let report = scene.driver.report().await?;
+        if let Report::Unavailable(why) | Report::Failed(why) = &report {
+            ensure!(
+                why.to_lowercase().contains("revoked"),
+                "the error does not name the revocation"
+            );
+        }
+        Ok(report)
+    };
+    let report = control.beside(refused).await?;
     let is_refused = matches!(report, Report::Unavailable(_) | Report::Failed(_));
-    ensure!(is_refused, "expected an error, found `{report}`");
+    ensure!(is_refused, "expected a refusal, found `{report}`");
     ensure!(scene.is_free().await?, "the request was executed");
     Ok(())
 }
 
+/// The next renewal tells the holder at the latest, long before its lease would end.
 async fn broken_holder(scene: &mut Scene<'_>) -> Verdict {
     scene.hold().await?;
     scene.break_all().await?;
     let judge = scene.take_over().await?;
+    scene
+        .driver
+        .reports_within(SHORT_LEASE / 2, scene.control)
+        .await?;
     scene.has_lost_to(judge).await
 }
 
