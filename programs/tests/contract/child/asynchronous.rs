@@ -155,6 +155,7 @@ async fn attempt(way: &str, it: Attempt) -> Outcome {
         "with-guard" => with_guard(it).await,
         "with-guard-blocking" => with_guard_blocking(it).await,
         "mutex" => hold_mutex(mutex(&it).lock().await?, it).await,
+        "mutex-with-guard" => mutex_with_guard(it).await,
         "mutex-passed" => passed_mutex(it).await,
         "all" => all(it).await,
         "any" => any(it).await,
@@ -197,6 +198,12 @@ async fn hold(guard: LockGuard, it: Attempt) -> Outcome {
 
 fn mutex(it: &Attempt) -> &'static CohortMutex {
     MUTEX.get_or_init(|| it.clerk.mutex(name()).expect("a name").turn(Duration::MAX))
+}
+
+async fn mutex_with_guard(it: Attempt) -> Outcome {
+    let mutex = mutex(&it);
+    let work = async |guard: &CohortGuard| it.work(guard.token(), || guard.state()).await;
+    Ok(mutex.with_guard(work).await?)
 }
 
 /// Works as the second of three local holders, so the lock is passed on under the cell's fault.
