@@ -25,7 +25,9 @@ const TURN_MS = 1500;
 const WARM_UP_MS = 3000;
 const START_MS = 20_000;
 
-const UNLOCK = `if redis.call("get", KEYS[1]) == ARGV[1] then return redis.call("del", KEYS[1]) end`;
+const UNLOCK = `if redis.call("get", KEYS[1]) == ARGV[1] then
+  return redis.call("del", KEYS[1])
+end`;
 
 type Cycle = (name: string) => Promise<void>;
 

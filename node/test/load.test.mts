@@ -13,17 +13,33 @@ const client = (urls: string, { timeoutMs = 60_000 } = {}) =>
   new Client({ urls, leaseMs: 600_000, timeoutMs });
 
 const CASES: Record<string, (t: TestContext) => Promise<void>> = {
-  async "requests that hang keep to their connections, and delay no renewal"(t) {
+  async "requests that hang are few, are seldom hedged, and delay no renewal"(t) {
     const isLeader = (parameters: URLSearchParams) => parameters.get("name") === "leader";
     const server = await mock(t, { try: (_, it) => (isLeader(it) ? GRANTED : undefined) });
     await using locks = client(server.url);
     const leader = await locks.acquire("leader");
     void Promise.allSettled(Array.from({ length: 1000 }, (_, index) => locks.acquire(`${index}`)));
-    await until(() => server.dropped.includes("try"));
+    const start = performance.now();
+    await until(() => server.count("try") > 32);
     const renewals = server.count("renew");
-    await until(() => server.count("renew") > renewals);
-    assert.ok(server.steps.length - server.answered.length - server.dropped.length < 200);
+    await until(() => server.count("renew") > renewals + 64);
+    const hedges = server.count("try") - 1 - 32;
+    assert.ok(hedges <= 32 + 8 + (performance.now() - start) / 1000, `${hedges} hedges`);
     await leader.release();
+  },
+
+  async "fewer acquires are sent while a renewal is late"(t) {
+    const names = new Set<string | null>();
+    const server = await mock(t, {
+      try: (_, parameters) => (names.add(parameters.get("name")).size === 1 ? GRANTED : undefined),
+      renew: () => undefined,
+    });
+    await using locks = client(server.url);
+    await locks.acquire("leader");
+    await until(() => server.count("renew") > 1);
+    void Promise.allSettled(Array.from({ length: 32 }, (_, index) => locks.acquire(`${index}`)));
+    await until(() => names.size >= 1 + 4 && server.count("try") > 2 * names.size);
+    assert.equal(names.size, 1 + 4);
   },
 
   async "a burst may take longer than the timeout, while the servers answer"(t) {

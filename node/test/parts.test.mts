@@ -9,6 +9,7 @@ import { HeldLock } from "../src/lock";
 import type { Command, Grant, Outcome, Report, Terms } from "../src/messages";
 import type { Task } from "../src/task";
 import { timing } from "../src/timing";
+import { HedgeBudget } from "../src/worker/hedge-budget";
 import { parseResponse } from "../src/worker/response";
 import { Semaphore } from "../src/worker/semaphore";
 import { PATIENCE, until } from "./support/programs.mjs";
@@ -124,6 +125,17 @@ test("an overloaded lane serves the newest first, and now and then the oldest", 
   };
   assert.equal(await served(false), "0 1 2 3 4 5 6 7 8 9 10 11");
   assert.equal(await served(true), "0 11 10 9 8 7 6 5 2 4 3");
+});
+
+test("hedges are rationed, unless they get prompt responses", () => {
+  const budget = new HedgeBudget(250);
+  const hedges = (time: number) =>
+    Array.from({ length: 99 }).filter(() => budget.spend(time)).length;
+  assert.deepEqual([0, 1000, 60_000].map(hedges), [8, 4, 8]);
+  budget.reward();
+  assert.equal(hedges(60_000), 4);
+  for (let count = 0; count < 99; count++) budget.reward();
+  assert.equal(hedges(60_000), 32);
 });
 
 test("a response is complete at its last byte, however it is framed", () => {

@@ -33,7 +33,7 @@ test("queues", { ...PATIENCE, concurrency: true }, async (t) => {
     t.test(`paused waiters leave a ${engine}'s queue, and live ones stay`, async (t) => {
       const servers = await Servers.start(t, engine);
       const lock = await servers.client().acquire("a");
-      const source = `await Promise.all([1, 2, 3, 4, 5, 6].map(() => locks.request("a", () => {})))`;
+      const source = `for (let count = 0; count < 6; count++) locks.request("a", () => {})`;
       const paused = Program.script(t, servers.urls, LONG_LEASE_MS, source);
       await servers.queued("a", 6);
       const live = servers.client({ name: "live" });

@@ -121,7 +121,8 @@ for (const engine of ENGINES) {
 
     await t.test("a burst succeeds on 200 descriptors, and costs no other lock", async (t) => {
       const env = { LOCK_URLS: servers.urls.join(), ...variables("client") };
-      const source = `const locks = new (require("lockservice").Client)({ timeoutMs: 60_000 });
+      const source = `const { Client } = require("lockservice");
+        const locks = new Client({ timeoutMs: 60_000 });
         let most = 0;
         const count = () => (most = Math.max(most, require("fs").readdirSync("/dev/fd").length));
         setInterval(count, 50).unref();

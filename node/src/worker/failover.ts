@@ -8,8 +8,9 @@ import { loadToken, reloading, tlsLoader } from "../credentials";
 import { LockError, messageOf } from "../errors";
 import type { Settings } from "../settings";
 import type { Timing } from "../timing";
+import { HedgeBudget } from "./hedge-budget";
 import { Semaphore } from "./semaphore";
-import { type Body, LimitError, type Request, Server } from "./server";
+import { type Body, LimitError, type Request, type Reuse, Server } from "./server";
 
 export interface Call extends Request {
   /** When to give up, as a time of `now()`. */
@@ -18,7 +19,7 @@ export interface Call extends Request {
   signal?: AbortSignal | undefined;
   /** Asks on after a denial, as one server may not have reloaded its access policy yet. */
   retriesDenied?: boolean;
-  /** Hedges more often, and beyond the budget of connections, as a lease depends on it. */
+  /** Hedges more often, and may take the reserved connection, as a lease depends on it. */
   isUrgent?: boolean;
   /** Says whether to give up when a server is at a limit. */
   yieldsToLimit?: () => boolean;
@@ -39,7 +40,7 @@ export interface Reply {
 /** The pause after all servers have failed once. It doubles, up to the hedge delay. */
 const FIRST_BACKOFF_MS = 25;
 
-/** After this time without a response, an attempt is dropped if its connection is wanted. */
+/** An attempt whose call has ended is dropped at this age. */
 const OVERDUE_MS = 3000;
 
 /** The open attempts of one call at one URL. The oldest stays, as its server may only be slow. */
@@ -61,6 +62,7 @@ export class Servers {
     release: new Semaphore(32),
     renew: new Semaphore(32),
   };
+  readonly hedges: Record<"urgent" | "other", HedgeBudget>;
   /** When an acquire was last answered. */
   acquiredAt = -Infinity;
   /** When a release was last confirmed. */
@@ -69,7 +71,7 @@ export class Servers {
   legacyUntil = -Infinity;
   /** What each server did when a call last failed, for the calls that waited behind it. */
   lastCauses = "";
-  /** Begins with the last server that responded. */
+  /** Begins with the server to which a call has last failed over. */
   #all: Server[];
 
   constructor({ urls, files, timing }: Settings) {
@@ -78,6 +80,10 @@ export class Servers {
       token: reloading(() => loadToken(files)),
     };
     this.timing = timing;
+    this.hedges = {
+      urgent: new HedgeBudget(timing.hedgeDelay / URGENT_HEDGES_PER_DELAY),
+      other: new HedgeBudget(timing.hedgeDelay),
+    };
     this.#all = urls.map((url) => new Server(url, credentials));
   }
 
@@ -147,7 +153,7 @@ class Failover {
     const ended = new Promise<Reply | LockError>((resolve) => (this.#settle = resolve));
     signal?.addEventListener("abort", this.#giveUp);
     this.#hedgeIn(wait + this.#servers.timing.hedgeDelay);
-    void this.#attempt(this.#server(0), this.#call);
+    void this.#attempt(this.#server(0), this.#call, this.#call.isUrgent ? "any" : "spare");
     const outcome = await ended;
     signal?.removeEventListener("abort", this.#giveUp);
     // Dropping an attempt closes its connection, which the next renewal may need.
@@ -158,24 +164,27 @@ class Failover {
     return outcome;
   }
 
-  async #attempt(server: Server, request: Request, isFresh = false): Promise<void> {
+  /** Returns whether the server has answered or refused it, rather than the client dropped it. */
+  async #attempt(server: Server, request: Request, reuse: Reuse): Promise<boolean> {
     const attempt: Attempt = { server, sentAt: now(), drop: () => undefined };
     this.#attempts++;
     this.#open.add(attempt);
     if (!this.#causes.has(server)) this.#causes.set(server, "no response");
     try {
       this.#servers.makeRoom(server);
-      const exchange = server.send(request, isFresh);
+      const exchange = server.send(request, reuse);
       attempt.drop = exchange.drop;
       const body = await exchange.body;
       this.#open.delete(attempt);
       const reply = { body, sentAt: attempt.sentAt, isRepeated: this.#attempts > 1 };
-      if (this.#settle) this.#servers.prefer(server);
-      else this.#call.onLate?.(reply);
+      if (!this.#settle) this.#call.onLate?.(reply);
+      else if (server !== this.#server(0)) this.#servers.prefer(server);
       this.#end(reply);
     } catch (error) {
-      if (this.#open.delete(attempt) && this.#settle) this.#fail(server, error);
+      if (!this.#open.delete(attempt) || !this.#settle) return false;
+      this.#fail(server, error);
     }
+    return true;
   }
 
   #fail(server: Server, error: unknown): void {
@@ -190,7 +199,9 @@ class Failover {
     const server = this.#order
       .map((_, index) => this.#server(this.#failures + index))
       .reduce((best, it) => (this.#openAt(it).length < this.#openAt(best).length ? it : best));
-    if (this.#openAt(server).length < MAX_ATTEMPTS) void this.#attempt(server, this.#call);
+    if (this.#openAt(server).length >= MAX_ATTEMPTS) return;
+    // The failure may have been that of a new connection.
+    void this.#attempt(server, this.#call, this.#call.wait ? "spare" : "any");
   };
 
   #hedgeIn(delay: number): void {
@@ -201,21 +212,32 @@ class Failover {
 
   readonly #hedge = (): void => {
     const { isUrgent, onStall } = this.#call;
-    this.#hedgeIn(this.#servers.timing.hedgeDelay / (isUrgent ? URGENT_HEDGES_PER_DELAY : 1));
+    const { hedges, timing } = this.#servers;
+    const budget = isUrgent ? hedges.urgent : hedges.other;
+    const sentAt = now();
+    const sends = budget.spend(sentAt);
+    this.#hedgeIn(timing.hedgeDelay / (isUrgent || !sends ? URGENT_HEDGES_PER_DELAY : 1));
     onStall?.(unavailable(this.#describe()).message);
-    const server = this.#server(this.#hedges + 1);
+    if (!sends) return;
+    const server = this.#server(++this.#hedges);
+    const reuse = this.#openAt(server).length > 0 ? "none" : "any";
+    this.#makeRoom(server);
+    // The wait is over, and a prompt response shows which server is alive.
+    void this.#attempt(server, { ...this.#call, wait: 0 }, reuse).then((isAnswered) => {
+      if (isAnswered && now() - sentAt < timing.hedgeDelay) budget.reward();
+    });
+  };
+
+  /** At a limit, a hedge replaces an attempt. A renewal always keeps its oldest one. */
+  #makeRoom(server: Server): void {
     const silent = this.#openAt(server);
     if (silent.length >= MAX_ATTEMPTS) {
       this.#drop(silent[1]);
-    } else if (!isUrgent && !this.#servers.makeRoom(server) && !server.closeSpareConnection()) {
-      const newest = Array.from(this.#open).at(-1);
-      if (newest !== undefined && now() - newest.sentAt < OVERDUE_MS) return;
-      this.#drop(newest);
+    } else if (!this.#servers.makeRoom(server) && !server.closeSpareConnection()) {
+      const [oldest, second] = this.#open;
+      this.#drop(this.#call.isUrgent ? second : (second ?? oldest));
     }
-    this.#hedges++;
-    // The wait is over, and a prompt response shows which server is alive.
-    void this.#attempt(server, { ...this.#call, wait: 0 }, silent.length > 0);
-  };
+  }
 
   #drop(attempt: Attempt | undefined): void {
     if (attempt !== undefined && this.#open.delete(attempt)) attempt.drop();

@@ -6,6 +6,9 @@ const OVERLOAD_MS = 1000;
 /** Under overload, one of this many permits still goes to the oldest waiter, so none starves. */
 const FIFO_SHARE = 8;
 
+/** The permits of a semaphore that is throttled. */
+const THROTTLED_PERMITS = 4;
+
 interface Waiter {
   /** Unset if it has given up. */
   admit: (() => void) | undefined;
@@ -20,7 +23,9 @@ interface Waiter {
 export class Semaphore {
   readonly #isAdaptive: boolean;
   readonly #waiters: Waiter[] = [];
-  #permits: number;
+  readonly #permits: number;
+  #running = 0;
+  #throttledUntil = -Infinity;
   #overloadedUntil = -Infinity;
   #handovers = 0;
 
@@ -30,13 +35,19 @@ export class Semaphore {
   }
 
   get hasPermit(): boolean {
-    return this.#permits > 0;
+    if (this.#running >= this.#permits) return false;
+    return this.#running < THROTTLED_PERMITS || now() >= this.#throttledUntil;
+  }
+
+  /** Admits only a few operations at once, for `duration`. */
+  throttle(duration: number): void {
+    this.#throttledUntil = now() + duration;
   }
 
   /** Rejects with the reason of `signal` if that aborts before `operation` has begun. */
   async run<T>(operation: () => Promise<T>, signal?: AbortSignal): Promise<T> {
     signal?.throwIfAborted();
-    if (this.hasPermit) this.#permits--;
+    if (this.hasPermit) this.#running++;
     else await this.#wait(signal);
     try {
       return await operation();
@@ -65,12 +76,12 @@ export class Semaphore {
 
   #handOver(): void {
     const isLifo = ++this.#handovers % FIFO_SHARE !== 0 && now() < this.#overloadedUntil;
-    while (this.#waiters.length > 0) {
+    this.#running--;
+    while (this.#waiters.length > 0 && this.hasPermit) {
       const waiter = isLifo ? this.#waiters.pop() : this.#waiters.shift();
       if (waiter?.admit === undefined) continue;
+      this.#running++;
       waiter.admit();
-      return;
     }
-    this.#permits++;
   }
 }

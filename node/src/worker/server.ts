@@ -48,6 +48,12 @@ export interface Exchange {
   drop: () => void;
 }
 
+/**
+ * Which idle connection a request may take. `spare` leaves the last one to the renewals, if the
+ * request waits or others are in flight: a new connection may be slow, or be refused.
+ */
+export type Reuse = "any" | "spare" | "none";
+
 /** The server is at a limit or a quota. */
 export class LimitError extends Error {}
 
@@ -71,11 +77,12 @@ export class Server {
     return this.#connections.size;
   }
 
-  /** `isFresh` asks for a new connection. Throws `invalid` if the credentials cannot be read. */
-  send(request: Request, isFresh: boolean): Exchange {
+  /** Throws `invalid` if the credentials cannot be read. */
+  send(request: Request, reuse: Reuse): Exchange {
     const message = this.#encode(request);
-    // A request that waits leaves a connection for renewals, in case no new one is accepted.
-    const reuses = !isFresh && this.#idle.length > (request.wait ? 1 : 0);
+    const isAlone = !request.wait && this.#connections.size === 1;
+    const reserved = reuse === "any" || isAlone ? 0 : 1;
+    const reuses = reuse !== "none" && this.#idle.length > reserved;
     const connection = (reuses ? this.#idle.pop() : undefined) ?? this.#connect();
     let isAnswered = false;
     const body = connection.send(message).then((response) => {

@@ -212,6 +212,8 @@ export class Session {
       signal: this.#ended.signal,
       isUrgent: true,
       onStall: (message) => {
+        // The servers may be slow because of this client's other requests.
+        this.servers.lanes.acquire.throttle(this.servers.timing.renewalInterval);
         if (message !== lastStall) for (const { entry } of before) entry.onStall(message);
         lastStall = message;
       },
