@@ -40,7 +40,10 @@ spec:
   serviceName: lockd
   replicas: 3
   podManagementPolicy: Parallel # the bootstrap needs all members
-  minReadySeconds: 10
+  # After a change, run `rollout` in this directory. With parallel pods, Kubernetes' rolling update
+  # would stop a member while another one is down. The null clears that field in an existing object.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
+  minReadySeconds: 10 # for clients to reconnect before the next member stops
   selector:
     matchLabels: { app: lockd }
   template:
