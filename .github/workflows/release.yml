@@ -32,9 +32,15 @@ jobs:
         run: npm pkg set "repository.url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git"
       - run: cargo test --locked
       - run: sudo apt-get update
-      - run: sudo apt-get install -y buildah debian-archive-keyring mmdebstrap
+      - run: sudo apt-get install -y buildah
       - run: scripts/release
-      - run: sudo scripts/check-release
+      # Debian's own image has the keys of its current release, which the runner may lack.
+      - name: Check the artifacts
+        run: |
+          docker run --rm --privileged --volume "$PWD:/source:ro" debian:stable sh -ec '
+            apt-get update
+            apt-get install -y binutils iproute2 mmdebstrap mount unzip
+            /source/scripts/check-release'
       - uses: actions/upload-artifact@v7
         with:
           name: dist-linux
@@ -87,19 +93,29 @@ jobs:
           gh release create "$GITHUB_REF_NAME" --verify-tag SHA256SUMS dist-*/* --notes \
             "See $GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME/CHANGELOG.md"
 
+  # PyPI allows one pending publisher for a workflow and environment, so each project has its own
+  # environment.
   pypi:
     if: github.event_name == 'push'
     needs: [linux, macos]
     runs-on: ubuntu-latest
-    environment: release
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { project: lockservice, environment: release }
+          - { project: lockservice_server, environment: release-server }
+    environment: ${{ matrix.environment }}
     permissions:
       id-token: write
     steps:
       - uses: actions/download-artifact@v8
-      - name: Select the wheels and the source distributions
+      - name: Select the project's wheels and source distribution
+        env:
+          PROJECT: ${{ matrix.project }}
         run: |
           mkdir dist
-          mv dist-*/*.whl dist-linux/lockservice{,_server}-"${GITHUB_REF_NAME#v}".tar.gz dist
+          mv dist-*/"$PROJECT"-*.whl "dist-linux/$PROJECT-${GITHUB_REF_NAME#v}.tar.gz" dist
       - uses: pypa/gh-action-pypi-publish@release/v1
         with:
           skip-existing: true
@@ -139,7 +155,11 @@ jobs:
       - uses: actions/setup-node@v7
         with:
           node-version: 24 # its npm supports trusted publishing
-      - run: npm publish ./dist-linux/lockservice-*.tgz
+      - name: Publish the package, unless this version was published by hand or by an earlier run
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          [[ $(npm view "lockservice@$version" version) == "$version" ]] ||
+            npm publish "./dist-linux/lockservice-$version.tgz"
 
   image:
     if: github.event_name == 'push'
