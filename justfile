@@ -42,6 +42,10 @@ nemesis DURATION="1m" TIMES="1" *ARGS:
         scripts/nemesis --duration {{ DURATION }} {{ ARGS }}
     done
 
+# Stress the clients of all languages on both engines, with new seeds for DURATION
+stress DURATION="30m" FIRST_SEED="0":
+    STRESS_DURATION={{ DURATION }} STRESS_SEEDS={{ FIRST_SEED }} cargo test --locked --test stress
+
 # Simulate the seeds FROM to TO; a failure names its seed
 simulate FROM="0" TO="20000":
     SIM_SEEDS={{ FROM }}..{{ TO }} cargo test --locked --release --test simulation promise_of_a_pair -- --nocapture

@@ -1,0 +1,108 @@
+/** The Node driver of the stress test. `programs/tests/stress/protocol.rs` says what it does. */
+
+import { existsSync } from "node:fs";
+import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { Client, type Lock, LockError, type LockOptions } from "lockservice";
+
+interface Request {
+  id: number;
+  way: "guard" | "closure";
+  names: [string];
+  shared: boolean;
+  wait_ms: number | null;
+  cancel_ms: number | null;
+  at_most_ms: number | null;
+  work_ms: number;
+  conduct: "succeed" | "panic" | "hang";
+}
+
+const CHECK_MS = 200;
+/** `ifAvailable` is no time limit: by itself, it waits `timeoutMs` for the servers. */
+const TRY_MS = 500;
+const GAVE_UP = new Error("the request has asked for this failure");
+
+const client = new Client();
+
+function micros(): number {
+  return Number(process.hrtime.bigint() / 1000n);
+}
+
+/** Writes to a pipe are synchronous, so work that hangs has reported its begin. */
+function report({ id }: Request, event: unknown): void {
+  process.stdout.write(`${JSON.stringify({ id, at: micros(), event })}\n`);
+}
+
+/** Ends without an error at a loss, which the package has to report. */
+async function work(request: Request, lock: Lock | null, cancel: AbortSignal): Promise<string> {
+  if (lock === null) return "busy";
+  report(request, { began: { [request.names[0]]: String(lock.token) } });
+  let held: number | null = null;
+  const check = (): boolean => {
+    const before = micros();
+    if (lock.signal.aborted) return false;
+    held = before;
+    return true;
+  };
+  const end = performance.now() + request.work_ms;
+  if (check() && request.conduct === "hang") {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, request.work_ms);
+  }
+  while (check() && !cancel.aborted && performance.now() < end && existsSync("running")) {
+    await sleep(Math.max(1, Math.min(CHECK_MS, end - performance.now())));
+  }
+  const told = !check();
+  const succeeded = request.conduct !== "panic" && !cancel.aborted;
+  report(request, { ended: { held, told, succeeded } });
+  if (!succeeded) throw GAVE_UP;
+  return "done";
+}
+
+function optionsOf(request: Request, cancel: AbortSignal): LockOptions {
+  return {
+    mode: request.shared ? "shared" : "exclusive",
+    ifAvailable: request.wait_ms === 0,
+    signal: request.wait_ms === null ? cancel : AbortSignal.timeout(request.wait_ms || TRY_MS),
+    ...(request.at_most_ms === null ? {} : { atMostMs: request.at_most_ms }),
+  };
+}
+
+async function hold(request: Request): Promise<string> {
+  const cancel = new AbortController();
+  if (request.cancel_ms !== null) {
+    setTimeout(() => {
+      cancel.abort(GAVE_UP);
+    }, request.cancel_ms);
+  }
+  const [name] = request.names;
+  const options = optionsOf(request, cancel.signal);
+  report(request, "asked");
+  if (request.way === "closure") {
+    return client.request(name, options, (lock) => work(request, lock, cancel.signal));
+  }
+  const lock = await client.acquire(name, options);
+  try {
+    return await work(request, lock, cancel.signal);
+  } finally {
+    await lock?.release();
+  }
+}
+
+function outcomeOf(error: unknown): unknown {
+  if (error === GAVE_UP) return "gave-up";
+  if (error instanceof DOMException && error.name === "TimeoutError") return "busy";
+  if (error instanceof LockError && ["lost", "unavailable"].includes(error.code)) {
+    return { [error.code]: error.message };
+  }
+  return { unexpected: String(error) };
+}
+
+async function attempt(request: Request): Promise<void> {
+  report(request, { finished: await hold(request).catch(outcomeOf) });
+}
+
+for await (const line of createInterface(process.stdin)) {
+  for (const request of JSON.parse(line) as Request[]) void attempt(request);
+}
+process.exit();

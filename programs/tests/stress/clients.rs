@@ -1,0 +1,264 @@
+//! The driver processes: starts them, sends them requests, and records their reports.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::env::{current_exe, vars_os};
+use std::fs::{self, File};
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::Stdio;
+use std::rc::Rc;
+use std::time::Duration;
+
+use lockservice::testkit::Proxy;
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::process::{Child, ChildStdout, Command};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_local;
+
+use crate::driver;
+use crate::history::{Attempt, Client, Grant, History};
+use crate::protocol::{Event, Outcome, Report, Request, Time, now};
+use crate::settings::{Settings, root};
+use crate::wait::Verdict;
+use crate::ways::Language;
+
+/// More lines than a client has callers, each of which waits for its last line.
+const BACKLOG: usize = 4_096;
+
+/// The history of a run while it is written.
+pub(crate) struct Recorder {
+    pub(crate) history: RefCell<History>,
+    /// The callers of the unfinished requests, by id.
+    callers: RefCell<BTreeMap<usize, oneshot::Sender<Outcome>>>,
+    start: Time,
+}
+
+impl Recorder {
+    pub(crate) fn new(history: History) -> Self {
+        Self {
+            history: RefCell::new(history),
+            callers: RefCell::default(),
+            start: now(),
+        }
+    }
+
+    pub(crate) fn now(&self) -> Time {
+        now().saturating_sub(self.start)
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.callers.borrow().is_empty()
+    }
+
+    fn record(&self, report: Report) -> Verdict {
+        let time = |micros| Duration::from_micros(micros).saturating_sub(self.start);
+        let mut history = self.history.borrow_mut();
+        let attempt = history.attempts.get_mut(report.id).ok_or("unknown id")?;
+        match report.event {
+            Event::Asked => attempt.asked = time(report.at),
+            Event::Began(tokens) => {
+                attempt.began = Some(time(report.at));
+                for (name, token) in tokens {
+                    attempt.grants.push(Grant {
+                        name,
+                        token: token.parse()?,
+                    });
+                }
+            }
+            Event::Ended {
+                held,
+                told,
+                succeeded,
+            } => {
+                attempt.ended = Some(time(report.at));
+                attempt.held = held.map(time);
+                attempt.was_told = told;
+                attempt.has_succeeded = succeeded;
+            }
+            Event::Finished(outcome) => self.finish(attempt, time(report.at), outcome),
+        }
+        Ok(())
+    }
+
+    fn finish(&self, attempt: &mut Attempt, at: Time, outcome: Outcome) {
+        if let Some(caller) = self.callers.borrow_mut().remove(&attempt.request.id) {
+            attempt.finished = Some(at);
+            attempt.outcome = Some(outcome.clone());
+            // An error means that the caller has stopped waiting.
+            let _ = caller.send(outcome);
+        }
+    }
+
+    fn finish_all(&self, client: Client, outcome: &Outcome) {
+        let attempts = &mut self.history.borrow_mut().attempts;
+        for attempt in attempts.iter_mut().filter(|it| it.client == client) {
+            self.finish(attempt, self.now(), outcome.clone());
+        }
+    }
+
+    async fn read(self: Rc<Self>, client: Client, stdout: ChildStdout) {
+        let mut lines = BufReader::new(stdout).lines();
+        while let Ok(Some(line)) = lines.next_line().await {
+            let report = serde_json::from_str(&line).map_err(Into::into);
+            if let Err(error) = report.and_then(|it| self.record(it)) {
+                let text = format!("invalid report `{line}`: {error:?}");
+                self.finish_all(client, &Outcome::Unexpected(text));
+            }
+        }
+    }
+}
+
+pub(crate) struct Driver {
+    pub(crate) client: Client,
+    /// Its only way to the servers. A client without proxies cannot be cut off.
+    pub(crate) proxies: Vec<Proxy>,
+    command: RefCell<Command>,
+    process: RefCell<Group>,
+    recorder: Rc<Recorder>,
+}
+
+impl Driver {
+    pub(crate) fn start(
+        client: Client,
+        mut command: Command,
+        proxies: Vec<Proxy>,
+        recorder: Rc<Recorder>,
+    ) -> Verdict<Self> {
+        let process = RefCell::new(Group::spawn(client, &mut command, &recorder)?);
+        Ok(Self {
+            client,
+            proxies,
+            command: RefCell::new(command),
+            process,
+            recorder,
+        })
+    }
+
+    /// Has the driver start these requests at once. They run on if the receivers are dropped.
+    pub(crate) fn submit(&self, mut requests: Vec<Request>) -> Vec<oneshot::Receiver<Outcome>> {
+        let attempts = &mut self.recorder.history.borrow_mut().attempts;
+        let mut outcomes = Vec::new();
+        for request in &mut requests {
+            request.id = attempts.len();
+            attempts.push(Attempt::new(
+                self.client,
+                request.clone(),
+                self.recorder.now(),
+            ));
+            let (caller, outcome) = oneshot::channel();
+            self.recorder
+                .callers
+                .borrow_mut()
+                .insert(request.id, caller);
+            outcomes.push(outcome);
+        }
+        let line = serde_json::to_string(&requests).expect("requests are plain data") + "\n";
+        self.process
+            .borrow()
+            .stdin
+            .try_send(line)
+            .expect("the backlog has room");
+        outcomes
+    }
+
+    pub(crate) async fn call(&self, request: Request) -> Outcome {
+        let outcome = self.submit(vec![request]).remove(0);
+        outcome.await.expect("the recorder outlives its drivers")
+    }
+
+    pub(crate) fn signal(&self, signal: Signal) {
+        self.process.borrow().signal(signal);
+    }
+
+    pub(crate) fn kill_and_replace(&self) -> Verdict {
+        let next = Group::spawn(self.client, &mut self.command.borrow_mut(), &self.recorder)?;
+        drop(self.process.replace(next));
+        self.recorder.finish_all(self.client, &Outcome::Killed);
+        Ok(())
+    }
+
+    pub(crate) fn ensure_running(&self) -> Verdict {
+        match self.process.borrow_mut().leader.try_wait()? {
+            Some(status) => Err(format!("the driver {} has exited: {status}", self.client).into()),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The process group of a driver, which is killed when this is dropped.
+struct Group {
+    leader: Child,
+    stdin: mpsc::Sender<String>,
+}
+
+impl Group {
+    fn spawn(client: Client, command: &mut Command, recorder: &Rc<Recorder>) -> Verdict<Self> {
+        let spawned = command.spawn();
+        let program = command.as_std().get_program().display();
+        let mut leader = spawned.map_err(|error| format!("cannot run {program}: {error}"))?;
+        spawn_local(Rc::clone(recorder).read(client, leader.stdout.take().expect("a pipe")));
+        let mut pipe = leader.stdin.take().expect("a pipe");
+        let (stdin, mut lines) = mpsc::channel::<String>(BACKLOG);
+        spawn_local(async move {
+            while let Some(line) = lines.recv().await {
+                // An error means that the driver has exited, which `ensure_running` reports.
+                let _ = pipe.write_all(line.as_bytes()).await;
+            }
+        });
+        Ok(Self { leader, stdin })
+    }
+
+    fn signal(&self, signal: Signal) {
+        if let Some(group) = self
+            .leader
+            .id()
+            .and_then(|it| Pid::from_raw(it.cast_signed()))
+        {
+            let _ = kill_process_group(group, signal);
+        }
+    }
+}
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        self.signal(Signal::KILL);
+    }
+}
+
+/// Returns the command that starts a driver, but for the variables that name the servers.
+pub(crate) fn command(client: Client, settings: &Settings, dir: &Path) -> Verdict<Command> {
+    let mut command = Command::new(match client.language {
+        Language::Rust | Language::Lockc => current_exe()?,
+        Language::Python => settings.python.clone(),
+        Language::Node => "node".into(),
+    });
+    match client.language {
+        Language::Rust if client.index.is_multiple_of(2) => command.env(driver::ROLE, "rust"),
+        Language::Rust => command.env(driver::ROLE, "rust-with-workers"),
+        Language::Lockc => command
+            .env(driver::ROLE, "lockc")
+            .arg(settings.programs.join("lockc")),
+        Language::Python => command
+            .arg("-B")
+            .arg(root().join("python/tests/stress/stress_driver.py")),
+        Language::Node => command.arg("stress.mjs"),
+    };
+    for (name, _) in vars_os().filter(|it| it.0.as_encoded_bytes().starts_with(b"LOCK_")) {
+        command.env_remove(name);
+    }
+    command.env("LOCK_SESSION_NAME", client.to_string());
+    command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    command.stderr(File::create(dir.join(format!("{client}.log")))?);
+    command.current_dir(dir).process_group(0);
+    Ok(command)
+}
+
+/// Makes `dir` a project that has the Node driver, and depends on the package under test.
+pub(crate) fn install_node_driver(package: &Path, dir: &Path) -> Verdict {
+    fs::copy(root().join("node/build/stress.mjs"), dir.join("stress.mjs"))
+        .map_err(|error| format!("no Node driver ({error}): `node/run-tests` builds it"))?;
+    fs::create_dir(dir.join("node_modules"))?;
+    Ok(symlink(package, dir.join("node_modules/lockservice"))?)
+}

@@ -1,0 +1,106 @@
+//! What the disturbances and the controls say about a span of time.
+
+use std::time::Duration;
+
+use crate::history::{Attempt, Client, Effect, History, Span};
+use crate::protocol::LEASE;
+
+/// A control that takes this long has met an interruption, and not just latency.
+const INTERRUPTION: Duration = Duration::from_millis(250);
+
+/// If a control is interrupted for this long in all, it has failed. Each bound on a time has at
+/// least twice as much to spare.
+const CONTROL_FAILURE: Duration = Duration::from_secs(1);
+
+/// The outage that every holder must survive. Of its lease, 35 % may have passed since the last
+/// renewal, and `lockc` keeps 20 % as its grace. This leaves a second to reconnect.
+const SURVIVABLE: Duration = Duration::from_millis(3_500);
+
+/// The same for a holder that reconnects while a server fails, which it may try first.
+const SURVIVABLE_WHILE_DEGRADED: Duration = Duration::from_millis(1_500);
+
+/// Whether a client's session had to survive a span of time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Health {
+    Healthy,
+    /// The control could not reach the servers either, although there was no fault.
+    Unknown,
+    Exempt,
+}
+
+impl History {
+    pub(super) fn spans(&self, effect: Effect) -> impl Iterator<Item = Span> {
+        let matching = self
+            .disturbances
+            .iter()
+            .filter(move |it| it.effect == effect);
+        matching.map(|it| it.span)
+    }
+
+    pub(super) fn has(&self, effect: Effect, span: Span) -> bool {
+        self.spans(effect).any(|it| it.overlaps(span))
+    }
+
+    pub(super) fn first_break(&self, attempt: &Attempt) -> Option<Span> {
+        let grants = attempt.grants.iter().cloned();
+        grants.flat_map(|it| self.spans(Effect::Broken(it))).min()
+    }
+
+    /// Whether the client's program may have been unable to react.
+    pub(super) fn is_unresponsive(&self, client: Client, span: Span) -> bool {
+        self.has(Effect::Suspended(client), span) || self.has(Effect::Occupied(client), span)
+    }
+
+    /// Whether a fault may have delayed the client's calls, or made it repeat them.
+    pub(super) fn is_disturbed(&self, client: Client, span: Span) -> bool {
+        self.has(Effect::Degraded, span) || self.absences(client).any(|it| it.overlaps(span))
+    }
+
+    pub(super) fn health(&self, client: Client, span: Span) -> Health {
+        let span = span.and_before(LEASE);
+        let is_absent = self.absences(client).any(|it| it.overlaps(span));
+        let survivable = if is_absent && self.has(Effect::Degraded, span) {
+            SURVIVABLE_WHILE_DEGRADED
+        } else {
+            SURVIVABLE
+        };
+        let outages = self
+            .absences(client)
+            .chain(interruptions(&self.controls.reads))
+            .chain(interruptions(&self.controls.timers));
+        if self.has(Effect::StateLost, span) {
+            Health::Exempt
+        } else if span.covered_by(outages) < survivable {
+            Health::Healthy
+        } else if self.is_disturbed(client, span) {
+            Health::Exempt
+        } else {
+            Health::Unknown
+        }
+    }
+
+    /// A scheduler favours a process that sleeps, so timers alone miss a lack of processor time.
+    /// Reads show it, while no server fails.
+    pub(super) fn has_machine_stalled(&self, span: Span) -> bool {
+        let reads =
+            interruptions(&self.controls.reads).filter(|it| !self.has(Effect::Degraded, *it));
+        span.covered_by(interruptions(&self.controls.timers).chain(reads)) >= CONTROL_FAILURE
+    }
+
+    pub(super) fn has_service_stalled(&self, span: Span) -> bool {
+        self.has_machine_stalled(span)
+            || span.covered_by(interruptions(&self.controls.cycles)) >= CONTROL_FAILURE
+    }
+
+    fn absences(&self, client: Client) -> impl Iterator<Item = Span> {
+        self.spans(Effect::Disconnected(client))
+            .chain(self.spans(Effect::Suspended(client)))
+    }
+}
+
+fn interruptions(control: &[Span]) -> impl Iterator<Item = Span> {
+    control
+        .iter()
+        .copied()
+        .filter(|it| it.length() >= INTERRUPTION)
+}

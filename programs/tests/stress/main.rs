@@ -1,0 +1,52 @@
+//! Clients keep the contract of `docs/contract.md` under load, and with several faults at once.
+//!
+//! A [`run`] starts real [`servers`] and [`clients`]. Each client is a driver, which executes the
+//! requests of the [`protocol`] and reports on them. A seed draws the [`load`] and the [`faults`].
+//! All that happens is recorded in a [`history`], which the [`judge`] reads at the end.
+//!
+//! A seed repeats what is drawn, but not the timing. [`settings`] has the variables.
+//!
+//! ```sh
+//! cargo test --test stress -- judge::                # only the tests of the judge
+//! STRESS_SEEDS=7 STRESS_LANGUAGES=rust,lockc cargo test --test stress -- seeds::cluster
+//! ```
+
+mod clients;
+mod controls;
+mod driver;
+mod faults;
+mod history;
+mod judge;
+mod load;
+mod nginx;
+mod protocol;
+mod rates;
+mod run;
+mod seeds;
+mod servers;
+mod settings;
+mod stage;
+#[allow(dead_code, reason = "the table uses all of it")]
+#[path = "../contract/wait.rs"]
+mod wait;
+mod ways;
+
+use std::process::ExitCode;
+
+use libtest_mimic::{Arguments, Trial};
+
+use self::servers::Engine;
+use self::settings::{Settings, variable};
+
+fn main() -> ExitCode {
+    if let Some(role) = variable(driver::ROLE) {
+        return driver::run(&role);
+    }
+    let mut tests = judge::tests::all();
+    tests.extend(seeds::tests());
+    for engine in [Engine::Pair, Engine::Cluster] {
+        let test = move || seeds::run(engine, &Settings::from_env()?);
+        tests.push(Trial::test(format!("seeds::{engine}"), test));
+    }
+    libtest_mimic::run(&Arguments::from_args(), tests).exit_code()
+}

@@ -1,0 +1,100 @@
+//! The course of one seed.
+//!
+//! A mixed load runs throughout. Beside it come, one after the other: crowds of callers, holders
+//! that hang, the faults, and a measurement of the recovery. Then the clients idle, and the servers
+//! must become empty.
+
+use std::path::Path;
+
+use fastrand::Rng;
+use futures::future::join_all;
+
+use crate::history::History;
+use crate::load::{self, draw_way};
+use crate::protocol::Request;
+use crate::servers::Engine;
+use crate::settings::Settings;
+use crate::stage::Stage;
+use crate::wait::{Verdict, until};
+use crate::ways::{Language, Way};
+use crate::{controls, faults, rates};
+
+/// Runs a seed in `dir`, and returns its history, and the journal of its faults.
+pub(crate) async fn run(
+    engine: Engine,
+    seed: u64,
+    settings: &Settings,
+    dir: &Path,
+) -> Verdict<(History, Vec<String>)> {
+    let stage = Stage::start(engine, seed, settings, dir).await?;
+    // The engines draw differently, so that a few seeds cover more.
+    let rng = Rng::with_seed(seed.wrapping_mul(2) + engine as u64);
+    tokio::select! {
+        biased;
+        failure = Box::pin(controls::observe(&stage)) => failure?,
+        result = Box::pin(conduct(&stage, rng)) => result?,
+    }
+    let mut history = stage.recorder.history.take();
+    history.end = stage.now();
+    Ok((history, stage.journal.take()))
+}
+
+async fn conduct(stage: &Stage, mut rng: Rng) -> Verdict {
+    await_drivers(stage).await;
+    let subjects = stage.subjects().iter();
+    let background = join_all(subjects.map(|it| load::background(stage, it, rng.fork())));
+    tokio::select! {
+        biased;
+        result = phases(stage, rng) => result?,
+        _ = background => {}
+    }
+    stage.end_all_work()?;
+    // If the wait is in vain, the judge reports what has remained.
+    let _ = until("empty servers", async || {
+        let is_idle = stage.recorder.is_idle();
+        let leftovers = controls::leftovers(stage).await;
+        let is_empty = leftovers.is_empty();
+        stage.recorder.history.borrow_mut().leftovers = leftovers;
+        Ok(is_idle && is_empty)
+    })
+    .await;
+    Ok(())
+}
+
+async fn phases(stage: &Stage, mut rng: Rng) -> Verdict {
+    let subjects = || stage.subjects().iter();
+    load::await_leaders(stage).await?;
+    crowds(stage, rng.fork()).await;
+    join_all(
+        subjects()
+            .step_by(2)
+            .map(|it| load::hang(stage, it, rng.fork())),
+    )
+    .await;
+    faults::inject(stage, rng.fork()).await?;
+    await_drivers(stage).await;
+    join_all(subjects().map(|it| rates::after_faults(stage, it, rng.fork()))).await;
+    Ok(())
+}
+
+/// Waits until each driver has answered a request, so that its start is no part of a measurement.
+async fn await_drivers(stage: &Stage) {
+    let request = || vec![Request::new(Way::Closure, &stage.fresh_name("first"), 0)];
+    join_all(stage.drivers.iter().map(|it| load::settle(it, request()))).await;
+}
+
+/// Tries a crowd on each kind of queue. `lockc` has none, as each command is a client of its own.
+async fn crowds(stage: &Stage, mut rng: Rng) {
+    let mut comparisons = Vec::new();
+    for [driver, twin] in stage.subjects().as_chunks().0 {
+        if driver.client.language != Language::Lockc {
+            let way = draw_way(driver, &mut rng, |it| it.is_plain() && !it.is_mutex());
+            comparisons.push(rates::under_demand(stage, driver, twin, way, rng.fork()));
+        }
+        if driver.client.language == Language::Rust {
+            let way = draw_way(driver, &mut rng, Way::is_mutex);
+            comparisons.push(rates::under_demand(stage, driver, twin, way, rng.fork()));
+        }
+    }
+    join_all(comparisons).await;
+}

@@ -1,0 +1,216 @@
+//! Runs seeds one after the other, prints what the judge finds, and counts the rulings.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use libtest_mimic::Trial;
+use rustix::process::{Resource, getrlimit, setrlimit};
+use tokio::runtime::Builder;
+use tokio::task::LocalSet;
+
+use crate::history::{Attempt, History};
+use crate::judge::{self, Finding, Ruling};
+use crate::servers::Engine;
+use crate::settings::Settings;
+use crate::wait::{Verdict, ensure};
+
+/// By how many the runs without a verdict may outnumber those with one, before the test gives up.
+const SPARE_RUNS: usize = 3;
+
+/// How many findings on one promise are printed.
+const SHOWN: usize = 3;
+
+pub(crate) fn run(engine: Engine, settings: &Settings) -> Verdict {
+    let mut descriptors = getrlimit(Resource::Nofile);
+    descriptors.current = descriptors.maximum;
+    setrlimit(Resource::Nofile, descriptors)?;
+
+    let start = Instant::now();
+    let wanted = settings.seeds.clone().count();
+    let has_time = || start.elapsed() < settings.duration;
+    let tally = draw(settings.seeds.start, wanted, has_time, |seed| {
+        run_seed(engine, seed, settings)
+    });
+    let summary = format!(
+        "{engine}: {} seeds passed; failed: {:?}; without a verdict: {:?}",
+        tally.passed, tally.failed, tally.undecided
+    );
+    println!("{summary}");
+    ensure!(tally.is_pass(), "{summary}");
+    Ok(())
+}
+
+#[derive(Debug, Default)]
+struct Tally {
+    passed: usize,
+    failed: Vec<u64>,
+    undecided: Vec<u64>,
+}
+
+impl Tally {
+    const fn verdicts(&self) -> usize {
+        self.passed + self.failed.len()
+    }
+
+    const fn is_hopeless(&self) -> bool {
+        self.undecided.len() > self.verdicts() + SPARE_RUNS
+            || self.failed.len() > self.passed + SPARE_RUNS
+    }
+
+    const fn is_pass(&self) -> bool {
+        self.failed.is_empty() && !self.is_hopeless()
+    }
+}
+
+/// Runs seeds until `wanted` of them have a verdict, and the time is up.
+fn draw(
+    mut seed: u64,
+    wanted: usize,
+    has_time: impl Fn() -> bool,
+    run: impl Fn(u64) -> Ruling,
+) -> Tally {
+    let mut tally = Tally::default();
+    while (tally.verdicts() < wanted || has_time()) && !tally.is_hopeless() {
+        match run(seed) {
+            Ruling::Passed => tally.passed += 1,
+            Ruling::Failed => tally.failed.push(seed),
+            Ruling::NoVerdict => tally.undecided.push(seed),
+        }
+        seed += 1;
+    }
+    tally
+}
+
+fn run_seed(engine: Engine, seed: u64, settings: &Settings) -> Ruling {
+    // In memory if possible: a sync on a busy disk can stall a cluster for a lease.
+    let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+    let dir = dir.expect("a temporary directory");
+    let (ruling, mut text) =
+        judge_seed(engine, seed, settings, dir.path()).unwrap_or_else(|error| {
+            (
+                Ruling::Failed,
+                error.message().unwrap_or_default().to_owned(),
+            )
+        });
+    if ruling != Ruling::Passed {
+        let logs = keep_logs(dir.path(), &format!("{engine}-{seed}")).expect("the logs are copied");
+        text = format!("{text}\n  the logs are in {}", logs.display());
+    }
+    let tls = if settings.has_tls(seed) { ", TLS" } else { "" };
+    let nginx = if settings.has_nginx(seed) {
+        ", nginx"
+    } else {
+        ""
+    };
+    println!("{engine}, seed {seed}{tls}{nginx}: {ruling:?}: {text}");
+    ruling
+}
+
+fn judge_seed(
+    engine: Engine,
+    seed: u64,
+    settings: &Settings,
+    dir: &Path,
+) -> Verdict<(Ruling, String)> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    let run = crate::run::run(engine, seed, settings, dir);
+    let (history, journal) = LocalSet::new().block_on(&runtime, run)?;
+    let findings = judge::examine(&history);
+    let mut lines = vec![summarize(&history, journal.len())];
+    if !findings.is_empty() {
+        lines.extend(excerpt(&findings));
+        lines.extend(journal);
+        let attempts: Vec<_> = history.attempts.iter().map(Attempt::to_string).collect();
+        fs::write(dir.join("attempts.log"), attempts.join("\n"))?;
+        fs::write(dir.join("controls.log"), format!("{:#?}", history.controls))?;
+    }
+    Ok((judge::rule(&findings), lines.join("\n  ")))
+}
+
+fn summarize(history: &History, faults: usize) -> String {
+    let count =
+        |counts: fn(&Attempt) -> bool| history.attempts.iter().filter(|it| counts(it)).count();
+    format!(
+        "{} requests, {} granted, {} lost, {faults} faults, {:.0?}",
+        history.attempts.len(),
+        count(|it| it.began.is_some()),
+        count(Attempt::is_lost),
+        history.end
+    )
+}
+
+fn excerpt(findings: &[Finding]) -> Vec<String> {
+    let mut kinds: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for finding in findings {
+        kinds
+            .entry((!finding.is_conclusive, finding.promise))
+            .or_default()
+            .push(finding);
+    }
+    let mut lines = Vec::new();
+    for findings in kinds.values() {
+        lines.extend(findings.iter().take(SHOWN).map(ToString::to_string));
+        if findings.len() > SHOWN {
+            lines.push(format!(
+                "and {} more on this promise",
+                findings.len() - SHOWN
+            ));
+        }
+    }
+    lines
+}
+
+fn keep_logs(dir: &Path, name: &str) -> Verdict<PathBuf> {
+    let kept = Path::new(env!("CARGO_TARGET_TMPDIR"))
+        .join("stress")
+        .join(name);
+    if kept.exists() {
+        fs::remove_dir_all(&kept)?;
+    }
+    fs::create_dir_all(&kept)?;
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        if entry.path().extension().is_some_and(|it| it == "log") {
+            fs::copy(entry.path(), kept.join(entry.file_name()))?;
+        }
+    }
+    Ok(kept)
+}
+
+pub(crate) fn tests() -> Vec<Trial> {
+    let first_is = |ruling| {
+        draw(
+            0,
+            2,
+            || false,
+            |it| if it == 0 { ruling } else { Ruling::Passed },
+        )
+    };
+    vec![
+        Trial::test(
+            "tally::a_run_without_a_verdict_is_counted_and_replaced",
+            move || {
+                let tally = first_is(Ruling::NoVerdict);
+                assert_eq!(tally.passed, 2);
+                assert_eq!(tally.undecided, [0]);
+                assert!(tally.is_pass());
+                Ok(())
+            },
+        ),
+        Trial::test("tally::no_later_seed_makes_up_for_a_failure", move || {
+            assert!(!first_is(Ruling::Failed).is_pass());
+            Ok(())
+        }),
+        Trial::test(
+            "tally::runs_without_a_verdict_are_bounded_and_do_not_pass",
+            || {
+                let tally = draw(0, 2, || true, |_| Ruling::NoVerdict);
+                assert_eq!(tally.undecided, [0, 1, 2, 3]);
+                assert!(!tally.is_pass());
+                Ok(())
+            },
+        ),
+    ]
+}

@@ -1,0 +1,153 @@
+//! The processes of a run, and the routes between them.
+
+use std::cell::{Cell, RefCell};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use futures::future::try_join_all;
+use lockservice::Clerk;
+use lockservice::testkit::Proxy;
+use lockservice::transport::Addr;
+
+use crate::clients::{self, Driver, Recorder};
+use crate::history::{Client, Disturbance, Effect, History, Span};
+use crate::nginx::Nginx;
+use crate::protocol::{RUNNING, Time};
+use crate::servers::{Engine, Servers};
+use crate::settings::Settings;
+use crate::wait::Verdict;
+use crate::ways::Language;
+
+pub(crate) struct Stage {
+    /// The rival, and then two clients of each language: a direct one, and one behind proxies.
+    pub(crate) drivers: Vec<Driver>,
+    /// The test's own client. It has proxies too, so that the controls notice if those are slow.
+    pub(crate) clerk: Clerk,
+    _proxies: Vec<Proxy>,
+    pub(crate) nginx: Option<Nginx>,
+    pub(crate) servers: Servers,
+    pub(crate) recorder: Rc<Recorder>,
+    /// The faults so far, for the reader of a failure.
+    pub(crate) journal: RefCell<Vec<String>>,
+    pub(crate) has_at_most: bool,
+    names: Cell<u64>,
+    dir: PathBuf,
+}
+
+impl Stage {
+    pub(crate) async fn start(
+        engine: Engine,
+        seed: u64,
+        settings: &Settings,
+        dir: &Path,
+    ) -> Verdict<Self> {
+        fs::write(dir.join(RUNNING), "")?;
+        if settings.languages.contains(&Language::Node) {
+            clients::install_node_driver(&settings.node_package, dir)?;
+        }
+        let servers =
+            Servers::start(engine, settings.has_tls(seed), &settings.programs, dir).await?;
+        servers.whole().await?;
+        let (proxies, addresses) = proxies_for(&servers.ports.rpc).await?;
+        let history = History {
+            is_pair: engine == Engine::Pair,
+            ..History::default()
+        };
+        let mut stage = Self {
+            drivers: Vec::new(),
+            clerk: servers.clerk(&addresses)?,
+            _proxies: proxies,
+            nginx: None,
+            servers,
+            recorder: Rc::new(Recorder::new(history)),
+            journal: RefCell::default(),
+            has_at_most: settings.has_at_most,
+            names: Cell::new(0),
+            dir: dir.to_owned(),
+        };
+        stage.add_driver(Language::Rust, false, settings).await?;
+        if settings.has_nginx(seed) {
+            stage.nginx = Some(Nginx::start(&stage.servers, dir).await?);
+        }
+        for &language in &settings.languages {
+            stage.add_driver(language, false, settings).await?;
+            stage.add_driver(language, true, settings).await?;
+        }
+        Ok(stage)
+    }
+
+    async fn add_driver(
+        &mut self,
+        language: Language,
+        is_proxied: bool,
+        settings: &Settings,
+    ) -> Verdict {
+        let ports = self
+            .nginx
+            .as_ref()
+            .map_or(&self.servers.ports, |it| &it.ports);
+        let direct = if language == Language::Node {
+            &ports.http
+        } else {
+            &ports.rpc
+        };
+        let (proxies, addresses) = if is_proxied {
+            proxies_for(direct).await?
+        } else {
+            (Vec::new(), direct.clone())
+        };
+        let client = Client {
+            index: self.drivers.len(),
+            language,
+        };
+        let mut command = clients::command(client, settings, &self.dir)?;
+        command.envs(self.servers.variables(&addresses, !is_proxied));
+        self.drivers.push(Driver::start(
+            client,
+            command,
+            proxies,
+            Rc::clone(&self.recorder),
+        )?);
+        Ok(())
+    }
+
+    /// A Rust client that competes with the others by plain guards. No fault is aimed at it.
+    pub(crate) fn rival(&self) -> &Driver {
+        &self.drivers[0]
+    }
+
+    /// The clients under test.
+    pub(crate) fn subjects(&self) -> &[Driver] {
+        &self.drivers[1..]
+    }
+
+    pub(crate) fn fresh_name(&self, prefix: &str) -> String {
+        self.names.set(self.names.get() + 1);
+        format!("{prefix}/{}", self.names.get())
+    }
+
+    pub(crate) fn now(&self) -> Time {
+        self.recorder.now()
+    }
+
+    /// Records an effect that began at `from`, and ends now.
+    pub(crate) fn record(&self, from: Time, effect: Effect) {
+        let span = Span::new(from, self.now());
+        self.recorder
+            .history
+            .borrow_mut()
+            .disturbances
+            .push(Disturbance { span, effect });
+    }
+
+    pub(crate) fn end_all_work(&self) -> Verdict {
+        Ok(fs::remove_file(self.dir.join(RUNNING))?)
+    }
+}
+
+async fn proxies_for(servers: &[Addr]) -> Verdict<(Vec<Proxy>, Vec<Addr>)> {
+    let proxies = try_join_all(servers.iter().cloned().map(Proxy::start)).await?;
+    let addresses = proxies.iter().map(|it| it.addr().clone()).collect();
+    Ok((proxies, addresses))
+}
