@@ -5,6 +5,9 @@
  * are the backlog. Under overload, the first caller is the next to reach its time limit. If its
  * place left with it, no place would last until its turn. So while there is a backlog, the places
  * stay, and the callers move up.
+ *
+ * That fails if the callers' terms differ, as a place has a mode and a value. Then the queue sheds
+ * load: it passes over the callers that would time out too before their places are granted.
  */
 
 import { clearTimeout, now, setTimeout, within } from "./clock";
@@ -17,8 +20,8 @@ import { CLEANUP_MS, type Timing } from "./timing";
 /** How many callers have a place, and so keep their order against other processes. */
 const PLACES = 8;
 
-/** A place that no caller can inherit, as their terms differ, makes room for more, up to this. */
-const MAX_PLACES = 64;
+/** The queue sheds load when it has lost this many more places than it was granted. */
+const MAX_LOST_PLACES = 2 * PLACES;
 
 /** Each holder of one lock needs a session, so this limits how many may share it. */
 const MAX_RENEWALS_PER_SECOND = 400;
@@ -36,6 +39,7 @@ const TOO_LATE: Failure = {
 
 interface Caller {
   terms: Terms;
+  signal: AbortSignal | undefined;
   since: number;
   settle: (result: HeldLock | Outcome | Promise<Outcome>) => void;
 }
@@ -55,10 +59,12 @@ export class LocalQueue {
   /** The latest grant, while it is held and no waiter has warned of it. */
   #suspect: HeldLock | undefined;
   #places: Place[] = [];
-  #maxPlaces = PLACES;
+  #lostPlaces = 0;
   readonly #backlog = new Set<Caller>();
   /** The callers of the backlog that do not wait. */
   readonly #tries = new Set<Caller>();
+  /** The callers that were shed, each with the timer that queues it again if it is still there. */
+  readonly #passedOver = new Map<Caller, NodeJS.Timeout>();
   /** When the lock was last known to be held. */
   #heldAt = -Infinity;
   /** The tasks of the places, also of cancelled ones, that no server has answered yet. */
@@ -84,9 +90,11 @@ export class LocalQueue {
         signal?.removeEventListener("abort", giveUp);
         this.#backlog.delete(caller);
         this.#tries.delete(caller);
+        clearTimeout(this.#passedOver.get(caller));
+        this.#passedOver.delete(caller);
         resolve(result);
       };
-      const caller: Caller = { terms, since: now(), settle };
+      const caller: Caller = { terms, signal, since: now(), settle };
       signal?.addEventListener("abort", giveUp);
       this.#backlog.add(caller);
       if (!terms.waits) this.#tries.add(caller);
@@ -99,13 +107,13 @@ export class LocalQueue {
       void this.#cancel(place);
       place.caller.settle(failure);
     }
-    for (const caller of this.#backlog) caller.settle(failure);
+    for (const caller of [...this.#backlog, ...this.#passedOver.keys()]) caller.settle(failure);
   }
 
   /** Gives the vacant places to the backlog. */
   #advance(): void {
     const maxHolders = (MAX_RENEWALS_PER_SECOND * this.#timing.renewalInterval) / 1000;
-    const room = Math.min(this.#maxPlaces, maxHolders - this.#holders.size);
+    const room = Math.min(PLACES, maxHolders - this.#holders.size);
     for (const caller of this.#backlog) {
       if (this.#places.length >= room) break;
       this.#backlog.delete(caller);
@@ -115,8 +123,8 @@ export class LocalQueue {
     if (room <= 0 || this.#places.some((place) => place.isQueued)) {
       for (const caller of this.#tries) caller.settle(BUSY);
     }
-    if (this.#places.length < PLACES) this.#maxPlaces = PLACES;
-    if (this.#places.length === 0 && this.#holders.size === 0) this.#onEmpty();
+    if (this.#backlog.size === 0) this.#lostPlaces = 0;
+    if (this.#places.length + this.#holders.size + this.#passedOver.size === 0) this.#onEmpty();
   }
 
   #addPlace(caller: Caller): void {
@@ -148,6 +156,7 @@ export class LocalQueue {
       this.#advance();
     });
     this.#holders.add(lock);
+    this.#lostPlaces = Math.max(this.#lostPlaces - 1, 0);
     this.#suspect = lock;
     if (lock.mode !== "shared") this.#heldAt = now();
     caller.settle(lock);
@@ -180,6 +189,7 @@ export class LocalQueue {
       return this.#cancel(place);
     }
     if (place !== undefined) this.#moveUp(index);
+    if (index === 0 && this.#lostPlaces >= MAX_LOST_PLACES) this.#shed(now() - caller.since);
     return { type: "cancelled" };
   }
 
@@ -197,8 +207,27 @@ export class LocalQueue {
         this.#places.push(place);
       } else {
         void this.#cancel(place);
-        this.#maxPlaces = Math.min(this.#maxPlaces + 1, MAX_PLACES);
+        this.#lostPlaces++;
       }
+    }
+  }
+
+  /** Passes over the callers that have used up half of `limit`, the time that the first one had. */
+  #shed(limit: number): void {
+    const backlog = Array.from(this.#backlog);
+    const cutoff = now() - limit / 2;
+    const firstKept = backlog.findIndex((it) => it.since > cutoff || it.signal === undefined);
+    this.#lostPlaces = 0;
+    if (firstKept < 0) return;
+    for (const caller of backlog.slice(0, firstKept).filter((it) => it.terms.waits)) {
+      const queueAgain = () => {
+        caller.since = now();
+        this.#passedOver.delete(caller);
+        this.#backlog.add(caller);
+        this.#advance();
+      };
+      this.#backlog.delete(caller);
+      this.#passedOver.set(caller, setTimeout(queueAgain, limit));
     }
   }
 

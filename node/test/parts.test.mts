@@ -38,9 +38,9 @@ function fakeTask() {
 }
 
 function queueOf(count: number, termsOf: (index: number) => Partial<Terms>, timeoutMs = 600_000) {
-  const places: ReturnType<typeof fakeTask>[] = [];
-  const start = () => {
-    const place = fakeTask();
+  const places: (ReturnType<typeof fakeTask> & { terms: Terms })[] = [];
+  const start = (terms: Terms) => {
+    const place = { ...fakeTask(), terms };
     places.push(place);
     return place.task;
   };
@@ -66,15 +66,24 @@ test("a holder is told although the worker says nothing", PATIENCE, async () => 
   assert.deepEqual(sent, ["expire"]);
 });
 
-test("a place is not inherited on other terms, and more callers get one instead", async () => {
-  const { places, callers } = queueOf(200, (index) => ({ atMostMs: index + 1 }));
-  const open = () => places.filter(({ sent }) => sent.length === 0).length;
+test("callers that cannot inherit places are passed over, and come last", PATIENCE, async (t) => {
+  const start = process.uptime();
+  let elapsed = 0;
+  t.mock.method(process, "uptime", () => start + elapsed / 1000);
+  t.mock.method(Date, "now", () => elapsed);
+  const { places, callers } = queueOf(100, (index) => {
+    elapsed = index < 90 ? 0 : 100;
+    return { atMostMs: index + 1 };
+  });
+  const order = () => places.map(({ terms }) => terms.atMostMs);
   places[0]?.report({ type: "queued" });
-  assert.equal(open(), 8);
-  await callers[0]?.timeOut();
-  assert.deepEqual([places[0]?.sent, open()], [["cancel"], 9]);
-  for (const caller of callers.slice(1, 100)) await caller.timeOut();
-  assert.equal(open(), 64);
+  for (const caller of callers.slice(0, 17)) await caller.timeOut();
+  assert.deepEqual(order().slice(21), [22, 23, 91, 92]);
+  await until(() => {
+    for (const place of places) place.report(GRANT);
+    return places.length === 100;
+  });
+  assert.deepEqual(order().slice(32, 35), [100, 24, 25]);
 });
 
 test("a timeout in the backlog says that the lock is held only if a server has", async () => {
@@ -111,7 +120,9 @@ test("a client has at most 1,000 holders of one lock", async () => {
 });
 
 test("an overloaded lane serves the newest first, and now and then the oldest", async (t) => {
-  t.mock.method(process, "uptime", () => 1);
+  const time = process.uptime();
+  t.mock.method(process, "uptime", () => time);
+  t.mock.method(Date, "now", () => 0);
   const served = async (givesUp: boolean) => {
     const lane = new Semaphore(1, "adaptive-lifo");
     const limit = new AbortController();

@@ -59,6 +59,8 @@ export class Servers {
   readonly lanes = {
     acquire: new Semaphore(32, "adaptive-lifo"),
     poll: new Semaphore(48),
+    /** Polls without a wait. Behind new acquires, they would leave granted locks unused. */
+    check: new Semaphore(16),
     release: new Semaphore(32),
     renew: new Semaphore(32),
   };

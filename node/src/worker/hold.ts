@@ -162,7 +162,7 @@ export class Hold implements Entry, Contender {
     const { signal } = this.#aborter;
     if (now() > session.renewedAt + timing.lease / 2) {
       const deadline = now() + timing.waiterTimeout;
-      await lanes.acquire.run(() => session.confirm(token, { deadline, signal }), signal);
+      await lanes.check.run(() => session.confirm(token, { deadline, signal }), signal);
     }
     session.checkAlive();
   }

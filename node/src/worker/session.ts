@@ -219,10 +219,9 @@ export class Session {
       },
     });
     for (const { entry, token } of before) {
-      if (token !== undefined && !tokens.delete(token)) entry.onEnd(new LockError("lost", BROKEN));
+      if (token !== undefined && !tokens.has(token)) entry.onEnd(new LockError("lost", BROKEN));
     }
     for (const entry of this.#entries.values()) entry.onRenewed(this.safeUntil);
-    if (tokens.size === 0) return;
     setTimeout(() => {
       this.#reconcile(tokens);
     }, OVERTAKING_MS);

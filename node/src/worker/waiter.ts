@@ -39,7 +39,7 @@ export class Waiter {
       if ((mustPoll || isNext()) && !this.#session.isPolling && lanes.poll.hasPermit) {
         token = await lanes.poll.run(() => this.#poll());
       } else if (this.#mustAsk) {
-        token = await lanes.acquire.run(() => this.#ask(0), signal);
+        token = await lanes.check.run(() => this.#ask(0), signal);
       } else if (isNext() && interval < timing.renewalInterval) {
         await this.#sleep(interval);
         interval *= 2;
