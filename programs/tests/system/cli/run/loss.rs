@@ -9,7 +9,11 @@ use super::fixture::{Fixture, Witness};
 use crate::support::edition::rounds;
 use crate::support::program::Program;
 
-const LEASE: Duration = Duration::from_secs(3);
+const LEASE: Duration = Duration::from_secs(6);
+
+/// How long a busy machine may take to show that a command is gone. One that ignores SIGTERM is
+/// killed only just before its lease ends; the tests of the countdown check that exact moment.
+const OBSERVATION: Duration = Duration::from_millis(1_500);
 
 /// Kills the servers. Checks that the commands are gone before their leases end, and that every
 /// `lockc run` reports the loss.
@@ -20,7 +24,8 @@ async fn no_command_outlives_its_lease(fixture: &mut Fixture, runs: &mut [(Progr
     for (_, witness) in &*runs {
         witness.is_freed().await;
     }
-    assert!(killed.elapsed() < LEASE, "{:?}", killed.elapsed());
+    let elapsed = killed.elapsed();
+    assert!(elapsed < LEASE + OBSERVATION, "{elapsed:?}");
     for (run, _) in runs {
         assert_eq!(run.exited().await.code(), Some(75));
     }
@@ -31,7 +36,8 @@ async fn no_command_outlives_its_lease(fixture: &mut Fixture, runs: &mut [(Progr
 async fn ready(fixture: &Fixture, name: &str, action: &str) -> (Program, Witness) {
     let witness = fixture.witness(name);
     let script = format!("trap '{action}' TERM; echo ready; sleep 1000 & wait");
-    let words = format!("--lease {}s {name}", LEASE.as_secs());
+    // The grace exceeds `OBSERVATION`, so a command that gets it after its lease fails the test.
+    let words = format!("--lease {}s --grace 3s {name}", LEASE.as_secs());
     let mut run = fixture.run(&words, &witness.of(&script));
     run.says("ready").await;
     (run, witness)

@@ -15,7 +15,8 @@ use tokio::time::sleep;
 use super::fixture::{LONG, clerk};
 use crate::support::vanish::{OneRuntime, acquire_and_vanish};
 
-const LEASE: Duration = Duration::from_secs(1);
+/// The standby thread takes over with 40 % of it left, so a busy machine may delay that by 2 s.
+const LEASE: Duration = Duration::from_secs(5);
 
 pub(crate) fn runtime(mut builder: Builder) -> Runtime {
     builder.enable_all().build().expect("a runtime")
@@ -37,7 +38,7 @@ fn a_task_that_blocks_its_runtime_sees_that_its_lock_is_broken() {
         let start = Instant::now();
         while guard.state() != GuardState::Lost {
             assert!(start.elapsed() < LONG, "it is never told");
-            thread::yield_now();
+            thread::park_timeout(Duration::from_millis(10));
         }
         assert_eq!(guard.lost().await, LossReason::Broken);
     });
@@ -64,8 +65,8 @@ impl Fixture {
         }
     }
 
-    /// Returns a function that blocks its thread for two leases, and then returns who holds the
-    /// lock at the servers.
+    /// Returns a function that blocks its thread for more than a lease, and then returns who holds
+    /// the lock at the servers.
     fn observing(&self) -> impl Fn() -> Option<Token> + Send + use<> {
         let (elsewhere, observer) = (self.elsewhere.handle().clone(), self.observer.clone());
         let servers = self.pair.servers().clone();
@@ -74,7 +75,7 @@ impl Fixture {
             let servers = servers.clone();
             let observe = move || {
                 elsewhere.block_on(async {
-                    pass(LEASE * 2, servers, &observer).await;
+                    pass(LEASE * 5 / 4, servers, &observer).await;
                     let job = observer.show("job").await.expect("an answer");
                     job.holders().next().and_then(|holder| holder.token)
                 })

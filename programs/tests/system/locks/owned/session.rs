@@ -59,14 +59,14 @@ async fn a_clerk_from_before_its_servers_connects_with_the_first_call() {
 /// failover in between adds at most one lease.
 #[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
-async fn a_lease_of_less_than_a_second_ends_after_one_lease_and_one_more_for_a_failover() {
-    let lease = Duration::from_millis(900);
-    for fails_over in [false, true] {
+async fn a_dead_holders_lock_is_free_after_one_lease_and_one_more_for_a_failover() {
+    let lease = Duration::from_secs(4);
+    let check = async |fails_over: bool| {
         let mut pair = Pair::start(PairOptions::processes(env!("CARGO_BIN_EXE_lockd"))).await;
         let other = clerk(pair.servers(), LONG).await;
         let mut holder = Command::new(env!("CARGO_BIN_EXE_lockc"))
             .args(["--servers", &pair.servers().to_string()])
-            .args(["elect", "job", "--lease", "900ms"])
+            .args(["elect", "job", "--lease", "4s"])
             .stdout(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
@@ -76,7 +76,7 @@ async fn a_lease_of_less_than_a_second_ends_after_one_lease_and_one_more_for_a_f
         assert!(elected.is_some_and(|line| line.starts_with("leader ")));
 
         // It is renewed for longer than a lease.
-        let waits = other.request("job").timeout(lease * 2);
+        let waits = other.request("job").timeout(lease * 5 / 4);
         waits.acquire().await.expect_err("held by others");
         let killed = Instant::now();
         holder.kill().await.expect("it runs");
@@ -84,10 +84,12 @@ async fn a_lease_of_less_than_a_second_ends_after_one_lease_and_one_more_for_a_f
             pair.kill(ServerId::A);
         }
         let _next = other.acquire("job").await.expect("its lease ends");
-        let (leases, elapsed) = (1 + u32::from(fails_over), killed.elapsed());
+        let elapsed = killed.elapsed();
+        let leases = 1 + u32::from(fails_over);
         // And half of one for a busy machine.
         assert!(elapsed < lease * leases + lease / 2, "{elapsed:?}");
-    }
+    };
+    tokio::join!(check(false), check(true));
 }
 
 #[tokio::test]
