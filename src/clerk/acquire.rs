@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::task;
 use tokio::time::{Instant, timeout, timeout_at};
-use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 use tracing::field::Empty;
 
@@ -17,8 +16,10 @@ use super::call::TimeLimit;
 use super::driven::Driven;
 use super::error::{AcquireError, LossReason};
 use super::guard::{LockGuard, TryAcquired};
+use super::order::Place;
 use super::session::{
-    AcquireAnswer, Alternatives, GrantTerms, HoldLimit, PendingAcquisition, SessionHandle,
+    AcquireAnswer, Alternatives, EntryTerms, GrantTerms, HoldLimit, PendingAcquisition,
+    SessionHandle, Waiter,
 };
 use crate::config::HEDGE_DELAY;
 use crate::service::{AcquireAttributes, AcquireOptions, LockMode};
@@ -181,13 +182,15 @@ impl TimedRequest {
             .exit
             .watch_current_runtime(&*shared.servers.dialer.network);
         loop {
-            // A waiter with a time limit has to leave the queue even if nobody polls it.
             let ready = self.clerk.sessions.ready(name, limit.now);
-            let is_plain = self.ticket.is_none() && (!waits || self.limit.is_none());
+            let ready = ready.filter(|_| self.ticket.is_none());
+            let place = ready.is_none().then(|| shared.order.join(name));
+            // A waiter with a time limit has to leave the queue even if nobody polls it.
+            let is_plain = !waits || self.limit.is_none();
             let round = if let Some(session) = ready.filter(|_| is_plain) {
-                self.round(session, name, waits, limit).await?
+                self.round(session, name, waits, None, limit).await?
             } else {
-                self.driven_round(name, waits, limit).await?
+                self.driven_round(name, waits, place, limit).await?
             };
             match round {
                 Round::Granted(grant) => return Ok(Some(grant)),
@@ -203,12 +206,13 @@ impl TimedRequest {
         &self,
         name: &LockName,
         waits: bool,
+        place: Option<Place>,
         mut limit: TimeLimit,
     ) -> Result<Round, AcquireError> {
         let (request, name) = (self.clone(), name.clone());
         let round = Driven::call(async move {
             let session = request.session(&name, &mut limit).await?;
-            request.round(session, &name, waits, limit).await
+            request.round(session, &name, waits, place, limit).await
         });
         match round.await? {
             // The grant may have waited for this poll for longer than a lease.
@@ -242,14 +246,16 @@ impl TimedRequest {
         session: Arc<SessionHandle>,
         name: &LockName,
         waits: bool,
+        place: Option<Place>,
         mut limit: TimeLimit,
     ) -> Result<Round, AcquireError> {
         let (mode, weight) = (self.mode, self.attributes.weight.get());
         let options = AcquireOptions { mode, waits };
         let attributes = &self.attributes;
         let terms = self.grant_terms();
-        let asked =
-            PendingAcquisition::request(session, name, options, attributes, terms, &mut limit);
+        let asked = PendingAcquisition::request(
+            session, name, options, attributes, terms, place, &mut limit,
+        );
         let pending = match asked.await? {
             Some(AcquireAnswer::Granted(pending, token)) => {
                 return Ok(Round::Granted((pending, token)));
@@ -259,13 +265,24 @@ impl TimedRequest {
             None => return Ok(Round::Unanswered),
         };
         (self.clerk.shared.own).warn_if_excluded(name, mode, weight, self.caller);
-        match Box::pin(self.wait_in_queue(name, &pending)).await? {
+        let (pending, granted) = Box::pin(self.wait_in_queue(name, pending)).await?;
+        match granted {
             Ok(token) => Ok(Round::Granted((pending, token))),
             // The servers kept a state without the queue entry.
             Err(LossReason::Diverged) => Ok(Round::Lost),
             Err(LossReason::SessionLost) if pending.has_lapsed() => Ok(Round::Lost),
             Err(reason) => Err(reason.into()),
         }
+    }
+
+    /// None if its queue entries are tied to each other, so that no other request can use one.
+    fn entry_terms(&self) -> Option<EntryTerms> {
+        let is_tied = self.alternatives.is_some() || self.shared_hold_limit.is_some();
+        (!is_tied).then(|| EntryTerms {
+            mode: self.mode,
+            attributes: self.attributes.clone(),
+            at_most: self.at_most,
+        })
     }
 
     fn grant_terms(&self) -> GrantTerms {
@@ -280,9 +297,10 @@ impl TimedRequest {
     async fn wait_in_queue(
         &self,
         name: &LockName,
-        pending: &PendingAcquisition,
-    ) -> Result<Result<Token, LossReason>, AcquireError> {
-        let granted = pending.granted(self.alternatives.is_some());
+        pending: PendingAcquisition,
+    ) -> Result<(PendingAcquisition, Result<Token, LossReason>), AcquireError> {
+        let waiter = Waiter::new(pending, self.entry_terms());
+        let granted = waiter.granted(self.alternatives.is_some());
         let Some(limit) = self.limit else {
             return Ok(granted.await);
         };
@@ -295,8 +313,7 @@ impl TimedRequest {
     /// background.
     pub(super) async fn settle(&self, names: &[LockName]) {
         let releases = &self.clerk.shared.exit.releases;
-        let pending = names.iter().flat_map(|name| releases.of(name));
-        let over = join_all(pending.map(CancellationToken::cancelled_owned));
+        let over = join_all(names.iter().map(|name| releases.over(name)));
         let _ = timeout(HEDGE_DELAY, over).await;
     }
 

@@ -16,8 +16,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::try_join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use tokio::time::Instant;
 
 use super::acquire::{AcquireTerms, TimedRequest};
 use super::call::typed;
@@ -256,7 +257,7 @@ async fn first_free(
     request: &TimedRequest,
     names: &[LockName],
 ) -> Result<Option<LockGuard>, AcquireError> {
-    let held = join_all(names.iter().map(|it| is_known_held(request, it))).await;
+    let held = try_join_all(names.iter().map(|it| is_known_held(request, it))).await?;
     for (name, _) in names.iter().zip(held).filter(|(_, is_held)| !is_held) {
         if let Some(guard) = request.guard(name, false).await? {
             return Ok(Some(guard));
@@ -266,14 +267,19 @@ async fn first_free(
 }
 
 /// Whether a try would fail. False if the servers do not say: then the try itself tells.
-async fn is_known_held(request: &TimedRequest, name: &LockName) -> bool {
-    let (shared, read) = (
-        &request.clerk.shared,
-        Request::IsHeld { name: name.clone() },
-    );
+async fn is_known_held(request: &TimedRequest, name: &LockName) -> Result<bool, Unavailable> {
+    let shared = &request.clerk.shared;
+    if shared.has_dropped(name) {
+        return Ok(false);
+    }
+    let read = Request::IsHeld { name: name.clone() };
     let limit = request.answer_limit();
-    !shared.has_dropped(name)
-        && (shared.servers.ask_if_supported(&read, &limit).await).is_some_and(typed)
+    let answer = shared.servers.ask_if_supported(&read, &limit).await;
+    // The try would wait for silent servers a second time.
+    if answer.is_none() && Instant::now() >= limit.deadline {
+        return Err(shared.servers.unanswered().unavailable(limit.after));
+    }
+    Ok(answer.is_some_and(typed))
 }
 
 async fn first_granted(

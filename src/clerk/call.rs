@@ -15,6 +15,7 @@
 //! see whether an unanswered attempt was executed, so an [`AskError`] says whether any may have
 //! been.
 
+mod backlog;
 mod error;
 mod failover;
 mod fast_path;
@@ -31,6 +32,7 @@ use std::time::Duration;
 use futures::future::{FutureExt, ready};
 use tokio::time::{Instant, timeout_at};
 
+pub(super) use self::backlog::BacklogEntry;
 pub(super) use self::error::{AskError, FailedAttempts, Overload};
 pub(super) use self::failover::Failover;
 use self::failover::Reply;

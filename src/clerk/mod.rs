@@ -54,6 +54,7 @@ mod guard;
 mod history;
 #[cfg(doctest)]
 mod must_use;
+mod order;
 mod orphans;
 mod own;
 mod releases;

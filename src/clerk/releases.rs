@@ -68,14 +68,29 @@ impl PendingReleases {
         PendingRelease { releases, key }
     }
 
-    /// For each pending release of the lock `name`, a token that is cancelled when it is over.
-    pub(super) fn of(&self, name: &LockName) -> Vec<CancellationToken> {
+    /// Waits until the releases of the lock `name` that are pending now are over.
+    pub(super) async fn over(&self, name: &LockName) {
+        // The newest one usually ends last, so a request waits once even if there are thousands.
+        let mut before = u64::MAX;
+        while let Some((id, ended)) = self.newest_of(name, before) {
+            ended.cancelled().await;
+            before = id;
+        }
+    }
+
+    pub(super) fn contains(&self, name: &LockName) -> bool {
+        self.newest_of(name, u64::MAX).is_some()
+    }
+
+    /// The newest release of the lock `name` with an id below `before`, and the signal of its end.
+    fn newest_of(&self, name: &LockName, before: u64) -> Option<(u64, CancellationToken)> {
         let by_name = &locked(&self.state).by_name;
         if by_name.is_empty() {
-            return Vec::new();
+            return None;
         }
-        let of_name = by_name.range((name.clone(), 0)..=(name.clone(), u64::MAX));
-        of_name.map(|(_, ended)| ended.clone()).collect()
+        let mut of_name = by_name.range((name.clone(), 0)..(name.clone(), before));
+        let ((_, id), ended) = of_name.next_back()?;
+        Some((*id, ended.clone()))
     }
 
     #[cfg(feature = "internals")]

@@ -19,6 +19,10 @@ impl Clerk {
     /// The lock is held until the [`LockGuard`] is released or dropped, or is lost. It is not
     /// reentrant: tasks of one clerk exclude each other as different clerks do.
     ///
+    /// The requests of one clerk for one name join its queue in the order of their first polls on a
+    /// runtime, except those that are retried, as in a failover. If they time out so often that
+    /// grants are wasted, a request may inherit the place of an earlier one of the same clerk.
+    ///
     /// There is no time limit; [`request`](Self::request) can set one. Without one it waits for
     /// ever for an unowned lock that nobody unlocks, and for a lock that its own task holds. If
     /// this clerk has locked the lock, or the same task holds it, a warning says so at once

@@ -38,6 +38,8 @@ pub(super) struct ServerList {
     pub(super) hedge_delay: Duration,
     /// A permit for each call in flight.
     pub(super) permits: Semaphore,
+    /// After how long the last request was given up that had to wait for one of the permits.
+    pub(super) given_up_after: Mutex<Option<Duration>>,
     /// When a call last got a reply while other calls may have been queued.
     pub(super) progress: Mutex<Option<Instant>>,
     /// Notified when requests go to another connection, so that long polls move there too.
@@ -101,6 +103,7 @@ impl ServerList {
             dialer,
             hedge_delay,
             permits: Semaphore::new(CALLS_IN_FLIGHT),
+            given_up_after: Mutex::default(),
             progress: Mutex::default(),
             moved: Notify::new(),
             successor: Reconnected::default(),
@@ -118,6 +121,7 @@ impl ServerList {
             dialer: self.dialer.clone(),
             given: all.iter().map(Connection::reconnected).collect(),
             permits: Semaphore::new(CALLS_IN_FLIGHT),
+            given_up_after: Mutex::default(),
             progress: Mutex::default(),
             moved: Notify::new(),
             successor: Reconnected::default(),

@@ -20,6 +20,7 @@ use tracing::Instrument as _;
 use super::call::{AskError, OpenSession, TimeLimit, typed};
 use super::error::Unavailable;
 use super::exit::Exit;
+use super::order::SendOrder;
 use super::orphans::on_cancel;
 use super::own::OwnLocks;
 use super::server_list::{Reconnected, ServerList};
@@ -44,6 +45,7 @@ pub(super) struct Shared {
     /// The terms of the clerk's sessions with a lease.
     pub(super) terms: Arc<SessionTerms>,
     pub(super) own: OwnLocks,
+    pub(super) order: Arc<SendOrder>,
     pub(super) exit: Exit,
     /// The runtime that created the clerk.
     pub(super) runtime: Handle,
@@ -71,6 +73,7 @@ impl Shared {
             timeout,
             terms: Arc::new(terms),
             own: OwnLocks::default(),
+            order: Arc::default(),
             exit: Exit::default(),
             runtime: Handle::current(),
             watches: Semaphore::new(LONG_POLLS),
@@ -110,7 +113,7 @@ impl Shared {
 
     /// Whether a dropped guard or request of the lock `name` is not released yet.
     pub(super) fn has_dropped(&self, name: &LockName) -> bool {
-        !self.exit.releases.of(name).is_empty()
+        self.exit.releases.contains(name)
     }
 
     /// Waits until the dropped guards and requests of the lock `name` are released.
@@ -119,8 +122,9 @@ impl Shared {
         name: &LockName,
         limit: &mut TimeLimit,
     ) -> Result<(), AskError> {
-        for release in self.exit.releases.of(name) {
-            self.servers.wait_queued(release.cancelled(), limit).await?;
+        if self.has_dropped(name) {
+            let released = self.exit.releases.over(name);
+            self.servers.wait_queued(released, limit).await?;
         }
         Ok(())
     }

@@ -2,9 +2,12 @@
 //! cargo runs one binary after the other, and these tests wait most of the time.
 
 mod alone;
+mod at_most;
 mod blocking;
+mod demand;
 mod fence;
 mod leader_example;
+mod link;
 mod mutex;
 mod names;
 mod overload;

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::acquisitions::Acquisitions;
 use super::lease::{LeaseState, Sent};
+use super::waiters::Waiters;
 use super::{Kind, LeasedSession, standby};
 use crate::clerk::backoff::jittered;
 use crate::clerk::call::{AskError, Call, OpenSession, Overload, TimeLimit, admission_pause};
@@ -112,7 +113,10 @@ impl Sessions {
     ) -> Option<Arc<SessionHandle>> {
         let handle = self.current.peek().filter(|it| it.is_usable(now))?;
         let shared = &handle.session.shared;
-        let is_ready = handle.session.is_ready() && !shared.has_dropped(name);
+        let is_ready = handle.session.is_ready()
+            && !shared.has_dropped(name)
+            && !shared.order.has_unsent(name)
+            && shared.servers.route().is_some();
         (is_ready && !shared.is_closed()).then_some(handle)
     }
 
@@ -182,6 +186,7 @@ impl SessionHandle {
             opened: Arc::new(OpenSession::new(&opened)),
             lease: LeaseState::new(opened.time_to_live, renewed),
             acquisitions: Acquisitions::new(opened.view, shared.exit.releases.clone()),
+            waiters: Waiters::default(),
             inside: opened.inside,
             urgent: watch::Sender::default(),
             recordings: watch::Sender::default(),

@@ -15,6 +15,7 @@ mod pending_acquisition;
 mod renewal;
 mod standby;
 mod task;
+mod waiters;
 
 use std::sync::Arc;
 
@@ -30,9 +31,11 @@ pub(super) use self::hold_limit::HoldLimit;
 pub(super) use self::lease::Sent;
 pub(super) use self::pending_acquisition::{AcquireAnswer, GuardView, PendingAcquisition};
 pub(super) use self::standby::runtime_for as standby_runtime;
+pub(super) use self::waiters::{EntryTerms, Waiter};
 
 use self::acquisitions::Acquisitions;
 use self::lease::LeaseState;
+use self::waiters::Waiters;
 use super::call::{AskError, Call, CallPermit, NumberedCall, OpenSession, TimeLimit, typed};
 use super::error::{LossReason, ReleaseError};
 use super::server_list::ServerList;
@@ -65,6 +68,7 @@ struct LeasedSession {
     opened: Arc<OpenSession>,
     lease: LeaseState,
     acquisitions: Acquisitions,
+    waiters: Waiters,
     /// The sessions that it runs inside, the nearest first.
     inside: Vec<SessionId>,
     /// The runtime of its task.

@@ -11,9 +11,10 @@ use tokio_util::task::AbortOnDropHandle;
 use super::acquisitions::{Acquisition, GrantTerms, Known};
 use super::current::SessionHandle;
 use super::{GuardState, Kind, LeasedSession};
-use crate::clerk::call::{AskError, Call, TimeLimit, typed};
+use crate::clerk::call::{AskError, BacklogEntry, Call, TimeLimit, typed};
 use crate::clerk::driven::{Driven, expect_runtime};
 use crate::clerk::error::{AcquireError, LossReason, ReleaseError};
+use crate::clerk::order::Place;
 use crate::clerk::shared::Shared;
 use crate::config::WAITER_LEASE;
 use crate::service::{
@@ -48,7 +49,7 @@ pub(in crate::clerk) enum AcquireAnswer {
 
 impl PendingAcquisition {
     /// Requests a lock. Returns none if the session or the queue entry was lost before an answer
-    /// came.
+    /// came. A request with a `place` is sent after the earlier ones of its line.
     ///
     /// # Cancel safety
     ///
@@ -59,15 +60,24 @@ impl PendingAcquisition {
         options: AcquireOptions,
         attributes: &AcquireAttributes,
         terms: GrantTerms,
+        place: Option<Place>,
         limit: &mut TimeLimit,
     ) -> Result<Option<AcquireAnswer>, AcquireError> {
-        let (session, after) = (&*handle.session, limit.after);
+        let session = &*handle.session;
+        let servers = &session.shared.servers;
+        let after = limit.after;
         let failed = |error: AskError| error.unavailable(after);
         session.shared.released(name, limit).await.map_err(failed)?;
-        let servers = &session.shared.servers;
-        let (number, permit) = session.begin_call(servers, limit).await.map_err(failed)?;
+        if let Some(place) = place.as_ref().filter(|it| !it.is_first()) {
+            let first = servers.wait_queued(place.first(), limit);
+            first.await.map_err(failed)?;
+        }
+        let backlog = BacklogEntry::new(servers);
+        let permit = backlog.acquire_permit(limit).await.map_err(failed)?;
+        let number = session.opened.next_number(limit).await.map_err(failed)?;
         let pending = Self::new(handle.clone(), number.seq, name.clone(), terms);
-        let (id, view) = (number.id(session.client), pending.view());
+        let id = number.id(session.client);
+        let view = pending.view();
         let call = Call {
             request: Request::acquire(id, name.clone(), options, attributes.clone()),
             permit,
@@ -75,7 +85,13 @@ impl PendingAcquisition {
             limit: *limit,
             unless: || async move { granted(&view.session, &view.acquisition).await },
         };
-        let asked = call.send().await;
+        let asked = match place {
+            Some(place) => place.leave_once_sent(servers, call.send()).await,
+            None => call.send().await,
+        };
+        if !matches!(asked, Ok(Err(AskError::Unanswered(_)))) {
+            backlog.answered();
+        }
         if let Some(reason) = session.lease.loss() {
             session.lease.end(reason);
             return Ok(None);
@@ -160,7 +176,12 @@ impl PendingAcquisition {
         }
     }
 
-    fn session(&self) -> &LeasedSession {
+    /// The call that has asked for the lock.
+    pub(super) fn acquired(&self) -> Seq {
+        self.acquisition.acquired
+    }
+
+    pub(super) fn session(&self) -> &Arc<LeasedSession> {
         &self.handle.session
     }
 
@@ -170,7 +191,7 @@ impl PendingAcquisition {
     /// # Cancel safety
     ///
     /// Safe: the queue entry is kept.
-    pub(in crate::clerk) async fn granted(&self, is_urgent: bool) -> Result<Token, LossReason> {
+    pub(super) async fn granted(&self, is_urgent: bool) -> Result<Token, LossReason> {
         let session = self.session();
         let _urgent = (is_urgent || session.waits_briefly()).then(|| session.mark_urgent());
         granted(session, &self.acquisition).await

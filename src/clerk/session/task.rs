@@ -113,7 +113,14 @@ async fn release(
             }
             // The servers may have kept the state of another one than that which answered.
             Ok(_) if acquisitions.view() != asked_in => {}
-            Ok(_) => return acquisitions.note_released(place),
+            Ok(was_held) => {
+                if let Some(name) = acquisitions.note_released(place)
+                    && was_held
+                {
+                    session.waiters.note_wasted_grant(&name);
+                }
+                return;
+            }
             // The session has ended, and closing it releases the lock.
             Err(_) => return,
         }

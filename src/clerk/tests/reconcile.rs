@@ -80,6 +80,21 @@ async fn a_guard_that_the_servers_did_not_keep_is_lost_at_once_and_others_are_no
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_failover_does_not_shorten_the_margin_after_a_hold_limit() {
+    let pair = Pair::up().await;
+    let request = pair.clerk().await.request("x").at_most(SOON);
+    let guard = request.acquire().await.expect("granted");
+    assert_eq!(guard.lost().await, LossReason::HeldTooLong);
+    pair.a.enters(view(1), &[(0, Some(1))]);
+    let ((), elapsed) = timed(pair.a.was_asked_to(Kind::Release, 1)).await;
+    assert_eq!(pair.a.count(Kind::Holdings), 1);
+    assert!(
+        is_about(elapsed, crate::config::AT_MOST_MARGIN),
+        "{elapsed:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_request_whose_place_in_the_queue_is_lost_queues_again() {
     let pair = Pair::up().await;
     let clerk = pair.clerk().await;

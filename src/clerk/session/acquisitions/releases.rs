@@ -6,17 +6,25 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Acquisitions, Entry};
+use super::{Acquisition, Acquisitions, Entry};
 use crate::clerk::releases::{PendingRelease, PendingReleases};
 use crate::types::{LockName, Seq};
 
 #[derive(Debug)]
 pub(super) struct ReleaseQueue {
     /// The calls to release, by their places, which count up.
-    releases: BTreeMap<u64, (Seq, PendingRelease)>,
+    releases: BTreeMap<u64, Release>,
     next_place: u64,
     /// None once the session is closed.
     pending: Option<Arc<PendingReleases>>,
+}
+
+#[derive(Debug)]
+struct Release {
+    acquired: Seq,
+    pending: PendingRelease,
+    /// The lock, if the request has given up before it had a guard.
+    abandoned: Option<LockName>,
 }
 
 impl ReleaseQueue {
@@ -28,10 +36,15 @@ impl ReleaseQueue {
         }
     }
 
-    /// Adds the call `acquired`. Requests for the lock `name` wait for its release.
-    pub(super) fn push(&mut self, acquired: Seq, name: Option<LockName>) {
+    /// Adds the call `acquired`. Requests for the lock of a `dropped` one wait for its release.
+    pub(super) fn push(&mut self, acquired: Seq, dropped: Option<&Acquisition>) {
         let Some(pending) = &self.pending else { return };
-        (self.releases).insert(self.next_place, (acquired, pending.add(name)));
+        let release = Release {
+            acquired,
+            pending: pending.add(dropped.map(|it| it.name.clone())),
+            abandoned: dropped.filter(|it| !it.is_over()).map(|it| it.name.clone()),
+        };
+        self.releases.insert(self.next_place, release);
         self.next_place += 1;
     }
 }
@@ -41,9 +54,7 @@ impl Acquisitions {
     pub(in crate::clerk::session) fn release(&self, acquired: Seq) {
         let mut table = self.table();
         if let Some(Entry { acquisition, .. }) = table.acquisitions.remove(&acquired) {
-            table
-                .to_release
-                .push(acquired, Some(acquisition.name.clone()));
+            table.to_release.push(acquired, Some(&acquisition));
         }
         drop(table);
         self.released.notify_waiters();
@@ -68,7 +79,7 @@ impl Acquisitions {
         loop {
             let added = self.released.notified();
             if let Some((place, it)) = self.table().to_release.releases.range(from..).next() {
-                return (*place, it.0);
+                return (*place, it.acquired);
             }
             added.await;
         }
@@ -76,14 +87,15 @@ impl Acquisitions {
 
     /// Lets the calls continue that wait for the release at `place`.
     pub(in crate::clerk::session) fn unblock(&self, place: u64) {
-        if let Some((_, pending)) = self.table().to_release.releases.get_mut(&place) {
-            pending.unblock();
+        if let Some(release) = self.table().to_release.releases.get_mut(&place) {
+            release.pending.unblock();
         }
     }
 
-    /// Notes that a server has executed the release at `place`.
-    pub(in crate::clerk::session) fn note_released(&self, place: u64) {
-        self.table().to_release.releases.remove(&place);
+    /// Notes that a server has executed the release at `place`. Returns the lock, if the request
+    /// has given up before it had a guard.
+    pub(in crate::clerk::session) fn note_released(&self, place: u64) -> Option<LockName> {
+        self.table().to_release.releases.remove(&place)?.abandoned
     }
 
     /// Notes that the session is closed, which leaves nothing to release.

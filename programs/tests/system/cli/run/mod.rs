@@ -2,6 +2,7 @@
 #![cfg(target_os = "linux")]
 
 mod at_a_terminal;
+mod at_most;
 mod death;
 mod fixture;
 mod loss;

@@ -2,6 +2,7 @@
 //! clients fail. Most tests run on a pair, and then on a cluster of three.
 
 mod any;
+mod at_most;
 mod blocked;
 mod cut;
 mod fixture;
@@ -10,6 +11,7 @@ mod linger;
 mod long_texts;
 mod observe;
 mod once;
+mod order;
 #[cfg(target_os = "linux")]
 mod permits;
 mod queue;

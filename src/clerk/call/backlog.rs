@@ -1,0 +1,75 @@
+//! Prevents the congestion collapse of the queue for [in-flight permits](super::in_flight).
+//!
+//! If callers give up after a time limit, a long FIFO queue sends each request for a lock just
+//! before its caller gives up. All permits then go to such requests and their releases, and no
+//! caller gets a lock.
+//!
+//! The clerk cannot know when a future will be dropped, so it notes after how long the last caller
+//! gave up. A request that has used half of that time goes to the back of the queue. That keeps the
+//! delay near this half, so the requests that are sent have time for their replies. The rule fails
+//! no request, and leaves no permit unused.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::{AskError, CallPermit, TimeLimit};
+use crate::clerk::server_list::ServerList;
+use crate::clerk::single_flight::locked;
+
+/// How often a request goes to the back. Twice: a request that is still there has then outlasted
+/// the callers that give up, and must not starve.
+const MAX_DEFERRALS: u32 = 2;
+
+/// A request for a lock, from its wait for a permit until its answer. If it is dropped before, its
+/// caller has given up.
+#[derive(Debug)]
+pub(in crate::clerk) struct BacklogEntry<'a> {
+    servers: &'a Arc<ServerList>,
+    /// None unless it had to wait, and is not answered yet.
+    since: Option<Instant>,
+}
+
+impl<'a> BacklogEntry<'a> {
+    pub(in crate::clerk) fn new(servers: &'a Arc<ServerList>) -> Self {
+        let since = (!servers.has_permit()).then(Instant::now);
+        Self { servers, since }
+    }
+
+    pub(in crate::clerk) async fn acquire_permit(
+        &self,
+        limit: &mut TimeLimit,
+    ) -> Result<CallPermit, AskError> {
+        for _ in 0..MAX_DEFERRALS {
+            let permit = self.servers.acquire_permit(limit).await?;
+            if !self.must_defer() {
+                return Ok(permit);
+            }
+        }
+        self.servers.acquire_permit(limit).await
+    }
+
+    pub(in crate::clerk) fn answered(mut self) {
+        self.since = None;
+    }
+
+    fn must_defer(&self) -> bool {
+        let Some(since) = self.since else {
+            return false;
+        };
+        let mut given_up_after = locked(&self.servers.given_up_after);
+        if self.servers.has_permit() {
+            // The queue is empty, so the overload is over.
+            *given_up_after = None;
+        }
+        given_up_after.is_some_and(|time| since.elapsed() > time / 2)
+    }
+}
+
+impl Drop for BacklogEntry<'_> {
+    fn drop(&mut self) {
+        if let Some(since) = self.since {
+            *locked(&self.servers.given_up_after) = Some(since.elapsed());
+        }
+    }
+}
