@@ -12,7 +12,10 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, try_join_all};
+use lockservice::server::GatewaySession;
+use lockservice::service::{AcquireAttributes, LockMode, SessionTerms};
 use lockservice::transport::{Addr, Listener, Network, Stream};
+use lockservice::types::{Lease, ServerId};
 use lockservice::{Clerk, LockGuard};
 use tokio::io::{copy_bidirectional, duplex};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -20,13 +23,14 @@ use turmoil::Result;
 
 use super::context::{Context, HostAction, pass};
 use super::fleet::{Engine, on_engine};
+use super::http::client_of;
 use super::rng::Rng;
 
 /// How long a silent waiter may delay its queue. `docs/contract.md` states it.
 const DELAY: Duration = Duration::from_secs(10);
 
-/// What the waiters ask for. No run lasts so long.
-const LEASE: Duration = Duration::from_mins(5);
+/// What the waiters ask for. No run waits it out, unless a new leader has to count it.
+const LEASE: Duration = Duration::from_secs(30);
 
 /// When the holders release, from the start of a run.
 const RELEASE: Duration = Duration::from_secs(6);
@@ -94,12 +98,13 @@ async fn run(context: &Context, failover: Failover, mut rng: Rng) -> Result {
     let release = queues.release;
     let racing = (0..STEPS).map(|step| queues.race(step));
     let (told, ..) = tokio::try_join!(
-        biased;
-        try_join_all(racing),
-        queues.loses_its_place(release - rng.millis(1..4_000)),
-        queues.keeps_its_place(release - rng.millis(1..1_000)),
-        queues.kill_leader(&mut rng),
-    )?;
+            biased;
+            try_join_all(racing),
+            queues.loses_its_place(release - rng.millis(1..4_000)),
+            queues.keeps_its_place(release - rng.millis(1..1_000)),
+    queues.loses_its_place_over_http(),
+            queues.kill_leader(&mut rng),
+        )?;
     // Just after an election, a grant can take longer than all steps.
     let has_raced = told.contains(&true) && told.contains(&false);
     if !has_raced && failover != Failover::BeforeGrant {
@@ -145,6 +150,27 @@ impl Queues<'_> {
             .with_clerk("long", silent..silent + LONG_SILENCE)
             .await?;
         self.check_delay("a clerk", silent, turns.rival)
+    }
+
+    /// An HTTP client joins the queue, and sends no other request.
+    async fn loses_its_place_over_http(&self) -> Result {
+        let held = self.holder.acquire("http").await?;
+        let name = held.name().clone();
+        let server = self.context.gateways().connect(ServerId::B);
+        let (process, gateway) = server.ok_or("the server has not started")?;
+        let client = client_of(&gateway).ok_or("the server does not run")?;
+        let terms = Arc::unwrap_or_clone(SessionTerms::nameless(Lease::new(LEASE)?));
+        let joining = async move {
+            let secret = GatewaySession::open(&client, terms).await?;
+            let session = GatewaySession::new(&client, secret);
+            let attributes = AcquireAttributes::default();
+            session
+                .poll(&name, LockMode::Exclusive, &attributes, Duration::ZERO)
+                .await
+        };
+        process.spawn(joining).await??;
+        let silent = Instant::now();
+        self.check_delay("an HTTP client", silent, self.rivals_turn(held).await?)
     }
 
     fn check_delay(&self, waiter: &str, silent: Instant, rival: Instant) -> Result {
