@@ -80,3 +80,21 @@ fn every_mutant_names_what_refutes_it() {
         }
     }
 }
+
+#[test]
+fn every_promise_of_the_contract_has_a_mutant() {
+    let page = read("docs/contract.md");
+    let section = page.split("\n## ").find(|it| it.starts_with("Promises"));
+    let lines = section.expect("a section on the promises").lines();
+    let promises: Vec<_> = lines
+        .filter_map(|line| line.strip_prefix("- **")?.split_once(".**"))
+        .collect();
+    assert_eq!(promises.len(), 11);
+    for (promise, _) in promises {
+        let file = format!("client-{}.patch", promise.to_lowercase().replace(' ', "-"));
+        assert!(
+            patches().iter().any(|it| it.ends_with(&file)),
+            "{file} is missing"
+        );
+    }
+}

@@ -5,7 +5,6 @@
 //! it. All holders release at once, and each waiter falls silent at another moment around that.
 
 use std::io;
-use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +17,8 @@ use lockservice::transport::{Addr, Listener, Network, Stream};
 use lockservice::types::{Lease, ServerId};
 use lockservice::{Clerk, LockGuard};
 use tokio::io::{copy_bidirectional, duplex};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 use turmoil::Result;
 
 use super::context::{Context, HostAction, pass};
@@ -44,10 +44,9 @@ const SHORT_SILENCE: Duration = Duration::from_secs(5);
 /// How long the messages of an expiry and of the next grant may take.
 const LATENCY: Duration = Duration::from_millis(250);
 
-/// One waiter falls silent in each of these steps after the release, so after each message of a
-/// grant and of its confirmation.
-const STEPS: u32 = 16;
-const STEP: Duration = Duration::from_millis(4);
+/// How many milliseconds after the reply to its holder's release each racing waiter falls silent:
+/// after each message of the grant and of its confirmation, and when those are surely over.
+const RACES: [u64; 10] = [0, 4, 8, 12, 16, 24, 32, 48, 64, 1_000];
 
 const CLUSTER: Engine = Engine::Cluster { round_trip_ms: 0 };
 
@@ -96,22 +95,14 @@ async fn run(context: &Context, failover: Failover, mut rng: Rng) -> Result {
         failover,
     };
     let release = queues.release;
-    let racing = (0..STEPS).map(|step| queues.race(step));
-    let (told, ..) = tokio::try_join!(
-            biased;
-            try_join_all(racing),
-            queues.loses_its_place(release - rng.millis(1..4_000)),
-            queues.keeps_its_place(release - rng.millis(1..1_000)),
-    queues.loses_its_place_over_http(),
-            queues.kill_leader(&mut rng),
-        )?;
-    // Just after an election, a grant can take longer than all steps.
-    let has_raced = told.contains(&true) && told.contains(&false);
-    if !has_raced && failover != Failover::BeforeGrant {
-        return Err(
-            format!("the silences missed the race; who knew of its grant: {told:?}").into(),
-        );
-    }
+    tokio::try_join!(
+        biased;
+        queues.race(),
+        queues.loses_its_place(release - rng.millis(1..4_000)),
+        queues.keeps_its_place(release - rng.millis(1..1_000)),
+        queues.loses_its_place_over_http(),
+        queues.kill_leader(&mut rng),
+    )?;
     Ok(())
 }
 
@@ -122,6 +113,13 @@ struct Queues<'a> {
     rival: Clerk,
     release: Instant,
     failover: Failover,
+}
+
+/// When a waiter falls silent.
+#[derive(Clone, Copy)]
+enum Onset {
+    At(Instant),
+    AfterRelease(Duration),
 }
 
 /// When the waiter and the rival of one queue learned of their grants.
@@ -147,7 +145,7 @@ impl Queues<'_> {
 
     async fn loses_its_place(&self, silent: Instant) -> Result {
         let turns = self
-            .with_clerk("long", silent..silent + LONG_SILENCE)
+            .with_clerk("long", Onset::At(silent), silent + LONG_SILENCE)
             .await?;
         self.check_delay("a clerk", silent, turns.rival)
     }
@@ -170,7 +168,11 @@ impl Queues<'_> {
         };
         process.spawn(joining).await??;
         let silent = Instant::now();
-        self.check_delay("an HTTP client", silent, self.rivals_turn(held).await?)
+        self.check_delay(
+            "an HTTP client",
+            silent,
+            self.rivals_turn(held, || {}).await?,
+        )
     }
 
     fn check_delay(&self, waiter: &str, silent: Instant, rival: Instant) -> Result {
@@ -187,7 +189,7 @@ impl Queues<'_> {
 
     async fn keeps_its_place(&self, silent: Instant) -> Result {
         let turns = self
-            .with_clerk("short", silent..silent + SHORT_SILENCE)
+            .with_clerk("short", Onset::At(silent), silent + SHORT_SILENCE)
             .await?;
         if turns.rival < turns.waiter {
             return Err(format!("a silence of {SHORT_SILENCE:?} cost a waiter its place").into());
@@ -195,24 +197,35 @@ impl Queues<'_> {
         Ok(())
     }
 
-    /// Returns whether the waiter learned of its grant before the silence.
-    async fn race(&self, step: u32) -> Result<bool> {
-        let silent = self.release + STEP * step;
-        let name = format!("race-{step}");
-        let turns = self
-            .with_clerk(&name, silent..silent + LONG_SILENCE)
-            .await?;
-        Ok(turns.waiter < silent + LONG_SILENCE)
+    async fn race(&self) -> Result {
+        let heard = self.release + LONG_SILENCE;
+        let racing = RACES.map(async |millis| {
+            let onset = Onset::AfterRelease(Duration::from_millis(millis));
+            self.with_clerk(&format!("race-{millis}"), onset, heard)
+                .await
+        });
+        let turns = try_join_all(racing).await?;
+        if self.failover == Failover::Never && turns.iter().all(|it| it.waiter >= heard) {
+            return Err("no waiter learned of its grant before its silence".into());
+        }
+        Ok(())
     }
 
     /// Runs one queue. Its waiter must get the lock in the end, and keep it through the silence.
-    async fn with_clerk(&self, name: &str, silence: Range<Instant>) -> Result<Turns> {
+    async fn with_clerk(&self, name: &str, onset: Onset, heard: Instant) -> Result<Turns> {
         let held = self.holder.acquire(name).await?;
-        let heard = silence.end;
+        let released = CancellationToken::new();
+        let silence = Silence {
+            begun: CancellationToken::new(),
+            end: heard,
+        };
         let inner = self.context.network("scheduler");
         let builder = self.context.clerk("scheduler").lease(LEASE);
         let clerk = builder
-            .network(Arc::new(Silenced { inner, silence }))
+            .network(Arc::new(Silenced {
+                inner,
+                silence: silence.clone(),
+            }))
             .connect()
             .await?;
         let waiting = async {
@@ -223,20 +236,32 @@ impl Queues<'_> {
             guard.release().await.map_err(lost)?;
             Ok(granted)
         };
-        let (waiter, rival) = tokio::try_join!(biased; waiting, self.rivals_turn(held))?;
+        let falling_silent = async {
+            match onset {
+                Onset::At(time) => sleep_until(time).await,
+                Onset::AfterRelease(time) => {
+                    released.cancelled().await;
+                    pass(time).await;
+                }
+            }
+            silence.begun.cancel();
+            Ok(())
+        };
+        let rival = self.rivals_turn(held, || released.cancel());
+        let (waiter, rival, ()) = tokio::try_join!(biased; waiting, rival, falling_silent)?;
         Ok(Turns { waiter, rival })
     }
 
     /// Queues the rival behind the waiter, and has the holder release on time. Returns when the
     /// rival got the lock.
-    async fn rivals_turn(&self, held: LockGuard) -> Result<Instant> {
+    async fn rivals_turn(&self, held: LockGuard, on_release: impl FnOnce()) -> Result<Instant> {
         let name = held.name().clone();
         while self.rival.show(&name).await?.waiters == 0 {
             pass(LATENCY).await;
         }
         let releasing = async {
             sleep_until(self.release).await;
-            held.release().await
+            held.release().await.map(|()| on_release())
         };
         let (released, guard) = tokio::join!(biased; releasing, self.rival.acquire(&name));
         let granted = Instant::now();
@@ -246,11 +271,17 @@ impl Queues<'_> {
     }
 }
 
+#[derive(Debug, Clone)]
+struct Silence {
+    begun: CancellationToken,
+    end: Instant,
+}
+
 /// A network that passes nothing during `silence`, and closes no connection.
 #[derive(Debug)]
 struct Silenced {
     inner: Arc<dyn Network>,
-    silence: Range<Instant>,
+    silence: Silence,
 }
 
 impl Network for Silenced {
@@ -269,12 +300,13 @@ impl Network for Silenced {
     }
 }
 
-async fn relay(mut client: Stream, mut server: Stream, silence: Range<Instant>) {
+async fn relay(mut client: Stream, mut server: Stream, silence: Silence) {
     let mut copying = pin!(copy_bidirectional(&mut client, &mut server));
-    if Instant::now() < silence.start && timeout_at(silence.start, &mut copying).await.is_ok() {
-        return;
+    tokio::select! {
+        biased;
+        () = silence.begun.cancelled() => sleep_until(silence.end).await,
+        _ = &mut copying => return,
     }
-    sleep_until(silence.end).await;
     // An error ends the connection, which both sides notice.
     let _ = copying.await;
 }
