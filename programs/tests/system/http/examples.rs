@@ -301,6 +301,23 @@ async fn the_first_example_of_the_docs_holds_and_releases_a_lock() {
 }
 
 #[tokio::test]
+async fn the_poll_loop_of_the_docs_waits_for_the_lock() {
+    let Some(api) = start_if_installed(Group::pair(), ["curl", "jq"]).await else {
+        return;
+    };
+    let holder = api.open(0, "lease=1h").await;
+    let token = api.acquire(0, &holder, "name=backup").await;
+    let script = format!(
+        "url=${{LOCK_URLS%% *}}\n{}echo $token",
+        documented("poll=true")
+    );
+    let mut job = Job::start(&api.urls(), "", &script);
+    api.has_waiters(0, "backup", 1).await;
+    api.release(0, &holder, "name=backup").await;
+    assert!(job.token().await > token);
+}
+
+#[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn the_follow_loop_of_the_docs_outlasts_a_leader_that_hangs() {
     for group in [Group::pair(), Group::cluster()] {

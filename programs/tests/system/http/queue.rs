@@ -44,6 +44,11 @@ async fn the_next_waiter_gets_the_lock_of_a_session_whose_lease_ends() {
     assert!(api.acquire(1, &waiter, "name=job&wait=60s").await > token);
     let (status, ended) = api.try_acquire(0, &silent, "name=job").await;
     assert_eq!((status, &ended["error"]), (410, &"session_ended".into()));
+    let metrics = api.group.get(1, "/metrics").await.body;
+    assert!(
+        metrics.contains("lockd_acquire_wait_seconds_count 1\n"),
+        "{metrics}"
+    );
 }
 
 #[tokio::test]

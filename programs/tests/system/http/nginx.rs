@@ -1,0 +1,71 @@
+//! The nginx configuration of the manual, at a real nginx.
+
+use std::fs;
+use std::path::Path;
+
+use lockservice::testkit::wait_until;
+use rustix::process::Signal;
+use tokio::net::UnixStream;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use super::api::Api;
+use crate::support::group::{Group, TIMEOUT};
+use crate::support::program::Program;
+use crate::support::say_skipped;
+
+const NGINX: &str = "/usr/sbin/nginx";
+
+/// The manual's configuration, with these addresses and with all files in nginx's prefix.
+fn configuration(listen: &str, servers: &[String]) -> String {
+    let page = include_str!("../../../../docs/http.md");
+    let (_, rest) = page.split_once("```nginx\n").expect("a block");
+    let (recipe, _) = rest.split_once("```").expect("its end");
+    let mut recipe = recipe.replace("127.0.0.1:8080", listen);
+    for (port, server) in (5190..).zip(servers) {
+        recipe = recipe.replace(&format!("127.0.0.1:{port}"), server);
+    }
+    assert!(!recipe.contains("127.0.0.1"), "{recipe}");
+    let modules = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+    let paths = modules.map(|it| format!("{it}_temp_path nginx;")).join(" ");
+    format!(
+        "daemon off; master_process off; pid nginx.pid; error_log nginx.log; events {{}}\n\
+         http {{ access_log off; {paths}\n{recipe} }}"
+    )
+}
+
+#[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+async fn every_renewal_through_nginx_is_answered_while_a_server_hangs() {
+    if !Path::new(NGINX).exists() {
+        return say_skipped(format!("the recipe for a reverse proxy needs {NGINX}"));
+    }
+    let mut api = Api::start_on_sockets(Group::cluster()).await;
+    let listen = api.group.socket("proxy");
+    let file = api.group.path().join("nginx.conf");
+    fs::write(&file, configuration(&listen, &api.addresses)).expect("it is written");
+    let mut nginx = Command::new(NGINX);
+    nginx.arg("-p").arg(api.group.path()).arg("-c").arg(file);
+    let _nginx = Program::start(nginx);
+    let listens = async || {
+        UnixStream::connect(listen.trim_start_matches("unix:"))
+            .await
+            .is_ok()
+    };
+    wait_until("nginx listens", TIMEOUT, listens).await;
+    let proxy = api.addresses.len();
+    api.addresses.push(listen);
+
+    let session = api.open(proxy, "lease=1h").await;
+    let token = api.acquire(proxy, &session, "name=job").await;
+    api.group.signal(0, Signal::STOP);
+    // nginx takes the servers in turn, so one of these begins at the server that hangs.
+    for _ in 0..api.group.size() {
+        let is_renewed = async || {
+            let renewal = api.ask(proxy, "POST /v1/sessions/renew", &session, "");
+            let (_, renewed) = timeout(TIMEOUT, renewal).await.expect("nginx answers");
+            renewed["tokens"][0] == token
+        };
+        wait_until("the session is renewed", TIMEOUT, is_renewed).await;
+    }
+}
