@@ -278,18 +278,30 @@ impl<T> Leadership<T> {
     pub(super) fn flush(
         &mut self,
         time: UnixTime,
-        checkpoint: (OpNumber, Digest),
+        machine: &Machine,
         effects: &mut Vec<Effect<T>>,
     ) {
         // Each batch costs every member a sync, so a small batch waits for more commands while more
         // are in flight (group commit).
         if !self.planned.is_empty() && self.planned.len() >= self.in_flight() {
-            self.propose(time, checkpoint, effects);
+            if time < machine.clock() {
+                self.set_clock_back(time);
+            }
+            self.propose(time, (machine.op(), machine.digest()), effects);
         }
         if let Some(round) = self.reads.begin_heartbeat() {
             let term = self.term;
             effects.push(Effect::Confirm { term, round });
         }
+    }
+
+    /// Sets the machine's clock back before the planned commands, because some leader's clock was
+    /// ahead. The time of a batch only advances it, and must do so in every release, or members
+    /// would diverge. So this takes a command.
+    fn set_clock_back(&mut self, time: UnixTime) {
+        self.plan_own(vec![Command::Clock { time }]);
+        self.planned.rotate_right(1);
+        self.before_handover += usize::from(self.is_checkpointing());
     }
 
     fn propose(

@@ -342,8 +342,7 @@ impl<T> Core<T> {
     /// answers wait for one.
     pub(super) fn flush(&mut self, effects: &mut Vec<Effect<T>>) {
         if let Role::Leading(leadership) = &mut self.role {
-            let checkpoint = (self.machine.op(), self.machine.digest());
-            leadership.flush(self.clock, checkpoint, effects);
+            leadership.flush(self.clock, &self.machine, effects);
         }
     }
 

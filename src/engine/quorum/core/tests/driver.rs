@@ -40,14 +40,15 @@ fn the_first_leader_proposes_its_genesis() {
 }
 
 #[test]
-fn the_leaders_clock_is_replicated_before_a_grant_and_only_if_it_is_later() {
+fn the_leaders_clock_is_replicated_before_a_grant_also_if_it_is_set_back() {
     let mut world = World::begun_by(A);
     // The leader's clock, whether the call is a grant; the resulting clock, and the ops it takes.
     let steps = [
         (100, false, 0, 1),
         (100, true, 100, 2),
         (100, true, 100, 1),
-        (50, true, 100, 1),
+        (50, true, 50, 2),
+        (50, true, 50, 1),
     ];
     for (seq, (time, grants, clock, ops)) in (1..).zip(steps) {
         let before = world.core(B).machine().op();
