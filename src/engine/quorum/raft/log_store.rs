@@ -146,6 +146,8 @@ impl RaftLogStorage<Types> for LogStore {
         let old = self.kept().latest_vote.replace(new);
         // Raft needs the term and the candidate on disk, but not that the candidate has won. That
         // would cost a failover two more syncs: one at the leader, and then one at its voters.
+        // The skip is safe because no member leads again after a restart without an election
+        // (`enable_leader_restore`), and none votes twice in a term (`leader_id_std`).
         if old.is_none_or(|old| (old.term, old.candidate) != (new.term, new.candidate)) {
             let encoded = postcard::to_stdvec(&new).map_err(io::Error::other)?;
             self.write(Change::Vote(encoded.into())).await?;

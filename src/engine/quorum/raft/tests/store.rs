@@ -11,9 +11,12 @@ use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
+use super::super::config::config;
 use super::super::log_store::LogStore;
 use super::super::state_machine::{FromLog, StateMachine};
-use super::super::types::Types;
+use super::super::types::{RaftVote, Types};
+use crate::config::Timing;
+use crate::engine::quorum::core::Timeouts;
 use crate::engine::quorum::disk::simulated::{SimulatedDisk, SimulatedWriter};
 use crate::engine::quorum::disk::{DataDir, SnapshotStore, Wal};
 use crate::engine::quorum::metadata::tests::store_on;
@@ -151,6 +154,22 @@ async fn a_member_confirms_no_leader_once_it_has_begun_to_write_a_later_vote() {
             .is_none()
     );
     assert!(!log.follows(leader));
+}
+
+/// The disk does not say whether a candidate has won, so nothing after a restart may depend on it.
+#[test]
+fn the_settings_of_openraft_allow_to_skip_the_second_write_of_a_vote() {
+    let config = config(Timeouts::new(&Timing::default()), 1).expect("it is valid");
+    assert_eq!(
+        config.enable_leader_restore,
+        Some(false),
+        "a restarted leader must be elected again"
+    );
+    // openraft grants a vote that is at least the stored one. Its default type of leader id orders
+    // the candidates of one term, so that each can replace a lower one.
+    let stored = RaftVote::from(vote(1, 1, false));
+    let rival = RaftVote::from(vote(1, 2, false));
+    assert_eq!(rival.partial_cmp(&stored), None, "one vote in a term");
 }
 
 const fn vote(term: u64, candidate: u32, is_elected: bool) -> Vote {
