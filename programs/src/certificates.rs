@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use self::issued::Issued;
 use crate::platform::disable_core_dumps;
-use lockservice::transport::{TlsFiles, serial_number};
+use lockservice::transport::{TlsFiles, expiry_of_key, serial_number};
 use lockservice::user_file::{FileError, FileKind};
 
 /// How long a CA is valid.
@@ -115,6 +115,32 @@ impl Authority {
         Ok(Self {
             dir: dir.to_owned(),
             issuer: Issuer::new(ca(&key), key),
+        })
+    }
+
+    /// Returns a warning if the CA expires before a certificate that is issued now.
+    ///
+    /// That is no error, because `lockd` and clerks ignore the dates of a trusted CA. Refusing to
+    /// renew would turn a deployment that works into an outage.
+    pub(super) fn expiry_warning(&self) -> Option<String> {
+        let path = files(&self.dir, CA).cert;
+        // While a CA is replaced, the file has the old one and the new one.
+        let certs = FileKind::CERTIFICATE.read_text(&path).ok()?;
+        let expiry = expiry_of_key(certs.as_bytes(), self.issuer.key().public_key_raw())?;
+        let left = OffsetDateTime::from(expiry) - OffsetDateTime::now_utc();
+        let verb = if left.is_positive() {
+            "expires"
+        } else {
+            "expired"
+        };
+        (left < VALIDITY).then(|| {
+            format!(
+                "the CA {} {verb} at {}, before the new certificate does. From then on, clients \
+                 such as curl and Node refuse its certificates. Replace the CA: see \"Rotation\" \
+                 in the manual",
+                path.display(),
+                humantime::format_rfc3339_seconds(expiry)
+            )
         })
     }
 

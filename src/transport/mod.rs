@@ -47,9 +47,6 @@ pub(crate) use stream::Security;
 pub(crate) use stream::farewell;
 pub use stream::{Accept, Listener, Stream};
 pub use system::SystemNetwork;
-#[cfg(all(feature = "tls", feature = "server"))]
-#[doc(hidden)]
-pub use tls::serial_number;
 #[cfg(feature = "tls")]
 #[doc(hidden)]
 pub use tls::{AccessToken, ClientCertificate};
@@ -57,3 +54,6 @@ pub use tls::{AccessToken, ClientCertificate};
 pub(crate) use tls::{Detour, names_of};
 #[cfg(feature = "tls")]
 pub use tls::{Tls, TlsError, TlsFiles, TlsMode};
+#[cfg(all(feature = "tls", feature = "server"))]
+#[doc(hidden)]
+pub use tls::{expiry_of_key, serial_number};

@@ -46,7 +46,8 @@ enum Command {
     /// Replace a certificate of this CA by one that is valid for two years from now
     ///
     /// The key and the names stay the same, so only the certificate's file changes. The old
-    /// certificate is valid until it expires; `revoke` revokes both.
+    /// certificate is valid until it expires; `revoke` revokes both. It warns if the CA expires
+    /// before the new certificate.
     Renew {
         /// Directory of the CA
         dir: PathBuf,
@@ -96,17 +97,28 @@ fn carry_out(servers: &Servers, command: &Command) -> Result<String, Certificate
     Ok(match command {
         Command::Init { dir, names } => init(servers, dir, names)?,
         Command::Server { dir, host, names } => {
-            exports(&Authority::open(dir)?.issue(Subject::Server(host, &names.san))?)
+            sign(dir, |ca| ca.issue(Subject::Server(host, &names.san)))?
         }
-        Command::Client { dir, name } => {
-            exports(&Authority::open(dir)?.issue(Subject::Client(name))?)
-        }
-        Command::Renew { dir, name } => exports(&Authority::open(dir)?.renew(name)?),
+        Command::Client { dir, name } => sign(dir, |ca| ca.issue(Subject::Client(name)))?,
+        Command::Renew { dir, name } => sign(dir, |ca| ca.renew(name))?,
         Command::Revoke { dir, name } => {
             let list = Authority::open(dir)?.revoke(name)?;
             format!("# on each server:\nexport LOCK_TLS_CRL={}", quoted(&list))
         }
     })
+}
+
+/// Has the CA in `dir` make a certificate, and warns if the CA expires first.
+fn sign(
+    dir: &Path,
+    make: impl FnOnce(&Authority) -> Result<TlsFiles, CertificateError>,
+) -> Result<String, CertificateError> {
+    let authority = Authority::open(dir)?;
+    let files = make(&authority)?;
+    if let Some(warning) = authority.expiry_warning() {
+        complain("lockc", &format_args!("warning: {warning}"));
+    }
+    Ok(exports(&files))
 }
 
 fn init(servers: &Servers, dir: &Path, names: &Names) -> Result<String, CertificateError> {

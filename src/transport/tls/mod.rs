@@ -334,6 +334,18 @@ pub fn serial_number(pem: &[u8]) -> Option<Vec<u8>> {
     Some(cert.serial().to_vec())
 }
 
+/// When the last of the certificates in `pem` that have this raw public key expires. None if there
+/// is no such certificate.
+#[cfg(feature = "server")]
+#[doc(hidden)]
+#[must_use]
+pub fn expiry_of_key(pem: &[u8], public_key: &[u8]) -> Option<std::time::SystemTime> {
+    let certs: Vec<CertificateDer<'_>> = pem::items(pem).ok()?;
+    let certs = certs.iter().filter_map(|it| x509::Certificate::parse(it));
+    let with_key = certs.filter(|it| it.key.ends_with(public_key));
+    with_key.map(|it| it.not_after).max()
+}
+
 /// A proxy or a tunnel to a server.
 #[cfg(feature = "server")]
 #[derive(Debug, Clone)]

@@ -218,3 +218,36 @@ fn only_a_certificate_of_the_same_ca_is_renewed() {
     made.refuses(&pair, "renew", "missing", "missing.pem");
     made.refuses(&pair, "renew", "client-key", "client-key.pem");
 }
+
+#[test]
+fn a_ca_that_expires_before_the_new_certificate_causes_a_warning() {
+    let pair = Pair::new();
+    let made = Directory::new(&pair, "made");
+    let ca = made.identity("ca");
+    let key = KeyPair::from_pem(&text(&ca.key)).expect("a key");
+    // During a rotation, the file has the next CA too.
+    let next = text(&Directory::new(&pair, "next").identity("ca").cert);
+    for (days_left, warning) in [
+        (-1, "ca.pem expired at"),
+        (729, "ca.pem expires at"),
+        (731, ""),
+    ] {
+        let mut params = CertificateParams::default();
+        params.not_after = time::OffsetDateTime::now_utc() + time::Duration::days(days_left);
+        let cert = params.self_signed(&key).expect("a certificate").pem();
+        fs::write(&ca.cert, format!("{next}{cert}")).expect("a file");
+        let client = format!("client{days_left}");
+        let host = format!("host{days_left}");
+        for (command, name) in [("client", &client), ("server", &host), ("renew", &client)] {
+            let ended = pair
+                .lockc(&["cert", command, "made", name])
+                .assert()
+                .success();
+            let output = ended.get_output();
+            assert!(output.stdout.starts_with(b"export "), "{output:?}");
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            assert!(stderr.contains(warning), "{command}: {stderr}");
+            assert_eq!(stderr.is_empty(), warning.is_empty(), "{stderr}");
+        }
+    }
+}
