@@ -256,7 +256,7 @@ async fn unlock_all(clerk: &Clerk, names: u32) {
 async fn a_full_table_takes_no_more_names_and_serves_those_that_it_has() {
     let most = rounds(5_000, 1_000_000);
     let overload = Overload::start(&["--max-locks", &most.to_string()], None).await;
-    let greedy = Clerk::builder(overload.target.servers.clone()).timeout(Duration::from_secs(3));
+    let greedy = Clerk::builder(overload.target.servers.clone()).timeout(TIMEOUT);
     let greedy = greedy.connect().await.expect("a server takes it on");
     let names = lock_all(&greedy).await;
     let statuses = overload.target.statuses().await;
@@ -271,7 +271,8 @@ async fn a_full_table_takes_no_more_names_and_serves_those_that_it_has() {
     for number in names..names + 2 {
         more.push(greedy.lock(&name(number)).await);
     }
-    let soon = Duration::from_secs(1);
+    // A clerk that retried the refusal would do so for at least three quarters of its timeout.
+    let soon = TIMEOUT / 2;
     let told_soon = |answer: &Answer| refusal(answer).is_some_and(|(_, after)| after < soon);
     assert!(more.iter().any(told_soon), "{more:?}");
     assert!(!greedy.lock(&name(0)).await.expect("an answer"));
