@@ -13,6 +13,7 @@ mod history;
 mod inbox;
 pub mod leader;
 mod now;
+mod overload;
 pub mod pair;
 #[cfg(feature = "quorum")]
 mod quorum;
@@ -34,6 +35,7 @@ pub(crate) use self::budget::{Budget, Permit};
 pub(crate) use self::dialer::{Dialer, Hosts};
 pub use self::leader::{QuotaTable, Usage};
 pub use self::now::Now;
+use self::overload::OverloadControl;
 use self::pair::PairHandle;
 #[cfg(all(feature = "quorum", feature = "testkit"))]
 pub use self::quorum::simulated;
@@ -147,15 +149,9 @@ impl Engine {
         }
     }
 
-    /// How many renewals have arrived since the last call.
-    pub(crate) fn take_renewals(&self) -> usize {
-        self.requests().admission.take_renewals()
-    }
-
-    /// Notes that renewals run late, so that new sessions with a lease are refused for a while.
-    /// Returns whether that begins a hold-off.
-    pub(crate) fn note_late(&self) -> bool {
-        self.requests().admission.note_late()
+    /// What decides whether this server admits new sessions.
+    pub(crate) fn overload_control(&self) -> &OverloadControl {
+        &self.requests().admission.overload
     }
 
     /// Submits a client's request before it returns; the future waits until the answer is safe.

@@ -338,11 +338,9 @@ impl Server {
         self.observer.begin(&shared);
         let scheduled = shared.clone();
         tasks.spawn(async move {
-            let renewals = || scheduled.engine.take_renewals();
-            match scheduled
-                .scheduler
-                .run(renewals, || scheduled.note_late())
-                .await {}
+            let overload = scheduled.engine.overload_control();
+            let report = |turns, wait| overload.end_slice(turns, wait);
+            match scheduled.scheduler.run(report).await {}
         });
         let mut acceptor = Acceptor::new(self.listener, shared);
         tokio::select! {
@@ -408,18 +406,4 @@ struct Shared {
     operators: Budget,
     /// Those of other servers, and of administrators. They have no limit.
     servers: Budget,
-}
-
-impl Shared {
-    fn note_late(&self) {
-        if self.engine.note_late()
-            && let Some(skipped) = self.warnings.pass("overloaded")
-        {
-            tracing::warn!(
-                "overloaded: renewals wait over {:?} for the processor, so new sessions are \
-                 refused for now; give this server more CPU time, or use longer leases{skipped}",
-                scheduler::LATE
-            );
-        }
-    }
 }

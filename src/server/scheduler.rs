@@ -3,9 +3,6 @@
 //! Tokio runs ready tasks in order. When a whole fleet is ready, each step of a heartbeat or an
 //! election would wait for all of it, and a busy server would count as dead. So clients take turns:
 //! a slice of them runs, and then everything else.
-//!
-//! The wait for a turn is how late renewals run because of other clients. A slow disk or network
-//! does not show in it, and refusing sessions would not help against those.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -20,14 +17,6 @@ use tokio::time::Instant;
 
 /// How often clients' connections are polled in a slice. 128: some milliseconds of work.
 const SLICE: usize = 128;
-
-/// The wait for a turn from which a renewal is late. It is far below the 2.5 s after which a holder
-/// hedges, because the wait rises abruptly near the server's capacity.
-pub(super) const LATE: Duration = Duration::from_millis(150);
-
-/// With so many renewals, of two turns each, half of a slice is the work of holders. A wait that
-/// newcomers cause passes by itself, and sooner if they are admitted.
-const MOSTLY_RENEWALS: usize = SLICE / 4;
 
 /// Hands out the turns of clients, first come, first served.
 #[derive(Debug)]
@@ -47,21 +36,20 @@ impl Scheduler {
         }
     }
 
-    /// Begins the next slice whenever one is used up. Reports each one that is [`LATE`], and has
-    /// [`MOSTLY_RENEWALS`]; `renewals` counts those since its last call.
-    pub(super) async fn run(&self, renewals: impl Fn() -> usize, report: impl Fn()) -> Infallible {
+    /// Begins the next slice whenever one is used up. Reports the number of its turns, and how long
+    /// the last client has waited for one.
+    pub(super) async fn run(&self, report: impl Fn(usize, Duration)) -> Infallible {
         loop {
             while self.turns.available_permits() > 0 {
                 self.exhausted.notified().await;
             }
             self.turns.add_permits(SLICE);
-            let is_of_holders = renewals() >= MOSTLY_RENEWALS;
             // With less than a slice in the queue, the last wait is past, or not due to clients.
             if self.turns.available_permits() > 0 {
                 *self.wait() = Duration::ZERO;
-            } else if is_of_holders && *self.wait() > LATE {
-                report();
             }
+            let wait = *self.wait();
+            report(SLICE, wait);
             yield_now().await;
         }
     }
@@ -107,7 +95,7 @@ mod tests {
     async fn other_tasks_run_between_slices_and_every_client_gets_its_turn() {
         let (scheduler, served) = (Arc::new(Scheduler::new()), Arc::<AtomicUsize>::default());
         let running = scheduler.clone();
-        tokio::spawn(async move { running.run(|| 0, || {}).await });
+        tokio::spawn(async move { running.run(|_, _| {}).await });
         let mut clients = JoinSet::new();
         for _ in 0..20 * SLICE {
             let (scheduler, served) = (scheduler.clone(), served.clone());

@@ -1,0 +1,108 @@
+//! Admission by lateness: a server whose renewals run late refuses sessions with a lease, as each
+//! would add renewals. It then admits them at a rising rate, like TCP's slow start.
+//!
+//! The measure is how long clients wait for their turn at the processor. A slow disk or network
+//! does not show in it, and refusing sessions would not help against those.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::service::Request;
+use crate::throttle::Warnings;
+
+/// The wait for a turn from which a renewal is late. It is far below the 2.5 s after which a holder
+/// hedges, because the wait rises abruptly near the server's capacity.
+const LATE: Duration = Duration::from_millis(150);
+
+/// A renewal takes one turn to be read, and one to be answered.
+const TURNS_PER_RENEWAL: usize = 2;
+
+/// For how long after a late turn sessions are refused. 3 s: with the default lease, all holders
+/// have renewed on time by then. They do so in bursts, and a lull is no room for newcomers.
+const HOLD_OFF: Duration = Duration::from_secs(3);
+
+/// After [`HOLD_OFF`], this many sessions times the square of the seconds since are admitted: 1,000
+/// within 5 s, and 36,000 within 30 s. A newcomer costs far more than a renewal. If all that
+/// wait were admitted at once, holders would queue behind them for seconds.
+const SLOW_START: f64 = 40.0;
+
+/// Decides whether a server is overloaded, and which new sessions it admits then.
+#[derive(Debug, Default)]
+pub(crate) struct OverloadControl {
+    /// The renewals in the current slice of turns.
+    renewals: AtomicUsize,
+    /// `None` if renewals were never late.
+    recovery: Mutex<Option<Recovery>>,
+    warnings: Warnings,
+}
+
+impl OverloadControl {
+    /// Counts a request, and returns whether it is admitted.
+    pub(super) fn admits(&self, request: &Request) -> bool {
+        match request {
+            Request::KeepAlive { .. } | Request::Holdings { .. } => {
+                self.renewals.fetch_add(1, Ordering::Relaxed);
+                true
+            }
+            Request::OpenSession { terms: Some(_), .. } => {
+                let mut recovery = self.recovery();
+                recovery.as_mut().is_none_or(|it| it.admits(Instant::now()))
+            }
+            _ => true,
+        }
+    }
+
+    /// Judges a slice of so many `turns`, for the last of which a client had to `wait`.
+    pub(crate) fn end_slice(&self, turns: usize, wait: Duration) {
+        let renewals = self.renewals.swap(0, Ordering::Relaxed);
+        // A wait that newcomers cause passes by itself, and sooner if they are admitted.
+        let is_mostly_renewals = renewals * TURNS_PER_RENEWAL >= turns / 2;
+        if is_mostly_renewals && wait > LATE {
+            self.hold_off();
+        }
+    }
+
+    /// Begins a hold-off, or extends the current one.
+    fn hold_off(&self) {
+        let now = Instant::now();
+        let last = self.recovery().replace(Recovery {
+            from: now + HOLD_OFF,
+            admitted: 0,
+        });
+        let is_new = last.is_none_or(|last| last.from <= now);
+        if is_new && let Some(skipped) = self.warnings.pass("overloaded") {
+            // The engine's own target would put the warning into the audit log.
+            tracing::warn!(
+                target: "lockservice::server",
+                "overloaded: renewals wait over {LATE:?} for the processor, so new sessions are \
+                 refused for now; give this server more CPU time, or use longer leases{skipped}"
+            );
+        }
+    }
+
+    fn recovery(&self) -> MutexGuard<'_, Option<Recovery>> {
+        self.recovery.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The time since renewals were last late.
+#[derive(Debug)]
+struct Recovery {
+    /// When the hold-off ends.
+    from: Instant,
+    admitted: u64,
+}
+
+impl Recovery {
+    /// Counts a session, if there is room for it by `now`.
+    #[expect(clippy::cast_precision_loss, reason = "it only paces")]
+    fn admits(&mut self, now: Instant) -> bool {
+        let seconds = now.saturating_duration_since(self.from).as_secs_f64();
+        let has_room = (self.admitted as f64) < SLOW_START * seconds * seconds;
+        self.admitted += u64::from(has_room);
+        has_room
+    }
+}
