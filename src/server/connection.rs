@@ -63,8 +63,9 @@ pub(super) async fn serve(
         Purpose::Client | Purpose::Operator if shared.stopping.is_cancelled() => {}
         Purpose::Client | Purpose::Operator => {
             let caller = shared.trust.caller(&stream).map(Arc::new);
-            match permit(&shared, purpose, caller.as_deref()) {
+            match permit(&shared, &stream, purpose, caller.as_deref()) {
                 Ok(_permits) => {
+                    let _counted = shared.client_hosts.count(&who);
                     let serving = pin!(serve_client(
                         &shared,
                         stream,
@@ -119,13 +120,27 @@ type Permits = (Permit, Option<Permit>);
 
 fn permit(
     shared: &Shared,
+    stream: &Stream,
     purpose: Purpose,
     caller: Option<&Caller>,
 ) -> Result<Permits, Rejection> {
-    let is_operator = purpose == Purpose::Operator && caller.is_none_or(Caller::is_admin);
-    let reserved = shared.limits.reserved_connections() * usize::from(is_operator);
-    let permit = shared.clients.take(shared.limits.connections);
-    let permit = permit.or_else(|| shared.operators.take(reserved));
+    let reserved = || {
+        // A container's health check has only the server's certificate, which no policy lists.
+        let is_own = || {
+            shared
+                .trust
+                .has_certificate_of(stream, shared.engine.address())
+        };
+        if purpose == Purpose::Operator && (caller.is_none_or(Caller::is_admin) || is_own()) {
+            shared.operators.take(shared.limits.reserved_connections())
+        } else {
+            None
+        }
+    };
+    let permit = shared
+        .clients
+        .take(shared.limits.connections)
+        .or_else(reserved);
     let permit = permit.ok_or(Rejection::Busy)?;
     let of_identity = caller.map(|caller| caller.tenant.connect(caller.quotas()));
     Ok((permit, of_identity.transpose()?))
@@ -182,11 +197,13 @@ pub(super) fn log_rejection(shared: &Shared, caller: Option<&Caller>, who: &str,
     };
     if let Some(skipped) = warnings.pass(&why.to_string()) {
         let credentials = caller.map(Caller::credentials);
+        let most_connections = (why == Rejection::Busy).then(|| shared.client_hosts.busiest());
         tracing::warn!(
             target: AUDIT,
             %who,
             identity,
             credentials,
+            most_connections,
             "refused a connection: {why}{skipped}"
         );
     }

@@ -7,6 +7,7 @@ mod accept;
 mod access;
 mod audit;
 mod builder;
+mod client_hosts;
 mod connection;
 #[cfg(feature = "tls")]
 mod gateway;
@@ -46,6 +47,7 @@ use self::accept::Acceptor;
 pub use self::access::{Access, IdentityUsage};
 #[doc(hidden)]
 pub use self::audit::{AUDIT, AUDITED};
+use self::client_hosts::ClientHosts;
 #[cfg(feature = "tls")]
 #[doc(hidden)]
 pub use self::gateway::{
@@ -332,6 +334,7 @@ impl Server {
             metrics: self.observer.metrics().clone(),
             slow_requests: Warnings::default(),
             clients: Budget::default(),
+            client_hosts: ClientHosts::default(),
             operators: Budget::default(),
             servers: Budget::default(),
         });
@@ -402,6 +405,8 @@ struct Shared {
     slow_requests: Warnings,
     /// The connections of clients.
     clients: Budget,
+    /// Where they come from.
+    client_hosts: ClientHosts,
     /// Those of operators beyond the limit of clients.
     operators: Budget,
     /// Those of other servers, and of administrators. They have no limit.

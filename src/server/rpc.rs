@@ -174,6 +174,7 @@ impl Shared {
         let uptime = self.started.elapsed();
         let servers = self.engine.servers();
         let (reason, peers) = self.engine.problems();
+        let is_full = self.clients.taken() >= limits.connections;
         ServerStatus {
             address: self.engine.address().to_string(),
             servers: servers.iter().map(ToString::to_string).collect(),
@@ -194,6 +195,7 @@ impl Shared {
             timing: self.engine.timing(),
             reason,
             peers,
+            connection_limit_reached: is_full.then_some(limits.connections as u64),
             ..status
         }
     }

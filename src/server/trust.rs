@@ -156,6 +156,11 @@ impl Trust {
         }
     }
 
+    /// Whether the dialer has shown a server certificate for the host of `server`.
+    pub(super) fn has_certificate_of(&self, stream: &Stream, server: Addr) -> bool {
+        stream.security().is_some_and(Security::is_tls) && self.dialer(stream).speaks_for([server])
+    }
+
     fn hosts(&self, stream: &Stream) -> Hosts {
         match stream.security() {
             #[cfg(feature = "tls")]

@@ -131,6 +131,10 @@ pub struct ServerStatus {
     /// them.
     #[serde(default)]
     pub peers: Vec<PeerStatus>,
+    /// Its limit of connections from clerks, if all of them are in use. Also `None` from a release
+    /// that does not report it.
+    #[serde(default)]
+    pub connection_limit_reached: Option<u64>,
 }
 
 impl ServerStatus {
@@ -193,6 +197,7 @@ impl ServerStatus {
             timing: None,
             reason: None,
             peers: Vec::new(),
+            connection_limit_reached: None,
         }
     }
 }

@@ -91,6 +91,9 @@ struct Known {
     /// Why a member serves no client.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
+    /// Its limit of connections, if all of them are in use.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    connection_limit_reached: Option<u64>,
     clients: u64,
     locks: u64,
     /// Those of them that no session owns.
@@ -298,6 +301,15 @@ impl ServerLine {
         }
     }
 
+    fn connection_warning(&self) -> Option<String> {
+        let limit = self.state.as_ref()?.connection_limit_reached?;
+        Some(format!(
+            "{} refuses new clients: `--max-connections` is reached, with {limit} in use. Its log \
+             names the hosts that have the most.",
+            self.server
+        ))
+    }
+
     fn timing_warning(&self) -> Option<String> {
         let warning = self.state.as_ref()?.timing.as_ref()?.warning.as_ref()?;
         Some(format!("At {}, {warning}.", self.server))
@@ -375,6 +387,7 @@ impl Known {
             unconfirmed: status.unconfirmed,
             obstacle: status.obstacle.map(|obstacle| obstacle.to_string()),
             reason: status.reason.clone(),
+            connection_limit_reached: status.connection_limit_reached,
             clients: status.clients,
             locks: status.locks,
             unowned_locks: status.unowned_locks,

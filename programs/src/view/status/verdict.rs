@@ -64,6 +64,11 @@ impl ClusterStatus {
         lines.extend(self.unlisted_complaints());
         lines.extend(self.servers.iter().filter_map(ServerLine::expiry));
         lines.extend(self.servers.iter().filter_map(ServerLine::timing_warning));
+        lines.extend(
+            self.servers
+                .iter()
+                .filter_map(ServerLine::connection_warning),
+        );
         let limits = self.different_limits.as_ref();
         lines.extend(limits.map(|limits| {
             format!("The limits of the servers differ, and the smaller ones apply: {limits}.")

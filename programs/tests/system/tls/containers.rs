@@ -1,9 +1,14 @@
 //! Servers that are reached under another name than their own, as in containers.
 
-use lockservice::testkit::Reserved;
+use std::fs;
+use std::sync::Arc;
+
+use lockservice::SystemNetwork;
+use lockservice::rpc::{Purpose, dial};
+use lockservice::testkit::{Reserved, wait_until};
 
 use super::certificates::{Identity, san};
-use super::pair::{HOSTS, Pair};
+use super::pair::{HOSTS, Pair, TIMEOUT};
 
 #[tokio::test]
 async fn the_health_check_of_the_image_needs_no_certificate_for_loopback() {
@@ -72,4 +77,42 @@ async fn server_certificates_can_have_the_name_of_a_service() {
     pair.start(0, &identity(HOSTS[0]), &[]).await;
     pair.addresses[0] = pair.addresses[0].replace(HOSTS[0], "localhost");
     assert_eq!(pair.connect(&identity("client")), Ok(()));
+}
+
+#[tokio::test]
+async fn a_full_server_with_a_policy_is_healthy_and_names_its_limit_and_who_fills_it() {
+    let mut pair = Pair::new();
+    fs::write(pair.path().join("access.toml"), "").expect("a file");
+    let own = pair.ca.server(HOSTS[0]);
+    let options = ["--alone", "--access=access.toml", "--max-connections=2"];
+    pair.start(0, &own, &options).await;
+    // The server closes the connections of clients when it gets its cluster id.
+    let serves = async || pair.status(Some(&own))["serves"] == true;
+    wait_until("it serves", TIMEOUT, serves).await;
+    let client = pair.ca.client("client");
+    let network = client.tls().over(Arc::new(SystemNetwork::default()));
+    let address = pair.addresses[0].parse().expect("an address");
+    let mut taken = Vec::new();
+    wait_until("it is full", TIMEOUT, async || {
+        taken.extend(dial(&*network, &address, Purpose::Client).await);
+        taken.len() == 2
+    })
+    .await;
+    let health = |identity: &Identity| {
+        let mut lockc = pair.lockc(&["health", &pair.addresses[0]]);
+        lockc.args(identity.options()).assert()
+    };
+    health(&own).success();
+    health(&client).code(69);
+    health(&pair.ca.server("other.test")).code(69);
+    pair.logs(0, r#"most_connections="2 from 127.0.0.1""#).await;
+
+    let names_limit = || {
+        let status = pair.lockc(&["status"]).args(own.options()).output();
+        let text = String::from_utf8(status.expect("lockc runs").stdout).expect("text");
+        text.contains("A refuses new clients: `--max-connections` is reached, with 2 in use")
+    };
+    assert!(names_limit());
+    drop(taken);
+    wait_until("it has room", TIMEOUT, async || !names_limit()).await;
 }
