@@ -28,8 +28,9 @@ fn main() {
 
 /// Returns the time of all steps, and the resident memory after each.
 fn run(bytes: u64, grants_in_step: u64) -> (Duration, Vec<u64>) {
-    let (mut machine, logs_from) = (Machine::default(), None);
-    machine.keep_history(HistorySettings { bytes, logs_from }, UnixTime(0));
+    let mut machine = Machine::default();
+    let logs_after = None;
+    machine.keep_history(HistorySettings { bytes, logs_after }, UnixTime(0));
     let client = ClientId::from_u128(1);
     let terms = Lease::new(Lease::MIN).ok().map(SessionTerms::nameless);
     machine.apply(&Command::OpenSession { client, terms }, ServerId::A);

@@ -162,4 +162,11 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} loses lines of its audit log"
-          description: The disk is full, or too slow.
+          description: The file is unwritable, or its disk is full or slow. The log names the cause.
+
+      - alert: LockdHistoryLinesLost
+        expr: increase(lockd_log_lines_lost_total{log="history"}[5m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} loses lines of its history log"
+          description: The file is unwritable, or its disk is full or slow. The log names the cause.

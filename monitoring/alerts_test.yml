@@ -22,6 +22,7 @@ tests:
       - { series: 'lockd_certificate_not_after_timestamp_seconds{job="lockd", instance="a"}', values: "2000000x30" }
       - { series: 'lockd_reloads_total{job="lockd", instance="a", result="applied"}', values: "0+1x30" }
       - { series: 'lockd_log_lines_lost_total{job="lockd", instance="a", log="audit"}', values: "3x30" }
+      - { series: 'lockd_log_lines_lost_total{job="lockd", instance="a", log="history"}', values: "3x30" }
     promql_expr_test:
       - { expr: 'count(ALERTS) or vector(0)', eval_time: 20m, exp_samples: [{ labels: "{}", value: 0 }] }
 
@@ -52,6 +53,7 @@ tests:
       - { series: 'lockd_denied_total{job="lockd", instance="a", right="lock"}', values: "0+120x30" }
       - { series: 'lockd_reloads_total{job="lockd", instance="a", result="refused"}', values: "0+6x30" }
       - { series: 'lockd_log_lines_lost_total{job="lockd", instance="a", log="audit"}', values: "0+1x30" }
+      - { series: 'lockd_log_lines_lost_total{job="lockd", instance="a", log="history"}', values: "0+1x30" }
       - { series: 'lockd_replication_ack_seconds_bucket{job="lockd", instance="a", le="0.5"}', values: "0+0x30" }
       - { series: 'lockd_replication_ack_seconds_bucket{job="lockd", instance="a", le="1"}', values: "0+60x30" }
       - { series: 'lockd_replication_ack_seconds_bucket{job="lockd", instance="a", le="+Inf"}', values: "0+60x30" }
@@ -78,6 +80,7 @@ tests:
           - { labels: '{alertname="LockdDenials"}', value: 1 }
           - { labels: '{alertname="LockdReloadRefused"}', value: 1 }
           - { labels: '{alertname="LockdAuditLinesLost"}', value: 1 }
+          - { labels: '{alertname="LockdHistoryLinesLost"}', value: 1 }
           - { labels: '{alertname="LockdOverloaded"}', value: 1 }
           - { labels: '{alertname="LockdDiskStalled"}', value: 1 }
           - { labels: '{alertname="LockdTimingTooTight"}', value: 1 }

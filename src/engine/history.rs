@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use crate::machine::{HistorySettings, Unlogged};
 use crate::metrics::Metrics;
-use crate::types::UnixTime;
+use crate::types::OpNumber;
 
 /// A driver's settings for the history.
 #[derive(Debug)]
 pub(super) struct HistoryKeeper {
     pub(super) bytes: u64,
-    /// Grants that ended earlier are not logged.
-    pub(super) logs_from: UnixTime,
+    /// An earlier process has logged the grants that ended up to this command.
+    pub(super) logs_after: OpNumber,
     pub(super) metrics: Arc<Metrics>,
 }
 
@@ -19,13 +19,18 @@ impl HistoryKeeper {
     /// Call this after each round. `keep` calls `Machine::keep_history`.
     pub(super) fn attend(&self, keep: impl FnOnce(HistorySettings) -> Unlogged) {
         let log = self.metrics.grant_log.get();
-        let Unlogged { grants, dropped } = keep(HistorySettings {
+        let Unlogged { grants, has_gap } = keep(HistorySettings {
             bytes: self.bytes,
-            logs_from: log.map(|_| self.logs_from),
+            logs_after: log.map(|_| self.logs_after),
         });
+        if has_gap {
+            tracing::warn!(
+                "the history log may have a gap: this server continues from a snapshot, so grants \
+                 that ended while it was away are only in the logs of the other servers"
+            );
+        }
         if let Some(log) = log {
-            grants.iter().for_each(log);
-            self.metrics.grants_unlogged.add(dropped);
+            grants.into_iter().for_each(log);
         }
     }
 }

@@ -48,9 +48,6 @@ const MAX_VISITED: usize = 8_192;
 /// for memory that the calls in between have displaced from the processor's cache.
 const MAX_BATCH: usize = 1_024;
 
-/// How many grants may wait for the log: about as many lines as its writer queues.
-const MAX_UNLOGGED: usize = 4_096;
-
 /// The memory of an entry of [`Grants::queued`] in a tree that is half full, in bytes.
 const WAITER_BYTES: usize = 48;
 
@@ -59,17 +56,17 @@ const WAITER_BYTES: usize = 48;
 pub struct HistorySettings {
     /// The memory for it, in bytes.
     pub bytes: u64,
-    /// Grants that end at this time or later are handed out for a log; `None` without a log.
-    pub logs_from: Option<UnixTime>,
+    /// The grants that later commands end are handed out for a log; `None` without a log.
+    pub logs_after: Option<OpNumber>,
 }
 
 /// The grants that have ended since the last call of [`Machine::keep_history`].
 #[derive(Debug, Default)]
 pub struct Unlogged {
-    /// The first of them.
+    /// The grants. Each takes less memory here than its end has freed in the state.
     pub grants: Vec<EndedGrant>,
-    /// How many more there were.
-    pub dropped: u64,
+    /// Whether a snapshot has taken the place of commands that may have ended more grants.
+    pub has_gap: bool,
 }
 
 /// The history in a machine; empty until the server asks to keep one.
@@ -118,7 +115,9 @@ struct Grants {
     queued_after: Ticket,
     /// The position of the last grant.
     last: Position,
-    logs_from: Option<UnixTime>,
+    /// The server's wall clock.
+    now: UnixTime,
+    logs_after: Option<OpNumber>,
     unlogged: Unlogged,
 }
 
@@ -145,15 +144,16 @@ impl Machine {
     /// Begins to keep a history, unless it does already, and returns the grants for the log. `now`
     /// is the server's wall clock.
     pub fn keep_history(&mut self, settings: HistorySettings, now: UnixTime) -> Unlogged {
-        if self.history.0.is_none() && (settings.bytes > 0 || settings.logs_from.is_some()) {
-            let mut grants = Box::new(Grants::new(settings.bytes, now));
+        if self.history.0.is_none() && (settings.bytes > 0 || settings.logs_after.is_some()) {
+            let mut grants = Box::new(Grants::new(settings, now));
             grants.skip_to(self.op, self.clock);
             self.history.0 = Some(grants);
         }
         let Some(grants) = &mut self.history.0 else {
             return Unlogged::default();
         };
-        grants.logs_from = settings.logs_from;
+        grants.now = now;
+        grants.logs_after = settings.logs_after;
         std::mem::take(&mut grants.unlogged)
     }
 
@@ -175,7 +175,7 @@ impl Machine {
             complete_since: UnixTime(self.clock.0.saturating_add(1)),
         };
         let grants = self.history.0.as_ref();
-        grants.map_or_else(without_history, |grants| grants.page(request))
+        grants.map_or_else(without_history, |grants| grants.page(request, self.clock))
     }
 
     /// Notes that the current command has added a waiter.
@@ -231,14 +231,12 @@ impl Machine {
 }
 
 impl Grants {
-    fn new(bytes: u64, now: UnixTime) -> Self {
-        let sixteenth = usize::try_from(bytes.min(MAX_BYTES) / 16).unwrap_or(0);
+    fn new(settings: HistorySettings, now: UnixTime) -> Self {
+        let sixteenth = usize::try_from(settings.bytes.min(MAX_BYTES) / 16).unwrap_or(0);
         let recent = Queue::new(5 * sixteenth);
         // These two tables take less than the last sixteenth.
-        let (census, horizons) = (
-            Census::new(recent.max_len()),
-            Horizons::new(sixteenth / 4, now),
-        );
+        let census = Census::new(recent.max_len());
+        let horizons = Horizons::new(sixteenth / 4, now);
         Self {
             recent,
             families: Queue::new(2 * sixteenth),
@@ -253,7 +251,8 @@ impl Grants {
                 op: OpNumber(0),
                 index: 0,
             },
-            logs_from: None,
+            now,
+            logs_after: settings.logs_after,
             unlogged: Unlogged::default(),
         }
     }
@@ -265,7 +264,12 @@ impl Grants {
         // The clock is set before each grant, so without a time no grant was missed.
         if clock != UnixTime(0) {
             self.horizons.missed_all_until(clock);
+            self.unlogged.has_gap |= self.is_logged(op);
         }
+    }
+
+    fn is_logged(&self, op: OpNumber) -> bool {
+        self.logs_after.is_some_and(|after| op > after)
     }
 
     const fn next_position(&mut self, op: OpNumber) -> Position {
@@ -288,12 +292,8 @@ impl Grants {
     }
 
     fn push(&mut self, row: Row, name: &LockName) {
-        if self.logs_from.is_some_and(|from| row.until >= from) {
-            if self.unlogged.grants.len() < MAX_UNLOGGED {
-                self.unlogged.grants.push(row.grant(name.clone()));
-            } else {
-                self.unlogged.dropped += 1;
-            }
+        if self.is_logged(row.position.op) {
+            self.unlogged.grants.push(row.grant(name.clone()));
         }
         self.horizons.saw(row.since);
         self.recent.push(row, name.as_str().as_bytes());
@@ -327,12 +327,16 @@ impl Grants {
         }
     }
 
-    fn page(&self, request: &HistoryRequest) -> HistoryPage {
+    /// `clock` is the machine's.
+    fn page(&self, request: &HistoryRequest, clock: UnixTime) -> HistoryPage {
         let HistoryRequest { scope, most, .. } = request;
+        let horizon = self.horizons.complete_since(revealed_prefix(scope));
+        // A clock that was ahead can leave a horizon in the future, where no grant is missing.
+        let next_second = UnixTime(self.now.max(clock).0.saturating_add(1));
         let mut page = HistoryPage {
             grants: Vec::new(),
             next: None,
-            complete_since: self.horizons.complete_since(revealed_prefix(scope)),
+            complete_since: horizon.min(next_second),
         };
         let mut bytes = 0;
         for (visited, (row, name)) in (1..).zip(self.newest_first(request.before)) {
@@ -382,7 +386,8 @@ fn revealed_prefix(scope: &Scope) -> &str {
 
 impl Row {
     fn grant(&self, name: LockName) -> EndedGrant {
-        let (terms, note) = (self.terms.as_deref(), self.note.as_deref());
+        let terms = self.terms.as_deref();
+        let note = self.note.as_deref();
         EndedGrant {
             name,
             client: self.client,

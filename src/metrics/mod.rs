@@ -87,9 +87,7 @@ pub struct Metrics {
     /// Requests that the access policy denied, by the missing right.
     pub denials: Counters,
     /// If set, the engine's task calls it with each grant that ends. It must not block.
-    pub grant_log: OnceLock<fn(&EndedGrant)>,
-    /// Grants that ended in too great a number at once to be passed to `grant_log`.
-    pub grants_unlogged: Counter,
+    pub grant_log: OnceLock<fn(EndedGrant)>,
 }
 
 impl Default for Metrics {
@@ -108,7 +106,6 @@ impl Default for Metrics {
             refused_connections: Counters::new(&["busy", "quota", "tls", "version", "other"]),
             denials: Counters::new(&["lock", "look", "break", "unknown_client"]),
             grant_log: OnceLock::new(),
-            grants_unlogged: Counter::default(),
         }
     }
 }

@@ -22,16 +22,22 @@ use super::admin::events;
 use crate::escape::escaped;
 use crate::exit::Panicked;
 use crate::options;
-use crate::output::file::{self, Reports};
-use crate::output::stderr;
+use crate::output::{Line, file, stderr};
 use crate::view::history::GrantView;
 use lockservice::inspect::EndedGrant;
-use lockservice::server::{AUDIT, AUDITED};
+use lockservice::server::{AUDITED, Observer};
 
 /// The default log filter. tarpc has a span for each request at `info`, and logs broken channels at
 /// `warn`, without naming them. openraft logs each step at `info`, and members that it cannot reach
 /// at `warn`.
 const DEFAULT_FILTER: &str = "info,tarpc=error,openraft=error";
+
+/// The most memory for grants that wait for the history log. A client that exits ends all its grants
+/// at once, and this holds some 250,000.
+const MAX_QUEUED_GRANT_BYTES: u64 = 64 << 20;
+
+/// Those grants take at most one part in so many of `--max-memory`.
+const QUEUED_GRANTS_SHARE: u64 = 16;
 
 /// The filter of the logs on stderr, which can change while the server runs.
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
@@ -136,22 +142,14 @@ pub(super) fn init(options: &LogOptions, keeps_events: bool) -> Result<(), LogEr
         LogFormat::Json => stderr.json().flatten_event(true).boxed(),
     };
     if let Some(path) = &options.audit {
-        let reports = Reports {
-            failing: |error| tracing::error!("the audit log loses lines: {error}"),
-            lost: |lost| tracing::error!(target: AUDIT, lost, "lines of the audit log were lost"),
-        };
-        let opened = file::AUDIT.open(path, reports);
+        let opened = file::AUDIT.open(path);
         opened.map_err(|source| LogError::Audit {
             path: path.clone(),
             source,
         })?;
     }
     if let Some(path) = &options.history_log {
-        let reports = Reports {
-            failing: |error| tracing::error!("the history log loses lines: {error}"),
-            lost: |lost| tracing::error!(lost, "lines of the history log were lost"),
-        };
-        let opened = file::HISTORY.open(path, reports);
+        let opened = file::HISTORY.open(path);
         opened.map_err(|source| LogError::History {
             path: path.clone(),
             source,
@@ -176,11 +174,31 @@ pub(super) fn init(options: &LogOptions, keeps_events: bool) -> Result<(), LogEr
     Ok(())
 }
 
-/// Queues the line of an ended grant for the history log.
-pub(super) fn log_grant(grant: &EndedGrant) {
-    let mut line = serde_json::to_vec(&GrantView::new(grant)).expect("all keys are strings");
-    line.push(b'\n');
-    file::HISTORY.append(line);
+/// Has a server pass its ended grants to the history log. `memory` is its limit, in bytes.
+pub(super) fn log_grants(server: &Observer, memory: Option<u64>) {
+    let share = memory.unwrap_or(u64::MAX) / QUEUED_GRANTS_SHARE;
+    let bytes = share.min(MAX_QUEUED_GRANT_BYTES);
+    file::HISTORY.raise_queue_limit(usize::try_from(bytes).unwrap_or(usize::MAX));
+    let _ = server
+        .metrics()
+        .grant_log
+        .set(|grant| file::HISTORY.append(grant));
+}
+
+impl Line for EndedGrant {
+    fn memory(&self) -> usize {
+        size_of::<Self>()
+            + self.name.as_str().len()
+            + self.session_name.as_ref().map_or(0, |it| it.as_str().len())
+            + self.address.as_ref().map_or(0, |it| it.as_str().len())
+            + self.reason.as_ref().map_or(0, String::len)
+    }
+
+    fn format(self: Box<Self>) -> Vec<u8> {
+        let mut line = serde_json::to_vec(&GrantView::new(&self)).expect("all keys are strings");
+        line.push(b'\n');
+        line
+    }
 }
 
 /// Writes the events for the audit log and the status page, as JSON.

@@ -140,6 +140,7 @@ async fn serve(cli: &Cli, mut servers: Vec<ServerOptions>, trust: TrustFiles) ->
             tracing::warn!("{unlisted}");
         }
     }
+    let memory = servers.first_mut().and_then(|it| it.limits().memory);
     let servers = match bind(servers).await {
         Ok(servers) => servers,
         Err(error) => {
@@ -155,7 +156,7 @@ async fn serve(cli: &Cli, mut servers: Vec<ServerOptions>, trust: TrustFiles) ->
     let observers: Vec<_> = servers.iter().map(Server::observer).collect();
     // The servers of `lockd dev` all see the same grants.
     if let (Some(_), Some(first)) = (&cli.logs.history_log, observers.first()) {
-        first.metrics().grant_log.get_or_init(|| logs::log_grant);
+        logs::log_grants(first, memory);
     }
     if let Some(address) = &cli.admin.address {
         let observers = observers.clone();

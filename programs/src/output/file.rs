@@ -1,44 +1,49 @@
-//! Appends lines to a file.
+//! The audit log and the history log.
 //!
-//! As for stderr, one thread writes, and all others only queue their lines. A full or slow disk
-//! costs lines, which are counted, and nothing else.
+//! As for stderr, one thread writes each file, and all others only queue their lines. Every line is
+//! written, or is counted and reported on stderr: the cause when a loss begins, and the number of
+//! lines when the loss or the program ends.
 
-use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
+use std::thread::Builder;
+use std::time::Duration;
 
-use rustix::fs::OFlags;
-
-use super::lines::Lines;
-use super::queue::Queue;
+use super::appender::Appender;
+use super::queue::{Line, Queue};
 use super::thread::WriterThread;
+use lockservice::server;
 
-/// The audit log.
-pub(crate) static AUDIT: LogFile = LogFile::new("audit");
+/// How long the program waits at its end for the queued lines of a file. 5 s: as long as a member
+/// waits for the last writes to its own log.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The audit log. It also has the reports of its own losses.
+pub(crate) static AUDIT: LogFile = LogFile::new("audit", |lost| {
+    tracing::error!(target: server::AUDIT, lost, "lines of the audit log were lost");
+});
 
 /// The log of ended grants.
-pub(crate) static HISTORY: LogFile = LogFile::new("history");
+pub(crate) static HISTORY: LogFile = LogFile::new("history", |lost| {
+    tracing::error!(lost, "lines of the history log were lost");
+});
 
 /// A file of lines, and the thread that writes it.
 pub(crate) struct LogFile {
     name: &'static str,
+    /// Logs how many lines were lost.
+    report: fn(u64),
     thread: WriterThread,
 }
 
-/// What to do when lines are lost.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Reports {
-    /// The first line of several could not be written.
-    pub(crate) failing: fn(&io::Error),
-    /// Lines were lost, and one has been written since. Gets their number.
-    pub(crate) lost: fn(u64),
-}
-
 impl LogFile {
-    const fn new(name: &'static str) -> Self {
+    const fn new(name: &'static str, report: fn(u64)) -> Self {
         let thread = WriterThread::new();
-        Self { name, thread }
+        Self {
+            name,
+            report,
+            thread,
+        }
     }
 
     /// Opens the file at `path`, or makes it, and starts the thread that writes to it.
@@ -46,31 +51,29 @@ impl LogFile {
     /// # Errors
     ///
     /// If the file cannot be opened, or the system starts no thread.
-    pub(crate) fn open(&self, path: &Path, reports: Reports) -> io::Result<()> {
-        let (mut output, path) = (Lines::new(append_to(path)?), path.to_owned());
-        let mut is_failing = false;
-        self.thread.start(self.name, move |queue| {
-            let line = queue.next();
-            // Tools that rotate logs move the file away.
-            if !is_at(&output.to, &path)
-                && let Ok(next) = append_to(&path)
-            {
-                output = Lines::new(next);
-            }
-            let written = output.write(&line, queue, reports.lost);
-            if let Err(error) = written.as_ref()
-                && !is_failing
-            {
-                (reports.failing)(error);
-            }
-            is_failing = written.is_err();
-        })
+    pub(crate) fn open(&self, path: &Path) -> io::Result<()> {
+        let mut appender = Appender::open(self.name, path)?;
+        let report = self.report;
+        self.thread
+            .start(self.name, move |queue| appender.write_next(queue, report))
     }
 
-    /// Queues a line with its line end. Never blocks.
-    pub(crate) fn append(&self, line: Vec<u8>) {
+    /// Lets the queued lines of an open log take up to `bytes` of memory.
+    pub(crate) fn raise_queue_limit(&self, bytes: usize) {
         if let Some(queue) = self.thread.queue() {
-            queue.push(line);
+            queue.raise_limit(bytes);
+        }
+    }
+
+    /// Queues a line. Never blocks.
+    pub(crate) fn append(&self, line: impl Line + 'static) {
+        let begins_loss = self.thread.queue().is_some_and(|queue| queue.push(line));
+        if begins_loss {
+            let name = self.name;
+            // The writer may hang, and the caller may be the logger, which is not reentrant.
+            let _ = Builder::new().spawn(move || {
+                tracing::error!("the {name} log loses lines: its file takes them too slowly");
+            });
         }
     }
 
@@ -79,21 +82,15 @@ impl LogFile {
         self.thread.queue().map_or(0, Queue::lost)
     }
 
-    /// Waits a moment until the queued lines are written.
+    /// Waits until the queued lines are written, and reports those that are not.
     pub(super) fn finish(&self) {
-        self.thread.finish();
+        let Some(queue) = self.thread.queue() else {
+            return;
+        };
+        queue.wait_until_empty(EXIT_TIMEOUT);
+        let lost = queue.abandon();
+        if lost > 0 {
+            (self.report)(lost);
+        }
     }
-}
-
-fn append_to(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    // Otherwise it would wait for the reader of a pipe.
-    options.custom_flags(OFlags::NONBLOCK.bits().cast_signed());
-    options.append(true).create(true).mode(0o600).open(path)
-}
-
-fn is_at(file: &File, path: &Path) -> bool {
-    let id = |file: fs::Metadata| (file.dev(), file.ino());
-    let (one, other) = (file.metadata().map(id), fs::metadata(path).map(id));
-    matches!((one, other), (Ok(one), Ok(other)) if one == other)
 }

@@ -4,6 +4,7 @@
 //! all the same.
 
 pub(super) mod answer;
+mod appender;
 pub(super) mod file;
 mod lines;
 mod queue;
@@ -12,6 +13,7 @@ mod thread;
 mod write;
 
 pub(super) use self::answer::Unwritten;
+pub(super) use self::queue::Line;
 
 /// Waits a moment until everything is written, at the end of a program.
 pub(super) fn finish() {

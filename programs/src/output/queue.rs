@@ -10,20 +10,41 @@ use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The most bytes in the queue: some 8,000 log lines.
+/// The most bytes in a queue, unless it is given more: some 8,000 log lines.
 pub(super) const MAX_BYTES: usize = 1024 * 1024;
 
+/// A line that is not formatted yet. The writer formats it, so that its source loses no time.
+pub(crate) trait Line: Send {
+    /// The memory that it takes in the queue, in bytes.
+    fn memory(&self) -> usize;
+
+    /// Returns its text, with the line end.
+    fn format(self: Box<Self>) -> Vec<u8>;
+}
+
+impl Line for Vec<u8> {
+    fn memory(&self) -> usize {
+        self.len()
+    }
+
+    fn format(self: Box<Self>) -> Vec<u8> {
+        *self
+    }
+}
+
 /// Lines on their way to one writer.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Queue {
     state: Mutex<State>,
     changed: Condvar,
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct State {
-    lines: VecDeque<Vec<u8>>,
+    lines: VecDeque<Box<dyn Line>>,
     bytes: usize,
+    /// The limit of `bytes`, if it is above [`MAX_BYTES`].
+    raised_limit: usize,
     /// Lines that were not written, and were not reported yet.
     lost: u64,
     /// How many lines are still to be written before lost ones are reported.
@@ -45,20 +66,40 @@ enum Writer {
 }
 
 impl Queue {
-    /// Queues a line, or counts it as lost.
-    pub(super) fn push(&self, line: Vec<u8>) {
+    /// Lets the queue hold `bytes`, if that is more than [`MAX_BYTES`].
+    pub(super) fn raise_limit(&self, bytes: usize) {
+        self.lock().raised_limit = bytes;
+    }
+
+    /// Queues a line, or counts it as lost. Returns whether it is the first lost line since the
+    /// last report.
+    pub(super) fn push(&self, line: impl Line + 'static) -> bool {
         let mut state = self.lock();
-        if state.bytes + line.len() > MAX_BYTES && state.writer != Writer::Reporting {
+        let bytes = state.bytes + line.memory();
+        if bytes > MAX_BYTES.max(state.raised_limit) && state.writer != Writer::Reporting {
             if state.lost == 0 {
                 let is_writing = state.writer == Writer::Writing;
                 state.before_report = state.lines.len() + usize::from(is_writing);
             }
             state.lost += 1;
-            return;
+            return state.lost == 1;
         }
-        state.bytes += line.len();
-        state.lines.push_back(line);
-        self.changed.notify_all();
+        // A notification is a system call, and the writer waits only at an empty queue.
+        if state.lines.is_empty() {
+            self.changed.notify_all();
+        }
+        state.bytes = bytes;
+        state.lines.push_back(Box::new(line));
+        false
+    }
+
+    /// Waits until a line is queued, but no longer than `limit`. Returns whether one is.
+    pub(super) fn wait_for_line(&self, limit: Duration) -> bool {
+        let waited = self
+            .changed
+            .wait_timeout_while(self.lock(), limit, |state| state.lines.is_empty())
+            .unwrap_or_else(PoisonError::into_inner);
+        !waited.1.timed_out()
     }
 
     /// Waits for the next line. To be followed by [`Self::written`] or [`Self::failed`].
@@ -67,10 +108,11 @@ impl Queue {
             .changed
             .wait_while(self.lock(), |state| state.lines.is_empty());
         let mut state = waited.unwrap_or_else(PoisonError::into_inner);
-        let line = state.lines.pop_front().unwrap_or_default();
-        state.bytes -= line.len();
+        let line = state.lines.pop_front().expect("it has waited for one");
+        state.bytes -= line.memory();
         state.writer = Writer::Writing;
-        line
+        drop(state);
+        line.format()
     }
 
     /// Notes that the line was written. If it is time to report lost lines, calls `report` with
@@ -94,6 +136,23 @@ impl Queue {
         self.ended().lost += 1;
     }
 
+    /// Counts lines as lost that had seemed to be written.
+    pub(super) fn count_lost(&self, lines: u64) {
+        self.lock().lost += lines;
+    }
+
+    /// Drops the lines that are still queued, at the end of the program. Returns how many lines
+    /// are neither written nor reported.
+    pub(super) fn abandon(&self) -> u64 {
+        let mut state = self.lock();
+        let unwritten = state.lines.len() + usize::from(state.writer == Writer::Writing);
+        state.lines.clear();
+        state.bytes = 0;
+        let lost = std::mem::take(&mut state.lost) + unwritten as u64;
+        state.reported += lost;
+        lost
+    }
+
     /// How many lines were not written, from the beginning.
     pub(super) fn lost(&self) -> u64 {
         let state = self.lock();
@@ -115,7 +174,9 @@ impl Queue {
         let mut state = self.lock();
         state.writer = Writer::Idle;
         state.before_report = state.before_report.saturating_sub(1);
-        self.changed.notify_all();
+        if state.lines.is_empty() {
+            self.changed.notify_all();
+        }
         state
     }
 
@@ -162,7 +223,7 @@ mod tests {
     fn lost_lines_are_reported_once_though_others_are_lost_meanwhile() {
         let queue = Queue::default();
         let room = MAX_BYTES / LINE.len();
-        let fill = || (0..=room).for_each(|_| queue.push(LINE.to_vec()));
+        let fill = || (0..=room).for_each(|_| _ = queue.push(LINE.to_vec()));
         fill();
         for _ in 1..room {
             queue.next();

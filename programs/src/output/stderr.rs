@@ -7,11 +7,16 @@
 //! again.
 
 use std::io;
+use std::time::Duration;
 
 use super::lines::Lines;
 use super::queue::Queue;
 use super::thread::WriterThread;
 use super::write::write_all;
+
+/// How long a program waits at its end for its last lines to be written. If a second is not enough,
+/// nobody reads them.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 static STDERR: WriterThread = WriterThread::new();
 
@@ -24,8 +29,11 @@ pub(crate) fn start(report: fn(u64)) -> io::Result<()> {
     let mut output = Lines::new(io::stderr());
     STDERR.start("stderr", move |queue| {
         let line = queue.next();
-        // Nobody could be told.
-        let _ = output.write(&line, queue, report);
+        match output.write(&line) {
+            Ok(()) => queue.written(report),
+            // The error has nowhere to go.
+            Err(_) => queue.failed(),
+        }
     })
 }
 
@@ -34,7 +42,7 @@ pub(crate) fn say(lines: Vec<u8>) {
     // A program that does not log does not report lost messages either.
     let started = start(|_| {});
     match STDERR.queue() {
-        Some(queue) if started.is_ok() => queue.push(lines),
+        Some(queue) if started.is_ok() => _ = queue.push(lines),
         // The system starts no thread.
         _ => drop(write_all(io::stderr(), &lines)),
     }
@@ -47,5 +55,7 @@ pub(crate) fn lost() -> u64 {
 
 /// Waits a moment until the queued lines are written.
 pub(crate) fn finish() {
-    STDERR.finish();
+    if let Some(queue) = STDERR.queue() {
+        queue.wait_until_empty(EXIT_TIMEOUT);
+    }
 }

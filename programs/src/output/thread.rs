@@ -3,13 +3,10 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 use std::thread::Builder;
-use std::time::Duration;
+
+use nix::sys::signal::{SigSet, Signal};
 
 use super::queue::Queue;
-
-/// How long a program waits at its end for its last lines to be written. If a second is not enough,
-/// nobody reads them.
-const LAST_WORDS: Duration = Duration::from_secs(1);
 
 /// The queue of such a thread. It is set once the thread runs.
 pub(super) struct WriterThread(OnceLock<Arc<Queue>>);
@@ -37,6 +34,8 @@ impl WriterThread {
         let lines = queue.clone();
         let thread = Builder::new().name(name.to_owned());
         thread.spawn(move || {
+            // A write beyond `ulimit -f` must fail, and not kill the process.
+            let _ = SigSet::from(Signal::SIGXFSZ).thread_block();
             loop {
                 write_next(&lines);
             }
@@ -47,12 +46,5 @@ impl WriterThread {
 
     pub(super) fn queue(&self) -> Option<&Queue> {
         self.0.get().map(|queue| &**queue)
-    }
-
-    /// Waits a moment until the queued lines are written.
-    pub(super) fn finish(&self) {
-        if let Some(queue) = self.queue() {
-            queue.wait_until_empty(LAST_WORDS);
-        }
     }
 }

@@ -36,7 +36,7 @@ use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo, ReplicationCli
 use crate::engine::requests::{FromClient, ReplyTo};
 use crate::rpc::without_deadline;
 use crate::service::Request;
-use crate::types::{ClusterId, UnixTime, View};
+use crate::types::{ClusterId, OpNumber, View};
 
 pub(super) struct Driver {
     core: Core<ReplyTo>,
@@ -75,7 +75,7 @@ impl Driver {
         Self {
             history: HistoryKeeper {
                 bytes: settings.limits.history,
-                logs_from: UnixTime(0),
+                logs_after: OpNumber(0),
                 metrics: peer.metrics.clone(),
             },
             core: Core::new(settings, Now::default()),

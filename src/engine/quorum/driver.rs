@@ -27,7 +27,7 @@ use crate::engine::report::report_leader;
 use crate::engine::requests::{FromClient, ReplyTo};
 use crate::metrics::Metrics;
 use crate::service::ServerStatus;
-use crate::types::Term;
+use crate::types::{OpNumber, Term};
 
 /// The inputs of the driver.
 pub(super) struct Sources {
@@ -69,21 +69,22 @@ pub(super) enum DriverError {
 }
 
 impl Driver {
+    /// The grants that ended up to `logs_after` are not passed to the history log again.
     pub(super) fn new(
         settings: Settings,
         sources: Sources,
         poll_window: Duration,
         metrics: Arc<Metrics>,
+        logs_after: OpNumber,
     ) -> Self {
         let (tell, told) = mpsc::channel(MAX_ROUND);
         let history = HistoryKeeper {
             bytes: settings.limits.history,
-            // An earlier process has logged the grants that a restart replays.
-            logs_from: SystemTime::now().into(),
+            logs_after,
             metrics: metrics.clone(),
         };
         let mut core = Core::new(settings);
-        core.set_wall_clock(history.logs_from);
+        core.set_wall_clock(SystemTime::now().into());
         history.attend(|settings| core.keep_history(settings));
         Self {
             core,
@@ -197,6 +198,10 @@ impl Driver {
             FromLog::Committed(entries) => {
                 for (term, entry) in entries {
                     self.step(Input::Committed { term, entry })?;
+                    // A member that catches up would collect the grants of its whole backlog.
+                    if !self.core.is_leading() {
+                        self.history.attend(|it| self.core.keep_history(it));
+                    }
                 }
             }
             FromLog::Freeze { to } => drop(to.send(self.core.machine().snapshot())),

@@ -142,6 +142,7 @@ impl std::fmt::Debug for Shared {
 impl QuorumHandle {
     /// Starts a member, and returns its tasks. The member stops when they are dropped.
     pub(crate) fn start(config: MemberConfig) -> (Self, JoinSet<EngineFailure>) {
+        let logs_after = config.storage.last_checkpoint();
         let Storage {
             dir,
             me,
@@ -204,7 +205,8 @@ impl QuorumHandle {
             changing: Semaphore::new(1),
         }));
         let mut tasks = JoinSet::new();
-        let running = Driver::new(settings, sources, config.timing.busy_poll, config.metrics).run();
+        let busy_poll = config.timing.busy_poll;
+        let running = Driver::new(settings, sources, busy_poll, config.metrics, logs_after).run();
         tasks.spawn(async { EngineFailure(running.await.to_string()) });
         handle.spawn_upkeep(config.bootstrap.then_some(config.servers), &mut tasks);
         let (shared, network) = (handle.0.clone(), config.network);

@@ -9,9 +9,10 @@ use super::disk::simulated::{SimulatedDisk, SimulatedWriter};
 use super::disk::{
     self, DiskError, Identity, LogThread, LogWriter, Recovered, SEGMENT_BYTES, SnapshotStore, Wal,
 };
+use super::entry::Entry;
 use super::metadata::{ClusterIdentity, Metadata, MetadataStore};
 use crate::metrics::Metrics;
-use crate::types::MemberId;
+use crate::types::{MemberId, OpNumber};
 
 /// How long a stopping member waits for its last writes. 5 s: nobody has relied on them yet.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -104,6 +105,17 @@ impl Storage {
             let writer = SimulatedWriter::new(wal, disk.clone());
             Ok(Arc::new(writer))
         })
+    }
+
+    /// The last command that the leader had applied when it proposed the newest batch of this log.
+    /// The member may have stopped before it learned that later commands were committed.
+    pub(super) fn last_checkpoint(&self) -> OpNumber {
+        let mut newest_first = self.log.0.entries.iter().rev();
+        let checkpoint = newest_first.find_map(|entry| match Entry::decode(&entry.body) {
+            Ok(Entry::Batch(batch)) => Some(batch.checkpoint.0),
+            _ => None,
+        });
+        checkpoint.unwrap_or(OpNumber(0))
     }
 
     fn read(

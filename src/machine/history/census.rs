@@ -14,6 +14,12 @@ const BUSY_LOCK: u32 = 16;
 /// From how many recent grants on a family is busy, not counting those of its busy locks.
 const BUSY_FAMILY: usize = 64;
 
+/// From this length on, a word of hexadecimal digits is an id, as git's short hashes are.
+const MIN_HEX_ID: usize = 7;
+
+/// Up to this length, a word may have a digit in the middle, as `k8s` does, and is still no id.
+const MAX_ABBREVIATION: usize = 3;
+
 /// How common a grant is among the recent ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Frequency {
@@ -97,9 +103,21 @@ fn counter(table: &mut [u32], key: u32) -> &mut u32 {
 /// Hashes the first word of a name, and whether the name has many digits. Generated names, such as
 /// `orders/1742` or a UUID, nearly always do, and so differ from `orders/cleanup` and `db1/backup`.
 fn family_of(name: &[u8]) -> u64 {
-    let ends_word = |it: &u8| it.is_ascii_digit() || it.is_ascii_punctuation();
-    let (head, rest) = name.split_at(name.iter().position(ends_word).unwrap_or(name.len()));
-    let is_word = rest.first().is_some_and(u8::is_ascii_punctuation);
-    let digits = rest.iter().filter(|it| it.is_ascii_digit()).take(3).count();
-    xxh3_64_with_seed(if is_word { head } else { &[] }, digits.div_ceil(2) as u64)
+    let digits = name.iter().filter(|it| it.is_ascii_digit()).take(3).count();
+    xxh3_64_with_seed(first_word(name), digits.div_ceil(2) as u64)
+}
+
+/// What precedes the first punctuation, without a number at its end: `tenant` of `tenant17/job`.
+/// It is empty if it may be a generated id, because each id would be a rare family of its own.
+fn first_word(name: &[u8]) -> &[u8] {
+    let head = &name[..name.iter().position(u8::is_ascii_punctuation).unwrap_or(0)];
+    let number = head
+        .iter()
+        .rev()
+        .take_while(|it| it.is_ascii_digit())
+        .count();
+    let word = &head[..head.len() - number];
+    let is_hex_id = head.len() >= MIN_HEX_ID && head.iter().all(u8::is_ascii_hexdigit);
+    let is_mixed_id = head.len() > MAX_ABBREVIATION && word.iter().any(u8::is_ascii_digit);
+    if is_hex_id || is_mixed_id { &[] } else { word }
 }

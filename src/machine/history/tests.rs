@@ -27,8 +27,8 @@ impl World {
         world
     }
 
-    fn keep(&mut self, bytes: u64, logs_from: Option<UnixTime>) -> Unlogged {
-        let settings = HistorySettings { bytes, logs_from };
+    fn keep(&mut self, bytes: u64, logs_after: Option<OpNumber>) -> Unlogged {
+        let settings = HistorySettings { bytes, logs_after };
         self.machine.keep_history(settings, START)
     }
 
@@ -204,7 +204,12 @@ fn a_retained_grant_ends_with_its_retention_or_by_a_break() {
 fn neither_a_busy_lock_nor_a_stream_of_names_displaces_a_rare_grant() {
     let uuid = |n: u32| format!("{:032x}", xxhash_rust::xxh3::xxh3_128(&n.to_le_bytes()));
     let letters = |n: u32| uuid(n).replace(char::is_numeric, "x");
-    let floods: [&dyn Fn(u32) -> String; 6] = [
+    let floods: [&dyn Fn(u32) -> String; 11] = [
+        &|n| format!("tenant{}/{}", n % 50, letters(n)),
+        &|n| format!("tenant{n}/job"),
+        &|n| format!("{}/{}", n % 50, letters(n)),
+        &|n| format!("{}-{n:03}", letters(n).replace('x', "a")),
+        &|n| format!("x1y{}/job", uuid(n)),
         &|_| "jobs/busy".to_owned(),
         &|n| format!("jobs/busy/{}", n % 5),
         &|n| format!("jobs/{n}"),
@@ -214,11 +219,13 @@ fn neither_a_busy_lock_nor_a_stream_of_names_displaces_a_rare_grant() {
     ];
     for (index, flood) in floods.into_iter().enumerate() {
         let mut world = World::new(SMALLEST);
-        world.run(["jobs/nightly", "db1/backup"]);
+        let rare = ["jobs/nightly", "db1/backup", "s3-sync", "k8s/upgrade"];
+        world.run(rare);
         world.at(2_000);
         world.run((0..2_000).map(flood));
-        assert_eq!(world.read("db1/backup").0.len(), 1, "flood {index}");
-        assert_eq!(world.read("jobs/nightly").0.len(), 1, "flood {index}");
+        for name in rare {
+            assert_eq!(world.read(name).0.len(), 1, "{name} in flood {index}");
+        }
         let (all, complete_since) = world.read("");
         assert_eq!(all.last().map(|it| &it.name), Some(&name(&flood(1_999))));
         assert!(all.is_sorted_by_key(|it| it.token), "flood {index}");
@@ -324,18 +331,29 @@ fn waits_beyond_their_memory_are_unknown_and_not_zero() {
 }
 
 #[test]
-fn the_log_gets_each_new_grant_once_and_the_number_of_those_that_did_not_fit() {
+fn the_log_gets_each_new_grant_once_whatever_its_date() {
     let mut world = World::new(0);
-    let from = Some(UnixTime(1_001));
-    world.keep(0, from);
+    // Opening, acquiring and releasing are three commands.
+    let after = Some(OpNumber(world.machine.op().0 + 3));
+    world.keep(0, after);
     world.run(["replayed"]);
-    world.at(1_001);
-    world.run(vec!["new"; MAX_UNLOGGED + 2]);
-    let Unlogged { grants, dropped } = world.keep(0, from);
-    assert!(grants.iter().all(|it| it.name.as_str() == "new"));
-    assert_eq!((grants.len(), dropped), (MAX_UNLOGGED, 2));
-    assert_eq!(world.keep(0, from).grants, []);
-    assert_eq!(world.read(""), (vec![], 1_002), "it has no memory for them");
+    world.at(7);
+    world.run(["new"]);
+    let Unlogged { grants, has_gap } = world.keep(0, after);
+    assert!(grants.iter().map(|it| it.name.as_str()).eq(["new"]));
+    assert!(!has_gap);
+    assert_eq!(world.keep(0, after).grants, []);
+    assert_eq!(world.read("").0, [], "it has no memory for them");
+}
+
+#[test]
+fn a_clock_that_was_ahead_leaves_no_horizon_in_the_future() {
+    let mut world = World::new(SMALLEST);
+    world.at(9_000);
+    world.run(["busy"]);
+    world.at(2_000);
+    world.run(vec!["busy"; 500]);
+    assert_eq!(world.read("busy").1, 2_001);
 }
 
 #[test]

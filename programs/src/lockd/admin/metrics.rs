@@ -433,14 +433,10 @@ fn process_metrics(output: &mut Output<'_, '_>) -> fmt::Result {
         "New versions of certificates, the access policy and the configuration file.",
         labelled("result", RELOADS.iter()),
     )?;
-    let unlogged = output
-        .servers
-        .iter()
-        .map(|it| it.metrics.grants_unlogged.count());
     let lost = [
         ("stderr", stderr::lost()),
         ("audit", file::AUDIT.lost()),
-        ("history", file::HISTORY.lost() + unlogged.sum::<u64>()),
+        ("history", file::HISTORY.lost()),
     ];
     output.encode_counters(
         "lockd_log_lines_lost",

@@ -6,6 +6,8 @@ mod distance;
 mod expiry;
 mod failures;
 #[cfg(target_os = "linux")]
+mod logs;
+#[cfg(target_os = "linux")]
 mod matrix;
 mod members;
 mod scenarios;
