@@ -32,8 +32,8 @@ use lockservice::server::{AUDITED, Observer};
 /// at `warn`.
 const DEFAULT_FILTER: &str = "info,tarpc=error,openraft=error";
 
-/// The most memory for grants that wait for the history log. A client that exits ends all its grants
-/// at once, and this holds some 250,000.
+/// The most memory for grants that wait for the history log. A client that exits ends all its
+/// grants at once, and this holds some 250,000.
 const MAX_QUEUED_GRANT_BYTES: u64 = 64 << 20;
 
 /// Those grants take at most one part in so many of `--max-memory`.
