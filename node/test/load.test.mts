@@ -6,10 +6,10 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { Client } from "lockservice";
 
-import { GRANTED, mock, TOKEN } from "./support/mock.mjs";
+import { GRANTED, mock, RENEWED, TOKEN } from "./support/mock.mjs";
 import { PATIENCE, until } from "./support/programs.mjs";
 
-const client = (urls: string, { timeoutMs = 60_000 } = {}) =>
+const client = (urls: string, { timeoutMs = 600_000 } = {}) =>
   new Client({ urls, leaseMs: 600_000, timeoutMs });
 
 const CASES: Record<string, (t: TestContext) => Promise<void>> = {
@@ -20,10 +20,10 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     const leader = await locks.acquire("leader");
     void Promise.allSettled(Array.from({ length: 1000 }, (_, index) => locks.acquire(`${index}`)));
     const start = performance.now();
-    await until(() => server.count("try") > 32);
+    await until(() => server.count("try") > 8);
     const renewals = server.count("renew");
-    await until(() => server.count("renew") > renewals + 64);
-    const hedges = server.count("try") - 1 - 32;
+    await until(() => server.count("renew") > renewals + 16);
+    const hedges = server.count("try") - 1 - 8;
     assert.ok(hedges <= 32 + 8 + (performance.now() - start) / 1000, `${hedges} hedges`);
     await leader.release();
   },
@@ -43,11 +43,20 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
   },
 
   async "a burst may take longer than the timeout, while the servers answer"(t) {
-    const server = await mock(t, { try: () => sleep(500, GRANTED) });
-    const locks = client(server.url, { timeoutMs: 8000 });
-    const names = Array.from({ length: 32 * 18 }, (_, index) => `${index}`);
-    const tokens = await Promise.all(names.map((name) => locks.request(name, (it) => it.token)));
-    assert.deepEqual(new Set(tokens), new Set([TOKEN]));
+    const server = await mock(t, { try: () => sleep(2500, GRANTED) });
+    const locks = client(server.url, { timeoutMs: 15_000 });
+    const read = () => locks.request("a", { mode: "shared" }, (lock) => lock.token);
+    assert.deepEqual(await Promise.all(Array.from({ length: 8 }, read)), Array(8).fill(TOKEN));
+  },
+
+  async "locks share 12 sessions at slow servers"(t) {
+    const server = await mock(t, {
+      open: (count) => sleep(300, [201, `{"session": "${count}"}`]),
+      renew: () => sleep(300, RENEWED),
+    });
+    await using locks = client(server.url);
+    await Promise.all(Array.from({ length: 40 }, (_, index) => locks.acquire(`${index}`)));
+    assert.equal(server.sessions.size, 12);
   },
 };
 

@@ -198,7 +198,9 @@ for (const engine of ENGINES) {
 
     it("`atMostMs` aborts the signal, and may exceed the longest timer", async (name) => {
       const start = performance.now();
-      const request = locks.request(name, { atMostMs: 1000 }, (it) => once(it.signal, "abort"));
+      const request = locks.request(name, { atMostMs: 1000 }, async ({ signal }) => {
+        if (!signal.aborted) await once(signal, "abort");
+      });
       await assert.rejects(request, { code: "lost", message: /its `atMostMs` of 1000$/ });
       assert.ok(performance.now() - start >= 1000);
       await locks.request(name, { atMostMs: 2 ** 32 }, () => servers.show(name));

@@ -124,7 +124,7 @@ test("an overloaded lane serves the newest first, and now and then the oldest", 
   t.mock.method(process, "uptime", () => time);
   t.mock.method(Date, "now", () => 0);
   const served = async (givesUp: boolean) => {
-    const lane = new Semaphore(1, "adaptive-lifo");
+    const lane = new Semaphore(1, "adaptive");
     const limit = new AbortController();
     const order: number[] = [];
     const runs = Array.from({ length: 12 }, (_, index) =>
@@ -136,6 +136,26 @@ test("an overloaded lane serves the newest first, and now and then the oldest", 
   };
   assert.equal(await served(false), "0 1 2 3 4 5 6 7 8 9 10 11");
   assert.equal(await served(true), "0 11 10 9 8 7 6 5 2 4 3");
+});
+
+test("an adaptive lane starts with 8 permits, and grows unless it is throttled", async () => {
+  const lane = new Semaphore(32, "adaptive");
+  const peak = async (count: number) => {
+    let running = 0;
+    const operation = async () => {
+      const seen = ++running;
+      await Promise.resolve();
+      running--;
+      return seen;
+    };
+    const runs = Array.from({ length: count }, () => lane.run(operation));
+    return Math.max(...(await Promise.all(runs)));
+  };
+  assert.equal(await peak(10), 8);
+  await peak(200);
+  assert.equal(await peak(200), 32);
+  lane.throttle(Infinity);
+  assert.equal(await peak(200), 4);
 });
 
 test("hedges are rationed, unless they get prompt responses", () => {

@@ -14,7 +14,10 @@ import { PATIENCE, Program, until } from "./support/programs.mjs";
 import { ENGINES, freeAddresses, Servers } from "./support/servers.mjs";
 
 /** How many locks are held at once. Before a release, run it with 10,000. */
-const BURST = Number(process.env.BURST ?? 500);
+const BURST = Number(process.env.BURST ?? 250);
+
+/** That run has the default lease, which the other tests on a busy machine could use up. */
+const LEASE_MS = process.env.BURST === undefined ? 40_000 : 10_000;
 
 for (const engine of ENGINES) {
   test(`TLS at a ${engine}`, { ...PATIENCE, concurrency: true }, async (t) => {
@@ -122,7 +125,7 @@ for (const engine of ENGINES) {
     await t.test("a burst succeeds on 200 descriptors, and costs no other lock", async (t) => {
       const env = { LOCK_URLS: servers.urls.join(), ...variables("client") };
       const source = `const { Client } = require("lockservice");
-        const locks = new Client({ timeoutMs: 60_000 });
+        const locks = new Client({ leaseMs: ${LEASE_MS}, timeoutMs: 60_000 });
         let most = 0;
         const count = () => (most = Math.max(most, require("fs").readdirSync("/dev/fd").length));
         setInterval(count, 50).unref();

@@ -57,7 +57,7 @@ export class Servers {
   readonly timing: Timing;
   /** The calls in flight. Each kind has its own limit, so that nothing can delay a renewal. */
   readonly lanes = {
-    acquire: new Semaphore(32, "adaptive-lifo"),
+    acquire: new Semaphore(32, "adaptive"),
     poll: new Semaphore(48),
     /** Polls without a wait. Behind new acquires, they would leave granted locks unused. */
     check: new Semaphore(16),

@@ -11,6 +11,12 @@ import { type Entry, Session } from "./session";
 /** More are opened only for a name that all of these have already. */
 const SESSIONS = 48;
 
+/** The same at servers that are slow, where the renewals of more could be all that they manage. */
+const SESSIONS_IF_SLOW = 12;
+
+/** Servers are slow if a response takes this share of the hedge delay: by default 250 ms. */
+const SLOW_SHARE = 1 / 4;
+
 export class SessionPool {
   readonly servers: Servers;
   readonly #name: string;
@@ -30,8 +36,7 @@ export class SessionPool {
   /** Adds `entry` to a session that has no other entry for `name`, and returns the session. */
   async assign(name: string, entry: Entry, limits: Pick<Call, "deadline" | "signal">) {
     let session = this.#leastUsed(name);
-    const isFull = this.#sessions.size + this.#opening >= SESSIONS;
-    if (session === undefined || (session.size > 0 && !isFull)) {
+    if (session === undefined || (session.size > 0 && this.#hasRoom())) {
       const yieldsToLimit = () => this.#leastUsed(name) !== undefined;
       this.#opening++;
       try {
@@ -51,6 +56,15 @@ export class SessionPool {
   async close(): Promise<void> {
     for (const session of this.#sessions) void session.close();
     await Promise.all(this.#closing);
+  }
+
+  #hasRoom(): boolean {
+    const count = this.#sessions.size + this.#opening;
+    if (count >= SESSIONS) return false;
+    const slow = SLOW_SHARE * this.servers.timing.hedgeDelay;
+    return (
+      count < SESSIONS_IF_SLOW || Array.from(this.#sessions).every((it) => it.roundTrip < slow)
+    );
   }
 
   #leastUsed(name: string): Session | undefined {

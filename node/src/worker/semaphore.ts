@@ -9,6 +9,12 @@ const FIFO_SHARE = 8;
 /** The permits of a semaphore that is throttled. */
 const THROTTLED_PERMITS = 4;
 
+/** The permits with which an adaptive semaphore starts. Each may cost a TLS handshake. */
+const INITIAL_PERMITS = 8;
+
+/** What it gains for each operation that ends while others wait: 25 % for each round trip. */
+const GROWTH = 1 / 4;
+
 interface Waiter {
   /** Unset if it has given up. */
   admit: (() => void) | undefined;
@@ -17,30 +23,32 @@ interface Waiter {
 /**
  * Limits how many operations run at once. The rest wait in order.
  *
- * With `adaptive-lifo`, the newest goes first while waiters are giving up. The oldest is then about
- * to reach its time limit too, and serving it would waste the permit.
+ * An adaptive one has a slow start, as in TCP. It also serves the newest first while waiters are
+ * giving up: the oldest is then about to reach its time limit too, and would waste the permit.
  */
 export class Semaphore {
   readonly #isAdaptive: boolean;
   readonly #waiters: Waiter[] = [];
-  readonly #permits: number;
+  readonly #maxPermits: number;
+  #permits: number;
   #running = 0;
   #throttledUntil = -Infinity;
   #overloadedUntil = -Infinity;
   #handovers = 0;
 
-  constructor(permits: number, order: "fifo" | "adaptive-lifo" = "fifo") {
-    this.#permits = permits;
-    this.#isAdaptive = order === "adaptive-lifo";
+  constructor(permits: number, kind: "fixed" | "adaptive" = "fixed") {
+    this.#isAdaptive = kind === "adaptive";
+    this.#maxPermits = permits;
+    this.#permits = this.#isAdaptive ? Math.min(permits, INITIAL_PERMITS) : permits;
   }
 
   get hasPermit(): boolean {
-    if (this.#running >= this.#permits) return false;
-    return this.#running < THROTTLED_PERMITS || now() >= this.#throttledUntil;
+    return this.#running + 1 <= this.#permits;
   }
 
-  /** Admits only a few operations at once, for `duration`. */
+  /** Admits only a few operations at once for `duration`, and then slowly more. */
   throttle(duration: number): void {
+    this.#permits = THROTTLED_PERMITS;
     this.#throttledUntil = now() + duration;
   }
 
@@ -77,6 +85,9 @@ export class Semaphore {
   #handOver(): void {
     const isLifo = ++this.#handovers % FIFO_SHARE !== 0 && now() < this.#overloadedUntil;
     this.#running--;
+    if (this.#waiters.length > 0 && now() >= this.#throttledUntil) {
+      this.#permits = Math.min(this.#permits + GROWTH, this.#maxPermits);
+    }
     while (this.#waiters.length > 0 && this.hasPermit) {
       const waiter = isLifo ? this.#waiters.pop() : this.#waiters.shift();
       if (waiter?.admit === undefined) continue;
