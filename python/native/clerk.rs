@@ -60,6 +60,7 @@ impl Clerk {
     fn acquire(
         &self,
         terms: Terms,
+        blocking: bool,
         wait: Option<f64>,
         at_most: Option<f64>,
         campaigns: bool,
@@ -67,7 +68,7 @@ impl Clerk {
         Ok(request::one(
             self.0.get()?,
             terms,
-            Wait::new(wait),
+            Wait::of_acquire(blocking, wait),
             at_most,
             campaigns,
         ))
@@ -76,10 +77,16 @@ impl Clerk {
     fn acquire_any(
         &self,
         names: Vec<String>,
+        blocking: bool,
         wait: Option<f64>,
         at_most: Option<f64>,
     ) -> PyResult<Call> {
-        Ok(request::any(self.0.get()?, names, Wait::new(wait), at_most))
+        Ok(request::any(
+            self.0.get()?,
+            names,
+            Wait::of_acquire(blocking, wait),
+            at_most,
+        ))
     }
 
     fn acquire_all(
@@ -87,10 +94,11 @@ impl Clerk {
         names: Vec<String>,
         is_shared: bool,
         permits: Option<u32>,
+        blocking: bool,
         wait: Option<f64>,
         at_most: Option<f64>,
     ) -> PyResult<Call> {
-        let wait = Wait::new(wait);
+        let wait = Wait::of_acquire(blocking, wait);
         Ok(request::all(
             self.0.get()?,
             names,

@@ -68,7 +68,7 @@ pub(crate) fn one(
     let owner = clerk.clone();
     let (name, request) = terms.request(clerk, wait);
     let request = limit_hold(request, at_most, LockRequest::at_most);
-    let cleanup = locks_released(clerk.clone(), vec![name.clone()]);
+    let names = vec![name.clone()];
     let acquired = async move {
         let guard = if wait.is_zero() {
             tried(request.try_acquire().await?, &name)?
@@ -79,7 +79,8 @@ pub(crate) fn one(
         };
         Ok(Guard::new(owner, Kind::Lock(guard)))
     };
-    Call::new(wait.run(acquired)).on_cancel(cleanup)
+    Call::new(wait.run(clerk.clone(), names.clone(), acquired))
+        .on_cancel(locks_released(clerk.clone(), names))
 }
 
 pub(crate) fn any(clerk: &Clerk, names: Vec<String>, wait: Wait, at_most: Option<f64>) -> Call {
@@ -95,7 +96,8 @@ pub(crate) fn any(clerk: &Clerk, names: Vec<String>, wait: Wait, at_most: Option
         };
         Ok(Guard::new(owner, Kind::Lock(guard)))
     };
-    Call::new(wait.run(acquired)).on_cancel(locks_released(clerk.clone(), names))
+    Call::new(wait.run(clerk.clone(), names.clone(), acquired))
+        .on_cancel(locks_released(clerk.clone(), names))
 }
 
 pub(crate) fn all(
@@ -128,7 +130,8 @@ pub(crate) fn all(
         };
         Ok(Guard::new(owner, Kind::All(guards)))
     };
-    Call::new(wait.run(acquired)).on_cancel(locks_released(clerk.clone(), names))
+    Call::new(wait.run(clerk.clone(), names.clone(), acquired))
+        .on_cancel(locks_released(clerk.clone(), names))
 }
 
 /// The call returns no guard if the job is done.
@@ -155,7 +158,7 @@ pub(crate) fn once(
     let request = wait.limit(request, OnceRequest::timeout, OnceRequest::queue_timeout);
     let request = limit_hold(request, at_most, OnceRequest::at_most);
     let owner = clerk.clone();
-    let cleanup = locks_released(clerk.clone(), vec![name.clone()]);
+    let names = vec![name.clone()];
     let begun = async move {
         let once = if wait.is_zero() {
             tried(request.try_begin().await?, &name)?
@@ -164,12 +167,13 @@ pub(crate) fn once(
         };
         Ok(once.due().map(|job| Guard::new(owner, Kind::Job(job))))
     };
-    Call::new(wait.run(begun)).on_cancel(cleanup)
+    Call::new(wait.run(clerk.clone(), names.clone(), begun))
+        .on_cancel(locks_released(clerk.clone(), names))
 }
 
 pub(crate) fn ticket(clerk: &Clerk, terms: Terms, wait: Wait, lease: Duration) -> Call {
     let (name, request) = terms.request(clerk, wait);
-    issue(clerk.clone(), wait, async move {
+    issue(clerk.clone(), vec![name.clone()], wait, async move {
         let (ticket, token) = if wait.is_zero() {
             tried(request.try_acquire_ticket(lease).await?, &name)?
         } else {
@@ -190,7 +194,7 @@ pub(crate) fn any_ticket(
     let request = clerk.request_any(names);
     let request = value.into_iter().fold(request, AnyRequest::value);
     let request = wait.limit(request, AnyRequest::timeout, AnyRequest::queue_timeout);
-    issue(clerk.clone(), wait, async move {
+    issue(clerk.clone(), names.to_vec(), wait, async move {
         let (ticket, token, name) = if wait.is_zero() {
             tried(request.try_acquire_ticket(lease).await?, &all)?
         } else {
@@ -203,6 +207,7 @@ pub(crate) fn any_ticket(
 /// The call returns the ticket's text, its token, and the name of its lock.
 fn issue(
     clerk: Clerk,
+    names: Vec<String>,
     wait: Wait,
     granted: impl Future<Output = Result<(Ticket, Token, String), Failure>> + Send + 'static,
 ) -> Call {
@@ -213,7 +218,7 @@ fn issue(
         let (ticket, token, name) = granted.await?;
         Ok((issued.get_or_init(|| ticket).to_string(), token.0, name))
     };
-    Call::new(wait.run(acquired)).on_cancel(async move {
+    Call::new(wait.run(clerk.clone(), names, acquired)).on_cancel(async move {
         if let Some(ticket) = untaken.get()
             && let Err(error) = clerk.release_ticket(ticket).await
         {

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use tokio::time::timeout;
+use lockservice::Clerk;
+use tokio::time::{sleep, timeout};
 
 use crate::failure::Failure;
 
@@ -10,49 +11,93 @@ use crate::failure::Failure;
 /// `acquire(timeout=0.001)` would fail for a lock that is free.
 const SHORTEST_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Most tries end sooner, and so cost no probe.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
+
 /// Python has checked that `seconds` is a number, and not negative.
 pub(crate) fn duration(seconds: f64) -> Duration {
     Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX)
 }
 
-/// How long a request waits for its lock; none for no limit.
+/// How long a request waits for its lock.
 #[derive(Clone, Copy)]
-pub(crate) struct Wait(Option<Duration>);
+pub(crate) enum Wait {
+    Unlimited,
+    AtMost(Duration),
+    /// A try without a time limit of its own, so that it survives a failover.
+    NonBlocking,
+}
 
 type Limit<R> = fn(R, Duration) -> R;
 
 impl Wait {
     pub(crate) fn new(seconds: Option<f64>) -> Self {
-        Self(seconds.map(duration))
+        seconds.map(duration).map_or(Self::Unlimited, Self::AtMost)
+    }
+
+    pub(crate) fn of_acquire(blocking: bool, seconds: Option<f64>) -> Self {
+        if blocking {
+            Self::new(seconds)
+        } else {
+            Self::NonBlocking
+        }
     }
 
     pub(crate) fn is_zero(self) -> bool {
-        self.0 == Some(Duration::ZERO)
+        matches!(self, Self::NonBlocking | Self::AtMost(Duration::ZERO))
     }
 
     pub(crate) fn short(self) -> Option<Duration> {
-        (self.0).filter(|it| !it.is_zero() && *it < SHORTEST_REPLY_TIMEOUT)
+        match self {
+            Self::AtMost(wait) if !wait.is_zero() && wait < SHORTEST_REPLY_TIMEOUT => Some(wait),
+            _ => None,
+        }
     }
 
     pub(crate) fn limit<R>(self, request: R, whole: Limit<R>, queue_only: Limit<R>) -> R {
-        match (self.short(), self.0) {
+        match (self.short(), self) {
             (Some(wait), _) => queue_only(request, wait),
-            (None, Some(wait)) if !wait.is_zero() => whole(request, wait),
+            (None, Self::AtMost(wait)) if !wait.is_zero() => whole(request, wait),
             _ => request,
         }
     }
 
     /// Limits the wait for the servers, where [`limit`](Self::limit) has not: for a short wait,
-    /// and for a try.
+    /// and for a timeout of zero. `work` asks for the locks `names`.
     pub(crate) async fn run<T>(
         self,
+        clerk: Clerk,
+        names: Vec<String>,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        let brief = self.0.filter(|wait| *wait < SHORTEST_REPLY_TIMEOUT);
-        let Some(limit) = brief.map(|wait| wait + SHORTEST_REPLY_TIMEOUT) else {
-            return work.await;
-        };
-        let silent = |_| Failure::new("Unavailable", format!("no server answered in {limit:?}"));
-        timeout(limit, work).await.map_err(silent)?
+        if let Some(wait) = self.short() {
+            let limit = wait + SHORTEST_REPLY_TIMEOUT;
+            return timeout(limit, work).await.map_err(|_| silent(limit))?;
+        }
+        match (self, names.first()) {
+            (Self::AtMost(Duration::ZERO), Some(name)) => tokio::select! {
+                biased;
+                result = work => result,
+                () = silence(&clerk, name) => Err(silent(SHORTEST_REPLY_TIMEOUT)),
+            },
+            _ => work.await,
+        }
     }
+}
+
+/// Ends when the servers leave a read of `name` unanswered. A refusal is an answer too.
+///
+/// A try can take many round trips, so its own duration does not show that the servers are silent.
+async fn silence(clerk: &Clerk, name: &str) {
+    loop {
+        sleep(PROBE_INTERVAL).await;
+        let answer = timeout(SHORTEST_REPLY_TIMEOUT, Box::pin(clerk.show(name))).await;
+        if answer.is_err() {
+            return;
+        }
+    }
+}
+
+fn silent(limit: Duration) -> Failure {
+    Failure::new("Unavailable", format!("no server answered in {limit:?}"))
 }

@@ -110,3 +110,21 @@ def test_an_invalid_limit_is_refused_at_once(limit: Any) -> None:
     for create in WAYS.values():
         with pytest.raises(TypeError if limit == "2s" else InvalidArgument, match="`at_most` must"):
             create(Client(), "a", limit)
+
+
+@pytest.mark.parametrize("timeout", [None, 0.5])
+def test_a_campaign_queues_again_in_the_time_left_if_its_grant_ends_untaken(
+    aclient: lockservice.asyncio.Client, rival: Client, name: str, timeout: float | None
+) -> None:
+    async def main() -> None:
+        await aclient.lock(f"{name}/opens-the-session").acquire()
+        campaign = aclient.campaign(name, timeout=timeout, at_most=0.5)
+        elected = asyncio.create_task(campaign.acquire())
+        await asyncio.sleep(0)
+        wait_until(lambda: asyncio.get_running_loop()._selector.select(0))
+        with rival.lock(name) as held:
+            token = held.token
+        assert await elected == (timeout is None)
+        assert timeout or campaign.held.token > token
+
+    asyncio.run(main())

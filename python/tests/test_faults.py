@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import signal
 import sys
+import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -136,7 +137,7 @@ def test_a_job_without_room_for_its_record_does_not_begin(engine: str) -> None:
         for key in "abc":
             client.once("job", key)(job)()
         with pytest.raises(Unavailable):
-            client.once("job", "d", timeout=0)(job)()
+            client.once("job", "d", timeout=0.1)(job)()
     assert job.call_count == 3
 
 
@@ -160,7 +161,6 @@ def test_a_try_at_silent_servers_has_a_short_limit_and_waits_for_no_cleanup(
     client = interface.Client(lease=LONG_LEASE, timeout=PATIENCE)
     tries = [
         lambda: client.lock(name).acquire(timeout=0),
-        lambda: client.lock(name).acquire(blocking=False),
         client.lock_any([name], timeout=0).acquire,
         client.lock_all([name], timeout=0).acquire,
         client.once(name, "a", timeout=0)(Mock() if interface is lockservice else AsyncMock()),
@@ -170,9 +170,27 @@ def test_a_try_at_silent_servers_has_a_short_limit_and_waits_for_no_cleanup(
     for waits_for_cleanup in "block", "complete":
         monkeypatch.setattr(f"lockservice._wait.{waits_for_cleanup}", None)
     own_servers.send(signal.SIGSTOP)
-    with ThreadPoolExecutor(len(tries)) as pool:
+    with ThreadPoolExecutor(len(tries) + 1) as pool:
+        patient = pool.submit(run, lambda: client.lock(f"{name}/b").acquire(blocking=False))
         for result in [pool.submit(run, it) for it in tries]:
             with pytest.raises(Unavailable, match="in 2s"):
                 result.result()
-    own_servers.send(signal.SIGCONT)
+        own_servers.send(signal.SIGCONT)
+        assert patient.result(), "`blocking=False` has the client's timeout"
     assert Client().campaign(name).acquire(timeout=PATIENCE)
+
+
+def test_a_try_outlasts_its_limit_at_servers_that_answer_slowly(
+    own_servers: Servers, name: str
+) -> None:
+    client = Client(lease=LONG_LEASE, timeout=PATIENCE)
+    assert client.lock(name).acquire()
+    lock = client.lock_all([f"{name}/{index}" for index in range(200)], timeout=0)
+    with ThreadPoolExecutor(1) as pool:
+        acquired = pool.submit(lock.acquire)
+        for _ in range(30):
+            own_servers.send(signal.SIGSTOP)
+            time.sleep(0.1)
+            own_servers.send(signal.SIGCONT)
+            client.show(name)
+        assert acquired.result()

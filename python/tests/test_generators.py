@@ -231,3 +231,19 @@ def test_a_loss_during_a_timeout_is_raised_when_the_consumer_goes_on(
             await generator.__anext__()
 
     asyncio.run(main())
+
+
+def test_a_failed_try_keeps_no_abandoned_generator_alive(aclient: AsyncClient, name: str) -> None:
+    async def consume() -> None:
+        generator = rows(aclient.lock(name))
+        await generator.__anext__()
+        lock = aclient.lock(name)
+        if await lock.acquire(blocking=False):
+            await lock.release()
+
+    async def main() -> None:
+        await consume()
+        async with aclient.lock(name, timeout=PATIENCE) as held:
+            assert not held.lost
+
+    asyncio.run(main())

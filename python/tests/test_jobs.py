@@ -116,8 +116,8 @@ def test_a_job_that_returns_its_work_undone_is_not_recorded(
         assert due
 
 
-def test_a_result_that_merely_can_be_awaited_is_a_success(
-    client: Client, aclient: AsyncClient, name: str
+def test_a_result_that_merely_can_be_awaited_is_a_success_with_one_warning(
+    client: Client, aclient: AsyncClient, name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     class Row:
         def __await__(self) -> object:
@@ -127,9 +127,11 @@ def test_a_result_that_merely_can_be_awaited_is_a_success(
         return row
 
     row = Row()
+    create.__qualname__ = name
     assert [client.once(name, "a")(lambda: row)() for _ in range(2)] == [row, None]
     assert [asyncio.run(aclient.once(name, "b")(create)()) for _ in range(2)] == [row, None]
     assert asyncio.run(aclient.lock(name)(create)()) is row
+    assert caplog.text.count(f"{name} returned an awaitable") == 1
 
 
 def test_a_cancellation_after_a_success_keeps_the_record(

@@ -54,15 +54,19 @@ class Lock(BaseLock[Held]):
     def _owner(self) -> object:
         return threading.get_ident()
 
-    def _acquire(self, limit: float | None) -> Held:
+    def _acquire(self, limit: float | None, blocking: bool = True) -> Held:
         owner = self._owner()
-        return self._reenter(owner) or Held(block(self._request(limit, owner)))
+        held = self._reenter(owner)
+        requests = self._requests(limit, owner, blocking)
+        while not held:
+            held = self._accept(Held, block(next(requests)))
+        return held
 
     def acquire(self, blocking: bool = True, timeout: Duration | None = -1) -> bool:
         """Waits for the lock, in order of arrival. Returns False if others still hold it."""
         with Attempt(self) as attempt:
             attempt.waits = (limit := self._limit(blocking, timeout)) != 0
-            self._add(self._acquire(limit), self._owner())
+            self._add(self._acquire(limit, bool(blocking)), self._owner())
         return not attempt.has_failed
 
     def release(self) -> None:
@@ -86,7 +90,7 @@ class Lock(BaseLock[Held]):
         @functools.wraps(function)
         def run(*args: P.args, **kwargs: P.kwargs) -> T:
             with self:
-                return check_result(function(*args, **kwargs))
+                return check_result(function, function(*args, **kwargs))
 
         return run
 
@@ -155,7 +159,7 @@ class Once(BaseOnce):
         @functools.wraps(job)
         def run(*args: P.args, **kwargs: P.kwargs) -> T | None:
             with self._run() as due:
-                return check_result(job(*args, **kwargs)) if due else None
+                return check_result(job, job(*args, **kwargs)) if due else None
 
         return run
 

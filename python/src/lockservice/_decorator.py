@@ -6,12 +6,14 @@ The work would run without the lock, and a job would be recorded as a success.
 from __future__ import annotations
 
 import asyncio
+import functools
 import inspect
 import sys
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, TypeVar
 
 from ._interpreter import is_generator_manager
+from ._process import logger
 
 if sys.version_info >= (3, 10):
     from typing import ParamSpec
@@ -34,10 +36,10 @@ def check_decorated(function: object, *, is_async: bool) -> None:
         raise TypeError(f"{function!r} must be decorated by a `{needed}`")
 
 
-def check_result(result: T) -> T:
+def check_result(function: object, result: T) -> T:
     """The same for a wrapper of such a function, which shows only in its result.
 
-    `__await__` alone is no sign of unfinished work: the rows of some ORMs have it, as do clients.
+    `__await__` alone is no proof of unfinished work: the rows of some ORMs have it, as do clients.
     """
     is_generator = inspect.isgenerator(result) or inspect.isasyncgen(result)
     is_pending = isinstance(result, Coroutine) or asyncio.isfuture(result)
@@ -45,4 +47,12 @@ def check_result(result: T) -> T:
         if inspect.iscoroutine(result):
             result.close()
         raise TypeError(f"the function must finish its work before it returns, but gave {result!r}")
+    if inspect.isawaitable(result):
+        name = getattr(function, "__qualname__", type(function).__qualname__)
+        _warn_once(f"{getattr(function, '__module__', '')}.{name}")
     return result
+
+
+@functools.cache
+def _warn_once(function: str) -> None:
+    logger.warning("%s returned an awaitable, and counts as done: is an `await` missing?", function)

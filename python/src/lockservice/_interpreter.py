@@ -80,7 +80,10 @@ class Attempt:
         self._lock = id(lock)
         self._frame: FrameType | None = sys._getframe(1).f_back
         self._instruction = self._frame.f_lasti if self._frame else None
-        others = [it for it in _attempts.get() if it._frame is self._frame and it._lock != id(lock)]
+        self._caller = _identity(self._frame) if self._frame else None
+        others = [
+            it for it in _attempts.get() if it._caller == self._caller and it._lock != id(lock)
+        ]
         _attempts.set((self, *others[: _MOST_ATTEMPTS - 1]))
 
     def __enter__(self) -> Attempt:
@@ -89,8 +92,11 @@ class Attempt:
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> bool:
         """Swallows a timeout, for which `acquire` returns False."""
         self.has_failed = error is not None
-        # The frame keeps the function's variables alive, and only its `release` needs it.
         if not (self.has_failed and self._frame and "release" in self._frame.f_code.co_names):
+            self._caller = None
+        # The frame keeps the function's variables alive, but also its identity from a later call.
+        # A try does without: mistaken for that call's, it only protects the block of another.
+        if not (self._caller and self.waits):
             self._frame = None
         return isinstance(error, LockTimeout)
 
@@ -99,7 +105,7 @@ class Attempt:
         """The latest attempt at `lock` of the function that has called the caller, if it failed."""
         frame = sys._getframe(1).f_back
         for it in _attempts.get():
-            if it.has_failed and it._lock == id(lock) and frame and it._frame is frame:
+            if it.has_failed and it._lock == id(lock) and frame and it._caller == _identity(frame):
                 return it if it._instruction != frame.f_lasti else None
         return None
 

@@ -5,12 +5,14 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
+import time
 from collections import deque
+from collections.abc import Iterator
 from typing import Any, ClassVar, Generic, Protocol
 
 from . import _native
 from ._connection import Connection
-from ._errors import InvalidArgument, LockLost, NotHeld, Unavailable
+from ._errors import InvalidArgument, LockLost, LockTimeout, NotHeld, Unavailable
 from ._holds import H, Hold, Holds
 from ._interpreter import Attempt, Site
 from ._process import logger
@@ -127,10 +129,28 @@ class BaseLock(Generic[H]):
         hold.held.check()
         return hold.held
 
-    def _request(self, limit: float | None, owner: object) -> _native.Call[_native.Guard]:
+    def _requests(
+        self, limit: float | None, owner: object, blocking: bool
+    ) -> Iterator[_native.Call[_native.Guard]]:
+        """Yields a request, and on demand further ones for the time that is left."""
         if limit != 0 and self._ask.is_exclusive:
             self._connection.own.warn(owner, self._names, type(self._ask).waits_if)
-        return self._ask.call(self._connection.clerk(), limit)
+        begun = time.monotonic()
+        left = limit
+        while left is None or left >= 0:
+            yield self._ask.call(self._connection.clerk(), blocking, left)
+            if limit is not None:
+                left = limit - (time.monotonic() - begun)
+        raise LockTimeout(f"{self._name!r}: a grant was lost, and no time is left for another")
+
+    def _accept(self, kind: type[H], guard: _native.Guard) -> H | None:
+        """Returns None if a campaign must queue again, because its grant is lost already."""
+        try:
+            return kind(guard)
+        except LockLost:
+            if self._ask.campaigns:
+                return None
+            raise
 
     def _add(self, held: H, owner: object, entry: Site | None = None) -> Hold[H]:
         hold = Hold(self._name, owner, held, entry)

@@ -28,16 +28,22 @@ class Clerk:
     @property
     def is_inherited(self) -> bool: ...
     def acquire(
-        self, terms: Terms, wait: float | None, at_most: float | None, campaigns: bool
+        self,
+        terms: Terms,
+        blocking: bool,
+        wait: float | None,
+        at_most: float | None,
+        campaigns: bool,
     ) -> Call[Guard]: ...
     def acquire_any(
-        self, names: list[str], wait: float | None, at_most: float | None
+        self, names: list[str], blocking: bool, wait: float | None, at_most: float | None
     ) -> Call[Guard]: ...
     def acquire_all(
         self,
         names: list[str],
         shared: bool,
         permits: int | None,
+        blocking: bool,
         wait: float | None,
         at_most: float | None,
     ) -> Call[Guard]: ...

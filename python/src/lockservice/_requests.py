@@ -15,12 +15,15 @@ class Ask:
     """The request of a lock object."""
 
     waits_if: ClassVar[Quantifier] = any
+    campaigns = False
 
     @property
     def is_exclusive(self) -> bool:
         return True
 
-    def call(self, clerk: _native.Clerk, wait: float | None) -> _native.Call[_native.Guard]:
+    def call(
+        self, clerk: _native.Clerk, blocking: bool, wait: float | None
+    ) -> _native.Call[_native.Guard]:
         """Returns the call that acquires the lock within a time limit."""
         raise NotImplementedError
 
@@ -35,8 +38,10 @@ class AskOne(Ask):
     def is_exclusive(self) -> bool:
         return self.terms.is_exclusive
 
-    def call(self, clerk: _native.Clerk, wait: float | None) -> _native.Call[_native.Guard]:
-        return clerk.acquire(self.terms, wait, self.at_most, self.campaigns)
+    def call(
+        self, clerk: _native.Clerk, blocking: bool, wait: float | None
+    ) -> _native.Call[_native.Guard]:
+        return clerk.acquire(self.terms, blocking, wait, self.at_most, self.campaigns)
 
 
 @dataclass(frozen=True)
@@ -46,8 +51,10 @@ class AskAny(Ask):
 
     waits_if = all
 
-    def call(self, clerk: _native.Clerk, wait: float | None) -> _native.Call[_native.Guard]:
-        return clerk.acquire_any(self.names, wait, self.at_most)
+    def call(
+        self, clerk: _native.Clerk, blocking: bool, wait: float | None
+    ) -> _native.Call[_native.Guard]:
+        return clerk.acquire_any(self.names, blocking, wait, self.at_most)
 
 
 @dataclass(frozen=True)
@@ -60,9 +67,11 @@ class AskAll(Ask):
     def is_exclusive(self) -> bool:
         return self.terms.is_exclusive
 
-    def call(self, clerk: _native.Clerk, wait: float | None) -> _native.Call[_native.Guard]:
+    def call(
+        self, clerk: _native.Clerk, blocking: bool, wait: float | None
+    ) -> _native.Call[_native.Guard]:
         return clerk.acquire_all(
-            self.names, self.terms.shared, self.terms.permits, wait, self.at_most
+            self.names, self.terms.shared, self.terms.permits, blocking, wait, self.at_most
         )
 
 

@@ -89,8 +89,12 @@ class Lock(BaseLock[Held]):
     def _owner(self) -> object:
         return _current_owner()
 
-    async def _grant(self, limit: float | None, owner: object) -> Held:
-        return self._reenter(owner) or Held(await complete(self._request(limit, owner)))
+    async def _grant(self, limit: float | None, owner: object, blocking: bool = True) -> Held:
+        held = self._reenter(owner)
+        requests = self._requests(limit, owner, blocking)
+        while not held:
+            held = self._accept(Held, await complete(next(requests)))
+        return held
 
     # `acquire` and `release` note their caller at once, as `wait_for` may run them in another task.
     @coroutine_function
@@ -114,7 +118,7 @@ class Lock(BaseLock[Held]):
             dispatcher = Dispatcher.of(asyncio.get_running_loop())
             key = dispatcher.on_close(None, self._note_abandonment)
             try:
-                hold = self._add(await self._grant(limit, owner), owner)
+                hold = self._add(await self._grant(limit, owner, bool(blocking)), owner)
             finally:
                 dispatcher.forget(key)
             if task and not hold.unwatch:
@@ -176,7 +180,7 @@ class Lock(BaseLock[Held]):
         @functools.wraps(function)
         async def run(*args: P.args, **kwargs: P.kwargs) -> T:
             async with self:
-                return check_result(await function(*args, **kwargs))
+                return check_result(function, await function(*args, **kwargs))
 
         return run
 
@@ -266,7 +270,7 @@ class Once(BaseOnce):
         @functools.wraps(job)
         async def run(*args: P.args, **kwargs: P.kwargs) -> T | None:
             async with self._run() as due:
-                return check_result(await job(*args, **kwargs)) if due else None
+                return check_result(job, await job(*args, **kwargs)) if due else None
 
         return run
 
