@@ -198,7 +198,7 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     const server = await mock(t, {
       try(_, parameters) {
         if (!parameters.has("value")) return QUEUED;
-        cutAt = Math.min(cutAt, Date.now());
+        if (isCut()) cutAt = Date.now();
         return isCut() ? QUEUED : GRANTED;
       },
       wait: () => undefined,
@@ -212,11 +212,11 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
   async "a waiter that queues again outlasts the timeout of a call"(t) {
     let endedAt = 0;
     const server = await mock(t, {
-      open: () => (Date.now() < endedAt + 6000 ? refusal(503, "not_ready") : OPENED),
+      open: () => (Date.now() < endedAt + 11_000 ? refusal(503, "not_ready") : OPENED),
       try: () => (endedAt ? GRANTED : QUEUED),
       wait: () => ((endedAt = Date.now()), refusal(410, "session_ended")),
     });
-    const locks = client(server.url, { timeoutMs: 5000 });
+    const locks = client(server.url, { timeoutMs: 10_000 });
     assert.equal(await locks.request("a", ({ token }) => token), TOKEN);
   },
 
@@ -231,7 +231,7 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
   async "a waiter fails when no server renews its session"(t) {
     const down = () => refusal(503, "not_ready");
     const server = await mock(t, { try: () => QUEUED, wait: down, renew: down });
-    const waiting = client(server.url, { leaseMs: 5000, timeoutMs: 8000 }).acquire("a");
+    const waiting = client(server.url, { leaseMs: 10_000, timeoutMs: 12_000 }).acquire("a");
     await assert.rejects(waiting, { code: "unavailable", message: /refused: not_ready/ });
     await until(() => server.sessions.size === 0);
   },
@@ -255,7 +255,10 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
   async "a session that a hedged request opens too is closed"(t) {
     const fast = await mock(t);
     const slow = await mock(t, {
-      open: (n) => until(() => fast.count("try") >= n).then(() => OPENED),
+      open() {
+        const tries = fast.count("try");
+        return until(() => fast.count("try") > tries || t.signal.aborted).then(() => OPENED);
+      },
     });
     // On a busy machine, the slow attempt may time out. Other settings begin at the slow server.
     for (let leaseMs = 600_000; slow.count("close") + fast.count("close") === 0; leaseMs += 1000) {
@@ -271,8 +274,8 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
 
   async "a holder that cannot renew is told, and its session stays until its work ends"(t) {
     const server = await mock(t, { renew: () => refusal(503, "not_ready") });
-    const request = client(server.url, { leaseMs: 5000 }).request("a", async ({ signal }) => {
-      await once(signal, "abort");
+    const request = client(server.url, { leaseMs: 15_000 }).request("a", async ({ signal }) => {
+      if (!signal.aborted) await once(signal, "abort");
       await sleep(100);
       assert.equal(server.sessions.size, 1);
     });
@@ -291,7 +294,7 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     let isDown = true;
     let released = 0;
     const release = () => (isDown ? refusal(503, "not_ready") : (released++, DONE));
-    const locks = client((await mock(t, { release })).url, { timeoutMs: 5000 });
+    const locks = client((await mock(t, { release })).url, { timeoutMs: 10_000 });
     const lock = await locks.acquire("a");
     const [result] = await Promise.all([
       locks.request("unconfirmed", () => "done"),
@@ -324,7 +327,7 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     const server = await mock(t, {
       observe: (n) => (n <= 3 ? [200, state(n === 3 ? 2 : 1)] : refusal(503, "not_ready")),
     });
-    const observer = client(server.url, { timeoutMs: 5000 }).observe("a");
+    const observer = client(server.url, { timeoutMs: 10_000 }).observe("a");
     await observer.next();
     await observer.next();
     assert.equal(server.count("observe"), 3);
@@ -333,5 +336,9 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
 };
 
 test("responses", { ...PATIENCE, concurrency: true }, async (t) => {
-  await Promise.all(Object.entries(CASES).map(([fact, body]) => t.test(fact, body)));
+  // On a busy machine, starting the worker and all cases at once would use up their time limits.
+  await client((await mock(t)).url).request("a", () => undefined);
+  const start = ([fact, body]: [string, (t: TestContext) => Promise<void>], index: number) =>
+    sleep(100 * index).then(() => t.test(fact, body));
+  await Promise.all(Object.entries(CASES).map(start));
 });

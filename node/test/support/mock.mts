@@ -48,6 +48,7 @@ export async function mock(t: TestContext, handlers: Handlers = {}) {
   const ports: (number | undefined)[] = [];
   /** The sessions that have asked for a lock, and are not closed. A hedge opens unused ones. */
   const sessions = new Set<unknown>();
+  const closed = new Set<unknown>();
   const defaultOf = (step: Step): Response =>
     step === "open" ? [201, `{"session": "secret-${steps.length}"}`] : DEFAULTS[step];
   const [answered, dropped]: [Step[], Step[]] = [[], []];
@@ -55,8 +56,11 @@ export async function mock(t: TestContext, handlers: Handlers = {}) {
     void text(request).then(async (body) => {
       const step = stepOf(request, body);
       steps.push(step);
-      if (step === "try") sessions.add(request.headers["lock-session"]);
-      if (step === "close") sessions.delete(request.headers["lock-session"]);
+      const session = request.headers["lock-session"];
+      if (step === "try") sessions.add(session);
+      if (step === "close") closed.add(session);
+      // A hedged request may arrive after the close.
+      if (closed.has(session)) sessions.delete(session);
       ports.push(request.socket.remotePort);
       response.on("close", () => (response.writableEnded ? answered : dropped).push(step));
       const answer = await (handlers[step] ?? (() => defaultOf(step)))(
