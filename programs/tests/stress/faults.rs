@@ -162,11 +162,12 @@ async fn slow_syncs(stage: &Stage, mut rng: Rng) -> Verdict {
     Ok(())
 }
 
-/// One client of each language has a burst. They take turns, as one burst can fill a processor.
+/// Clients of two languages have a burst. They take turns, as one burst can fill a processor.
 async fn bursts(stage: &Stage, mut rng: Rng) -> Verdict {
     let twins = stage.subjects().chunks(2);
     let mut drivers: Vec<_> = twins.map(|it| &it[rng.usize(..2)]).collect();
     rng.shuffle(&mut drivers);
+    drivers.truncate(2);
     for driver in &drivers {
         pause(rng.u64(..ONSET_MS) / drivers.len() as u64).await;
         let from = stage.now();

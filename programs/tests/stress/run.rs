@@ -1,6 +1,6 @@
 //! The course of one seed.
 //!
-//! A mixed load runs throughout. Beside it come, one after the other: crowds of callers, holders
+//! A mixed load runs throughout. Beside it come, one after the other: a crowd of callers, holders
 //! that hang, the faults, and a measurement of the recovery. Then the clients idle, and the servers
 //! must become empty.
 
@@ -29,23 +29,26 @@ pub(crate) async fn run(
     let stage = Stage::start(engine, seed, settings, dir).await?;
     // The engines draw differently, so that a few seeds cover more.
     let rng = Rng::with_seed(seed.wrapping_mul(2) + engine as u64);
+    // Two seeds on both engines have all four crowds. Every fourth seed skips a turn, so that a
+    // crowd does not always meet the same choice of TLS and nginx.
+    let turn = usize::try_from(seed.wrapping_add(seed / 4))? + 2 * engine as usize;
     tokio::select! {
         biased;
         failure = Box::pin(controls::observe(&stage)) => failure?,
-        result = Box::pin(conduct(&stage, rng)) => result?,
+        result = Box::pin(conduct(&stage, turn, rng)) => result?,
     }
     let mut history = stage.recorder.history.take();
     history.end = stage.now();
     Ok((history, stage.journal.take()))
 }
 
-async fn conduct(stage: &Stage, mut rng: Rng) -> Verdict {
+async fn conduct(stage: &Stage, turn: usize, mut rng: Rng) -> Verdict {
     await_drivers(stage).await;
     let subjects = stage.subjects().iter();
     let background = join_all(subjects.map(|it| load::background(stage, it, rng.fork())));
     tokio::select! {
         biased;
-        result = phases(stage, rng) => result?,
+        result = phases(stage, turn, rng) => result?,
         _ = background => {}
     }
     stage.end_all_work()?;
@@ -61,10 +64,10 @@ async fn conduct(stage: &Stage, mut rng: Rng) -> Verdict {
     Ok(())
 }
 
-async fn phases(stage: &Stage, mut rng: Rng) -> Verdict {
+async fn phases(stage: &Stage, turn: usize, mut rng: Rng) -> Verdict {
     let subjects = || stage.subjects().iter();
     load::await_leaders(stage).await?;
-    crowds(stage, rng.fork()).await;
+    crowd(stage, turn, rng.fork()).await;
     join_all(
         subjects()
             .step_by(2)
@@ -83,18 +86,23 @@ async fn await_drivers(stage: &Stage) {
     join_all(stage.drivers.iter().map(|it| load::settle(it, request()))).await;
 }
 
-/// Tries a crowd on each kind of queue. `lockc` has none, as each command is a client of its own.
-async fn crowds(stage: &Stage, mut rng: Rng) {
-    let mut comparisons = Vec::new();
-    for [driver, twin] in stage.subjects().as_chunks().0 {
+/// Tries a crowd on the kind of queue whose `turn` it is, as several crowds would fill the machine.
+async fn crowd(stage: &Stage, turn: usize, mut rng: Rng) {
+    let mut kinds = Vec::new();
+    for twins @ [driver, _] in stage.subjects().as_chunks().0 {
+        // Each `lockc` is a client of its own, and has one caller.
         if driver.client.language != Language::Lockc {
-            let way = draw_way(driver, &mut rng, |it| it.is_plain() && !it.is_mutex());
-            comparisons.push(rates::under_demand(stage, driver, twin, way, rng.fork()));
+            kinds.push((
+                twins,
+                draw_way(driver, &mut rng, |it| it.is_plain() && !it.is_mutex()),
+            ));
         }
         if driver.client.language == Language::Rust {
-            let way = draw_way(driver, &mut rng, Way::is_mutex);
-            comparisons.push(rates::under_demand(stage, driver, twin, way, rng.fork()));
+            kinds.push((twins, draw_way(driver, &mut rng, Way::is_mutex)));
         }
     }
-    join_all(comparisons).await;
+    if let Some(index) = turn.checked_rem(kinds.len()) {
+        let ([driver, twin], way) = kinds[index];
+        rates::under_demand(stage, driver, twin, way, rng).await;
+    }
 }
