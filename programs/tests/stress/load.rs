@@ -34,8 +34,8 @@ pub(crate) async fn background(stage: &Stage, driver: &Driver, mut rng: Rng) {
         language => language.ways().len().clamp(3, 6),
     };
     let mixed = join_all((0..callers).map(|_| mix(stage, driver, rng.fork())));
-    let leaders = join_all((0..LEADERS).map(|_| lead(stage, driver, rng.fork())));
-    tokio::join!(mixed, leaders, line_up(stage, driver, rng));
+
+    join(mixed, line_up(stage, driver, rng)).await;
 }
 
 async fn mix(stage: &Stage, driver: &Driver, mut rng: Rng) {
@@ -88,6 +88,12 @@ fn draw(stage: &Stage, driver: &Driver, rng: &mut Rng) -> Request {
             Conduct::Succeed
         },
     }
+}
+
+/// Keeps long holders in each client, until it is dropped.
+pub(crate) async fn leaders(stage: &Stage, mut rng: Rng) {
+    let drivers = stage.subjects().iter().flat_map(|it| [it; LEADERS]);
+    join_all(drivers.map(|it| lead(stage, it, rng.fork()))).await;
 }
 
 /// Holds a lock for the whole run, and again after each loss, while the rival waits for it.

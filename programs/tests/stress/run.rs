@@ -46,9 +46,16 @@ async fn conduct(stage: &Stage, turn: usize, mut rng: Rng) -> Verdict {
     await_drivers(stage).await;
     let subjects = stage.subjects().iter();
     let background = join_all(subjects.map(|it| load::background(stage, it, rng.fork())));
+    let mut leaders = Box::pin(load::leaders(stage, rng.fork()));
+    tokio::select! {
+        biased;
+        result = load::await_leaders(stage) => result?,
+        () = &mut leaders => {}
+    }
     tokio::select! {
         biased;
         result = phases(stage, turn, rng) => result?,
+        () = leaders => {}
         _ = background => {}
     }
     stage.end_all_work()?;
@@ -66,7 +73,7 @@ async fn conduct(stage: &Stage, turn: usize, mut rng: Rng) -> Verdict {
 
 async fn phases(stage: &Stage, turn: usize, mut rng: Rng) -> Verdict {
     let subjects = || stage.subjects().iter();
-    load::await_leaders(stage).await?;
+
     crowd(stage, turn, rng.fork()).await;
     join_all(
         subjects()

@@ -107,6 +107,8 @@ def outcome_of(error: BaseException) -> object:
         return {"lost": str(error)}
     if isinstance(error, (lockservice.Unavailable, lockservice.NotRecorded)):
         return {"unavailable": str(error)}
+    if type(error) is lockservice.LockError:  # a session or a grant has ended during the request
+        return {"unavailable": str(error)}
     return {"unexpected": repr(error)}
 
 

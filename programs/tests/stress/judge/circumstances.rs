@@ -8,7 +8,10 @@ use crate::protocol::LEASE;
 /// A control that takes this long has met an interruption, and not just latency.
 const INTERRUPTION: Duration = Duration::from_millis(250);
 
-/// If a control is interrupted for this long in all, it has failed. Each bound on a time has at
+/// A control that takes this long is delayed. On an idle machine it takes a few milliseconds.
+const DELAY: Duration = Duration::from_millis(100);
+
+/// If a control is delayed for this long in all, it has failed. Each bound on a time has at
 /// least twice as much to spare.
 const CONTROL_FAILURE: Duration = Duration::from_secs(1);
 
@@ -82,14 +85,13 @@ impl History {
     /// A scheduler favours a process that sleeps, so timers alone miss a lack of processor time.
     /// Reads show it, while no server fails.
     pub(super) fn has_machine_stalled(&self, span: Span) -> bool {
-        let reads =
-            interruptions(&self.controls.reads).filter(|it| !self.has(Effect::Degraded, *it));
-        span.covered_by(interruptions(&self.controls.timers).chain(reads)) >= CONTROL_FAILURE
+        let reads = delays(&self.controls.reads).filter(|it| !self.has(Effect::Degraded, *it));
+        span.covered_by(delays(&self.controls.timers).chain(reads)) >= CONTROL_FAILURE
     }
 
     pub(super) fn has_service_stalled(&self, span: Span) -> bool {
         self.has_machine_stalled(span)
-            || span.covered_by(interruptions(&self.controls.cycles)) >= CONTROL_FAILURE
+            || span.covered_by(delays(&self.controls.cycles)) >= CONTROL_FAILURE
     }
 
     fn absences(&self, client: Client) -> impl Iterator<Item = Span> {
@@ -103,4 +105,8 @@ fn interruptions(control: &[Span]) -> impl Iterator<Item = Span> {
         .iter()
         .copied()
         .filter(|it| it.length() >= INTERRUPTION)
+}
+
+fn delays(control: &[Span]) -> impl Iterator<Item = Span> {
+    control.iter().copied().filter(|it| it.length() >= DELAY)
 }

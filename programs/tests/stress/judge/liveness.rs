@@ -27,7 +27,9 @@ pub(super) fn on_time(history: &History, it: &Attempt) -> Option<Finding> {
     let refused = it.finished.filter(|_| was_refused);
     let span = Span::new(it.asked, it.began.or(refused)?);
     // Resuming a ticket is a second call, which the limit does not cover.
-    let is_exempt = it.request.way == Way::Ticket || history.is_unresponsive(it.client, span);
+    let is_exempt = it.request.way == Way::Ticket || history.is_unresponsive(it.client, span)
+// `--wait` limits only the time in the queue, and each call has its own `--timeout`.
+|| (it.is_command() && history.is_disturbed(it.client, span));
     (span.length() > limit + OVERRUN && !is_exempt).then(|| {
         let finding = Finding::new("on time", "a wait outlasted its time limit", &[it]);
         finding.inconclusive_if(history.has_machine_stalled(span))

@@ -94,7 +94,10 @@ fn check_repetition(history: &History, first: &Attempt, second: &Attempt) -> Opt
         && !first.was_told
         && !first.is_lost()
         && first.outcome != Some(Outcome::Killed)
-        && health != Health::Exempt;
+        && !history.has(Effect::Suspended(first.client), span)
+// The limit may have ended just after the work's last check.
+&& first.request.at_most_ms.is_none()
+&& health != Health::Exempt;
     let is_exempt = history.has(Effect::StateLost, span.and_before(LEASE))
         || history.first_break(first).is_some()
         || history.first_break(second).is_some();

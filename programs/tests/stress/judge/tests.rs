@@ -52,6 +52,7 @@ pub(crate) fn all() -> Vec<Trial> {
         a_grant_is_not_listed_long_after_its_work,
         nothing_remains_at_the_end,
         a_wait_ends_on_time_even_without_servers,
+        short_delays_of_a_control_add_up,
         a_rate_must_be_half_of_a_valid_baseline_in_one_round,
     ]
 }
@@ -115,6 +116,9 @@ fn a_job_runs_again_only_if_its_success_could_not_be_recorded() {
     twice(Outcome::GaveUp).breaks("once");
     twice(Outcome::GaveUp)
         .with(Effect::Disconnected(ONE), 100, 15_000)
+        .passes();
+    twice(Outcome::GaveUp)
+        .with(Effect::Suspended(ONE), 101, 101)
         .passes();
     twice(Outcome::Killed).passes();
     history([first().cut_short(), second()]).passes();
@@ -251,12 +255,27 @@ fn a_wait_ends_on_time_even_without_servers() {
         .with(Effect::Suspended(ONE), 0, 6_000)
         .passes();
     waited(6_001).stalled(0, 3_000).has_no_verdict();
+    let mut command = waited(6_001);
+    command.attempts[0].client = COMMAND;
+    command.breaks("on time");
+    command.with(Effect::Degraded, 0, 3_000).passes();
     let mut with_a_slow_read = waited(6_001);
     with_a_slow_read.controls.reads.push(span(0, 3_000));
     with_a_slow_read.has_no_verdict();
     with_a_slow_read
         .with(Effect::Degraded, 0, 3_000)
         .breaks("on time");
+}
+
+fn short_delays_of_a_control_add_up() {
+    let late = |delay_ms| {
+        let late = history([work(ONE, 1, 0, 100)]).listed_at(5_000);
+        (0..20).fold(late, |it, tick| {
+            it.stalled(200 * tick, 200 * tick + delay_ms)
+        })
+    };
+    late(99).breaks("freed");
+    late(100).has_no_verdict();
 }
 
 fn a_rate_must_be_half_of_a_valid_baseline_in_one_round() {
