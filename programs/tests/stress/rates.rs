@@ -99,7 +99,8 @@ async fn contend(
 ) -> usize {
     let name = stage.fresh_name("rate");
     let request = Request {
-        wait_ms: Some(WAIT_MS),
+        // A single caller is the baseline, which must get its turns on a slow machine too.
+        wait_ms: (callers > 1).then_some(WAIT_MS),
         ..Request::new(way, &name, 20)
     };
     let completed = Cell::new(0);

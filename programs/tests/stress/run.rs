@@ -1,8 +1,8 @@
 //! The course of one seed.
 //!
-//! A mixed load runs throughout. Beside it come, one after the other: a crowd of callers, holders
-//! that hang, the faults, and a measurement of the recovery. Then the clients idle, and the servers
-//! must become empty.
+//! Each client holds some locks throughout. First one client meets a crowd of callers. Then a mixed
+//! load begins, and beside it come holders that hang, the faults, and a measurement of the
+//! recovery. At last the clients idle, and the servers must become empty.
 
 use std::path::Path;
 
@@ -44,19 +44,10 @@ pub(crate) async fn run(
 
 async fn conduct(stage: &Stage, turn: usize, mut rng: Rng) -> Verdict {
     await_drivers(stage).await;
-    let subjects = stage.subjects().iter();
-    let background = join_all(subjects.map(|it| load::background(stage, it, rng.fork())));
-    let mut leaders = Box::pin(load::leaders(stage, rng.fork()));
     tokio::select! {
         biased;
-        result = load::await_leaders(stage) => result?,
-        () = &mut leaders => {}
-    }
-    tokio::select! {
-        biased;
+        () = load::leaders(stage, rng.fork()) => {}
         result = phases(stage, turn, rng) => result?,
-        () = leaders => {}
-        _ = background => {}
     }
     stage.end_all_work()?;
     // If the wait is in vain, the judge reports what has remained.
@@ -72,9 +63,19 @@ async fn conduct(stage: &Stage, turn: usize, mut rng: Rng) -> Verdict {
 }
 
 async fn phases(stage: &Stage, turn: usize, mut rng: Rng) -> Verdict {
-    let subjects = || stage.subjects().iter();
-
+    load::await_leaders(stage).await?;
     crowd(stage, turn, rng.fork()).await;
+    let subjects = stage.subjects().iter();
+    let background = join_all(subjects.map(|it| load::background(stage, it, rng.fork())));
+    tokio::select! {
+        biased;
+        result = disturb(stage, rng) => result,
+        _ = background => Ok(()),
+    }
+}
+
+async fn disturb(stage: &Stage, mut rng: Rng) -> Verdict {
+    let subjects = || stage.subjects().iter();
     join_all(
         subjects()
             .step_by(2)
