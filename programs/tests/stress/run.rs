@@ -84,7 +84,9 @@ async fn disturb(stage: &Stage, mut rng: Rng) -> Verdict {
     .await;
     faults::inject(stage, rng.fork()).await?;
     await_drivers(stage).await;
-    join_all(subjects().map(|it| rates::after_faults(stage, it, rng.fork()))).await;
+    // Each `lockc` is a new process, which has nothing to recover from.
+    let survivors = subjects().filter(|it| it.client.language != Language::Lockc);
+    join_all(survivors.map(|it| rates::after_faults(stage, it, rng.fork()))).await;
     Ok(())
 }
 
