@@ -138,6 +138,8 @@ def take_locks(prefix: str, http: str) -> Iterator[str]:
     run_as_example(f"lockc run --at-least 24h --value kept {prefix}/retained -- true")
     run_as_example(f"lockc run --once done {prefix}/job -- true")
     run_as_example(f"lockc run --once-per 1d {prefix}/job -- true")
+    run_as_example(f"lockc run --once weeks --remember 14d {prefix}/job -- true")
+    run_as_example(f"lockc run --once forever --remember forever {prefix}/job -- true")
     ticket = run_as_example(f"lockc acquire --lease 1h --value deploying {prefix}/ticket")
     yield f"{prefix} ticket {ticket.strip()}"
 
