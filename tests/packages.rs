@@ -81,6 +81,26 @@ fn the_tests_reuse_what_cargo_run_has_compiled() {
     );
 }
 
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "other systems have other features")]
+fn the_demo_compiles_only_a_pair_and_the_tests_reuse_its_dependencies() {
+    let crates = crates_of("lockservice-demo");
+    for unwanted in ["clap", "hyper", "openraft", "ring"] {
+        assert!(!crates.contains(unwanted), "the demo builds {unwanted}");
+    }
+    let format = "--format={lib} {f}";
+    let of_demo = tree(&["--edges=normal,build", format, "--package=lockservice-demo"]);
+    let of_tests = tree(&["--edges=normal,build,dev", format]);
+    let rebuilt = of_demo.difference(&of_tests);
+    let rebuilt: Vec<_> = rebuilt.filter_map(|it| it.split(' ').next()).collect();
+    // The other features of these two are what the demo saves.
+    assert_eq!(
+        rebuilt,
+        ["lockservice", "tracing_subscriber"],
+        "add the features that the tests use to programs/demo/Cargo.toml"
+    );
+}
+
 /// Returns the crates that `package` is built of without features.
 fn crates_of(package: &str) -> BTreeSet<String> {
     let lines = tree(&["--edges", "normal", "--format", "{p}", "--package", package]);
