@@ -40,8 +40,8 @@ use crate::types::{Lifetime, LockName, LockValue, NameError};
 /// How often a waiter reads a record within its retention. 4: two reads in a row may fail.
 const READS_IN_RETENTION: u32 = 4;
 
-/// How long the last read of a record may outlast the time limit of its request. 1.5 s: enough for a
-/// distant server, and half of the 3 s by which the contract lets a request be late.
+/// How long the last read of a record may outlast the time limit of its request. 1.5 s: enough for
+/// a distant server, and half of the 3 s by which the contract lets a request be late.
 const LAST_READ: Duration = Duration::from_millis(1_500);
 
 impl Clerk {
