@@ -8,11 +8,11 @@ use std::{env, process};
 use tokio::sync::mpsc;
 
 use super::Clerk;
+use super::call::connection::Dialer;
+use super::call::driven::expect_runtime;
+use super::call::server_list::ServerList;
 use super::call::{TimeLimit, clamp};
-use super::connection::Dialer;
-use super::driven::expect_runtime;
 use super::error::{ConnectError, Unavailable};
-use super::server_list::ServerList;
 use super::shared::{Shared, keep_session};
 use crate::config::{CALL_TIMEOUT, HEDGE_DELAY, LEASE};
 use crate::rpc::Purpose;

@@ -16,12 +16,19 @@
 //! been.
 
 mod backlog;
+pub(super) mod backoff;
+pub(super) mod clusters;
+pub(super) mod connection;
+pub(super) mod driven;
 mod error;
 mod failover;
 mod fast_path;
 mod in_flight;
+pub(super) mod orphans;
 mod retry_policy;
 mod sequence;
+pub(super) mod server_list;
+pub(super) mod single_flight;
 mod time_limit;
 
 use std::convert::Infallible;
@@ -33,6 +40,7 @@ use futures::future::{FutureExt, ready};
 use tokio::time::{Instant, timeout_at};
 
 pub(super) use self::backlog::BacklogEntry;
+use self::driven::{Driven, expect_runtime};
 pub(super) use self::error::{AskError, FailedAttempts, Overload};
 pub(super) use self::failover::Failover;
 use self::failover::Reply;
@@ -40,9 +48,8 @@ pub(super) use self::fast_path::Call;
 pub(super) use self::in_flight::CallPermit;
 pub(super) use self::retry_policy::{RenewalState, RetryPolicy, admission_pause};
 pub(super) use self::sequence::{NumberedCall, OpenSession};
+use self::server_list::{Route, ServerList};
 pub(super) use self::time_limit::{TimeLimit, clamp};
-use super::driven::{Driven, expect_runtime};
-use super::server_list::{Route, ServerList};
 use crate::service::{Answer, Request};
 use crate::types::{ClientId, SessionId};
 

@@ -1,7 +1,12 @@
 //! Inspects locks: who holds them and who waits, and whether sessions wait for each other.
 
+mod history;
+pub(super) mod observe;
+pub(super) mod status;
+pub(super) mod watch;
+
+use super::call::driven::expect_runtime;
 use super::call::{AskError, TimeLimit, typed};
-use super::driven::expect_runtime;
 use super::error::{CallError, InspectError};
 use super::text::{sent_prefix, sent_reason};
 use super::{Clerk, checked};

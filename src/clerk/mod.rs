@@ -17,51 +17,19 @@
 //! A clerk that is dropped closes its sessions in the background, once its guards are gone as well.
 //! [`Clerk::close`] waits for that.
 
-// The path of a `lock` call: `unowned.rs`, and then `call.rs`, which has the retry.
+// The clerk has three layers: the ways to `hold` a lock, the `session` that keeps their lease, and
+// the `call`s and connections below both.
 //
-// `Clerk` has methods in each of these. Its documentation shows them in this order.
+// `Clerk` has methods in the first four modules. Its documentation shows them in this order.
 mod builder;
 mod environment;
-
-mod request;
-
-mod all;
-mod any;
-
-mod with_lock;
-
-mod mutex;
-
-mod unowned;
-
-mod once;
-mod ticket;
-
+mod hold;
 mod inspect;
-mod observe;
-mod status;
-mod watch;
 
-mod acquire;
-mod backoff;
 mod call;
-mod clusters;
-mod connection;
-mod driven;
 mod error;
-mod exit;
-mod guard;
-mod history;
-#[cfg(doctest)]
-mod must_use;
-mod order;
-mod orphans;
-mod own;
-mod releases;
-mod server_list;
 mod session;
 mod shared;
-mod single_flight;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -75,27 +43,27 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-pub use self::all::AllRequest;
-pub use self::any::AnyRequest;
 pub use self::builder::ClerkBuilder;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub use self::call::server_list::advertised;
 pub use self::error::{
     AcquireError, AttemptError, AttemptReport, CallError, ConnectError, EnvError, Error,
     InspectError, LossReason, MixedClusters, OnceError, ReleaseError, ServerAttempts, TicketError,
     TooLongError, Unavailable, WithLockError,
 };
-pub use self::guard::{GuardWatcher, LockGuard, LockGuards, TryAcquired};
+pub use self::hold::all::AllRequest;
+pub use self::hold::any::AnyRequest;
+pub use self::hold::guard::{GuardWatcher, LockGuard, LockGuards, TryAcquired};
+pub use self::hold::mutex::{CohortGuard, CohortMutex};
+pub use self::hold::once::{Once, OnceGuard, OnceRequest};
+pub use self::hold::request::LockRequest;
+pub use self::hold::ticket::TicketGuard;
 pub use self::inspect::BreakOutcome;
-pub use self::mutex::{CohortGuard, CohortMutex};
-pub use self::observe::Observation;
-pub use self::once::{Once, OnceGuard, OnceRequest};
-pub use self::request::LockRequest;
-#[cfg(feature = "internals")]
-#[doc(hidden)]
-pub use self::server_list::advertised;
+pub use self::inspect::observe::Observation;
+pub use self::inspect::status::{ServerReport, is_whole, mix, status, status_at, status_of};
+pub use self::inspect::watch::{Watch, WatchEvent};
 pub use self::session::GuardState;
-pub use self::status::{ServerReport, is_whole, mix, status, status_at, status_of};
-pub use self::ticket::TicketGuard;
-pub use self::watch::{Watch, WatchEvent};
 #[doc(inline)]
 pub use crate::rpc::{DialError, Rejection};
 #[doc(inline)]
@@ -105,9 +73,9 @@ pub use crate::service::{
     Versions,
 };
 
-#[cfg(feature = "blocking")]
-pub(crate) use self::releases::PendingReleases;
 use self::session::Sessions;
+#[cfg(feature = "blocking")]
+pub(crate) use self::session::releases::PendingReleases;
 use self::shared::Shared;
 use crate::config::CLOSE_SESSION_TIMEOUT;
 use crate::types::{ClientPrefix, LockName, NameError};

@@ -17,14 +17,14 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument as _;
 
+use super::call::orphans::on_cancel;
+use super::call::server_list::{Reconnected, ServerList};
+use super::call::single_flight::{SingleFlight, Work};
 use super::call::{AskError, OpenSession, TimeLimit, typed};
 use super::error::Unavailable;
-use super::exit::Exit;
-use super::order::SendOrder;
-use super::orphans::on_cancel;
-use super::own::OwnLocks;
-use super::server_list::{Reconnected, ServerList};
-use super::single_flight::{SingleFlight, Work};
+use super::session::exit::Exit;
+use super::session::order::SendOrder;
+use super::session::own::OwnLocks;
 use crate::config::{
     CALLS_IN_FLIGHT, CALLS_PER_CONNECTION, CLOSE_SESSION_TIMEOUT, MIN_RENEWAL_PAUSE,
 };

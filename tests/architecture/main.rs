@@ -583,7 +583,7 @@ fn a_server_reads_the_wall_clock_when_it_starts_and_to_say_what_time_it_is() {
         readers,
         [
             // A job's period is by its caller's clock.
-            "src/clerk/once/mod.rs",
+            "src/clerk/hold/once/mod.rs",
             "src/engine/pair/driver.rs",
             "src/engine/pair/mod.rs",
             "src/engine/quorum/driver.rs",

@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
+use super::server_list::ServerList;
+use super::single_flight::locked;
 use super::{AskError, CallPermit, TimeLimit};
-use crate::clerk::server_list::ServerList;
-use crate::clerk::single_flight::locked;
 
 /// How often a request goes to the back. Twice: a request that is still there has then outlasted
 /// the callers that give up, and must not starve.

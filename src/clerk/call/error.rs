@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use super::server_list::ServerList;
 use crate::clerk::error::{AttemptError, AttemptReport, ServerAttempts, Unavailable};
-use crate::clerk::server_list::ServerList;
 use crate::service::{Refusal, Resource};
 use crate::types::ServerId;
 

@@ -20,12 +20,12 @@ use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep_until};
 
+use super::backoff::jittered;
+use super::connection::{Connection, Live};
 use super::retry_policy::{self, Attempt, Candidate, Reach, Retry, RetryPolicy};
+use super::server_list::{Route, ServerList};
 use super::{AskError, FailedAttempts, Overload, TimeLimit};
-use crate::clerk::backoff::jittered;
-use crate::clerk::connection::{Connection, Live};
 use crate::clerk::error::{AttemptError, AttemptReport, ServerAttempts};
-use crate::clerk::server_list::{Route, ServerList};
 use crate::service::{Answer, Request, Resource};
 use crate::types::ServerId;
 

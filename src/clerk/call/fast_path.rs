@@ -13,10 +13,10 @@ use std::task::{Context, Poll};
 
 use futures::future::{BoxFuture, FutureExt as _, ready};
 
+use super::driven::Driven;
 use super::failover::Reply;
+use super::server_list::Route;
 use super::{AskError, CallPermit, NumberedCall, RetryPolicy, TimeLimit};
-use crate::clerk::driven::Driven;
-use crate::clerk::server_list::Route;
 use crate::config::DRIVE_AFTER;
 use crate::rpc::PendingReply;
 use crate::service::{Answer, Request};

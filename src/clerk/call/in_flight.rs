@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, timeout_at};
 
+use super::server_list::ServerList;
+use super::single_flight::locked;
 use super::{AskError, TimeLimit};
-use crate::clerk::server_list::ServerList;
-use crate::clerk::single_flight::locked;
 use crate::config::{CALLS_IN_FLIGHT, RELEASES_IN_FLIGHT};
 
 /// A permit for one call in flight. Dropping it admits the next call.

@@ -17,9 +17,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::releases::ReleaseQueue;
 use super::HoldLimit;
+use super::releases::PendingReleases;
+use crate::clerk::call::single_flight::locked;
 use crate::clerk::error::LossReason;
-use crate::clerk::releases::PendingReleases;
-use crate::clerk::single_flight::locked;
 use crate::service::{Change, InView, Notifications, Revision};
 use crate::types::{LockName, Seq, Token, View};
 

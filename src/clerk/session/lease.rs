@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use crate::clerk::driven::expect_runtime;
+use crate::clerk::call::driven::expect_runtime;
 use crate::clerk::error::LossReason;
 use crate::config::{LEASE_AT_RISK, LEASE_MARGIN};
 use crate::suspension::suspended;

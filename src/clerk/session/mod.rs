@@ -9,9 +9,13 @@
 
 mod acquisitions;
 mod current;
+pub(super) mod exit;
 mod hold_limit;
 mod lease;
+pub(super) mod order;
+pub(super) mod own;
 mod pending_acquisition;
+pub(super) mod releases;
 mod renewal;
 mod standby;
 mod task;
@@ -36,9 +40,9 @@ pub(super) use self::waiters::{EntryTerms, Waiter};
 use self::acquisitions::Acquisitions;
 use self::lease::LeaseState;
 use self::waiters::Waiters;
+use super::call::server_list::ServerList;
 use super::call::{AskError, Call, CallPermit, NumberedCall, OpenSession, TimeLimit, typed};
 use super::error::{LossReason, ReleaseError};
-use super::server_list::ServerList;
 use super::shared::Shared;
 use crate::config::WAITER_LEASE;
 use crate::service::{CallId, Request};
@@ -127,7 +131,7 @@ impl LeasedSession {
         self.change(servers, move |id| Request::Release { id, acquired })
     }
 
-    /// Whether a call would be sent at once. Any other call is [driven](super::driven) as a whole,
+    /// Whether a call would be sent at once. Any other call is [driven](super::call::driven) as a whole,
     /// or it could be handed a permit while nobody polls it.
     fn is_ready(&self) -> bool {
         self.shared.servers.has_permit() && self.opened.has_number()

@@ -10,11 +10,11 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::acquisitions::{Acquisition, GrantTerms, Known};
 use super::current::SessionHandle;
+use super::order::Place;
 use super::{GuardState, Kind, LeasedSession};
+use crate::clerk::call::driven::{Driven, expect_runtime};
 use crate::clerk::call::{AskError, BacklogEntry, Call, TimeLimit, typed};
-use crate::clerk::driven::{Driven, expect_runtime};
 use crate::clerk::error::{AcquireError, LossReason, ReleaseError};
-use crate::clerk::order::Place;
 use crate::clerk::shared::Shared;
 use crate::config::WAITER_LEASE;
 use crate::service::{

@@ -25,11 +25,11 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::lease::{RoundTrips, Sent};
 use super::{Kind, LeasedSession};
-use crate::clerk::backoff::jittered;
+use crate::clerk::call::backoff::jittered;
+use crate::clerk::call::connection::Connection;
+use crate::clerk::call::server_list::{Route, ServerList};
 use crate::clerk::call::{AskError, Failover, RenewalState, RetryPolicy, TimeLimit, typed};
-use crate::clerk::connection::Connection;
 use crate::clerk::error::{AttemptError, LossReason};
-use crate::clerk::server_list::{Route, ServerList};
 use crate::clerk::shared::Shared;
 use crate::config::{
     LONG_POLL_HOLD, MIN_RENEWAL_PAUSE, RENEWALS_IN_LEASE, TICKET_CHECK_INTERVAL,

@@ -20,12 +20,12 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::releases::IS_STANDBY;
 use super::task::{release_dropped, renew_and_close};
 use super::{Kind, LeasedSession};
-use crate::clerk::driven::Driven;
-use crate::clerk::releases::IS_STANDBY;
-use crate::clerk::server_list::ServerList;
-use crate::clerk::single_flight::locked;
+use crate::clerk::call::driven::Driven;
+use crate::clerk::call::server_list::ServerList;
+use crate::clerk::call::single_flight::locked;
 use crate::config::{LEASE_LEFT_TO_CHECK, LEASE_LEFT_TO_STANDBY, RELEASE_OVERDUE, URGENT_CHECK};
 use crate::transport::Network;
 

@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::renewal::Renewal;
 use super::{Kind, LeasedSession};
+use crate::clerk::call::server_list::ServerList;
 use crate::clerk::call::{AskError, TimeLimit};
 use crate::clerk::error::{LossReason, ReleaseError, Unavailable};
-use crate::clerk::server_list::ServerList;
 use crate::config::{
     CALL_TIMEOUT, CLOSE_SESSION_TIMEOUT, RELEASES_IN_FLIGHT, RENEWALS_IN_LEASE, RETRY_DELAY_MAX,
 };

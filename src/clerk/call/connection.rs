@@ -1,0 +1,407 @@
+//! A clerk's connection to one server, with its dials and its backoff.
+//!
+//! A dial runs in a task, so a handshake is not wasted when its caller gives up. After a failed
+//! dial, callers get the cached error until the backoff ends.
+//!
+//! A half-open connection, to a vanished host or through a NAT that dropped the flow, looks like a
+//! slow server. So a late reply only triggers a probe: a status request, which a server answers
+//! locally. If the probe times out too, the connection is replaced, unless it delivers a reply
+//! first or the server is at its connection limit.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::FutureExt;
+use tarpc::context;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::backoff::Backoff;
+use super::orphans::open_session;
+use super::single_flight::{SingleFlight, locked};
+use crate::clerk::error::AttemptError;
+use crate::config::{
+    ATTEMPT_TIMEOUT, CALLS_PER_CONNECTION, DEADLINE_SLACK, DIAL_TIMEOUT, LONGEST_WAIT,
+    OVERLOAD_REDIAL_DELAY, REDIAL_DELAY_MAX, REDIAL_DELAY_MIN, RETRY_DELAY_MAX, RETRY_DELAY_MIN,
+    TCP_USER_TIMEOUT,
+};
+use crate::rpc::{self, Batcher, Failure, PendingReply, Purpose, Reply};
+use crate::service::{
+    Answer, Extensible, LockServiceClient, LockServiceRequest, Refusal, Request, ServerStatus,
+};
+use crate::transport::{Addr, Network, Stream};
+use crate::types::ClusterId;
+
+/// How a clerk dials, and as whom.
+#[derive(Debug, Clone)]
+pub(in crate::clerk) struct Dialer {
+    pub(in crate::clerk) network: Arc<dyn Network>,
+    pub(in crate::clerk) purpose: Purpose,
+}
+
+/// The connection to one server.
+#[derive(Debug)]
+pub(in crate::clerk) struct Connection {
+    dialer: Dialer,
+    pub(in crate::clerk) addr: Addr,
+    /// The cluster that advertised the address; none if the user gave it. From this host, an
+    /// advertised address may be unroutable, or reach another server.
+    pub(in crate::clerk) advertised_by: Option<ClusterId>,
+    /// Whether redials wait for [`OVERLOAD_REDIAL_DELAY`] until the first dial has succeeded.
+    expects_slow_dial: bool,
+    /// The cluster that the server named last, for [`clusters`](super::clusters).
+    pub(in crate::clerk) named: Mutex<Option<ClusterId>>,
+    state: Mutex<State>,
+    dial_ended: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The last connection, which may be broken.
+    live: Option<Arc<Live>>,
+    /// When the next dial may begin, and the error of the last dial; none while that dial runs.
+    dial: Option<(Instant, Option<AttemptError>)>,
+    dials: JoinSet<()>,
+    redials: Backoff,
+    retries: Backoff,
+    /// When this server was last slow but still the fastest, and the latency of that reply.
+    slow: Option<(Instant, Duration)>,
+}
+
+/// An established connection.
+#[derive(Debug)]
+pub(in crate::clerk) struct Live {
+    addr: Addr,
+    batcher: Batcher<LockServiceRequest>,
+    /// The runtime that transfers its bytes.
+    pub(in crate::clerk) runtime: Handle,
+    /// The server closes the connection when it joins another cluster than this one.
+    pub(in crate::clerk) cluster: Option<ClusterId>,
+    pub(in crate::clerk) dial_time: Duration,
+    is_broken: AtomicBool,
+    /// Whether a probe has gone unanswered, and no reply has come since.
+    is_suspect: AtomicBool,
+    status: SingleFlight<ServerStatus, AttemptError>,
+}
+
+impl Connection {
+    pub(in crate::clerk) fn new(
+        dialer: Dialer,
+        addr: Addr,
+        advertised_by: Option<ClusterId>,
+        expects_slow_dial: bool,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            dialer,
+            addr,
+            advertised_by,
+            expects_slow_dial,
+            named: Mutex::default(),
+            state: Mutex::default(),
+            dial_ended: Notify::new(),
+        })
+    }
+
+    /// A new connection to the same server.
+    pub(in crate::clerk) fn reconnected(self: &Arc<Self>) -> Arc<Self> {
+        let (dialer, addr) = (self.dialer.clone(), self.addr.clone());
+        let new = Self::new(dialer, addr, self.advertised_by, false);
+        *locked(&new.named) = *locked(&self.named);
+        new
+    }
+
+    /// Ends the dials, and closes the connection when its last user has gone.
+    pub(in crate::clerk) fn disconnect(&self) {
+        *locked(&self.state) = State::default();
+    }
+
+    /// Whether the address was only advertised, and has never led to the cluster.
+    pub(in crate::clerk) fn is_unproven(&self) -> bool {
+        self.advertised_by.is_some() && locked(&self.state).live.is_none()
+    }
+
+    /// Whether a dial has ever succeeded.
+    pub(in crate::clerk) fn was_connected(&self) -> bool {
+        locked(&self.state).live.is_some()
+    }
+
+    /// Whether the server has recently rejected a dial because of its connection limit.
+    pub(in crate::clerk) fn is_full(&self, now: Instant) -> bool {
+        matches!(&locked(&self.state).dial, Some((until, Some(error)))
+            if error.is_connection_limit() && now < *until + OVERLOAD_REDIAL_DELAY)
+    }
+
+    /// Returns the connection if it needs no dial.
+    pub(in crate::clerk) fn open(&self) -> Option<Arc<Live>> {
+        locked(&self.state).live.clone().filter(|it| it.is_open())
+    }
+
+    /// Notes that an attempt has failed, and returns when to ask this server again.
+    pub(in crate::clerk) fn retry_at(&self, now: Instant) -> Instant {
+        let retries = &mut locked(&self.state).retries;
+        retries.failed(now, RETRY_DELAY_MIN, RETRY_DELAY_MAX)
+    }
+
+    /// Notes that a reply `took` long, and that no other server was faster.
+    pub(in crate::clerk) fn note_slow(&self, now: Instant, took: Duration) {
+        locked(&self.state).slow = Some((now, took));
+    }
+
+    /// How long a late reply took recently; zero if there was none.
+    pub(in crate::clerk) fn recent_latency(&self, now: Instant) -> Duration {
+        let slow = locked(&self.state).slow;
+        let recent = slow.filter(|(at, _)| now < *at + ATTEMPT_TIMEOUT);
+        recent.map_or(Duration::ZERO, |(_, took)| took)
+    }
+
+    /// Asks the server how it sees itself, until `deadline`.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    pub(in crate::clerk) async fn status(
+        self: &Arc<Self>,
+        deadline: Instant,
+    ) -> Result<ServerStatus, AttemptError> {
+        let asked = async {
+            loop {
+                match self.connect().await {
+                    Err(AttemptError::NoConnection) => {}
+                    live => return live?.status().await,
+                }
+            }
+        };
+        let status = timeout_at(deadline, asked).await;
+        status.unwrap_or(Err(AttemptError::NoAnswer))
+    }
+
+    /// Returns the connection, and dials if that is due.
+    ///
+    /// A slow dial may have lost its packets, or have reached a hung server behind a load balancer.
+    /// So it is reported as `NoConnection`, and once it is overdue the next caller dials again. It
+    /// may also just be slow, so it continues meanwhile.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the dial continues.
+    pub(in crate::clerk) async fn connect(self: &Arc<Self>) -> Result<Arc<Live>, AttemptError> {
+        let ended = self.dial_ended.notified();
+        let overdue = {
+            let (mut state, now) = (locked(&self.state), Instant::now());
+            while state.dials.try_join_next().is_some() {}
+            match (&state.live, &state.dial) {
+                (Some(live), _) if live.is_open() => return Ok(live.clone()),
+                (_, Some((until, Some(error)))) if now < *until => return Err(error.clone()),
+                // A dial may also have ended with its runtime.
+                (_, Some((until, None))) if now < *until && !state.dials.is_empty() => *until,
+                _ => self.begin_dial(&mut state, now),
+            }
+        };
+        let _ = timeout_at(overdue.min(Instant::now() + DIAL_TIMEOUT), ended).await;
+        let state = locked(&self.state);
+        match (&state.live, &state.dial) {
+            (Some(live), dial) if dial.is_none() || live.is_open() => Ok(live.clone()),
+            (_, Some((_, Some(error)))) => Err(error.clone()),
+            _ => Err(AttemptError::NoConnection),
+        }
+    }
+
+    /// Waits up to `limit` for a dial that is overdue. Returns whether there is a connection then.
+    pub(in crate::clerk) async fn opens_within(&self, limit: Duration) -> bool {
+        let ended = self.dial_ended.notified();
+        if !limit.is_zero() && self.open().is_none() {
+            let _ = timeout(limit, ended).await;
+        }
+        self.open().is_some()
+    }
+
+    /// Returns when the dial is overdue.
+    fn begin_dial(self: &Arc<Self>, state: &mut State, now: Instant) -> Instant {
+        let (Dialer { network, purpose }, addr) = (self.dialer.clone(), self.addr.clone());
+        let owner = Arc::downgrade(self);
+        state.dials.spawn(async move {
+            let dialled = timeout(TCP_USER_TIMEOUT, rpc::open(&*network, &addr, purpose)).await;
+            if let (Ok(dialled), Some(owner)) = (dialled, owner.upgrade()) {
+                owner.end_dial(match dialled {
+                    Ok((.., named)) if owner.advertised_by.is_some_and(|it| Some(it) != named) => {
+                        Err(AttemptError::NotAMember)
+                    }
+                    Ok((stream, version, named)) => {
+                        Ok(Live::start(addr, stream, version, named, now))
+                    }
+                    Err(error) => Err(AttemptError::Dial(Arc::new(error))),
+                });
+            }
+        });
+        // A thundering herd, at startup or at an advertised address, queues for handshakes.
+        let is_first = state.live.is_none();
+        let expects_slow_dial =
+            self.advertised_by.is_some() || (is_first && self.expects_slow_dial);
+        let redial_delay = if expects_slow_dial {
+            OVERLOAD_REDIAL_DELAY
+        } else {
+            DIAL_TIMEOUT
+        };
+        let overdue = now + redial_delay;
+        state.dial = Some((overdue, None));
+        overdue
+    }
+
+    fn end_dial(&self, dialled: Result<Arc<Live>, AttemptError>) {
+        let (mut state, now) = (locked(&self.state), Instant::now());
+        match dialled {
+            _ if state.live.as_ref().is_some_and(|it| it.is_open()) => state.dial = None,
+            Ok(live) => {
+                // Otherwise a late reply would revive the old connection beside the new one.
+                state.live.as_ref().inspect(|old| old.mark_broken());
+                // A dial takes at least two round trips.
+                state.slow = Some((now, live.dial_time / 2));
+                (state.live, state.dial, state.dials) = (Some(live), None, JoinSet::new());
+            }
+            Err(error) => {
+                if error.is_connection_limit() {
+                    state.live.as_ref().inspect(|it| it.set_suspect(false));
+                }
+                let until = state
+                    .redials
+                    .failed(now, REDIAL_DELAY_MIN, REDIAL_DELAY_MAX);
+                state.dial = Some((until, Some(error)));
+            }
+        }
+        drop(state);
+        self.dial_ended.notify_waiters();
+    }
+}
+
+impl Live {
+    fn start(
+        addr: Addr,
+        stream: Stream,
+        version: u16,
+        cluster: Option<ClusterId>,
+        begun: Instant,
+    ) -> Arc<Self> {
+        // A server refuses calls beyond its limit for one connection, so they wait here.
+        let (batcher, running) = Batcher::over(stream, version, CALLS_PER_CONNECTION);
+        tokio::spawn(running.map(|ended| tracing::debug!(?ended, "a connection has ended")));
+        Arc::new(Self {
+            addr,
+            batcher,
+            runtime: Handle::current(),
+            cluster,
+            dial_time: begun.elapsed().min(DIAL_TIMEOUT),
+            is_broken: AtomicBool::new(false),
+            is_suspect: AtomicBool::new(false),
+            status: SingleFlight::default(),
+        })
+    }
+
+    pub(in crate::clerk) fn is_open(&self) -> bool {
+        let is_broken = self.is_broken.load(Ordering::Relaxed) || self.batcher.has_ended();
+        !is_broken && !self.is_suspect.load(Ordering::Relaxed)
+    }
+
+    fn set_suspect(&self, is_suspect: bool) {
+        self.is_suspect.store(is_suspect, Ordering::Relaxed);
+    }
+
+    fn mark_broken(&self) {
+        self.is_broken.store(true, Ordering::Relaxed);
+    }
+
+    /// Sends `request` once. The caller limits the time; `ends` is the deadline for tarpc.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe; but the request may be executed.
+    pub(in crate::clerk) async fn ask(
+        &self,
+        request: &Request,
+        ends: Instant,
+    ) -> Result<Answer, AttemptError> {
+        if !self.supports(request) {
+            return Err(AttemptError::Outdated(self.addr.clone()));
+        }
+        let asked = match request {
+            Request::OpenSession { client, .. } => {
+                Box::pin(open_session(&self.batcher, *client, request, until(ends))).await
+            }
+            // In a batch, a keepalive would wait for the other requests' disk writes. A relaying
+            // server still batches keepalives, as it carries a whole fleet after a failover.
+            Request::KeepAlive { .. } => {
+                Box::pin(self.batcher.ask_alone(request.clone(), until(ends))).await
+            }
+            _ => self.batcher.ask(request.clone(), || until(ends)).await,
+        };
+        self.received(asked)
+    }
+
+    /// Whether the server's release knows `request`.
+    pub(in crate::clerk) fn supports(&self, request: &Request) -> bool {
+        request.since() <= self.batcher.version()
+    }
+
+    /// Sends a numbered call, if that needs no waiting.
+    pub(in crate::clerk) fn enqueue(&self, request: &Request) -> Option<PendingReply> {
+        self.batcher.enqueue(request)
+    }
+
+    /// Notes what a reply, or its lack, says about the connection.
+    pub(in crate::clerk) fn received(&self, reply: Reply) -> Result<Answer, AttemptError> {
+        let reply = reply.map_err(|failure| self.classify(failure))?;
+        self.set_suspect(false);
+        Ok(reply?)
+    }
+
+    async fn status(self: Arc<Self>) -> Result<ServerStatus, AttemptError> {
+        let client = LockServiceClient::from(self.batcher.clone());
+        match client.status(until(Instant::now() + LONGEST_WAIT)).await {
+            Ok(Extensible(status)) => Ok(*status),
+            Err(error) => Err(self.classify(error.into())),
+        }
+    }
+
+    /// Asks for the status, once for all callers. Without a reply within `limit`, later requests
+    /// use another connection.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    pub(in crate::clerk) async fn probe(
+        self: &Arc<Self>,
+        limit: Duration,
+    ) -> Option<Arc<ServerStatus>> {
+        let ask = || self.clone().status().map(|it| it.map(Arc::new)).boxed();
+        let asked = timeout(limit, self.status.get(|_| false, ask)).await;
+        self.status.take();
+        asked.inspect_err(|_| self.set_suspect(true)).ok()?.ok()
+    }
+
+    /// Converts a failure to the attempt's error, and marks the connection broken if it is.
+    fn classify(&self, failure: Failure) -> AttemptError {
+        match failure {
+            Failure::Late => AttemptError::NoAnswer,
+            Failure::NotSent(error) => AttemptError::NotSent(error),
+            Failure::Throttled => AttemptError::Busy,
+            Failure::Panicked => AttemptError::Refused(Refusal::Internal),
+            Failure::Disconnected => {
+                self.mark_broken();
+                AttemptError::ConnectionLost
+            }
+        }
+    }
+}
+
+/// The context of a request that its caller drops at `end`.
+///
+/// The deadline is a little later, because it is by the system's clock. That clock goes on while a
+/// test or a simulation, on a busy machine, does not.
+fn until(end: Instant) -> context::Context {
+    let remaining = end.saturating_duration_since(Instant::now()) + DEADLINE_SLACK;
+    let mut context = context::current();
+    context.deadline = std::time::Instant::now() + remaining.min(LONGEST_WAIT);
+    context
+}

@@ -1,0 +1,24 @@
+//! The ways to hold a lock.
+//!
+//! Each way to own a lock makes its requests through [`acquire`], and gets a [`guard`]. So all of
+//! them renew, lose and release their locks alike. Only an [`unowned`] lock has no guard.
+
+// `Clerk` has methods in each of these. Its documentation shows them in this order.
+pub(super) mod request;
+
+pub(super) mod all;
+pub(super) mod any;
+
+mod with_lock;
+
+pub(super) mod mutex;
+
+mod unowned;
+
+pub(super) mod once;
+pub(super) mod ticket;
+
+mod acquire;
+pub(super) mod guard;
+#[cfg(doctest)]
+mod must_use;

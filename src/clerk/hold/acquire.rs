@@ -1,0 +1,339 @@
+//! The steps of one acquisition: the request, the wait in the lock's queue, and the guard.
+
+use std::num::NonZeroU32;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::task;
+use tokio::time::{Instant, timeout, timeout_at};
+use tracing::Instrument as _;
+use tracing::field::Empty;
+
+use super::guard::{LockGuard, TryAcquired};
+use crate::clerk::Clerk;
+use crate::clerk::call::TimeLimit;
+use crate::clerk::call::driven::Driven;
+use crate::clerk::error::{AcquireError, LossReason};
+use crate::clerk::session::order::Place;
+use crate::clerk::session::{
+    AcquireAnswer, Alternatives, EntryTerms, GrantTerms, HoldLimit, PendingAcquisition,
+    SessionHandle, Waiter,
+};
+use crate::config::HEDGE_DELAY;
+use crate::service::{AcquireAttributes, AcquireOptions, LockMode};
+use crate::types::{Lease, LockName, LockValue, Token, ValueError};
+
+type Grant = (PendingAcquisition, Token);
+
+/// The outcome of one request.
+enum Round {
+    Granted(Grant),
+    /// Others hold the lock, and the request does not wait.
+    Held,
+    /// Its session was lost before the answer. The next request has what is left of its time.
+    Unanswered,
+    /// Its queue entry was lost after the answer.
+    Lost,
+}
+
+/// How to acquire locks.
+#[derive(Debug, Clone)]
+pub(super) struct AcquireTerms {
+    pub(super) weight: u32,
+    pub(super) value: Option<Result<LockValue, ValueError>>,
+    /// None if the caller asked for zero permits, which is an error.
+    pub(super) mode: Option<LockMode>,
+    /// How long to wait in all; none for no limit.
+    pub(super) timeout: Option<Duration>,
+    /// Whether that also limits the wait for the servers' reply.
+    pub(super) limits_reply: bool,
+    /// How long the lock may be held; none for no limit.
+    pub(super) at_most: Option<Duration>,
+}
+
+impl AcquireTerms {
+    /// Exclusively, without a time limit.
+    pub(super) const fn new() -> Self {
+        Self {
+            mode: Some(LockMode::Exclusive),
+            weight: 1,
+            value: None,
+            timeout: None,
+            limits_reply: true,
+            at_most: None,
+        }
+    }
+
+    pub(super) const fn set_permits(&mut self, permits: u32) {
+        self.mode = match NonZeroU32::new(permits) {
+            Some(most) => Some(LockMode::Permits(most)),
+            None => None,
+        };
+    }
+
+    /// Starts the time limit.
+    pub(super) fn begin(self, clerk: Clerk) -> Result<TimedRequest, AcquireError> {
+        let mode = self.mode.ok_or(AcquireError::NoPermits)?;
+        if self.at_most == Some(Duration::ZERO) {
+            return Err(AcquireError::ZeroAtMost);
+        }
+        let weight = self.weight;
+        let permits = mode.most_holders();
+        let fitting = NonZeroU32::new(weight).filter(|_| weight <= permits);
+        Ok(TimedRequest {
+            clerk,
+            mode,
+            attributes: AcquireAttributes {
+                weight: fitting.ok_or(AcquireError::InvalidWeight { weight, permits })?,
+                value: self.value.transpose()?,
+            },
+            limit: self.timeout.map(TimeLimit::new),
+            limits_reply: self.limits_reply,
+            caller: task::try_id(),
+            ticket: None,
+            alternatives: None,
+            at_most: self.at_most,
+            shared_hold_limit: None,
+        })
+    }
+}
+
+/// A request whose time limit has started. It can acquire several locks, one after another.
+#[derive(Debug, Clone)]
+pub(super) struct TimedRequest {
+    pub(super) clerk: Clerk,
+    pub(super) mode: LockMode,
+    pub(super) attributes: AcquireAttributes,
+    pub(super) limit: Option<TimeLimit>,
+    limits_reply: bool,
+    /// The task that has made the request. Another one may drive it.
+    caller: Option<task::Id>,
+    /// The lease of a ticket, which gets a session of its own; none for a guard.
+    ticket: Option<Lease>,
+    /// Set if only one of its locks is wanted.
+    pub(super) alternatives: Option<Arc<Alternatives>>,
+    at_most: Option<Duration>,
+    /// Set if its locks are held together. Otherwise each grant has a hold limit of its own.
+    shared_hold_limit: Option<HoldLimit>,
+}
+
+impl TimedRequest {
+    /// Makes it a request for a ticket with this `lease`.
+    pub(super) fn for_ticket(mut self, lease: Lease) -> Result<Self, AcquireError> {
+        if self.at_most.is_some() {
+            return Err(AcquireError::AtMostOnTicket);
+        }
+        self.ticket = Some(lease);
+        Ok(self)
+    }
+
+    /// Gives all its locks one hold limit, which counts from the last grant.
+    pub(super) fn for_all(mut self) -> Self {
+        self.shared_hold_limit = self.at_most.map(HoldLimit::new);
+        self
+    }
+
+    /// Acquires a lock. Waits for its turn.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: a lock or queue entry that it has is released in the background.
+    pub(super) async fn acquire(&self, name: &LockName) -> Result<LockGuard, AcquireError> {
+        // Servers do not answer a request that waits with `Held`.
+        self.guard(name, true).await?.ok_or(AcquireError::Ended)
+    }
+
+    /// Acquires a lock if nobody holds it or waits for it.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: a lock or queue entry that it has is released in the background.
+    pub(super) async fn try_acquire(&self, name: &LockName) -> Result<TryAcquired, AcquireError> {
+        Ok(TryAcquired::of(self.guard(name, false).await?))
+    }
+
+    /// Runs the acquisition in a span of its own. Returns none if others hold the lock.
+    pub(super) async fn guard(
+        &self,
+        name: &LockName,
+        waits: bool,
+    ) -> Result<Option<LockGuard>, AcquireError> {
+        let span = tracing::info_span!("acquire", ?name, token = Empty, wait = Empty);
+        let begun = (!span.is_disabled()).then(Instant::now);
+        // Pinned first, so that the large future is not copied.
+        let granted = pin!(self.granted(name, waits));
+        let granted = granted.instrument(span.clone()).await?;
+        Ok(granted.map(|(pending, token)| {
+            if let Some(begun) = begun {
+                tracing::record_all!(span, token = token.0, wait = ?begun.elapsed());
+            }
+            let weight = self.attributes.weight.get();
+            LockGuard::new(pending, token, self.mode, weight, self.caller)
+        }))
+    }
+
+    /// Requests the lock, and does so again if the session or the queue entry is lost.
+    async fn granted(&self, name: &LockName, waits: bool) -> Result<Option<Grant>, AcquireError> {
+        let mut limit = self.answer_limit();
+        let shared = &self.clerk.shared;
+        shared
+            .exit
+            .watch_current_runtime(&*shared.servers.dialer.network);
+        loop {
+            let ready = self.clerk.sessions.ready(name, limit.now);
+            let ready = ready.filter(|_| self.ticket.is_none());
+            let place = ready.is_none().then(|| shared.order.join(name));
+            // A waiter with a time limit has to leave the queue even if nobody polls it.
+            let is_plain = !waits || self.limit.is_none();
+            let round = if let Some(session) = ready.filter(|_| is_plain) {
+                self.round(session, name, waits, None, limit).await?
+            } else {
+                self.driven_round(name, waits, place, limit).await?
+            };
+            match round {
+                Round::Granted(grant) => return Ok(Some(grant)),
+                Round::Held => return Ok(None),
+                Round::Unanswered => limit.resume(None),
+                Round::Lost => limit = self.answer_limit(),
+            }
+        }
+    }
+
+    /// Runs a round that may have to wait before its request, whether or not it is polled.
+    async fn driven_round(
+        &self,
+        name: &LockName,
+        waits: bool,
+        place: Option<Place>,
+        mut limit: TimeLimit,
+    ) -> Result<Round, AcquireError> {
+        let (request, name) = (self.clone(), name.clone());
+        let round = Driven::call(async move {
+            let session = request.session(&name, &mut limit).await?;
+            request.round(session, &name, waits, place, limit).await
+        });
+        match round.await? {
+            // The grant may have waited for this poll for longer than a lease.
+            Round::Granted(grant) => match grant.0.loss() {
+                None => Ok(Round::Granted(grant)),
+                Some(reason @ (LossReason::Broken | LossReason::HeldTooLong)) => Err(reason.into()),
+                Some(_) => Ok(Round::Lost),
+            },
+            round => Ok(round),
+        }
+    }
+
+    async fn session(
+        &self,
+        name: &LockName,
+        limit: &mut TimeLimit,
+    ) -> Result<Arc<SessionHandle>, AcquireError> {
+        let (sessions, shared) = (&self.clerk.sessions, &self.clerk.shared);
+        let Some(lease) = self.ticket else {
+            return sessions.current(shared, limit).await;
+        };
+        // That makes room at the limit of sessions.
+        let released = shared.released(name, limit).await;
+        released.map_err(|error| error.unavailable(limit.after))?;
+        sessions.open_ticket(shared, lease, limit).await
+    }
+
+    /// Requests the lock once, and waits in its queue.
+    async fn round(
+        &self,
+        session: Arc<SessionHandle>,
+        name: &LockName,
+        waits: bool,
+        place: Option<Place>,
+        mut limit: TimeLimit,
+    ) -> Result<Round, AcquireError> {
+        let (mode, weight) = (self.mode, self.attributes.weight.get());
+        let options = AcquireOptions { mode, waits };
+        let attributes = &self.attributes;
+        let terms = self.grant_terms();
+        let asked = PendingAcquisition::request(
+            session, name, options, attributes, terms, place, &mut limit,
+        );
+        let pending = match asked.await? {
+            Some(AcquireAnswer::Granted(pending, token)) => {
+                return Ok(Round::Granted((pending, token)));
+            }
+            Some(AcquireAnswer::Queued(pending)) if waits => pending,
+            Some(AcquireAnswer::Queued(_) | AcquireAnswer::Held) => return Ok(Round::Held),
+            None => return Ok(Round::Unanswered),
+        };
+        (self.clerk.shared.own).warn_if_excluded(name, mode, weight, self.caller);
+        let (pending, granted) = Box::pin(self.wait_in_queue(name, pending)).await?;
+        match granted {
+            Ok(token) => Ok(Round::Granted((pending, token))),
+            // The servers kept a state without the queue entry.
+            Err(LossReason::Diverged) => Ok(Round::Lost),
+            Err(LossReason::SessionLost) if pending.has_lapsed() => Ok(Round::Lost),
+            Err(reason) => Err(reason.into()),
+        }
+    }
+
+    /// None if its queue entries are tied to each other, so that no other request can use one.
+    fn entry_terms(&self) -> Option<EntryTerms> {
+        let is_tied = self.alternatives.is_some() || self.shared_hold_limit.is_some();
+        (!is_tied).then(|| EntryTerms {
+            mode: self.mode,
+            attributes: self.attributes.clone(),
+            at_most: self.at_most,
+        })
+    }
+
+    fn grant_terms(&self) -> GrantTerms {
+        let shared = self.shared_hold_limit.clone();
+        GrantTerms {
+            alternatives: self.alternatives.clone(),
+            hold_limit: shared.or_else(|| self.at_most.map(HoldLimit::new)),
+        }
+    }
+
+    /// Waits until the lock is granted or the queue entry is lost, within the time limit.
+    async fn wait_in_queue(
+        &self,
+        name: &LockName,
+        pending: PendingAcquisition,
+    ) -> Result<(PendingAcquisition, Result<Token, LossReason>), AcquireError> {
+        let waiter = Waiter::new(pending, self.entry_terms());
+        let granted = waiter.granted(self.alternatives.is_some());
+        let Some(limit) = self.limit else {
+            return Ok(granted.await);
+        };
+        let granted = timeout_at(limit.deadline, granted).await;
+        granted.map_err(|_| self.timed_out(name, limit))
+    }
+
+    /// Waits until what was given up of `names` is released, as the caller may then block its
+    /// thread, start a process or exit. A failover does not hold it up: the releases go on in the
+    /// background.
+    pub(super) async fn settle(&self, names: &[LockName]) {
+        let releases = &self.clerk.shared.exit.releases;
+        let over = join_all(names.iter().map(|name| releases.over(name)));
+        let _ = timeout(HEDGE_DELAY, over).await;
+    }
+
+    /// The time limit, if it has ended and also limits the servers' replies.
+    pub(super) fn ended_limit(&self) -> Option<TimeLimit> {
+        (self.limit).filter(|it| self.limits_reply && Instant::now() >= it.deadline)
+    }
+
+    pub(super) fn timed_out(&self, name: &LockName, limit: TimeLimit) -> AcquireError {
+        AcquireError::TimedOut {
+            name: name.clone(),
+            after: limit.after,
+            is_own: (self.clerk.shared.own).exclude(name, self.mode, self.attributes.weight.get()),
+        }
+    }
+
+    /// How long the servers' answer may take.
+    pub(super) fn answer_limit(&self) -> TimeLimit {
+        let call = TimeLimit::new(self.clerk.shared.timeout);
+        let outer = self.limit.filter(|_| self.limits_reply);
+        outer.map_or(call, |outer| call.within(outer))
+    }
+}

@@ -1,0 +1,295 @@
+//! Acquires any one of several owned locks.
+//!
+//! A request first tries the names one after another. So it takes only one of several free locks,
+//! and no holder is told of a waiter. If the first lock is held, it reads all the others in one
+//! round trip, and tries only those that are free. If all locks are held, the request joins all
+//! their queues. So it has a fair place in each queue, and no lock stays free while it waits.
+//!
+//! The race: several queues may grant before the request has left them. The session keeps the first
+//! grant, and releases the others to their next waiters, even while the caller's runtime is
+//! blocked.
+//!
+//! A ticket is a session with exactly one lock. So a request for a ticket has a session in each
+//! queue, and closes all but one.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use tokio::time::Instant;
+
+use super::acquire::{AcquireTerms, TimedRequest};
+use super::guard::{LockGuard, TryAcquired};
+use crate::clerk::call::driven::Driven;
+use crate::clerk::call::typed;
+use crate::clerk::error::{AcquireError, Unavailable};
+use crate::clerk::{Clerk, IntoLockName, checked};
+use crate::service::Request;
+use crate::types::{Lease, LockName, LockValue, NameError, Ticket, Token};
+
+impl Clerk {
+    /// Acquires exactly one of `names` as its only owner: the first that is free, or else the first
+    /// whose turn comes. The guard's [`name`](LockGuard::name) says which.
+    ///
+    /// It waits in the queues of all the locks, first come, first served. A repeated name counts
+    /// once. There is no time limit; [`request_any`](Self::request_any) can set one.
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError`]; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the locks and queue entries that it has are released in the background.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(clerk: lockservice::Clerk) -> Result<(), lockservice::Error> {
+    /// let gpu = clerk.acquire_any(["gpu/0", "gpu/1", "gpu/2"]).await?;
+    /// println!("training on {}", gpu.name());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn acquire_any(
+        &self,
+        names: impl IntoIterator<Item: IntoLockName>,
+    ) -> Result<LockGuard, AcquireError> {
+        self.request_any(names).acquire().await
+    }
+
+    /// Returns a request for any one of `names`, to acquire it without waiting, or within a time
+    /// limit.
+    pub fn request_any(&self, names: impl IntoIterator<Item: IntoLockName>) -> AnyRequest {
+        AnyRequest {
+            clerk: self.clone(),
+            names: names.into_iter().map(checked).collect(),
+            terms: AcquireTerms::new(),
+        }
+    }
+}
+
+/// A request for any one of several exclusive locks. [`Clerk::request_any`] creates it.
+#[derive(Debug, Clone)]
+#[must_use = "nothing happens before `acquire` or `try_acquire`"]
+pub struct AnyRequest {
+    pub(super) clerk: Clerk,
+    names: Result<Vec<LockName>, NameError>,
+    terms: AcquireTerms,
+}
+
+impl AnyRequest {
+    /// Publishes `value` with the lock. See [`LockRequest::value`](crate::clerk::LockRequest::value).
+    pub fn value(mut self, value: impl Into<String>) -> Self {
+        self.terms.value = Some(LockValue::new(value.into()));
+        self
+    }
+
+    /// Limits how long the request waits. Default: no limit. [`AcquireError::TimedOut`] names one
+    /// of the locks.
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.terms.timeout = Some(timeout);
+        self
+    }
+
+    /// Limits how long the lock is held. Default: no limit. See
+    /// [`LockRequest::at_most`](crate::clerk::LockRequest::at_most).
+    pub const fn at_most(mut self, time: Duration) -> Self {
+        self.terms.at_most = Some(time);
+        self
+    }
+
+    /// Limits only the wait in the queues: the servers have the clerk's whole timeout to reply.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub const fn queue_timeout(mut self, timeout: Duration) -> Self {
+        self.terms.limits_reply = false;
+        self.timeout(timeout)
+    }
+
+    /// Acquires one of the locks. See [`Clerk::acquire_any`].
+    ///
+    /// # Errors
+    ///
+    /// The first [`AcquireError`] of any of the locks; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the locks and queue entries that it has are released in the background.
+    pub async fn acquire(self) -> Result<LockGuard, AcquireError> {
+        let (request, names) = self.begin()?;
+        let guard = Driven::call(async move { any(request, &names, true).await }).await?;
+        // Servers do not answer a request that waits with `Held`.
+        guard.ok_or(AcquireError::Ended)?.unless_lost()
+    }
+
+    /// Acquires the first of the locks that nobody holds or waits for. Does not wait.
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError`]; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the lock, if it was granted, is released in the background.
+    pub async fn try_acquire(self) -> Result<TryAcquired, AcquireError> {
+        let (request, names) = self.begin()?;
+        Ok(TryAcquired::of(any(request, &names, false).await?))
+    }
+
+    /// Acquires one of the locks as a ticket with this `lease`. Returns the ticket, the fencing
+    /// token, and the name of the lock. See [`Clerk::acquire_ticket`].
+    ///
+    /// While it waits, it has a session for each name.
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError`]; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the locks and queue entries that it has are released in the background.
+    pub async fn acquire_ticket(
+        self,
+        lease: Duration,
+    ) -> Result<(Ticket, Token, LockName), AcquireError> {
+        // Servers do not answer a request that waits with `Held`.
+        self.ticket(lease, true).await?.ok_or(AcquireError::Ended)
+    }
+
+    /// Acquires the first of the locks that nobody holds or waits for as a ticket. Does not wait.
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError`]; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the locks and queue entries that it has are released in the background.
+    pub async fn try_acquire_ticket(
+        self,
+        lease: Duration,
+    ) -> Result<TryAcquired<(Ticket, Token, LockName)>, AcquireError> {
+        Ok(TryAcquired::of(self.ticket(lease, false).await?))
+    }
+
+    async fn ticket(
+        self,
+        lease: Duration,
+        waits: bool,
+    ) -> Result<Option<(Ticket, Token, LockName)>, AcquireError> {
+        let (request, names) = self.begin()?;
+        let request = request.for_ticket(Lease::new(lease)?)?;
+        let granted = Driven::call(async move {
+            let granted = any(request.clone(), &names, waits).await;
+            if !matches!(granted, Ok(Some(_))) {
+                request.settle(&names).await;
+            }
+            granted
+        });
+        let Some(guard) = granted.await? else {
+            return Ok(None);
+        };
+        let name = guard.name().clone();
+        let (ticket, token) = guard.into_ticket()?;
+        Ok(Some((ticket, token, name)))
+    }
+
+    fn begin(self) -> Result<(TimedRequest, Vec<LockName>), AcquireError> {
+        let (mut names, mut seen) = (self.names?, BTreeSet::new());
+        names.retain(|name| seen.insert(name.clone()));
+        if names.is_empty() {
+            return Err(AcquireError::NoNames);
+        }
+        Ok((self.terms.begin(self.clerk)?, names))
+    }
+}
+
+/// Acquires one of `names`, which are at least one. None if all are held, and it does not wait.
+async fn any(
+    request: TimedRequest,
+    names: &[LockName],
+    waits: bool,
+) -> Result<Option<LockGuard>, AcquireError> {
+    let (first, others) = names.split_first().ok_or(AcquireError::NoNames)?;
+    if let Some(guard) = request.guard(first, false).await? {
+        return Ok(Some(guard));
+    }
+    let free = first_free(&request, others).await?;
+    if free.is_some() || !waits {
+        return Ok(free);
+    }
+    match (
+        first_granted(request.clone(), names).await,
+        request.ended_limit(),
+    ) {
+        // The servers have said that all are held. The time ran out on the way into the queues.
+        (Err(AcquireError::Unavailable(Unavailable::Unanswered { .. })), Some(limit)) => {
+            Err(request.timed_out(first, limit))
+        }
+        (granted, _) => granted.map(Some),
+    }
+}
+
+async fn first_free(
+    request: &TimedRequest,
+    names: &[LockName],
+) -> Result<Option<LockGuard>, AcquireError> {
+    let held = try_join_all(names.iter().map(|it| is_known_held(request, it))).await?;
+    for (name, _) in names.iter().zip(held).filter(|(_, is_held)| !is_held) {
+        if let Some(guard) = request.guard(name, false).await? {
+            return Ok(Some(guard));
+        }
+    }
+    Ok(None)
+}
+
+/// Whether a try would fail. False if the servers do not say: then the try itself tells.
+async fn is_known_held(request: &TimedRequest, name: &LockName) -> Result<bool, Unavailable> {
+    let shared = &request.clerk.shared;
+    if shared.has_dropped(name) {
+        return Ok(false);
+    }
+    let read = Request::IsHeld { name: name.clone() };
+    let limit = request.answer_limit();
+    let answer = shared.servers.ask_if_supported(&read, &limit).await;
+    // The try would wait for silent servers a second time.
+    if answer.is_none() && Instant::now() >= limit.deadline {
+        return Err(shared.servers.unanswered().unavailable(limit.after));
+    }
+    Ok(answer.is_some_and(typed))
+}
+
+async fn first_granted(
+    mut request: TimedRequest,
+    names: &[LockName],
+) -> Result<LockGuard, AcquireError> {
+    request.alternatives = Some(Arc::default());
+    let mut waits: FuturesUnordered<_> = names.iter().map(|it| request.acquire(it)).collect();
+    let guard = waits.next().await.ok_or(AcquireError::NoNames)??;
+    drop(waits);
+    request.settle(names).await;
+    Ok(guard)
+}

@@ -1,0 +1,110 @@
+//! The guard of a job that is due.
+
+use std::ops::Deref;
+
+use super::record::Record;
+use crate::clerk::Clerk;
+use crate::clerk::call::driven::expect_runtime;
+use crate::clerk::error::{LossReason, OnceError, ReleaseError};
+use crate::clerk::hold::guard::LockGuard;
+
+/// Whether a job has to run.
+#[derive(Debug)]
+#[must_use = "the job may be due, and a guard that is dropped releases its lock"]
+pub enum Once<G = OnceGuard> {
+    /// No success is recorded, and the caller holds the job's lock.
+    Due(G),
+    /// The job has succeeded already for this key or period.
+    Done,
+}
+
+impl<G> Once<G> {
+    /// Returns the guard if the job is due.
+    #[must_use = "a guard that is dropped releases its lock"]
+    pub fn due(self) -> Option<G> {
+        match self {
+            Self::Due(guard) => Some(guard),
+            Self::Done => None,
+        }
+    }
+}
+
+/// The lock of a job that is due. It derefs to the [`LockGuard`], for its token and its state.
+///
+/// Call [`succeed`](Self::succeed) after the job has succeeded. Dropping or releasing the guard
+/// records nothing, so the next candidate runs the job.
+#[derive(Debug)]
+#[must_use = "a guard that is dropped releases its lock, and records no success"]
+pub struct OnceGuard {
+    pub(crate) lock: LockGuard,
+    pub(super) clerk: Clerk,
+    pub(super) record: Record,
+}
+
+impl OnceGuard {
+    /// The first second of the period, as Unix time; none for a key.
+    #[must_use]
+    pub const fn period(&self) -> Option<u64> {
+        self.record.period
+    }
+
+    /// Records the success, and then releases the lock.
+    ///
+    /// During an outage it retries until a server answers, even beyond the lease, because servers
+    /// that were down still have the lock. It gives up after the time for which the success would
+    /// be remembered, or after a day.
+    ///
+    /// # Errors
+    ///
+    /// [`OnceError`] if the lock was lost, or the record was not confirmed. The job may then run
+    /// again. The guard is gone in any case.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: after the first poll the recording continues in the background, until the clerk is
+    /// closed or the process exits.
+    pub async fn succeed(self) -> Result<(), OnceError> {
+        expect_runtime();
+        let recorded = self.start_recording()?.await;
+        recorded.unwrap_or(Err(OnceError::Lost(LossReason::Closed)))
+    }
+
+    /// Releases the lock without a record, so that the next candidate runs the job.
+    ///
+    /// # Errors
+    ///
+    /// [`ReleaseError`], as [`LockGuard::release`].
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the lock is released in the background.
+    pub async fn release(self) -> Result<(), ReleaseError> {
+        self.lock.release().await
+    }
+
+    /// Ends the job, with a record if it has succeeded.
+    pub(crate) async fn finish(self, has_succeeded: bool) -> Result<(), OnceError> {
+        if has_succeeded {
+            return self.succeed().await;
+        }
+        // The job's own error says more than one of the release.
+        let _ = self.release().await;
+        Ok(())
+    }
+}
+
+impl Deref for OnceGuard {
+    type Target = LockGuard;
+
+    fn deref(&self) -> &LockGuard {
+        &self.lock
+    }
+}

@@ -1,0 +1,404 @@
+//! A job that succeeds once for each key or period, on any one of its candidates.
+//!
+//! The job runs under its lock. Its success is a *record*: a second lock, named after the key or
+//! period, that the servers retain. Four rules make that safe.
+//!
+//! - **Only a success holds a record.** A candidate reads it by `unlock`, which the servers refuse
+//!   for an owned lock, and which changes nothing otherwise. So a candidate that dies leaves
+//!   nothing that looks like a record, and needs no right to inspect locks.
+//! - **A record is true before it is retained.** Its holder takes it only after the servers have
+//!   confirmed that the job's lock was held until the success. If the holder dies then, the record
+//!   ends with its session, and the job runs again.
+//! - **The read that decides is made under the job's lock**, which a success releases last. Reads
+//!   before that only spare a late candidate the wait for another period's run.
+//! - **A waiter misses no record.** It may wait for longer than a record is kept, so it reads
+//!   several times within that time, and once more when its time limit ends.
+
+mod guard;
+mod record;
+mod recording;
+
+use std::time::{Duration, SystemTime};
+
+use futures::FutureExt as _;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+pub use self::guard::{Once, OnceGuard};
+
+use self::record::{Occasion, Record, Remember};
+use super::acquire::{AcquireTerms, TimedRequest};
+use super::guard::TryAcquired;
+use super::with_lock::blocking;
+use crate::clerk::call::TimeLimit;
+use crate::clerk::call::driven::Driven;
+use crate::clerk::error::{AcquireError, LossReason, OnceError};
+use crate::clerk::{Clerk, IntoLockName, checked};
+use crate::service::Request;
+use crate::types::{Lifetime, LockName, LockValue, NameError};
+
+/// How often a waiter reads a record within its retention. 4: two reads in a row may fail.
+const READS_IN_RETENTION: u32 = 4;
+
+/// How long the last read of a record may outlast the time limit of its request. 1.5 s: enough for
+/// a distant server, and half of the 3 s by which the contract lets a request be late.
+const LAST_READ: Duration = Duration::from_millis(1_500);
+
+impl Clerk {
+    /// Returns a request to run the job `name` until it has succeeded once for `key`, such as a
+    /// date. The servers remember a success for a day, unless [`remember`](OnceRequest::remember)
+    /// or [`remember_forever`](OnceRequest::remember_forever) says otherwise.
+    ///
+    /// The job runs under the lock `name`, so runs never overlap, even for different keys. After a
+    /// failure or the holder's death, the next candidate runs. The job runs a second time if its
+    /// process dies between the success and its record, or if a pair loses both servers.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn report(token: lockservice::Token) -> std::io::Result<()> { Ok(()) }
+    /// # async fn example(clerk: lockservice::Clerk) -> Result<(), Box<dyn std::error::Error>> {
+    /// let job = clerk.once("reports/daily", "2031-04-05");
+    /// job.with_guard(async |guard| report(guard.token()).await).await??;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn once(&self, name: impl IntoLockName, key: impl Into<String>) -> OnceRequest {
+        self.once_for(checked(name), Occasion::Key(key.into()))
+    }
+
+    /// Like [`once`](Self::once), for the current `period`: whole seconds, at most 366 days.
+    ///
+    /// Periods count from the Unix epoch, by this machine's clock when the request begins. So a
+    /// week begins on Thursday at 00:00 UTC. The servers remember a success for two periods, and at
+    /// least for a period and a minute; if the period is at most a day, for at most a day.
+    pub fn once_per(&self, name: impl IntoLockName, period: Duration) -> OnceRequest {
+        self.once_for(checked(name), Occasion::Period(period))
+    }
+
+    fn once_for(&self, name: Result<LockName, NameError>, occasion: Occasion) -> OnceRequest {
+        OnceRequest {
+            clerk: self.clone(),
+            name,
+            occasion,
+            at: None,
+            remember: Remember::Default,
+            terms: AcquireTerms::new(),
+        }
+    }
+}
+
+/// A request to run a job once. [`Clerk::once`] and [`Clerk::once_per`] create it.
+#[derive(Debug, Clone)]
+#[must_use = "nothing happens before `with_guard`, `begin` or `try_begin`"]
+pub struct OnceRequest {
+    clerk: Clerk,
+    name: Result<LockName, NameError>,
+    occasion: Occasion,
+    at: Option<SystemTime>,
+    remember: Remember,
+    terms: AcquireTerms,
+}
+
+impl OnceRequest {
+    /// Takes the period that contains `time`, such as the time for which a scheduler has planned
+    /// the run. Default: the time when the request begins. A key ignores it.
+    pub const fn at(mut self, time: SystemTime) -> Self {
+        self.at = Some(time);
+        self
+    }
+
+    /// Sets how long the servers remember a success: whole seconds, from a second or one period to
+    /// 3,660 days. Time without a leader does not count, and a failover adds up to an hour.
+    ///
+    /// More than a day needs release 0.4.0 on every server. Otherwise a job that is due is not
+    /// begun, and the error is [`Unavailable::Outdated`](crate::clerk::Unavailable::Outdated).
+    pub const fn remember(mut self, time: Duration) -> Self {
+        self.remember = Remember::For(time);
+        self
+    }
+
+    /// Like [`remember`](Self::remember), until the record is [broken](Clerk::break_lock). Use it
+    /// with a cluster: a pair forgets everything if it loses both servers.
+    pub const fn remember_forever(mut self) -> Self {
+        self.remember = Remember::Forever;
+        self
+    }
+
+    /// Publishes `value` with the lock. See [`LockRequest::value`](crate::clerk::LockRequest::value).
+    pub fn value(mut self, value: impl Into<String>) -> Self {
+        self.terms.value = Some(LockValue::new(value.into()));
+        self
+    }
+
+    /// Limits how long the request waits for the lock, not the job. Default: no limit.
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.terms.timeout = Some(timeout);
+        self
+    }
+
+    /// Limits how long the job holds its lock. A job that takes longer records no success. See
+    /// [`LockRequest::at_most`](crate::clerk::LockRequest::at_most).
+    pub const fn at_most(mut self, time: Duration) -> Self {
+        self.terms.at_most = Some(time);
+        self
+    }
+
+    /// Limits only the wait in the queue: the servers have the clerk's whole timeout to reply.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub const fn queue_timeout(mut self, timeout: Duration) -> Self {
+        self.terms.limits_reply = false;
+        self.timeout(timeout)
+    }
+
+    /// Returns the error that [`begin`](Self::begin) would find without asking a server, or else
+    /// how long a success is remembered.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<Lifetime, OnceError> {
+        Ok(self.clone().candidate()?.record.lifetime)
+    }
+
+    /// Returns that the job is done, or else its guard. Waits while another candidate runs it.
+    ///
+    /// # Errors
+    ///
+    /// [`OnceError`]; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: a lock or queue entry that it has is released in the background.
+    pub async fn begin(self) -> Result<Once, OnceError> {
+        // Servers do not answer a request that waits with `Held`.
+        let once = self.decide(true).await?.acquired();
+        Ok(once.ok_or(AcquireError::Ended)?)
+    }
+
+    /// Like [`begin`](Self::begin), but does not wait: returns [`TryAcquired::Held`] if the job is
+    /// not done, and others hold its lock, for any key or period.
+    ///
+    /// # Errors
+    ///
+    /// [`OnceError`]; nothing stays behind.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the lock, if it was granted, is released in the background.
+    pub async fn try_begin(self) -> Result<TryAcquired<Once>, OnceError> {
+        self.decide(false).await
+    }
+
+    /// Runs `job` unless it is done, and records a success if it returns `Ok`. The inner result is
+    /// the job's, and has no output if the job was done.
+    ///
+    /// If the lock is lost, the job is dropped at its current await, as in [`Clerk::with_lock`].
+    /// For blocking work, use [`with_guard_blocking`](Self::with_guard_blocking).
+    ///
+    /// # Errors
+    ///
+    /// [`OnceError`], which says whether the job was begun. Its output is dropped.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `job` panics; then nothing is recorded.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, so is the job, and the lock is released in the background. If the
+    /// job has succeeded by then, that is still recorded.
+    pub async fn with_guard<T, E>(
+        self,
+        job: impl AsyncFnOnce(&OnceGuard) -> Result<T, E>,
+    ) -> Result<Result<Option<T>, E>, OnceError> {
+        let Once::Due(guard) = self.begin().await? else {
+            return Ok(Ok(None));
+        };
+        let output = tokio::select! {
+            biased;
+            reason = guard.lost() => return Err(OnceError::Lost(reason)),
+            output = job(&guard) => output,
+        };
+        guard.finish(output.is_ok()).await?;
+        Ok(output.map(Some))
+    }
+
+    /// Like [`with_guard`](Self::with_guard), on one of Tokio's blocking threads. That thread owns
+    /// the guard, as in [`Clerk::with_guard_blocking`].
+    ///
+    /// # Errors
+    ///
+    /// [`OnceError`], which says whether the job was begun. Its output is dropped.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `job` panics; then nothing is recorded.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: before the grant the request leaves the queue. After it the job runs to its end under
+    /// the lock, and a success is recorded.
+    pub async fn with_guard_blocking<T: Send + 'static, E: Send + 'static>(
+        self,
+        job: impl FnOnce(&OnceGuard) -> Result<T, E> + Send + 'static,
+    ) -> Result<Result<Option<T>, E>, OnceError> {
+        let Once::Due(guard) = self.begin().await? else {
+            return Ok(Ok(None));
+        };
+        blocking(move || {
+            guard.begin_on_thread()?;
+            let output = job(&guard);
+            // The caller's runtime may have ended. Its shutdown waits for this thread.
+            let runtime = guard.acquisition.background().clone();
+            let (tell, told) = oneshot::channel();
+            runtime.spawn(guard.finish(output.is_ok()).map(|it| tell.send(it)));
+            let finished = told.blocking_recv();
+            finished.unwrap_or(Err(OnceError::Lost(LossReason::Closed)))?;
+            Ok(output.map(Some))
+        })
+        .await
+    }
+
+    /// Like [`with_guard`](Self::with_guard), but returns none if the job was done. Prefer that:
+    /// here, the compiler does not warn if the job's error is discarded.
+    ///
+    /// # Errors
+    ///
+    /// [`OnceError`], which says whether the job was begun. Its output is dropped.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `job` panics; then nothing is recorded.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, so is the job, and the lock is released in the background.
+    pub async fn run<T, E>(
+        self,
+        job: impl AsyncFnOnce(&OnceGuard) -> Result<T, E>,
+    ) -> Result<Option<Result<T, E>>, OnceError> {
+        self.with_guard(job).await.map(Result::transpose)
+    }
+
+    async fn decide(self, waits: bool) -> Result<TryAcquired<Once>, OnceError> {
+        let decided = Driven::call(self.candidate()?.decide(waits)).await?;
+        // The guard may have waited for this poll for longer than a lease.
+        if let TryAcquired::Acquired(Once::Due(guard)) = &decided
+            && let Some(reason) = guard.loss()
+        {
+            return Err(AcquireError::from(reason).into());
+        }
+        Ok(decided)
+    }
+
+    fn candidate(self) -> Result<Candidate, OnceError> {
+        let name = self.name.map_err(AcquireError::from)?;
+        let now = self.at.unwrap_or_else(SystemTime::now);
+        Ok(Candidate {
+            record: Record::of(&name, &self.occasion, self.remember, now)?,
+            request: self.terms.begin(self.clerk)?,
+            name,
+        })
+    }
+}
+
+/// A request whose period is fixed, and whose time limit has started.
+struct Candidate {
+    request: TimedRequest,
+    name: LockName,
+    record: Record,
+}
+
+impl Candidate {
+    async fn decide(self, waits: bool) -> Result<TryAcquired<Once>, AcquireError> {
+        const DONE: TryAcquired<Once> = TryAcquired::Acquired(Once::Done);
+        if self.is_recorded(self.request.answer_limit()).await? {
+            return Ok(DONE);
+        }
+        if self.record.lifetime > Lifetime::DAY {
+            self.check_servers().await?;
+        }
+        let lock = tokio::select! {
+            biased;
+            lock = self.request.guard(&self.name, waits) => lock,
+            () = self.recorded() => return Ok(DONE),
+        };
+        // The job may have succeeded while this candidate waited behind the run of another key.
+        if matches!(lock, Err(AcquireError::TimedOut { .. }))
+            && self.is_recorded(TimeLimit::new(LAST_READ)).await == Ok(true)
+        {
+            return Ok(DONE);
+        }
+        let lock = lock?;
+        // Also without the lock: its holder may be a candidate that only reads the record.
+        if self.is_recorded(self.last_read_limit()).await? {
+            if let Some(lock) = lock {
+                // A release that fails goes on in the background.
+                let _ = timeout(LAST_READ, lock.release()).await;
+            }
+            return Ok(DONE);
+        }
+        let (clerk, record) = (self.request.clerk, self.record);
+        Ok(lock.map_or(TryAcquired::Held, |lock| {
+            TryAcquired::Acquired(Once::Due(OnceGuard {
+                lock,
+                clerk,
+                record,
+            }))
+        }))
+    }
+
+    /// Errors if a server would end a long record within a day, so that the job would run again.
+    async fn check_servers(&self) -> Result<(), AcquireError> {
+        let (shared, limit) = (&self.request.clerk.shared, self.request.answer_limit());
+        let checked = shared.ask(&Request::CheckRecords, &limit).await;
+        checked.map_err(|error| error.unavailable(limit.after))?;
+        Ok(())
+    }
+
+    /// Returns when there is a record.
+    async fn recorded(&self) {
+        // Another candidate may have the default.
+        let kept = self.record.lifetime.min(Lifetime::DAY).duration();
+        loop {
+            sleep(kept / READS_IN_RETENTION).await;
+            if self.is_recorded(self.call_limit()).await == Ok(true) {
+                return;
+            }
+        }
+    }
+
+    async fn is_recorded(&self, mut limit: TimeLimit) -> Result<bool, AcquireError> {
+        let Clerk {
+            sessions, shared, ..
+        } = &self.request.clerk;
+        loop {
+            let session = sessions.current(shared, &mut limit).await?;
+            match session.is_owned(&self.record.name, &mut limit).await? {
+                Some(is_owned) => return Ok(is_owned),
+                None => limit.resume(None),
+            }
+        }
+    }
+
+    /// A grant may come just before the time limit ends, and the read after it still needs time.
+    fn last_read_limit(&self) -> TimeLimit {
+        let limit = self.request.answer_limit();
+        if limit.deadline < limit.now + LAST_READ {
+            return TimeLimit::new(LAST_READ);
+        }
+        limit
+    }
+
+    fn call_limit(&self) -> TimeLimit {
+        TimeLimit::new(self.request.clerk.shared.timeout)
+    }
+}

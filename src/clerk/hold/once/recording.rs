@@ -1,0 +1,126 @@
+//! The recording of a job's success.
+//!
+//! Without a record the job runs again, so the recording outlasts both its caller and the lease.
+//! The lease matters only until the job has ended. After that, the servers alone know whether the
+//! job's lock still keeps the next candidate waiting, so each attempt asks them. If the lease has
+//! expired by the local clock, the record is taken in the clerk's next session.
+
+use std::time::Duration;
+
+use futures::future::join;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::Instrument as _;
+use tracing::instrument::WithSubscriber as _;
+
+use super::OnceGuard;
+use super::record::Record;
+use crate::clerk::error::{AcquireError, LossReason, OnceError, ReleaseError, Unavailable};
+use crate::clerk::hold::guard::LockGuard;
+use crate::config::{CLOSE_SESSION_TIMEOUT, RETRY_DELAY_MAX};
+use crate::types::Lifetime;
+
+impl OnceGuard {
+    /// Ends the job, and starts the task that records its success and releases its lock. Errors if
+    /// the lock was lost before the job ended.
+    pub(super) fn start_recording(
+        mut self,
+    ) -> Result<JoinHandle<Result<(), OnceError>>, OnceError> {
+        let acquisition = &mut self.lock.acquisition;
+        let open_session = acquisition.keep_session_open();
+        acquisition.stop_hold_limit();
+        if let Some(reason) = acquisition.end_guard(Instant::now()) {
+            return Err(OnceError::Lost(reason));
+        }
+        let runtime = acquisition.background().clone();
+        // The end of the caller's runtime waits for the recording, as it does for a release.
+        let pending = self.clerk.shared.exit.releases.add(None);
+        let recording = async move {
+            let _pending = pending;
+            let record = tokio::select! {
+                biased;
+                () = self.clerk.shared.closed() => Err(OnceError::Lost(LossReason::Closed)),
+                record = self.record_with_retries() => record,
+            }?;
+            drop(open_session);
+            // The record stands, and a release that fails goes on in the background.
+            let _ = join(record.release(), free(self.lock)).await;
+            Ok(())
+        };
+        Ok(runtime.spawn(recording.in_current_span().with_current_subscriber()))
+    }
+
+    async fn record_with_retries(&self) -> Result<LockGuard, OnceError> {
+        let deadline = Instant::now() + self.retry_time();
+        let mut has_warned = false;
+        loop {
+            let error = match self.record().await {
+                Ok(record) => return Ok(record),
+                Err(error) => error,
+            };
+            if !is_transient(&error) || Instant::now() >= deadline {
+                return Err(self.lock.loss().map_or(error, OnceError::Lost));
+            }
+            if !has_warned {
+                let name = self.name();
+                tracing::warn!(?name, "the job has succeeded, and waits to record that");
+                has_warned = true;
+            }
+            sleep(RETRY_DELAY_MAX).await;
+        }
+    }
+
+    /// A record is of no use after its lifetime.
+    fn retry_time(&self) -> Duration {
+        let lifetime = self.record.lifetime.min(Lifetime::DAY).duration();
+        lifetime.max(self.clerk.shared.terms.lease.duration())
+    }
+
+    async fn record(&self) -> Result<LockGuard, OnceError> {
+        // A guard learns of a break only afterwards, so the servers are asked. That also renews
+        // the session there.
+        self.lock.confirm().await.map_err(not_recorded)?;
+        let Record { name, lifetime, .. } = &self.record;
+        let mut request = self.clerk.request(name).shared();
+        if let Some(value) = lifetime.value() {
+            request = request.value(value);
+        }
+        let record = match request.try_acquire().await {
+            Ok(record) => record.acquired(),
+            Err(AcquireError::Unavailable(reason)) => return Err(OnceError::NotRecorded(reason)),
+            Err(AcquireError::Closed) => return Err(OnceError::Lost(LossReason::Closed)),
+            Err(AcquireError::Ended) => return Err(OnceError::Lost(LossReason::Broken)),
+            Err(_) => return Err(OnceError::Lost(LossReason::SessionLost)),
+        };
+        let record = record.ok_or_else(|| OnceError::RecordHeld(name.clone()))?;
+        let retained = record.retain(lifetime.retention(lifetime.duration())).await;
+        retained.map(|()| record).map_err(not_recorded)
+    }
+}
+
+/// Frees a job's lock, which the closing of its session does if that has expired meanwhile.
+async fn free(lock: LockGuard) {
+    if lock.loss() == Some(LossReason::Expired) {
+        let _ = timeout(CLOSE_SESSION_TIMEOUT, lock.acquisition.session_closed()).await;
+    } else {
+        let _ = lock.release().await;
+    }
+}
+
+/// Whether an attempt has failed only because no server answered in time.
+fn is_transient(error: &OnceError) -> bool {
+    match error {
+        OnceError::NotRecorded(reason @ Unavailable::Unanswered { .. }) => reason.is_outage(),
+        // The session expired between taking the record and retaining it.
+        OnceError::Lost(LossReason::Expired) => true,
+        _ => false,
+    }
+}
+
+fn not_recorded(error: ReleaseError) -> OnceError {
+    match error {
+        ReleaseError::Unavailable { reason, .. } => OnceError::NotRecorded(reason),
+        ReleaseError::Lost(reason) => OnceError::Lost(reason),
+        _ => OnceError::Lost(LossReason::Broken),
+    }
+}
