@@ -41,12 +41,15 @@ fn run(bytes: u64, grants_in_step: u64) -> (Duration, Vec<u64>) {
         seq: Seq(seq),
         first_incomplete: Seq(seq),
     };
-    let (mode, waits) = (LockMode::Exclusive, true);
+    let mode = LockMode::Exclusive;
+    let waits = true;
     let options = AcquireOptions { mode, waits };
-    let (begun, mut resident) = (Instant::now(), Vec::new());
+    let begun = Instant::now();
+    let mut resident = Vec::new();
     for grant in 0..STEPS * grants_in_step {
         let name = LockName::new(format!("orders/{grant}")).expect("a short name");
-        let (first, id) = (id(2 * grant), id(2 * grant + 1));
+        let first = id(2 * grant);
+        let id = id(2 * grant + 1);
         let acquire = Command::Acquire {
             id: first,
             name,

@@ -73,7 +73,8 @@ async fn second_holder() -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
     let path = directory.path();
 
-    let (program, servers) = (env::current_exe()?, pair.servers().to_string());
+    let program = env::current_exe()?;
+    let servers = pair.servers().to_string();
     let args = ["first".as_ref(), servers.as_ref(), path.as_os_str()];
     let mut first = Process::start("the first holder", &program, args, path.join("first.log"))?;
     wait_until_it_stops(&first)?;

@@ -77,7 +77,8 @@ impl FileKind {
         let limit = self.max_mebibytes << 20;
         let mut bytes = Vec::new();
         if file.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit {
-            let (name, limit) = (self.name, self.max_mebibytes);
+            let name = self.name;
+            let limit = self.max_mebibytes;
             let problem = format!("the {name} file must not be larger than {limit} MiB");
             return Err(io::Error::new(ErrorKind::FileTooLarge, problem));
         }

@@ -72,7 +72,8 @@ fn a_client_brings_nothing_of_the_programs_and_the_server() {
 #[cfg_attr(not(target_os = "linux"), ignore = "other systems have other features")]
 fn the_tests_reuse_what_cargo_run_has_compiled() {
     let crates = |edges| tree(&["--edges", edges, "--format", "{lib} {f}"]);
-    let (of_run, of_tests) = (crates("normal,build"), crates("normal,build,dev"));
+    let of_run = crates("normal,build");
+    let of_tests = crates("normal,build,dev");
     assert!(of_run.iter().any(|it| it.starts_with("tokio ")));
     let rebuilt: Vec<_> = of_run.difference(&of_tests).collect();
     assert!(

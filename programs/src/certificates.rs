@@ -202,7 +202,8 @@ impl Authority {
         // Several URIs can have the same file name.
         let has_name = |it: Issued| it.names.iter().any(|it| name_text(it) == name);
         if file_stem(name) != name && !Issued::parse(&cert).is_some_and(has_name) {
-            let (path, name) = (files.cert, name.to_owned());
+            let path = files.cert;
+            let name = name.to_owned();
             return Err(CertificateError::OtherName { path, name });
         }
         Ok((files, cert))

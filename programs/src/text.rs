@@ -13,7 +13,8 @@ pub(super) fn counted(count: u64, noun: &str) -> String {
 /// Describes a load: `8 clerks with 4 calls in flight each`.
 pub(super) fn load(clerks: u64, in_flight: u64) -> String {
     let each = if clerks == 1 { "" } else { " each" };
-    let (clerks, calls) = (counted(clerks, "clerk"), counted(in_flight, "call"));
+    let clerks = counted(clerks, "clerk");
+    let calls = counted(in_flight, "call");
     format!("{clerks} with {calls} in flight{each}")
 }
 

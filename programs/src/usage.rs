@@ -64,10 +64,8 @@ fn number(error: &Error) -> Option<String> {
         Some(ContextValue::String(text)) => Some(text.as_str()),
         _ => None,
     };
-    let (value, arg) = (
-        text(ContextKind::InvalidValue)?,
-        text(ContextKind::InvalidArg)?,
-    );
+    let value = text(ContextKind::InvalidValue)?;
+    let arg = text(ContextKind::InvalidArg)?;
     Some(format!(
         "invalid value '{value}' for '{arg}': {expected}\n\nFor more information, try '--help'.\n"
     ))

@@ -132,7 +132,8 @@ impl Survey {
         let mut seen = BTreeMap::new();
         for (one, (_, it)) in addresses.iter().zip(&servers) {
             if let Some(other) = seen.insert(it.member, one) {
-                let (one, other) = (one.clone(), other.clone());
+                let one = one.clone();
+                let other = other.clone();
                 return Err(FormError::SameServer { one, other });
             }
         }
@@ -268,7 +269,8 @@ async fn ask(
         check_advertised(network, address, &it, deadline).await?;
         Ok((client, it))
     };
-    let (asked, address) = (asked.await, address.clone());
+    let asked = asked.await;
+    let address = address.clone();
     asked.map_err(|error| match error {
         ReachError::Dial(DialError::Rejected(why @ Rejection::NotAdmin)) => {
             FormError::Denied { address, why }

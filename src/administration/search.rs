@@ -78,7 +78,8 @@ impl Search {
     /// Returns a leader that a majority follows.
     pub(super) async fn leader(&mut self, mut deadline: Instant) -> Result<Leader, CommandError> {
         let mut attempts = FuturesUnordered::new();
-        let (mut started, mut found) = (0, None);
+        let mut started = 0;
+        let mut found = None;
         let mut has_replied = vec![self.has_found; self.listed];
         while found.is_none() || has_replied.contains(&false) {
             attempts.extend((started..self.servers.len()).map(|it| self.ask(it, Duration::ZERO)));
@@ -109,8 +110,10 @@ impl Search {
         index: usize,
         after: Duration,
     ) -> impl Future<Output = (usize, Result<Reply, ReachError>)> + use<> {
-        let (network, server) = (self.network.clone(), &self.servers[index]);
-        let (address, limit) = (server.address.clone(), server.attempt_timeout);
+        let network = self.network.clone();
+        let server = &self.servers[index];
+        let address = server.address.clone();
+        let limit = server.attempt_timeout;
         let asked = async move {
             let client = connect(&network, &address).await?;
             let asked = try_join(

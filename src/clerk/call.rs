@@ -72,7 +72,8 @@ impl ServerList {
         now: Instant,
         deadline: Instant,
     ) -> Result<Answer, AskError> {
-        let (servers, request) = (self.clone(), request.clone());
+        let servers = self.clone();
+        let request = request.clone();
         let mut limit = TimeLimit::between(now, deadline);
         Driven::call(async move {
             let _permit = servers.acquire_permit(&mut limit).await?;
@@ -101,10 +102,8 @@ impl ServerList {
     ) -> Result<(), AskError> {
         // The closing of a session may outlast that of its clerk, which leaves no connection.
         let reconnected = self.is_disconnected().then(|| self.successor.of(self));
-        let (servers, request) = (
-            reconnected.as_ref().unwrap_or(self),
-            Request::CloseSession { client, session },
-        );
+        let servers = reconnected.as_ref().unwrap_or(self);
+        let request = Request::CloseSession { client, session };
         let closed = Box::pin(servers.send(&request, &limit)).await;
         (closed.map(drop))
             .inspect_err(|error| tracing::debug!(%session, ?error, "could not close the session"))
@@ -150,7 +149,8 @@ impl ServerList {
         limit: &TimeLimit,
     ) -> Option<(Route, Reply<'a>)> {
         let route = self.route()?;
-        let (live, ends) = (route.live.clone(), limit.deadline);
+        let live = route.live.clone();
+        let ends = limit.deadline;
         Some((route, async move { live.ask(request, ends).await }.boxed()))
     }
 

@@ -268,7 +268,8 @@ mod tests {
             (Error::Connect(connect), false, text)
         );
         for call in [CallError::Closed, CallError::SessionLost] {
-            let (text, happened) = (call.to_string(), call.may_have_happened());
+            let text = call.to_string();
+            let happened = call.may_have_happened();
             assert_eq!(converted(call.clone()), (Error::Call(call), happened, text));
         }
         let acquire = AcquireError::SessionLost;
@@ -293,7 +294,8 @@ mod tests {
             WithLockError::NotHeld,
             WithLockError::Acquire(AcquireError::Closed),
         ] {
-            let (text, was_begun) = (work.to_string(), work.was_begun());
+            let text = work.to_string();
+            let was_begun = work.was_begun();
             assert_eq!(
                 converted(work.clone()),
                 (Error::WithLock(work), was_begun, text)

@@ -219,7 +219,8 @@ impl Shared {
         limit: &mut TimeLimit,
     ) -> Result<Arc<T>, AskError> {
         loop {
-            let (is_ours, begun) = (AtomicBool::new(false), *limit);
+            let is_ours = AtomicBool::new(false);
+            let begun = *limit;
             let mut opening = pin!(current.get(is_usable, || {
                 is_ours.store(true, SeqCst);
                 self.in_task(open(begun), begun.deadline)
@@ -263,7 +264,8 @@ impl Shared {
         terms: Option<Arc<SessionTerms>>,
         limit: TimeLimit,
     ) -> Result<Opened, AskError> {
-        let (request, is_first) = (Request::OpenSession { client, terms }, self.dial_if_first());
+        let request = Request::OpenSession { client, terms };
+        let is_first = self.dial_if_first();
         let opened: Opened = typed(self.servers.send(&request, &limit).await?);
         if is_first {
             let close = self.clone().discard(client, opened.session);

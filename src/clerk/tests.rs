@@ -119,7 +119,8 @@ struct Distant {
 
 impl Distant {
     fn new(network: &MemoryNetwork, delay: fn(&str, usize) -> Duration) -> Arc<Self> {
-        let (network, dials) = (network.clone(), Mutex::default());
+        let network = network.clone();
+        let dials = Mutex::default();
         Arc::new(Self {
             network,
             delay,

@@ -30,7 +30,8 @@ mod tests {
     /// A paused clock advances only when the runtime would park.
     #[tokio::test(start_paused = true)]
     async fn the_runtime_parks_only_after_the_window() {
-        let (window, begun) = (Duration::from_millis(50), Instant::now());
+        let window = Duration::from_millis(50);
+        let begun = Instant::now();
         assert!(timeout(window, busy_poll(window)).await.is_err());
         assert!(begun.elapsed() >= window);
     }

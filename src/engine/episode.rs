@@ -50,7 +50,8 @@ mod tests {
 
     #[test]
     fn a_problem_is_logged_after_two_seconds_then_every_minute_and_once_at_its_end() {
-        let (mut episode, start) = (Episode::default(), Instant::now());
+        let mut episode = Episode::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let warnings = (0..130).filter_map(|second| episode.lasts(at(second)));
         let warnings: Vec<_> = warnings.map(|age| age.to_string()).collect();

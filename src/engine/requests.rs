@@ -172,7 +172,8 @@ impl Requests {
         mut batch: Batch,
         trace: RequestTrace,
     ) -> impl Future<Output = Answers> + Send {
-        let (count, permits) = (batch.len(), self.admission.admit(&mut batch));
+        let count = batch.len();
+        let permits = self.admission.admit(&mut batch);
         let (to, answers) = oneshot::channel();
         let message = FromClient::Requests(Submitted {
             via,
@@ -269,7 +270,8 @@ mod tests {
     #[tokio::test]
     async fn calls_above_the_limit_are_refused_one_by_one_and_renewals_never() {
         let (requests, mut inbox) = Requests::new(&limits(2));
-        let (client, session) = (ClientId::from_u128(1), SessionId(1));
+        let client = ClientId::from_u128(1);
+        let session = SessionId(1);
         let call = || {
             Ok(Request::OpenSession {
                 client,

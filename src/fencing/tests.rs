@@ -208,7 +208,8 @@ fn from_many_threads(tokens: u64, write: impl Fn(Token) + Sync) {
     let together = Barrier::new(THREADS);
     thread::scope(|scope| {
         for number in 0..THREADS {
-            let (write, together) = (&write, &together);
+            let write = &write;
+            let together = &together;
             scope.spawn(move || {
                 together.wait();
                 for step in 0..tokens {
@@ -285,7 +286,8 @@ mod properties {
             for token in tokens {
                 let admitted = fence.admit(Token::new(token));
                 let expected = if token < highest {
-                    let (presented, highest) = (Token::new(token), Token::new(highest));
+                    let presented = Token::new(token);
+                    let highest = Token::new(highest);
                     Err(Stale { presented, highest })
                 } else {
                     Ok(())

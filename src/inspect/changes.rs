@@ -96,7 +96,8 @@ impl LockEvent {
 /// that were undone between the two are not reported.
 #[must_use]
 pub fn changes(before: &[LockInfo], after: &[LockInfo]) -> Vec<LockChange> {
-    let (before, after) = (by_name(before), by_name(after));
+    let before = by_name(before);
+    let after = by_name(after);
     let mut names: Vec<_> = before.keys().chain(after.keys()).copied().collect();
     names.sort_unstable();
     names.dedup();

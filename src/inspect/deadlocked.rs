@@ -81,7 +81,8 @@ fn kept_out<'a>(
         .filter(|holder| deadlocked.contains(&holder.session))
         .collect();
     // Waiters ahead in the queue get the lock first.
-    let (mut tolerated, mut heaviest) = (u32::MAX, 0);
+    let mut tolerated = u32::MAX;
+    let mut heaviest = 0;
     lock.queue().filter_map(move |waiter| {
         tolerated = tolerated.min(waiter.mode.most_holders().saturating_sub(waiter.weight));
         heaviest = waiter.weight.max(heaviest);

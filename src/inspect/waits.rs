@@ -81,7 +81,8 @@ impl WaitGraph {
 
     fn follow(&mut self, name: &LockName, map: &WaitMap<'_>) {
         let mut next = VecDeque::from([name]);
-        let (mut locks_seen, mut waits_seen) = (BTreeSet::from([name]), BTreeSet::new());
+        let mut locks_seen = BTreeSet::from([name]);
+        let mut waits_seen = BTreeSet::new();
         while let Some(name) = next.pop_front() {
             let Some(lock) = map.lock(name) else {
                 self.locks.push(free(name));

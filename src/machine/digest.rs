@@ -199,7 +199,8 @@ pub(super) fn of_queue_entry(lock: EntryHash, ticket: Ticket, entry: &QueueEntry
 }
 
 pub(super) fn of_value(request: &AcquireRequest, value: &LockValue) -> EntryHash {
-    let (session, seq) = (request.session.0.to_le_bytes(), request.seq.0.to_le_bytes());
+    let session = request.session.0.to_le_bytes();
+    let seq = request.seq.0.to_le_bytes();
     EntryHash::new(Kind::Value, &[&session, &seq, value.as_bytes()].concat())
 }
 

@@ -31,7 +31,8 @@ impl Machine {
     pub fn show_without_attributes(&self, name: &LockName) -> LockInfo {
         let mut lock = self.info(name, self.locks.entry(name), MAX_ENTRIES_SHOWN);
         for entry in &mut lock.entries {
-            (entry.weight, entry.value) = (1, None);
+            entry.weight = 1;
+            entry.value = None;
         }
         Self::truncated(lock)
     }
@@ -53,7 +54,8 @@ impl Machine {
     #[must_use]
     pub fn list(&self, is_listed: &impl Fn(&LockName) -> bool, from: &Cursor) -> Page {
         let mut room = MAX_PAGE_BYTES;
-        let (mut locks, mut next) = (Vec::new(), from.clone());
+        let mut locks = Vec::new();
+        let mut next = from.clone();
         let mut visited = 0;
         while visited < LOCKS_LISTED {
             let shard = usize::try_from(next.shard).ok();

@@ -398,7 +398,8 @@ impl Machine {
 
     /// The time that a retained lock had left when that was last replicated.
     pub(crate) fn time_left(&self, token: Token) -> Option<Duration> {
-        let (left, record) = (self.retention(token)?, self.record_lifetime(token));
+        let left = self.retention(token)?;
+        let record = self.record_lifetime(token);
         Some(record.map_or_else(|| left.duration(), |it| it.time_left(left)))
     }
 

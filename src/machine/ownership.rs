@@ -314,7 +314,9 @@ impl Machine {
     /// holders whose lock has become contended.
     pub(super) fn grant_and_notify(&mut self, name: &LockName, step: &mut Step<'_>) {
         let issuer = step.issuer;
-        let (op, revision, sessions) = (self.op, &mut self.revision, &mut self.sessions);
+        let op = self.op;
+        let revision = &mut self.revision;
+        let sessions = &mut self.sessions;
         let next_revision = || revision_after(revision, op, issuer);
         let locks = &mut self.locks;
         locks.grant_waiters(name, self.clock, next_revision, |ticket, request, grant| {

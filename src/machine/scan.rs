@@ -49,7 +49,9 @@ impl Machine {
             mut shard,
             mut entry,
         } = from;
-        let (mut page, mut bytes, mut visited) = (Vec::new(), 0, 0);
+        let mut page = Vec::new();
+        let mut bytes = 0;
+        let mut visited = 0;
         while visited < LOCKS_LISTED {
             let locks = match (scope, self.locks.shard(shard as usize)) {
                 (Scope::Holders(name), _) if shard == 0 => {
@@ -77,7 +79,8 @@ impl Machine {
                     page.push(update);
                 }
             }
-            (shard, entry) = (shard + 1, None);
+            shard = shard + 1;
+            entry = None;
         }
         (page, Some(ScanCursor { shard, entry }))
     }

@@ -177,7 +177,8 @@ impl Snapshot {
         &mut self,
         room: &mut usize,
     ) -> (Vec<UnownedLock>, Vec<(LockName, Ticket, QueueEntry)>) {
-        let (mut locks, mut entries) = (Vec::new(), Vec::new());
+        let mut locks = Vec::new();
+        let mut entries = Vec::new();
         while let Some((name, entry)) = self.locks.peek() {
             if self.begun.is_none()
                 && let Some(Unowned { identity }) = unowned(entry)
@@ -304,7 +305,8 @@ impl SnapshotReceiver {
             if !self.machine.locks.insert(&name, ticket, entry) {
                 return Err(SnapshotError::Malformed);
             }
-            let (request, at) = (entry.request, (name, ticket));
+            let request = entry.request;
+            let at = (name, ticket);
             let sessions = &mut self.machine.sessions;
             sessions.insert(request.session, request.seq, at, entry.grant);
         }

@@ -150,13 +150,15 @@ impl<E: Envelope> Batcher<E> {
     /// Queues a request for the next batch; none if it travels alone, or the queue is full.
     pub(crate) fn enqueue(&self, request: &Request) -> Option<PendingReply> {
         let room = self.may_batch(request).then(|| self.queue.try_reserve())?;
-        let (room, (to, reply)) = (room.ok()?, self.channel());
+        let room = room.ok()?;
+        let (to, reply) = self.channel();
         room.send(Queued::Small(request.clone(), to));
         Some(PendingReply(reply))
     }
 
     fn channel<T>(&self) -> (oneshot::Sender<T>, Receiver<T>) {
-        let ((to, from), abandoned) = (oneshot::channel(), Some(self.abandoned.clone()));
+        let (to, from) = oneshot::channel();
+        let abandoned = Some(self.abandoned.clone());
         (to, Receiver { from, abandoned })
     }
 

@@ -58,7 +58,8 @@ impl<Req: Serialize + Kind, Resp: DeserializeOwned + Kind, T> Pipeline<Req, Resp
         message: Req,
         waiter: T,
     ) -> Result<(), (T, RpcError)> {
-        let (id, kind) = (self.next_id, message.kind());
+        let id = self.next_id;
+        let kind = message.kind();
         self.next_id += 1;
         let request = ClientMessage::Request(Request {
             context,

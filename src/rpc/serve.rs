@@ -191,7 +191,8 @@ where
         request: Request<Req>,
         start: &impl Fn(Request<Req>, Cost, AbortRegistration) -> Handler,
     ) {
-        let (id, cost) = (request.id, (self.cost)(&request.message));
+        let id = request.id;
+        let cost = (self.cost)(&request.message);
         // One response answers both.
         if self.in_flight.contains_key(&id) {
             return;
@@ -200,7 +201,8 @@ where
         if is_shed || self.pending.count() >= self.most {
             self.pending.note_throttled();
             let refusal = ServerError::new(io::ErrorKind::WouldBlock, THROTTLED.into());
-            let (cost, message) = (Cost::Requests(1), Some(Err(refusal)));
+            let cost = Cost::Requests(1);
+            let message = Some(Err(refusal));
             self.pending.add(cost);
             return self.answered.push_back(Answered { id, cost, message });
         }

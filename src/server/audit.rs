@@ -21,7 +21,8 @@ pub(super) fn denied(
     denial: Denial,
 ) {
     let lock = lock.map(LockName::as_str);
-    let (identity, credentials) = (caller.name(), caller.credentials());
+    let identity = caller.name();
+    let credentials = caller.credentials();
     let kind = format!("{credentials} {denial} {lock:?}");
     if let Some(skipped) = caller.tenant.denials.pass(&kind) {
         tracing::warn!(

@@ -260,7 +260,8 @@ impl Server {
             ..config
         };
         let listener = listen(&*config.network, config.listen_addr()).await?;
-        let (warnings, observer) = (Arc::default(), Observer::default());
+        let warnings = Arc::default();
+        let observer = Observer::default();
         let engine = config.engine(RunId::random(), &warnings, observer.metrics());
         Ok(Self {
             me: Some(config.me),

@@ -146,7 +146,8 @@ mod tests {
 
     #[test]
     fn the_locks_of_a_lost_session_are_not_counted_with_those_of_the_next() {
-        let (times, metrics) = (OwnedTimes::default(), Metrics::default());
+        let times = OwnedTimes::default();
+        let metrics = Metrics::default();
         let note = |kind, session, answer| {
             let request = OwnedRequest {
                 session: SessionId(session),

@@ -127,7 +127,8 @@ impl RequestHandler for ClientHandler {
         let is_timed = self.shared.timing.slow_request.is_some();
         let trace = RequestTrace::begin(trace, is_timed);
         let is_alone = requests.len() == 1;
-        let (mut timers, mut breaks) = (Vec::new(), Vec::new());
+        let mut timers = Vec::new();
+        let mut breaks = Vec::new();
         let admit = |(index, mut request): (usize, Request)| {
             // Otherwise the answers might not fit into a frame.
             if index >= MAX_BATCH_REQUESTS || !(is_alone || request.class() == Class::Small) {
@@ -143,7 +144,8 @@ impl RequestHandler for ClientHandler {
         let batch = requests.into_iter().enumerate().map(admit).collect();
         let answers = self.shared.engine.submit_batch(batch, trace);
         answers.inspect(move |answers| {
-            let (caller, address) = (self.caller.as_deref(), &self.address);
+            let caller = self.caller.as_deref();
+            let address = &self.address;
             for (index, timer) in timers {
                 timer.end(&answers[index], address, &self.owned_times);
             }

@@ -93,12 +93,14 @@ mod tests {
 
     #[tokio::test]
     async fn other_tasks_run_between_slices_and_every_client_gets_its_turn() {
-        let (scheduler, served) = (Arc::new(Scheduler::new()), Arc::<AtomicUsize>::default());
+        let scheduler = Arc::new(Scheduler::new());
+        let served = Arc::<AtomicUsize>::default();
         let running = scheduler.clone();
         tokio::spawn(async move { running.run(|_, _| {}).await });
         let mut clients = JoinSet::new();
         for _ in 0..20 * SLICE {
-            let (scheduler, served) = (scheduler.clone(), served.clone());
+            let scheduler = scheduler.clone();
+            let served = served.clone();
             let work = async move { served.fetch_add(1, Relaxed) };
             clients.spawn(async move { scheduler.in_turns(pin!(work)).await });
         }

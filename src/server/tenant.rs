@@ -103,7 +103,8 @@ mod tests {
     #[test]
     fn calls_come_at_once_or_evenly_up_to_their_rate() {
         let per_second = NonZeroU32::new(50).expect("not zero");
-        let (mut rate, begun) = (Rate::default(), Instant::now());
+        let mut rate = Rate::default();
+        let begun = Instant::now();
         let mut admitted_at = |millis: u64| {
             let now = begun + Duration::from_millis(millis);
             (0..200).filter(|_| rate.admits(now, per_second)).count()

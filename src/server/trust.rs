@@ -91,7 +91,8 @@ impl Trust {
     /// Without an access policy, every certificate is one of an administrator.
     #[cfg(feature = "tls")]
     pub fn administrator(&self, stream: &Stream) -> impl Fn() -> bool + Send + Sync + use<> {
-        let (access, security) = (self.access.clone(), stream.shared_security());
+        let access = self.access.clone();
+        let security = stream.shared_security();
         move || {
             let security = security.as_deref().and_then(OnceLock::get);
             let may = |access: &Access| access.caller(credentials(security)).is_admin();
@@ -112,7 +113,9 @@ impl Trust {
         };
         #[cfg(feature = "tls")]
         if let (Some(tls), Some(Security::Tls { chain, helper, .. })) = (&self.tls, security) {
-            let (tls, chain, helper) = (tls.clone(), chain.clone(), helper.clone());
+            let tls = tls.clone();
+            let chain = chain.clone();
+            let helper = helper.clone();
             return Box::pin(async move {
                 tokio::select! {
                     biased;

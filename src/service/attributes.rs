@@ -39,7 +39,8 @@ impl AcquireAttributes {
     ///
     /// [`Refusal::Overweight`] if the weight exceeds the permits of `mode`.
     pub const fn check(&self, mode: LockMode) -> Result<(), Refusal> {
-        let (weight, permits) = (self.weight.get(), mode.most_holders());
+        let weight = self.weight.get();
+        let permits = mode.most_holders();
         if weight > permits {
             return Err(Refusal::Overweight { weight, permits });
         }

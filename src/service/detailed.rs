@@ -35,7 +35,8 @@ pub trait HasAttributes {
 
 impl<T: HasAttributes + Serialize> Serialize for Detailed<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let (mut trailer, mut position) = (Trailer::new(), 0);
+        let mut trailer = Trailer::new();
+        let mut position = 0;
         self.0.visit_attributes(&mut |attributes| {
             if !attributes.is_default() {
                 trailer.push((position, attributes));
@@ -49,7 +50,8 @@ impl<T: HasAttributes + Serialize> Serialize for Detailed<T> {
 impl<'de, T: HasAttributes + Deserialize<'de>> Deserialize<'de> for Detailed<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let (mut message, trailer) = <(T, Trailer)>::deserialize(deserializer)?;
-        let (mut trailer, mut position) = (trailer.into_iter().peekable(), 0);
+        let mut trailer = trailer.into_iter().peekable();
+        let mut position = 0;
         message.restore_attributes(&mut || {
             let found = trailer.next_if(|(at, _)| *at == position);
             position += 1;
@@ -69,7 +71,8 @@ impl HasAttributes for QueueEntryInfo {
 
     fn restore_attributes(&mut self, next: &mut dyn FnMut() -> AcquireAttributes) {
         let AcquireAttributes { weight, value } = next();
-        (self.weight, self.value) = (weight.get(), value);
+        self.weight = weight.get();
+        self.value = value;
     }
 }
 

@@ -135,10 +135,13 @@ pub(crate) async fn read_history<F, E>(
 where
     F: Future<Output = Result<Box<HistoryPage>, E>>,
 {
-    let (mut grants, mut before, mut complete_since) = (Vec::new(), None, UnixTime(0));
+    let mut grants = Vec::new();
+    let mut before = None;
+    let mut complete_since = UnixTime(0);
     // One more than `most` tells whether there are more.
     while let Some(missing) = most.checked_sub(grants.len()) {
-        let (scope, most) = (scope.clone(), (missing as u64).saturating_add(1));
+        let scope = scope.clone();
+        let most = (missing as u64).saturating_add(1);
         let request = HistoryRequest {
             scope,
             before,

@@ -55,7 +55,8 @@ where
 
 /// Panics with an explanation if Tokio's clock is paused, which Tokio has no function to tell.
 pub(super) fn expect_running_clock() {
-    let (by_tokio, by_system) = (tokio::time::Instant::now(), Instant::now());
+    let by_tokio = tokio::time::Instant::now();
+    let by_system = Instant::now();
     while by_system.elapsed().is_zero() {
         std::hint::spin_loop();
     }

@@ -258,7 +258,8 @@ fn interleaved(addrs: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let (same, other): (Vec<_>, Vec<_>) = addrs
         .into_iter()
         .partition(|addr| addr.is_ipv4() == first_is_v4);
-    let (mut next, mut after) = (same.into_iter(), other.into_iter());
+    let mut next = same.into_iter();
+    let mut after = other.into_iter();
     let mut in_turn = Vec::new();
     while let Some(addr) = next.next() {
         in_turn.push(addr);

@@ -35,7 +35,8 @@ where
     let mut failures = Vec::new();
     let mut look_up = std::pin::pin!(look_up.fuse());
     let mut looked_up = None;
-    let (mut next_due, mut give_up) = (Instant::now(), Instant::now());
+    let mut next_due = Instant::now();
+    let mut give_up = Instant::now();
     loop {
         if (dials.is_empty() || Instant::now() >= next_due)
             && let Some(addr) = waiting.pop_front()
@@ -119,7 +120,8 @@ fn conclude(mut failures: Vec<io::Error>, looked_up: io::Result<()>) -> io::Erro
     if let Some(failure) = first(Failure::Own).or_else(|| first(Failure::Silent)) {
         return failure;
     }
-    let (refused, elsewhere) = (first(Failure::Refused), first(Failure::NotFromHere));
+    let refused = first(Failure::Refused);
+    let elsewhere = first(Failure::NotFromHere);
     let unsure = looked_up.err().or(elsewhere);
     match (refused, unsure) {
         (Some(refused), None) => refused,

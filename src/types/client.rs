@@ -121,8 +121,10 @@ impl ClientId {
     /// identity, which then fits any other.
     #[must_use]
     pub const fn is_same(self, other: Self) -> bool {
-        let (one, other) = (self.as_u128(), other.as_u128());
-        let (one_identity, other_identity) = (one & Self::IDENTITY, other & Self::IDENTITY);
+        let one = self.as_u128();
+        let other = other.as_u128();
+        let one_identity = one & Self::IDENTITY;
+        let other_identity = other & Self::IDENTITY;
         one & !Self::IDENTITY == other & !Self::IDENTITY
             && (one_identity == other_identity || one_identity == 0 || other_identity == 0)
     }

@@ -178,7 +178,8 @@ fn a_thread_publishes_observes_and_watches_values_and_weights() {
     let cluster = fixture.runtime.block_on(Cluster::start(3));
     for servers in [fixture.servers(), cluster.servers().clone()] {
         let clerk = Clerk::connect(servers).expect("a server answers");
-        let (mut states, mut events) = (clerk.observe("pool"), clerk.watch("po"));
+        let mut states = clerk.observe("pool");
+        let mut events = clerk.watch("po");
         assert_eq!(states.next(), Some(Ok(vec![])));
         assert_eq!(states.next_within(Duration::from_millis(20)), Ok(None));
         let mut expect = |event: &str, value: Option<&str>| {
@@ -222,7 +223,8 @@ fn threads_run_a_job_once_take_any_lock_and_pass_a_ticket_on_both_engines() {
     let cluster = fixture.runtime.block_on(Cluster::start(3));
     for servers in [fixture.servers(), cluster.servers().clone()] {
         let connect = || Clerk::connect(servers.clone()).expect("a server answers");
-        let (alice, bob) = (connect(), connect());
+        let alice = connect();
+        let bob = connect();
         let job = || alice.once_per("job", LONG).at(UNIX_EPOCH + LONG * 3 / 2);
         assert_eq!(job().run(|_| Err::<(), _>(1)), Ok(Some(Err(1))));
         let period = job().run(|guard| {

@@ -58,7 +58,8 @@ async fn tasks_share_a_grant_for_as_long_as_nobody_else_waits_and_the_last_relea
 async fn another_client_gets_the_lock_after_a_turn() {
     let (_server, mutex, other) = start().await;
     let mut guard = mutex.lock().await.expect("granted");
-    let (token, granted) = (guard.token(), Instant::now());
+    let token = guard.token();
+    let granted = Instant::now();
     let waiter = tokio::spawn(async move { other.acquire("x").await.map(|it| it.token()) });
     while guard.token() == token {
         assert!(granted.elapsed() < TURN, "it was passed on after its turn");

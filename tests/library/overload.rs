@@ -28,7 +28,8 @@ async fn opens(client: &LockServiceClient, has_lease: bool) -> bool {
 /// Lets all `clients` renew at once, while each turn of the runtime takes `step`.
 async fn renew(clients: &[LockServiceClient], step: Duration) {
     let renew = |it: &LockServiceClient| {
-        let (client, id) = (it.clone(), ClientId::random());
+        let client = it.clone();
+        let id = ClientId::random();
         async move {
             client
                 .keep_alive(without_deadline(), id, SessionId(1))
@@ -65,7 +66,8 @@ async fn sessions_with_a_lease_are_refused_only_while_many_renewals_wait_long() 
         LockServiceClient::new(Config::default(), transport).spawn()
     };
     let clients = join_all((0..800).map(connect)).await;
-    let ([short, long], newcomer) = ([1, 100].map(Duration::from_millis), &clients[0]);
+    let [short, long] = [1, 100].map(Duration::from_millis);
+    let newcomer = &clients[0];
     renew(&clients, short).await;
     renew(&clients[..100], long).await;
     let arrivals = join_all(clients.iter().map(|it| opens(it, true)));

@@ -74,7 +74,8 @@ fn work(clerks: &[RecordedClerk], over: &Arc<AtomicUsize>) -> JoinSet<()> {
     let mut work = JoinSet::new();
     for (number, clerk) in clerks.iter().enumerate() {
         for lane in 0..CALLS_IN_FLIGHT {
-            let (clerk, over) = (clerk.clone(), over.clone());
+            let clerk = clerk.clone();
+            let over = over.clone();
             work.spawn(async move {
                 for call in 0..CALLS / clerk_lanes() {
                     let name = NAMES[(number + lane + call) % NAMES.len()];

@@ -19,7 +19,8 @@ crate::shapes! {
 /// The drop wakes the task that releases, and no other worker steals that from a blocked one.
 fn a_task_that_drops_its_guard_and_then_computes_frees_the_lock(program: &Program) {
     program.runtime().block_on(async {
-        let (clerk, program) = (program.clerk().await, program.clone());
+        let clerk = program.clerk().await;
+        let program = program.clone();
         let task = tokio::spawn(async move {
             let guard = clerk.acquire(program.job()).await.expect("it is free");
             // The clerk's tasks go idle.
@@ -59,8 +60,10 @@ fn a_blocking_job_is_recorded_although_its_caller_and_its_runtime_have_gone(prog
     // Outside the program's prefix, as the record stays.
     let name = format!("jobs/{}", program.job());
     program.runtime().block_on(async {
-        let ((begun, has_begun), (cancelled, is_cancelled)) = (channel(), sync_channel(1));
-        let (job, program) = (program.clerk().await.once(&name, "key"), program.clone());
+        let (begun, has_begun) = channel();
+        let (cancelled, is_cancelled) = sync_channel(1);
+        let job = program.clerk().await.once(&name, "key");
+        let program = program.clone();
         let caller = tokio::spawn(job.with_guard_blocking(move |guard| {
             begun.send(()).expect("main waits");
             is_cancelled.recv().expect("main cancels");

@@ -83,16 +83,19 @@ async fn work_under_lock(program: Program, clerk: Clerk, begun: oneshot::Sender<
 
 fn a_task_that_the_shutdown_drops_keeps_its_lock_for_its_blocking_work(program: &Program) {
     program.runtime().block_on(async {
-        let (clerk, (begun, has_begun)) = (program.clerk_with_short_lease().await, channel());
+        let clerk = program.clerk_with_short_lease().await;
+        let (begun, has_begun) = channel();
         tokio::spawn(work_under_lock(program.clone(), clerk, begun));
         has_begun.await.expect("it begins");
     });
 }
 
 fn a_local_task_that_the_shutdown_drops_keeps_its_lock_for_its_blocking_work(program: &Program) {
-    let (runtime, tasks) = (program.runtime(), LocalSet::new());
+    let runtime = program.runtime();
+    let tasks = LocalSet::new();
     tasks.block_on(&runtime, async {
-        let (clerk, (begun, has_begun)) = (program.clerk_with_short_lease().await, channel());
+        let clerk = program.clerk_with_short_lease().await;
+        let (begun, has_begun) = channel();
         tasks.spawn_local(work_under_lock(program.clone(), clerk, begun));
         has_begun.await.expect("it begins");
     });
@@ -100,7 +103,8 @@ fn a_local_task_that_the_shutdown_drops_keeps_its_lock_for_its_blocking_work(pro
 
 fn a_static_clerk_frees_the_lock_of_a_dropped_task_after_a_lease(program: &Program) {
     program.runtime().block_on(async {
-        let (clerk, (begun, has_begun)) = (program.clerk_with_short_lease().await, channel());
+        let clerk = program.clerk_with_short_lease().await;
+        let (begun, has_begun) = channel();
         let clerk = CLERK.get_or_init(|| clerk).clone();
         tokio::spawn(work_under_lock(program.clone(), clerk, begun));
         has_begun.await.expect("it begins");
@@ -110,13 +114,12 @@ fn a_static_clerk_frees_the_lock_of_a_dropped_task_after_a_lease(program: &Progr
 
 fn a_blocking_task_that_owns_its_guard_outlasts_main_and_its_lease(program: &Program) {
     program.runtime().block_on(async {
-        let (short, long) = (
-            program.clerk_with_short_lease().await,
-            program.clerk().await,
-        );
+        let short = program.clerk_with_short_lease().await;
+        let long = program.clerk().await;
         let short = short.acquire(program.job()).await.expect("it is free");
         let long = long.acquire(program.lock("long")).await.expect("free");
-        let (program, (begun, has_begun)) = (program.clone(), channel());
+        let program = program.clone();
+        let (begun, has_begun) = channel();
         spawn_blocking(move || {
             let _guards = [short, long];
             begun.send(()).expect("main waits");
@@ -128,16 +131,15 @@ fn a_blocking_task_that_owns_its_guard_outlasts_main_and_its_lease(program: &Pro
 
 fn blocking_work_outlasts_main_and_its_lease_and_then_releases(program: &Program) {
     program.runtime().block_on(async {
-        let (short, long) = (
-            program.clerk_with_short_lease().await,
-            program.clerk().await,
-        );
+        let short = program.clerk_with_short_lease().await;
+        let long = program.clerk().await;
         let long = CLERK.get_or_init(|| long);
         for request in [
             short.request(program.job()),
             long.request(program.lock("long")),
         ] {
-            let (program, (begun, has_begun)) = (program.clone(), channel());
+            let program = program.clone();
+            let (begun, has_begun) = channel();
             tokio::spawn(request.with_guard_blocking(move |guard| {
                 begun.send(()).expect("main waits");
                 program.work_under(guard.name().as_str(), SHORT_LEASE + A_WHILE);
@@ -149,7 +151,8 @@ fn blocking_work_outlasts_main_and_its_lease_and_then_releases(program: &Program
 
 fn a_blocking_guard_in_a_blocking_task_is_released_after_main(program: &Program) {
     program.runtime().block_on(async {
-        let (program, (begun, has_begun)) = (program.clone(), channel());
+        let program = program.clone();
+        let (begun, has_begun) = channel();
         spawn_blocking(move || {
             let clerk = blocking::Clerk::connect_with(program.builder()).expect("an answer");
             let _guard = clerk.acquire(program.job()).expect("it is free");
@@ -164,7 +167,8 @@ fn a_blocking_guard_in_an_async_task_outlasts_the_shutdown(program: &Program) {
     let clerk = blocking::Clerk::connect_with(program.builder().lease(SHORT_LEASE));
     let guard = clerk.expect("an answer").acquire(program.job());
     program.runtime().block_on(async {
-        let (program, (begun, has_begun)) = (program.clone(), channel());
+        let program = program.clone();
+        let (begun, has_begun) = channel();
         tokio::spawn(async move {
             let _guard = guard.expect("it is free");
             let work = move || {
@@ -202,7 +206,8 @@ fn a_guard_from_a_helper_runtime_is_released_at_the_exit_of_main(program: &Progr
     let distant = servers.block_on(Distant::from(&program.servers));
     program.runtime().block_on(async {
         let clerk = distant.builder().connect().await.expect("a server answers");
-        let (clerk, helper) = (CLERK.get_or_init(|| clerk), program.clone());
+        let clerk = CLERK.get_or_init(|| clerk);
+        let helper = program.clone();
         let acquire = move || helper.runtime().block_on(clerk.acquire(helper.job()));
         let _guard = spawn_blocking(acquire)
             .await
@@ -253,10 +258,8 @@ fn a_forked_child_works_as_any_process_and_leaves_its_parents_lock_alone(program
         std::mem::forget(runtime);
         drop(guard);
         return program.runtime().block_on(async {
-            let (short, long) = (
-                program.clerk_with_short_lease().await,
-                program.clerk().await,
-            );
+            let short = program.clerk_with_short_lease().await;
+            let long = program.clerk().await;
             let _short = short.acquire(program.job()).await.expect("it is free");
             let _long = long.acquire(program.lock("long")).await.expect("free");
             program.work_for(SHORT_LEASE + A_WHILE);

@@ -77,8 +77,10 @@ fn aborted_tasks_leave_the_lock_and_its_queue(program: &Program) {
 /// As a web server aborts the handler of a client that has gone.
 fn blocking_work_keeps_its_lock_when_its_caller_is_aborted(program: &Program) {
     program.runtime().block_on(async {
-        let (clerk, worker) = (program.clerk().await, program.clone());
-        let ((begun, has_begun), (aborted, is_aborted)) = (channel(), channel());
+        let clerk = program.clerk().await;
+        let worker = program.clone();
+        let (begun, has_begun) = channel();
+        let (aborted, is_aborted) = channel();
         let locks = clerk.request_all([program.job(), program.lock("second")]);
         let handler = tokio::spawn(locks.with_guards_blocking(move |_| {
             begun.send(()).expect("main waits");
@@ -96,7 +98,8 @@ fn blocking_work_keeps_its_lock_when_its_caller_is_aborted(program: &Program) {
 fn blocking_work_releases_while_its_runtime_is_idle(program: &Program) {
     let runtime = program.runtime();
     let clerk = runtime.block_on(program.clerk());
-    let ((begun, has_begun), (idle, is_idle)) = (channel(), channel());
+    let (begun, has_begun) = channel();
+    let (idle, is_idle) = channel();
     let work = clerk.with_guard_blocking(program.job(), move |_| {
         begun.send(()).expect("main waits");
         is_idle.blocking_recv().expect("main gives up");
@@ -123,7 +126,8 @@ fn a_call_that_was_begun_without_budget_goes_on_in_the_next_block_on(program: &P
 
 fn blocking_work_returns_its_output_its_panic_or_its_loss(program: &Program) {
     program.runtime().block_on(async {
-        let (clerk, worker) = (program.clerk().await, program.clone());
+        let clerk = program.clerk().await;
+        let worker = program.clone();
         assert_eq!(clerk.with_guard_blocking(program.job(), |_| 7).await, Ok(7));
         let request = clerk.request(program.job());
         let panics = request.with_guard_blocking(|_| resume_unwind(Box::new(7_u8)));
@@ -142,13 +146,12 @@ fn blocking_work_returns_its_output_its_panic_or_its_loss(program: &Program) {
 
 fn tasks_of_a_local_set_take_turns(program: &Program) {
     LocalSet::new().block_on(&program.runtime(), async {
-        let (clerk, counter) = (
-            program.clerk().await,
-            std::rc::Rc::new(std::cell::Cell::new(0)),
-        );
+        let clerk = program.clerk().await;
+        let counter = std::rc::Rc::new(std::cell::Cell::new(0));
         let increment = |_| {
-            let (request, clerk, counter) =
-                (clerk.request(program.job()), clerk.clone(), counter.clone());
+            let request = clerk.request(program.job());
+            let clerk = clerk.clone();
+            let counter = counter.clone();
             spawn_local(request.with_guard(async move |guard| {
                 let read = counter.get();
                 clerk.show(guard.name()).await.expect("an answer");
@@ -198,7 +201,8 @@ fn a_guard_that_is_dropped_between_calls_of_block_on_is_released(program: &Progr
 }
 
 fn a_request_that_times_out_in_block_on_leaves_the_queue(program: &Program) {
-    let (runtime, soon) = (program.runtime(), Duration::from_millis(500));
+    let runtime = program.runtime();
+    let soon = Duration::from_millis(500);
     let clerk = runtime.block_on(program.clerk());
     assert_eq!(runtime.block_on(clerk.lock(program.job())), Ok(true));
     runtime.block_on(async {

@@ -19,8 +19,10 @@ crate::shapes! {
 
 fn a_helper_runtime_that_ends_costs_no_other_guard_its_lock(program: &Program) {
     program.runtime().block_on(async {
-        let (clerk, program) = (program.clerk_with_short_lease().await, program.clone());
-        let (clone, helper) = (clerk.clone(), program.clone());
+        let clerk = program.clerk_with_short_lease().await;
+        let program = program.clone();
+        let clone = clerk.clone();
+        let helper = program.clone();
         let acquire_once = move || {
             let runtime = helper.runtime();
             let guard = runtime.block_on(clone.acquire(helper.lock("once")));
@@ -41,7 +43,8 @@ fn a_helper_runtime_that_ends_costs_no_other_guard_its_lock(program: &Program) {
 
 /// As a clerk in a `static` does when two tests run at the same time.
 fn a_clerk_outlives_the_runtime_that_connected_it(program: &Program) {
-    let (first, second) = (program.runtime(), program.runtime());
+    let first = program.runtime();
+    let second = program.runtime();
     let clerk = first.block_on(program.clerk_with_short_lease());
     let guard = first.block_on(clerk.acquire(program.job()));
     let guard = guard.expect("it is free");
@@ -58,7 +61,8 @@ fn a_clerk_outlives_the_runtime_that_connected_it(program: &Program) {
 
 /// An unanswered call keeps later ones from running more than a window ahead.
 fn a_release_that_an_idle_runtime_has_begun_holds_up_no_other_runtime(program: &Program) {
-    let (first, second) = (program.runtime(), program.runtime());
+    let first = program.runtime();
+    let second = program.runtime();
     let clerk = first.block_on(async {
         let clerk = program.clerk().await;
         drop(clerk.acquire(program.job()).await.expect("it is free"));
@@ -75,7 +79,8 @@ fn a_release_that_an_idle_runtime_has_begun_holds_up_no_other_runtime(program: &
 }
 
 fn a_clerk_is_closed_while_its_runtime_is_idle(program: &Program) {
-    let (first, second) = (program.runtime(), program.runtime());
+    let first = program.runtime();
+    let second = program.runtime();
     let clerk = first.block_on(program.clerk());
     let guard = first.block_on(clerk.acquire(program.job()));
     let guard = guard.expect("it is free");

@@ -67,7 +67,8 @@ fn a_resumed_blocking_guard_is_released_at_exit(program: &Program) {
 fn a_resumed_guard_that_the_shutdown_drops_keeps_its_lock(program: &Program) {
     let ticket = ticket(program);
     program.runtime().block_on(async {
-        let (clerk, (begun, has_begun)) = (program.clerk().await, channel());
+        let clerk = program.clerk().await;
+        let (begun, has_begun) = channel();
         tokio::spawn(async move {
             let _guard = clerk.resume_ticket(&ticket).await.expect("it is held");
             begun.send(()).expect("main waits");

@@ -39,7 +39,8 @@ impl Break {
 
 impl fmt::Display for Break {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, asked) = (&self.name, self.asked.as_millis());
+        let name = &self.name;
+        let asked = self.asked.as_millis();
         match self.answered {
             Some((at, was_held)) => {
                 write!(f, "break {name} {asked}..{} {was_held}", at.as_millis())

@@ -90,7 +90,8 @@ impl Context {
             ServerFaults::Members(members) => (members.count(), Duration::from_mins(2)),
             ServerFaults::Repaired => (2, CALL_TIMEOUT),
         };
-        let (clients, owners) = (spec.plan.clients, spec.plan.owners.count);
+        let clients = spec.plan.clients;
+        let owners = spec.plan.owners.count;
         let addresses = HOSTS[..servers].iter().map(|host| format!("{host}:5100"));
         Self(Rc::new(Inner {
             servers: Servers::of(addresses).expect("each has an address of its own"),

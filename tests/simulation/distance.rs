@@ -41,8 +41,10 @@ fn scenario(conditions: Conditions, script: impl AsyncFn(Cluster) -> Result + Co
         let mut spec = super::cluster(seed);
         spec.software = members.software();
         spec.plan.servers = ServerFaults::Members(members.clone());
-        (spec.plan.clients, spec.plan.owners) = (0, Owners::NONE);
-        (spec.tick, spec.latency) = (conditions.tick(), 1);
+        spec.plan.clients = 0;
+        spec.plan.owners = Owners::NONE;
+        spec.tick = conditions.tick();
+        spec.latency = 1;
         let ran = run_script(seed, &spec, async move |context| {
             members.form(&context).await?;
             context.wait_whole().await?;
@@ -307,7 +309,8 @@ fn a_leader_whose_disk_stalls_stops_leading_and_follows_later() {
 fn a_leader_that_accepts_no_connections_is_replaced_for_good() {
     for firewall in [Firewall::Drop, Firewall::Reject] {
         scenario(Conditions::new(0, 60), async move |cluster| {
-            let (context, leader) = (&cluster.context, cluster.leader);
+            let context = &cluster.context;
+            let leader = cluster.leader;
             context.faults().set_firewall(leader, firewall);
             context.act(HostAction::ResetPeer(leader));
             context.act(HostAction::ResetClients(leader));
@@ -320,7 +323,8 @@ fn a_leader_that_accepts_no_connections_is_replaced_for_good() {
 #[test]
 fn such_a_leader_is_also_replaced_while_a_connected_client_writes() {
     scenario(Conditions::new(100, 0), async |cluster| {
-        let (context, leader) = (&cluster.context, cluster.leader);
+        let context = &cluster.context;
+        let leader = cluster.leader;
         let only_leader = Servers::of([context.servers().address(leader).clone()])?;
         let writer = Clerk::builder(only_leader).network(context.network("scheduler"));
         let writer = writer.connect().await?;
@@ -343,7 +347,8 @@ fn a_snapshot_takes_far_fewer_round_trips_than_it_has_chunks() {
     const CHUNKS: u64 = 40;
     let conditions = Conditions::new(300, 0);
     scenario(conditions, async move |cluster| {
-        let (context, behind) = (&cluster.context, cluster.followers[0]);
+        let context = &cluster.context;
+        let behind = cluster.followers[0];
         context.act(HostAction::Kill(behind));
         let calls = (0..48 * CHUNKS).map(|number| cluster.clerk.lock(format!("{number:01000}")));
         let calls = stream::iter(calls).buffer_unordered(512);

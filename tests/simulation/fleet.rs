@@ -113,8 +113,10 @@ pub(crate) fn on_engine(
     script: impl AsyncFn(&Context, Option<&Members>) -> Result + Copy + 'static,
 ) {
     let mut spec = super::cluster(seed);
-    (spec.plan.clients, spec.plan.owners) = (0, Owners::NONE);
-    (spec.tick, spec.latency) = (Duration::from_millis(4), 1);
+    spec.plan.clients = 0;
+    spec.plan.owners = Owners::NONE;
+    spec.tick = Duration::from_millis(4);
+    spec.latency = 1;
     let members = match engine {
         Engine::Pair => None,
         Engine::Cluster { round_trip_ms } => {
@@ -161,7 +163,9 @@ async fn measure(context: &Context, addresses: usize, fault: Fault) -> Result<Co
         counts.reset();
     }
     context.act(fault(leader.ok_or("nobody leads")?.server));
-    let (mut dials, mut messages, mut left) = (0, 0, LEASE);
+    let mut dials = 0;
+    let mut messages = 0;
+    let mut left = LEASE;
     for _ in 0..250 {
         pass(LEASE / 250).await;
         for (guard, counts) in &holders {

@@ -147,7 +147,8 @@ impl Client<'_> {
             }
         };
         self.context.note_owner_answer(self.number);
-        let (model, until) = (self.context.model(), sent + self.owners.lease);
+        let model = self.context.model();
+        let until = sent + self.owners.lease;
         model.granted_over_http(&name, token, mode, until)?;
         self.hold(secret, &name, token, until).await?;
         model.given_up_over_http(&name, token);

@@ -56,7 +56,8 @@ enum Holder {
 
 impl Holder {
     fn over_http(until: Duration) -> Self {
-        let (granted, until) = (now(), until.saturating_sub(CLOCKS_DIFFER));
+        let granted = now();
+        let until = until.saturating_sub(CLOCKS_DIFFER);
         Self::Promised { granted, until }
     }
 
@@ -216,8 +217,11 @@ impl Ownership {
 impl fmt::Display for Ownership {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for grant in &self.grants {
-            let (owner, name, mode) = (grant.owner, &grant.name, grant.mode);
-            let (asked, learned) = (grant.attempt.as_millis(), grant.learned.as_millis());
+            let owner = grant.owner;
+            let name = &grant.name;
+            let mode = grant.mode;
+            let asked = grant.attempt.as_millis();
+            let learned = grant.learned.as_millis();
             writeln!(f, "o{owner} {mode:?} {name} {asked}..{learned}")?;
         }
         for broken in &self.breaks {
@@ -235,7 +239,8 @@ impl LockModel {
         asked: AcquireAttempt,
     ) -> Result<Rc<Held>, String> {
         let held = Held::new(guard, asked);
-        let (name, token) = (held.guard.name().clone(), held.guard.token());
+        let name = held.guard.name().clone();
+        let token = held.guard.token();
         let learned = held.granted;
         self.grants.borrow_mut().push(Granted {
             owner: asked.owner,
@@ -279,7 +284,8 @@ impl LockModel {
         mode: LockMode,
         until: Duration,
     ) -> Result<(), String> {
-        let (holder, is_over) = (Holder::over_http(until), |it: &Holder| it.is_over(now()));
+        let holder = Holder::over_http(until);
+        let is_over = |it: &Holder| it.is_over(now());
         if is_over(&holder) {
             return Ok(());
         }
@@ -314,7 +320,8 @@ impl LockModel {
 
     /// Records that an owner is about to release the lock, or has lost it.
     pub(crate) fn given_up(&self, held: Rc<Held>) -> Result<GivenUp, String> {
-        let (name, token) = (held.guard.name().clone(), held.guard.token());
+        let name = held.guard.name().clone();
+        let token = held.guard.token();
         let now = now();
         let retained_until = held.retained_until.get().filter(|until| now < *until);
         if let Some(until) = retained_until {
@@ -351,7 +358,8 @@ impl LockModel {
     /// Checks why an owner lost a lock. No server loses its state here, so either its lease ended
     /// or the lock was broken.
     pub(crate) fn has_lost(&self, held: &Held, reason: LossReason) -> Result<(), String> {
-        let (name, token) = (held.guard.name(), held.guard.token());
+        let name = held.guard.name();
+        let token = held.guard.token();
         let is_honest = match reason {
             LossReason::Expired => true,
             LossReason::Broken => self.breaks.may_be_broken(name, token),
@@ -367,7 +375,8 @@ impl LockModel {
 
     /// Checks an error of `retain`.
     pub(crate) fn is_not_retained(&self, held: &Held, error: &ReleaseError) -> Result<(), String> {
-        let (name, token) = (held.guard.name(), held.guard.token());
+        let name = held.guard.name();
+        let token = held.guard.token();
         if is_honest(error, self.breaks.may_be_broken(name, token)) {
             return Ok(());
         }
@@ -379,7 +388,8 @@ impl LockModel {
 
     /// Returns since when the lock is known to be broken, if it is.
     pub(crate) fn broken_since(&self, held: &Held) -> Option<Duration> {
-        let (name, token) = (held.guard.name(), held.guard.token());
+        let name = held.guard.name();
+        let token = held.guard.token();
         self.breaks.since(name, token)
     }
 
@@ -561,7 +571,8 @@ pub(crate) struct GivenUp {
 impl GivenUp {
     /// Releases the lock, and checks the answer.
     pub(crate) async fn release(self, model: &LockModel) -> Result<(), String> {
-        let (name, token) = (self.guard.name().clone(), self.guard.token());
+        let name = self.guard.name().clone();
+        let token = self.guard.token();
         let begun = now();
         match (self.guard.release().await, self.passed_on) {
             (Ok(()), Some(at)) => Err(format!(

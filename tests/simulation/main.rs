@@ -198,7 +198,8 @@ fn with_pauses_only(mut spec: RunSpec, seed: u64) -> RunSpec {
         lease: drawn.lease.max(spec.plan.owners.lease),
         ..drawn
     };
-    (spec.plan.failures, spec.plan.ballast) = (0, 0);
+    spec.plan.failures = 0;
+    spec.plan.ballast = 0;
     spec
 }
 
@@ -360,11 +361,9 @@ fn missing_leader(events: &'static [Event], seed: u64) -> RunSpec {
 }
 
 fn simulate(seeds: Range<u64>, spec: fn(u64) -> RunSpec) {
-    let (next, counters, start) = (
-        AtomicU64::new(seeds.start),
-        Counters::default(),
-        Instant::now(),
-    );
+    let next = AtomicU64::new(seeds.start);
+    let counters = Counters::default();
+    let start = Instant::now();
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
@@ -408,7 +407,8 @@ fn simulate(seeds: Range<u64>, spec: fn(u64) -> RunSpec) {
 /// Runs a seed twice, and returns where the histories differ.
 fn difference(spec: fn(u64) -> RunSpec, seed: u64) -> Option<String> {
     let history = || run(seed, &spec(seed)).map_or_else(|error| error, |run| run.to_string());
-    let (once, again) = (history(), history());
+    let once = history();
+    let again = history();
     let mut lines = once.lines().zip(again.lines());
     let differing = lines.find(|(one, other)| one != other);
     let shorter = (once.len() != again.len()).then(|| "one is longer".to_owned());

@@ -137,7 +137,8 @@ impl Members {
                 options.timing.election_timeout = timeout;
             }
             options.trust.access = Some(super::access());
-            let (disk, gateways) = (members.disk(me), context.gateways());
+            let disk = members.disk(me);
+            let gateways = context.gateways();
             async move {
                 let bound = Server::bind_simulated(options, &disk).await;
                 let server = bound.map_err(|error| error.to_string())?;
@@ -156,7 +157,8 @@ impl Members {
     /// Begins the cluster.
     pub(crate) async fn form(&self, context: &Context) -> turmoil::Result {
         self.conditions.place(context, &mut self.rng.borrow_mut());
-        let (network, servers) = (context.network("scheduler"), context.servers());
+        let network = context.network("scheduler");
+        let servers = context.servers();
         let deadline = Instant::now() + TIMEOUT;
         loop {
             match administration::form(&network, servers.addresses()).await {
@@ -169,7 +171,8 @@ impl Members {
 
     /// Begins a fault, and waits for its end or not.
     pub(crate) async fn fail(self: &Rc<Self>, context: &Context, rng: &mut Rng) -> turmoil::Result {
-        let (event, server) = (rng.pick(self.events), context.any_server(rng));
+        let event = rng.pick(self.events);
+        let server = context.any_server(rng);
         context.log(format_args!("{server}: {event:?}"));
         let episode = Episode {
             members: self.clone(),
@@ -226,7 +229,8 @@ struct Episode {
 
 impl Episode {
     async fn play(mut self, event: Event) -> turmoil::Result {
-        let (server, disk) = (self.server, self.members.disk(self.server));
+        let server = self.server;
+        let disk = self.members.disk(self.server);
         match event {
             Event::Killed => {
                 self.context.act(HostAction::Kill(server));
@@ -405,7 +409,8 @@ impl Episode {
 
     /// Cuts the member off from some others, in both directions or in one.
     async fn cut_off(&mut self) {
-        let (me, here) = (self.server, host(self.server));
+        let me = self.server;
+        let here = host(self.server);
         let others = self.context.servers().ids().filter(|id| *id != me);
         let others: Vec<_> = others.filter(|_| !self.rng.one_in(3)).collect();
         let way = self.rng.within(0..4);

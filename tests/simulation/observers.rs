@@ -131,7 +131,8 @@ impl Audience {
         context.wait_whole().await?;
         let publisher = context.clerk("scheduler").lease(Duration::from_mins(10));
         let publisher = publisher.connect().await?;
-        let (observer, watcher) = (clerk(context).await?, clerk(context).await?);
+        let observer = clerk(context).await?;
+        let watcher = clerk(context).await?;
         tokio::select! {
             biased;
             failed = self.observe(observer) => failed,
@@ -154,7 +155,8 @@ fn run(
 
 fn through_faults(seed: u64, spec: RunSpec) {
     run(seed, spec, async move |context, spec| {
-        let (audience, mut rng) = (Audience::default(), Rng::new(seed));
+        let audience = Audience::default();
+        let mut rng = Rng::new(seed);
         let faults = schedule(context.clone(), spec.plan, rng.fork());
         let attending = audience.attends(&context, async |publisher| {
             let mut held = None;
@@ -187,12 +189,14 @@ fn no_fault_of_a_cluster_shows_a_step_back_or_hides_a_gap() {
 fn every_change_is_pushed_at_once_also_after_the_leader_hangs() {
     for mut spec in [real(0), cluster_with(&[], 0)] {
         spec.plan.clients = 0;
-        (spec.tick, spec.latency) = (Duration::from_millis(2), 1);
+        spec.tick = Duration::from_millis(2);
+        spec.latency = 1;
         run(0, spec, async |context, spec| {
             if let ServerFaults::Members(members) = &spec.plan.servers {
                 members.form(&context).await?;
             }
-            let (audience, mut held) = (Audience::default(), None);
+            let audience = Audience::default();
+            let mut held = None;
             let mut step_within = async |publisher: &Clerk, millis| -> Result {
                 audience.step(publisher, &mut held).await?;
                 let answered = Instant::now();

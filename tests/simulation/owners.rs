@@ -206,8 +206,10 @@ impl Owner {
                 acquired => Some(acquired.map(|guard| vec![guard])),
             },
             7 => {
-                (asked.mode, asked.after) = (LockMode::Exclusive, None);
-                (asked.weight, asked.has_value) = (1, false);
+                asked.mode = LockMode::Exclusive;
+                asked.after = None;
+                asked.weight = 1;
+                asked.has_value = false;
                 let all = self.clerk.acquire_all(self.owners.names());
                 Some(all.await.map(|guards| guards.into_iter().collect()))
             }
@@ -360,7 +362,8 @@ impl Owner {
     /// the guard says "held".
     async fn work_under_locks(&self, long_enough: Duration) {
         pass(long_enough).await;
-        let (me, faults) = (owner_host(self.number), self.context.faults());
+        let me = owner_host(self.number);
+        let faults = self.context.faults();
         let is_cut_off = || {
             let mut servers = self.context.servers().ids();
             servers.all(|server| faults.is_silent(&me, host(server)))
@@ -375,7 +378,8 @@ impl Owner {
         let Some(since) = self.context.model().broken_since(held) else {
             return Ok(());
         };
-        let (name, lease) = (held.guard().name(), self.owners.lease);
+        let name = held.guard().name();
+        let lease = self.owners.lease;
         match timeout(lease, held.guard().lost()).await {
             Ok(reason) => self.context.model().has_lost(held, reason),
             Err(_) => Err(format!(

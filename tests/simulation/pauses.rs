@@ -57,7 +57,8 @@ impl Timing {
 
 /// Runs the pauses on servers that are whole. Owners may be crashed or cut off afterwards.
 pub(crate) async fn inject(context: &Context, plan: &FaultPlan, mut rng: Rng) -> turmoil::Result {
-    let (owners, timing) = (&plan.owners, Timing::of(context, plan));
+    let owners = &plan.owners;
+    let timing = Timing::of(context, plan);
     let Some(before @ (leader, ..)) = leadership(context).await else {
         return Ok(());
     };

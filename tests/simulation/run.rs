@@ -59,7 +59,9 @@ impl fmt::Display for Run {
     /// Formats the history without real times, which differ between runs.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for operation in self.history.operations() {
-            let (client, verb, name) = (operation.client, operation.verb, &operation.name);
+            let client = operation.client;
+            let verb = operation.verb;
+            let name = &operation.name;
             write!(f, "c{client} {verb:?} {name} {}..", operation.called.tick)?;
             match operation.outcome {
                 Outcome::Answered { result, at } => writeln!(f, "{} {result}", at.tick)?,
@@ -186,7 +188,8 @@ impl Simulation {
     fn add_owners(&mut self, spec: &RunSpec, rng: &mut Rng) {
         let owners = &spec.plan.owners;
         for number in 0..owners.count {
-            let (context, owners) = (self.context.clone(), owners.clone());
+            let context = self.context.clone();
+            let owners = owners.clone();
             let rng = RefCell::new(rng.fork());
             self.sim.host(owner_host(number), move || {
                 let rng = rng.borrow_mut().fork();
@@ -306,7 +309,9 @@ impl ServerSlot {
     fn new(sim: &mut turmoil::Sim<'static>, context: &Context, server: ServerId) -> Self {
         let machine = Rc::<RefCell<Option<SimulatedHost>>>::default();
         let connections = Connections::default();
-        let (booted, faults, resettable) = (machine.clone(), context.faults(), connections.clone());
+        let booted = machine.clone();
+        let faults = context.faults();
+        let resettable = connections.clone();
         sim.host(host(server), move || {
             let (machine, running) =
                 SimulatedHost::boot(server, faults.clone(), resettable.clone());

@@ -119,7 +119,8 @@ async fn run(
     while let Some(syscall) = asked.recv().await {
         match syscall {
             Syscall::Connect { addr, mut to } => {
-                let (faults, connections) = (faults.clone(), connections.clone());
+                let faults = faults.clone();
+                let connections = connections.clone();
                 spawn_local(async move {
                     let stream = tokio::select! {
                         biased;
@@ -181,7 +182,8 @@ fn attach(mut stream: TcpStream, peer: &str, connections: &Connections) -> Socke
         bytes: far,
         broken: broken.clone(),
     };
-    let (reset, ended) = (connections.with(peer), connections.process.current());
+    let reset = connections.with(peer);
+    let ended = connections.process.current();
     spawn_local(async move {
         let mut carrying = pin!(copy_bidirectional(&mut stream, &mut near));
         let carried = tokio::select! {

@@ -109,12 +109,14 @@ fn set(context: &Context, members: Option<&Members>, kind: Slowness, is_slow: bo
 
 /// Makes the calls one after the other, and returns their cost and their time.
 async fn work(context: &Context, clerk: &Clerk, counts: &Counts) -> Result<(Work, Duration)> {
-    let (before, begun) = (leader(context).await?.1, Instant::now());
+    let before = leader(context).await?.1;
+    let begun = Instant::now();
     counts.reset();
     for _ in 0..CALLS {
         clerk.unlock("x").await?;
     }
-    let (messages, dials) = (counts.messages.load(Relaxed), counts.dials.load(Relaxed));
+    let messages = counts.messages.load(Relaxed);
+    let dials = counts.dials.load(Relaxed);
     let took = begun.elapsed();
     let work = Work {
         commands: leader(context).await?.1 - before,

@@ -562,7 +562,8 @@ impl AnyCommand {
                 seen: Seq(seen.value()),
             },
             Self::Update(call, acquired, number) => {
-                let (id, acquired) = (call.id(known), Seq(acquired.value()));
+                let id = call.id(known);
+                let acquired = Seq(acquired.value());
                 match Retention::try_from(*number) {
                     Ok(retention) => Command::Retain {
                         id,

@@ -87,7 +87,8 @@ fn tls() -> Tls {
     let key = KeyPair::generate().expect("a key");
     let params = CertificateParams::new(["localhost".to_owned()]).expect("a name");
     let cert = params.self_signed(&key).expect("a certificate").pem();
-    let (cert, key) = (file("cert", cert), file("key", key.serialize_pem()));
+    let cert = file("cert", cert);
+    let key = file("key", key.serialize_pem());
     Tls::new(TlsFiles::new(&cert, key, &cert)).expect("good files")
 }
 

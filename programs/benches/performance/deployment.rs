@@ -134,7 +134,8 @@ impl Deployment {
     }
 
     fn spawn(&self, server: usize) -> Process {
-        let (directory, advertised) = (self.directory.path(), self.advertised());
+        let directory = self.directory.path();
+        let advertised = self.advertised();
         let mut lockd = process::command(self.plan.programs.join("lockd"));
         match self.plan.engine {
             Engine::Pair => lockd

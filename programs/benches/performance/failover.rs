@@ -32,7 +32,8 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
                 deployment.restart(leader).await;
             }
             let [min, median, max] = spread(millis);
-            let (engine, fault) = (name(engine), name(fault));
+            let engine = name(engine);
+            let fault = name(fault);
             println!("{engine}, {fault}: slowest call {median:.1} ms ({min:.1} to {max:.1})");
         }
     }

@@ -45,7 +45,8 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
     let observers = options.observers.unwrap_or(observers);
     let locks = options.locks.unwrap_or(locks);
     for engine in &common.engine {
-        let (mut plan, engine) = (Plan::new(*engine), name(engine));
+        let mut plan = Plan::new(*engine);
+        let engine = name(engine);
         if wants(Figure::Grant) {
             let deployment = plan.clone().start().await;
             let [_, lone, _] = grants(&deployment, 0, common.runs(200)).await;

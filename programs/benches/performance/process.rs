@@ -36,7 +36,8 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
 
 /// Starts a server, whose log is shown after a panic.
 pub(crate) fn start(name: &str, command: &Command, directory: &Path) -> Process {
-    let (program, log) = (command.get_program(), directory.join(format!("{name}.log")));
+    let program = command.get_program();
+    let log = directory.join(format!("{name}.log"));
     Process::start(name, program.as_ref(), command.get_args(), log).expect("setpriv is installed")
 }
 

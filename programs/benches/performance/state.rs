@@ -52,7 +52,8 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
 async fn unowned(plan: Plan, locks: usize) {
     let engine = name(&plan.engine);
     let mut deployment = plan.start().await;
-    let (clerk, pids) = (deployment.clerk().await, deployment.pids());
+    let clerk = deployment.clerk().await;
+    let pids = deployment.pids();
     let (leader, _) = deployment.leader().await;
     let before = resident_bytes(pids[leader]);
     fill(&clerk, locks, SHORT_NAME_BYTES).await;

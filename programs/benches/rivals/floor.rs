@@ -42,14 +42,17 @@ pub(crate) fn primary(address: &str, backup: &str) -> Fallible<()> {
     backup.set_nonblocking(true)?;
     let mut backup = TcpStream::from_std(backup);
     let mut listener = mio::net::TcpListener::bind(address.parse()?)?;
-    let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(MAX_CONNECTIONS));
+    let mut poll = Poll::new()?;
+    let mut events = Events::with_capacity(MAX_CONNECTIONS);
     let registry = poll.registry().try_clone()?;
     registry.register(&mut listener, LISTENER, Interest::READABLE)?;
     registry.register(&mut backup, BACKUP, Interest::READABLE)?;
     eprintln!("listening");
 
-    let (mut clients, mut waiting) = (Vec::<Option<TcpStream>>::new(), VecDeque::<usize>::new());
-    let (mut forward, mut acknowledged) = (Vec::new(), 0);
+    let mut clients = Vec::<Option<TcpStream>>::new();
+    let mut waiting = VecDeque::<usize>::new();
+    let mut forward = Vec::new();
+    let mut acknowledged = 0;
     let mut bytes = [0; MAX_CONNECTIONS * MESSAGE_BYTES];
     loop {
         poll.poll(&mut events, None)?;

@@ -90,7 +90,8 @@ impl Load {
 
     /// Returns the latencies of what counts, and was answered in the measured time.
     async fn call(self, lock: &mut impl Lock, from: Instant) -> Fallible<Vec<Duration>> {
-        let (until, mut latencies) = (from + self.measured, Vec::new());
+        let until = from + self.measured;
+        let mut latencies = Vec::new();
         let mut asked = Instant::now();
         let mut note = |counts| {
             let answered = Instant::now();

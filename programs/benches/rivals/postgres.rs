@@ -14,7 +14,8 @@ pub(crate) struct Advisory {
 /// A lock belongs to a connection, so each has one task.
 pub(crate) async fn connect(address: &str, load: Load) -> Fallible<Vec<Advisory>> {
     assert_eq!(load.tasks, 1);
-    let (url, mut locks) = (format!("postgresql://bench@{address}/postgres"), Vec::new());
+    let url = format!("postgresql://bench@{address}/postgres");
+    let mut locks = Vec::new();
     for n in 0..load.connections {
         let (client, connection) = tokio_postgres::connect(&url, NoTls).await?;
         tokio::spawn(connection);

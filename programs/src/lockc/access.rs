@@ -111,7 +111,8 @@ async fn check(identity: &str, right: Right, name: &LockName, access: &Path) -> 
         }
     };
     if !file.has_identity(identity) {
-        let (identity, access) = (escaped(identity), access.display());
+        let identity = escaped(identity);
+        let access = access.display();
         let message = format!("{access} has no identity `{identity}`");
         complain("lockc", &message);
         return Exit::Usage;

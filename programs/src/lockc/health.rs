@@ -95,7 +95,8 @@ pub(super) async fn health(
     timeout: Duration,
     options: HealthOptions,
 ) -> Exit {
-    let (begun, mut left) = (Instant::now(), timeout);
+    let begun = Instant::now();
+    let mut left = timeout;
     let mut failures = Vec::new();
     let advertised = options
         .advertise

@@ -76,7 +76,8 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(3);
 
     fn job(remembered: u64) -> JobTimes {
-        let (remembered, lease) = (Duration::from_secs(remembered), Duration::from_secs(10));
+        let remembered = Duration::from_secs(remembered);
+        let lease = Duration::from_secs(10);
         JobTimes { remembered, lease }
     }
 

@@ -154,7 +154,8 @@ impl RequestOptions {
         job: Option<JobTimes>,
         attempt: impl AsyncFn(QueueTime) -> Result<Option<T>, AcquireError>,
     ) -> Result<Option<T>, RequestError> {
-        let (weight, permits) = (self.weight(), self.mode().most_holders());
+        let weight = self.weight();
+        let permits = self.mode().most_holders();
         if weight > permits {
             return Err(RequestError::Overweight { weight, permits });
         }
@@ -233,7 +234,8 @@ impl RequestOptions {
         if self.outer().is_none() || self.nonblock || self.wait == Some(Duration::ZERO) {
             return pending().await;
         }
-        let (mode, weight) = (self.mode(), self.weight());
+        let mode = self.mode();
+        let weight = self.weight();
         let names = names.iter().map(LockName::as_str);
         join_all(names.map(|name| nesting::held_around(clerk, name, mode, weight))).await[0]
     }

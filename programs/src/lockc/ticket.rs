@@ -165,7 +165,8 @@ async fn acquire_and_print(
     options: &AcquireOptions,
     untold: &mut Option<Ticket>,
 ) -> Result<Exit, NotAcquired> {
-    let (request, names) = (&options.request, options.names());
+    let request = &options.request;
+    let names = options.names();
     let attempt = async |time| attempt(clerk, options, time).await;
     let acquired = tokio::select! {
         biased;
@@ -189,7 +190,8 @@ async fn attempt(
     let Some(name) = &options.name else {
         return attempt_any(clerk, options, time).await;
     };
-    let (request, lease) = (options.request.request(clerk, name), *options.lease);
+    let request = options.request.request(clerk, name);
+    let lease = *options.lease;
     let granted = match time {
         QueueTime::Zero => request.try_acquire_ticket(lease).await?.acquired(),
         QueueTime::AtMost(left) => Some(request.queue_timeout(left).acquire_ticket(lease).await?),
@@ -203,7 +205,8 @@ async fn attempt_any(
     options: &AcquireOptions,
     time: QueueTime,
 ) -> Result<Option<Grant>, AcquireError> {
-    let (value, lease) = (options.request.value.as_deref(), *options.lease);
+    let value = options.request.value.as_deref();
+    let lease = *options.lease;
     let request = clerk.request_any(&options.any);
     let request = value.into_iter().fold(request, AnyRequest::value);
     let request = match time {

@@ -100,7 +100,9 @@ impl Mount {
     /// Parses a line of `/proc/self/cgroup`. Returns the path of the group if it is of this tree.
     fn group<'a>(&self, line: &'a str) -> Option<&'a str> {
         let mut fields = line.splitn(3, ':');
-        let (number, controllers, path) = (fields.next()?, fields.next()?, fields.next()?);
+        let number = fields.next()?;
+        let controllers = fields.next()?;
+        let path = fields.next()?;
         let is_ours = match self.version {
             Version::One => controllers.split(',').any(|name| name == "memory"),
             Version::Two => number == "0" && controllers.is_empty(),
@@ -113,9 +115,11 @@ impl Mount {
 fn mount(line: &str) -> Option<Mount> {
     let (before, after) = line.split_once(" - ")?;
     let mut fields = before.split(' ').skip(3);
-    let (root, mounted) = (fields.next()?, fields.next()?);
+    let root = fields.next()?;
+    let mounted = fields.next()?;
     let mut fields = after.split(' ');
-    let (kind, options) = (fields.next()?, fields.nth(1)?);
+    let kind = fields.next()?;
+    let options = fields.nth(1)?;
     let version = match kind {
         "cgroup2" => Version::Two,
         "cgroup" if options.split(',').any(|option| option == "memory") => Version::One,

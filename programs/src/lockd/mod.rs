@@ -274,7 +274,8 @@ async fn bind(servers: Vec<ServerOptions>) -> Result<Vec<Server>, BindError> {
         if let Some(memory) = memory {
             tracing::info!("{name} uses at most {memory} of memory, and refuses locks before that");
         }
-        let (version, address) = (env!("CARGO_PKG_VERSION"), server.local_addr());
+        let version = env!("CARGO_PKG_VERSION");
+        let address = server.local_addr();
         tracing::info!(version, "{name} listens on {address}");
         bound.push(server);
     }

@@ -79,7 +79,8 @@ impl TrustFiles {
             return pending().await;
         };
         let mut looks = interval(LOOK);
-        let (mut refused, mut warned) = (None, None);
+        let mut refused = None;
+        let mut warned = None;
         loop {
             tokio::select! {
                 _ = looks.tick() => {}

@@ -266,7 +266,8 @@ impl ServerLine {
         leader: Option<&ServerStatus>,
         servers: &[&ServerStatus],
     ) -> Self {
-        let (address, status) = (report.address.to_string(), report.status.as_ref());
+        let address = report.address.to_string();
+        let status = report.status.as_ref();
         let witnesses = leader.iter().chain(servers);
         let mut peers = witnesses.flat_map(|server| &server.peers);
         let peer = peers.find(|peer| status.is_err() && peer.address == address);

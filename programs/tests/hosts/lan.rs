@@ -166,7 +166,8 @@ impl Lan {
         );
         run("ip", &["-n", &switch, "link", "set", "sw0", "up"]);
         for host in Host::ALL {
-            let (port, ns) = (format!("port-{}", host.name()), self.namespace(host.name()));
+            let port = format!("port-{}", host.name());
+            let ns = self.namespace(host.name());
             run("ip", &["netns", "add", &ns]);
             run("ip", &["-n", &ns, "link", "set", "lo", "up"]);
             let veth = ["-n", &switch, "link", "add", &port, "type", "veth"];

@@ -65,7 +65,8 @@ pub(crate) async fn a_client_that_locks_for_ever_is_refused_and_costs_no_server(
 
 /// Locks until it was refused often enough. Returns the names that it locked.
 async fn take(greedy: &Clerk, task: u32) -> Vec<String> {
-    let (mut taken, mut refused) = (Vec::new(), 0);
+    let mut taken = Vec::new();
+    let mut refused = 0;
     for number in 0.. {
         let name = name(task, number);
         let asked = Instant::now();

@@ -25,7 +25,9 @@ pub(crate) async fn a_lone_primary_near_its_limit_survives_the_return_of_its_bac
 
     let stop = CancellationToken::new();
     let churning = join_all(taken.iter().zip(0..).map(|(count, task)| {
-        let (clerk, stop, count) = (clerk.clone(), stop.clone(), *count);
+        let clerk = clerk.clone();
+        let stop = stop.clone();
+        let count = *count;
         async move { churn(&clerk, task, count, &stop).await }
     }));
     let churning = tokio::spawn(churning);

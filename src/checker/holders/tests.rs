@@ -86,7 +86,8 @@ fn a_token_that_does_not_increase_is_a_violation() {
             asked_after,
         };
         let wrong = holders.granted(&name(), granted, false, |lost| *lost);
-        let (highest, granted) = (Token(before), Token(again));
+        let highest = Token(before);
+        let granted = Token(again);
         assert_eq!(wrong, Err(Wrong::OldToken { highest, granted }));
     }
 }
@@ -97,7 +98,8 @@ fn an_old_token_is_a_violation_even_for_an_earlier_request() {
     for most in [1, u32::MAX] {
         let mut holders = Holders::new();
         assert_eq!(grant(&mut holders, 1, 6, true), Ok(()));
-        let (highest, granted) = (Token(6), Token(5));
+        let highest = Token(6);
+        let granted = Token(5);
         let wrong = grant(&mut holders, most, 5, true);
         assert_eq!(wrong, Err(Wrong::OldToken { highest, granted }));
     }
@@ -108,7 +110,8 @@ fn two_holders_with_the_same_token_are_a_violation() {
     let mut holders = Holders::new();
     assert_eq!(grant(&mut holders, u32::MAX, 5, false), Ok(()));
     let wrong = grant(&mut holders, u32::MAX, 5, false);
-    let (highest, granted) = (Token(5), Token(5));
+    let highest = Token(5);
+    let granted = Token(5);
     assert_eq!(wrong, Err(Wrong::OldToken { highest, granted }));
 }
 
@@ -166,7 +169,8 @@ fn a_token_below_a_broken_one_is_a_violation() {
     assert_eq!(holders.highest(&name()), None);
     holders.broke(&name(), Token(5), true);
     assert_eq!(holders.highest(&name()), Some(Token(5)));
-    let (highest, granted) = (Token(5), Token(4));
+    let highest = Token(5);
+    let granted = Token(4);
     let wrong = grant(&mut holders, 1, 4, false);
     assert_eq!(wrong, Err(Wrong::OldToken { highest, granted }));
 }

@@ -71,7 +71,8 @@ fn same<T: PartialEq + std::fmt::Debug>(
     other: &ServerStatus,
     part: impl Fn(&ServerStatus) -> T,
 ) -> Result<(), Violation> {
-    let (this, that) = (part(one), part(other));
+    let this = part(one);
+    let that = part(other);
     if this == that {
         return Ok(());
     }

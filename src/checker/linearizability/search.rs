@@ -99,7 +99,8 @@ impl<'a> Search<'a> {
             *left = left.checked_sub(1)?;
         }
         self.now.held = !self.now.held;
-        let (operations, held) = (self.operations, self.now.held);
+        let operations = self.operations;
+        let held = self.now.held;
         self.waiting
             .retain(|&(_, call)| !is_right_and_changes_nothing(operations[call], held));
         Some(())

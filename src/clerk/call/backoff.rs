@@ -45,7 +45,8 @@ mod tests {
     #[test]
     fn the_pause_doubles_once_for_all_failures_in_it_and_resets_after_a_quiet_time() {
         let [min, max] = [2, 10].map(Duration::from_secs);
-        let (mut backoff, mut now) = (Backoff::default(), Instant::now());
+        let mut backoff = Backoff::default();
+        let mut now = Instant::now();
         for pause in [2, 4, 8, 10, 10].map(Duration::from_secs) {
             let retry_at = backoff.failed(now, min, max);
             assert!((pause / 2..=pause).contains(&(retry_at - now)));

@@ -107,7 +107,8 @@ impl Connection {
 
     /// A new connection to the same server.
     pub(in crate::clerk) fn reconnected(self: &Arc<Self>) -> Arc<Self> {
-        let (dialer, addr) = (self.dialer.clone(), self.addr.clone());
+        let dialer = self.dialer.clone();
+        let addr = self.addr.clone();
         let new = Self::new(dialer, addr, self.advertised_by, false);
         *locked(&new.named) = *locked(&self.named);
         new
@@ -190,7 +191,8 @@ impl Connection {
     pub(in crate::clerk) async fn connect(self: &Arc<Self>) -> Result<Arc<Live>, AttemptError> {
         let ended = self.dial_ended.notified();
         let overdue = {
-            let (mut state, now) = (locked(&self.state), Instant::now());
+            let mut state = locked(&self.state);
+            let now = Instant::now();
             while state.dials.try_join_next().is_some() {}
             match (&state.live, &state.dial) {
                 (Some(live), _) if live.is_open() => return Ok(live.clone()),
@@ -220,7 +222,8 @@ impl Connection {
 
     /// Returns when the dial is overdue.
     fn begin_dial(self: &Arc<Self>, state: &mut State, now: Instant) -> Instant {
-        let (Dialer { network, purpose }, addr) = (self.dialer.clone(), self.addr.clone());
+        let Dialer { network, purpose } = self.dialer.clone();
+        let addr = self.addr.clone();
         let owner = Arc::downgrade(self);
         state.dials.spawn(async move {
             let dialled = timeout(TCP_USER_TIMEOUT, rpc::open(&*network, &addr, purpose)).await;
@@ -251,7 +254,8 @@ impl Connection {
     }
 
     fn end_dial(&self, dialled: Result<Arc<Live>, AttemptError>) {
-        let (mut state, now) = (locked(&self.state), Instant::now());
+        let mut state = locked(&self.state);
+        let now = Instant::now();
         match dialled {
             _ if state.live.as_ref().is_some_and(|it| it.is_open()) => state.dial = None,
             Ok(live) => {
@@ -259,7 +263,9 @@ impl Connection {
                 state.live.as_ref().inspect(|old| old.mark_broken());
                 // A dial takes at least two round trips.
                 state.slow = Some((now, live.dial_time / 2));
-                (state.live, state.dial, state.dials) = (Some(live), None, JoinSet::new());
+                state.live = Some(live);
+                state.dial = None;
+                state.dials = JoinSet::new();
             }
             Err(error) => {
                 if error.is_connection_limit() {

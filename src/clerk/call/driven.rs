@@ -111,7 +111,8 @@ fn drive_soon(runtime: &Handle, call: Arc<dyn Drive>) {
     } else if let Ok(Some(recent)) = untimed {
         runtime.spawn(async move {
             sleep(DRIVE_AFTER).await;
-            let (calls, runtime) = (locked(&recent).take(), Handle::current());
+            let calls = locked(&recent).take();
+            let runtime = Handle::current();
             for call in calls.unwrap_or_default() {
                 call.drive(&runtime);
             }
@@ -214,7 +215,8 @@ mod tests {
 
     #[tokio::test]
     async fn work_finishes_although_its_owner_does_not_poll() {
-        let ((start, started), (report, reported)) = (oneshot::channel(), oneshot::channel());
+        let (start, started) = oneshot::channel();
+        let (report, reported) = oneshot::channel();
         let mut work = Driven::call(async { report.send(started.await).is_ok() });
         assert_eq!((&mut work).now_or_never(), None);
         start.send(7).expect("it waits");

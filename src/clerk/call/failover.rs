@@ -179,7 +179,8 @@ impl<'a> Failover<'a> {
         let track = &mut self.tracks[index];
         track.report.attempts += 1;
         track.attempt = self.policy.connecting(now);
-        let (servers, server) = (self.servers, track.server.clone());
+        let servers = self.servers;
+        let server = track.server.clone();
         let grace = self.policy.dial_grace(servers.given.len());
         let connected = async move {
             let mut live = servers.connect(&server).await;
@@ -199,7 +200,8 @@ impl<'a> Failover<'a> {
         let is_renewal = self.policy.is_renewal();
         let replied = async move {
             let overdue = async {
-                let (mut probe, limit) = (at.probe, at.repeat - at.probe);
+                let mut probe = at.probe;
+                let limit = at.repeat - at.probe;
                 sleep_until(probe).await;
                 // A relay may have lost the request. A renewal is overdue only when time is short.
                 while (live.probe(limit).await).is_some_and(|it| it.role.leads() && !is_renewal) {
@@ -228,7 +230,9 @@ impl<'a> Failover<'a> {
                 track.report.attempts -= 1;
             }
             Event::Connected(Ok(live)) => {
-                let (request, ends, sender) = (self.request, self.limit.deadline, live.clone());
+                let request = self.request;
+                let ends = self.limit.deadline;
+                let sender = live.clone();
                 let reply = async move { sender.ask(request, ends).await };
                 self.await_reply(index, live, reply.boxed(), now);
             }
@@ -264,7 +268,8 @@ impl<'a> Failover<'a> {
     /// Makes the server that has replied the first choice for later calls.
     fn record_reply(&self, index: usize, live: &Arc<Live>, now: Instant) {
         let Track { server, report, .. } = &self.tracks[index];
-        let (first, has_moved) = (self.servers.preferred(), self.servers.prefer(server, live));
+        let first = self.servers.preferred();
+        let has_moved = self.servers.prefer(server, live);
         if !Arc::ptr_eq(&first, server) {
             let cause = self
                 .position(&first)

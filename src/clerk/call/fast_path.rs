@@ -57,7 +57,8 @@ where
     ///
     /// Safe; but the request may be executed, or may have been.
     pub(in crate::clerk) fn send(self) -> impl Future<Output = Outcome<E>> {
-        let (servers, TimeLimit { now, deadline, .. }) = (self.permit.servers(), self.limit);
+        let servers = self.permit.servers();
+        let TimeLimit { now, deadline, .. } = self.limit;
         let late = RetryPolicy::call(servers.hedge_delay, deadline).first_attempt_late(now);
         // The fast path has no timer, so nothing may be due before `Driven` polls again.
         let route = servers
@@ -79,7 +80,8 @@ where
     fn slow(self, first: Option<(Route, Reply<'static>)>) -> Stage<F, E> {
         Stage::Slow(Box::pin(async move {
             // The number stays incomplete until the last attempt, so the servers keep the result.
-            let (servers, _number) = (self.permit.servers(), self.number);
+            let servers = self.permit.servers();
+            let _number = self.number;
             let first = first.or_else(|| servers.first_attempt(&self.request, &self.limit));
             (servers.await_or_fail_over(&self.request, &self.limit, first, self.unless)).await
         }))

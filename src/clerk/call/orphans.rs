@@ -24,9 +24,11 @@ pub(in crate::clerk) async fn open_session(
     request: &Request,
     context: Context,
 ) -> Reply {
-    let (sender, request) = (batcher.clone(), request.clone());
+    let sender = batcher.clone();
+    let request = request.clone();
     let asked = async move { sender.ask(request, || context).await }.shared();
-    let (batcher, late) = (batcher.clone(), asked.clone());
+    let batcher = batcher.clone();
+    let late = asked.clone();
     let closed = async move {
         if let Ok(Ok(Answer::Opened(opened))) = late.await {
             let session = opened.session;

@@ -223,7 +223,8 @@ impl RetryPolicy {
 
     /// The deadlines of an attempt that was `sent` to a server with this recent `latency`.
     pub(super) fn reply_deadlines(&self, sent: Instant, latency: Duration) -> ReplyDeadlines {
-        let (due, probe_delay) = (sent + self.hold, self.probe_delay());
+        let due = sent + self.hold;
+        let probe_delay = self.probe_delay();
         // A slow server is probably overloaded, and a fleet's hedges and probes would keep it so.
         let late = due + self.grace.max(LATENCY_MARGIN * latency.min(probe_delay));
         let repeat = self.defer(due + self.attempt_timeout, late + probe_delay);

@@ -60,7 +60,8 @@ impl OpenSession {
         }
         let numbered = Box::pin(timeout_at(limit.deadline, self.clone().number())).await;
         limit.resume(None);
-        let (resource, after) = (Resource::Calls, limit.after);
+        let resource = Resource::Calls;
+        let after = limit.after;
         numbered.map_err(|_| AskError::Overloaded(Overload { resource, after }))
     }
 

@@ -115,7 +115,8 @@ impl ServerList {
 
     /// The same servers over new connections. The preferred one is first.
     fn reconnected(&self) -> Arc<Self> {
-        let (mut all, preferred) = (self.all(), self.preferred());
+        let mut all = self.all();
+        let preferred = self.preferred();
         all.sort_by_key(|server| !Arc::ptr_eq(server, &preferred));
         Arc::new(Self {
             dialer: self.dialer.clone(),
@@ -156,7 +157,8 @@ impl ServerList {
     /// Closes each connection as soon as its calls in flight have ended, and dials no more.
     pub(in crate::clerk) fn disconnect(&self) {
         let mut state = locked(&self.state);
-        (state.is_disconnected, state.route) = (true, None);
+        state.is_disconnected = true;
+        state.route = None;
         drop(state);
         self.spares.get().inspect(|it| it.abort());
         self.all().iter().for_each(|server| server.disconnect());
@@ -172,7 +174,8 @@ impl ServerList {
 
     /// Sends requests on this connection from now on. Returns whether that is a change.
     pub(in crate::clerk) fn prefer(&self, server: &Arc<Connection>, live: &Arc<Live>) -> bool {
-        let (mut state, live) = (locked(&self.state), Arc::downgrade(live));
+        let mut state = locked(&self.state);
+        let live = Arc::downgrade(live);
         if state.route.as_ref().is_some_and(|(_, it)| it.ptr_eq(&live)) {
             return false;
         }
@@ -239,7 +242,8 @@ impl ServerList {
 
     /// Asks `server` for the members, in the background.
     pub(in crate::clerk) fn learn_from(self: &Arc<Self>, server: &Arc<Connection>) {
-        let (list, server) = (self.clone(), server.clone());
+        let list = self.clone();
+        let server = server.clone();
         if self.discovers {
             tokio::spawn(async move { list.read_status(&server).await });
         }

@@ -40,7 +40,8 @@ impl TimeLimit {
     pub(in crate::clerk) fn within(mut self, outer: Self) -> Self {
         self.latest = Some(outer.deadline);
         if outer.deadline <= self.deadline {
-            (self.after, self.deadline) = (outer.after, outer.deadline);
+            self.after = outer.after;
+            self.deadline = outer.deadline;
         }
         self
     }

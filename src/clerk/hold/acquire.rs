@@ -209,7 +209,8 @@ impl TimedRequest {
         place: Option<Place>,
         mut limit: TimeLimit,
     ) -> Result<Round, AcquireError> {
-        let (request, name) = (self.clone(), name.clone());
+        let request = self.clone();
+        let name = name.clone();
         let round = Driven::call(async move {
             let session = request.session(&name, &mut limit).await?;
             request.round(session, &name, waits, place, limit).await
@@ -230,7 +231,8 @@ impl TimedRequest {
         name: &LockName,
         limit: &mut TimeLimit,
     ) -> Result<Arc<SessionHandle>, AcquireError> {
-        let (sessions, shared) = (&self.clerk.sessions, &self.clerk.shared);
+        let sessions = &self.clerk.sessions;
+        let shared = &self.clerk.shared;
         let Some(lease) = self.ticket else {
             return sessions.current(shared, limit).await;
         };
@@ -249,7 +251,8 @@ impl TimedRequest {
         place: Option<Place>,
         mut limit: TimeLimit,
     ) -> Result<Round, AcquireError> {
-        let (mode, weight) = (self.mode, self.attributes.weight.get());
+        let mode = self.mode;
+        let weight = self.attributes.weight.get();
         let options = AcquireOptions { mode, waits };
         let attributes = &self.attributes;
         let terms = self.grant_terms();

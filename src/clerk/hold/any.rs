@@ -218,7 +218,8 @@ impl AnyRequest {
     }
 
     fn begin(self) -> Result<(TimedRequest, Vec<LockName>), AcquireError> {
-        let (mut names, mut seen) = (self.names?, BTreeSet::new());
+        let mut names = self.names?;
+        let mut seen = BTreeSet::new();
         names.retain(|name| seen.insert(name.clone()));
         if names.is_empty() {
             return Err(AcquireError::NoNames);

@@ -78,7 +78,8 @@ impl Clerk {
         if !self.shared.has_dropped(&name) {
             return self.shared.lock_or_unlock(verb, name).await;
         }
-        let (shared, mut limit) = (self.shared.clone(), TimeLimit::new(self.shared.timeout));
+        let shared = self.shared.clone();
+        let mut limit = TimeLimit::new(self.shared.timeout);
         Driven::call(async move {
             let released = shared.released(&name, &mut limit).await;
             released.map_err(|error| shared.failed(error))?;
@@ -125,7 +126,8 @@ impl Shared {
         token: Token,
         reason: &str,
     ) -> Result<bool, CallError> {
-        let (broken, reason) = (name.clone(), reason.to_owned());
+        let broken = name.clone();
+        let reason = reason.to_owned();
         let request = move |id| Request::Break {
             id,
             name: broken,

@@ -36,7 +36,8 @@ impl Clerk {
     /// # }
     /// ```
     pub async fn history(&self, prefix: &str) -> Result<History, InspectError> {
-        let (prefix, visible) = (sent_prefix(prefix)?.to_owned(), None);
+        let prefix = sent_prefix(prefix)?.to_owned();
+        let visible = None;
         let scope = Scope::Prefix { prefix, visible };
         self.read_history(scope, usize::MAX).await
     }

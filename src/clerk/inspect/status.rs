@@ -141,7 +141,8 @@ pub async fn status_at(
 ) -> Result<ServerStatus, AttemptError> {
     expect_runtime();
     let deadline = Instant::now() + clamp(timeout);
-    let (network, purpose) = (network.clone(), Purpose::Operator);
+    let network = network.clone();
+    let purpose = Purpose::Operator;
     let connection = Connection::new(Dialer { network, purpose }, address.clone(), None, false);
     connection.status(deadline).await
 }

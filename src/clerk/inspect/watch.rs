@@ -45,7 +45,8 @@ impl Clerk {
     pub fn watch(&self, prefix: &str) -> Watch {
         // An oversized prefix fails each request, which throttles a caller that ignores errors.
         let prefix = sent_prefix(prefix).unwrap_or(prefix);
-        let (prefix, visible) = (prefix.to_owned(), None);
+        let prefix = prefix.to_owned();
+        let visible = None;
         Watch {
             subscription: Subscription::new(self.clone(), Scope::Prefix { prefix, visible }),
             every: WATCH_EVERY,

@@ -92,7 +92,8 @@ impl Sessions {
     }
 
     fn add_ticket(&self, handle: Arc<SessionHandle>) -> Option<Arc<SessionHandle>> {
-        let (session, mut tickets) = (&handle.session, locked(&self.tickets));
+        let session = &handle.session;
+        let mut tickets = locked(&self.tickets);
         if tickets.len() == tickets.capacity() {
             tickets.retain(|it| it.strong_count() > 0);
         }
@@ -206,7 +207,8 @@ impl SessionHandle {
         name: &LockName,
         limit: &mut TimeLimit,
     ) -> Result<Option<bool>, AcquireError> {
-        let (session, after) = (self.session.clone(), limit.after);
+        let session = self.session.clone();
+        let after = limit.after;
         let begun = session.begin_call(&session.shared.servers, limit).await;
         let (number, permit) = begun.map_err(|error| error.unavailable(after))?;
         let request = Request::Call {
@@ -245,7 +247,8 @@ async fn open_when_admitted(
     terms: Arc<SessionTerms>,
     mut limit: TimeLimit,
 ) -> Result<(Opened, Sent), AskError> {
-    let (first, resource) = (Instant::now(), Resource::Calls);
+    let first = Instant::now();
+    let resource = Resource::Calls;
     let mut was_refused = false;
     loop {
         let begun = Sent::now();

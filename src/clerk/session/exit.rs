@@ -69,7 +69,8 @@ impl Exit {
             has_run: AtomicBool::new(false),
             releases: self.releases.clone(),
         });
-        let (mut timer, waker) = (Box::pin(sleep(Duration::MAX)), Waker::from(hook.clone()));
+        let mut timer = Box::pin(sleep(Duration::MAX));
+        let waker = Waker::from(hook.clone());
         // A task that has used up its budget would be woken at once.
         let _ = Pin::new(&mut unconstrained(&mut timer)).poll(&mut Context::from_waker(&waker));
         runtimes.retain(|it| !it.has_ended());

@@ -129,7 +129,8 @@ impl LeaseState {
         self.state.send_if_modified(|state| {
             let now = Instant::now();
             if state.loss(now).is_none() && sent.at > state.renewed.at {
-                let (min_rtt, since) = (state.round_trips.min_rtt, sent.at - state.renewed.at);
+                let min_rtt = state.round_trips.min_rtt;
+                let since = sent.at - state.renewed.at;
                 state.round_trips = RoundTrips::after(min_rtt, since, now - sent.at);
                 state.renewed = sent;
             }

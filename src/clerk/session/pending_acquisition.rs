@@ -215,7 +215,8 @@ impl PendingAcquisition {
     }
 
     pub(in crate::clerk) fn ticket(&self) -> Ticket {
-        let (client, session) = (self.session().client, self.session_id());
+        let client = self.session().client;
+        let session = self.session_id();
         Ticket { client, session }
     }
 
@@ -315,7 +316,8 @@ impl PendingAcquisition {
     /// Releases a ticket. Closing does not say whether the lock was held, so a read comes first.
     async fn close_ticket(mut self, token: Token) -> Result<bool, ReleaseError> {
         self.confirm(token).await?;
-        let (session, after) = (self.session(), self.shared().timeout);
+        let session = self.session();
+        let after = self.shared().timeout;
         let closed = session.close(&self.shared().servers, TimeLimit::new(after));
         closed.await.map_err(|error| ReleaseError::Unavailable {
             may_have_happened: error.may_have_happened(),
@@ -326,7 +328,8 @@ impl PendingAcquisition {
     }
 
     async fn send_release(mut self, begun: Instant) -> Result<bool, ReleaseError> {
-        let (session, acquired) = (&self.handle.session, self.acquisition.acquired);
+        let session = &self.handle.session;
+        let acquired = self.acquisition.acquired;
         let servers = &session.shared.servers;
         let asked_in = session.acquisitions.begin_release(acquired);
         let was_held = match session.release(servers, acquired).await {
@@ -369,7 +372,8 @@ impl PendingAcquisition {
 
     /// Keeps the session and the lock for one more lease, or until the process exits.
     fn release_after_a_lease(&self) {
-        let (handle, acquired) = (self.handle.clone(), self.acquisition.acquired);
+        let handle = self.handle.clone();
+        let acquired = self.acquisition.acquired;
         self.background().spawn(async move {
             let lease = &handle.session.lease;
             let _ = timeout(lease.duration, lease.ended()).await;
@@ -389,7 +393,8 @@ impl PendingAcquisition {
         if let Some(reason) = self.loss() {
             return Err(ReleaseError::Lost(reason));
         }
-        let (session, acquired) = (self.handle.session.clone(), self.acquisition.acquired);
+        let session = self.handle.session.clone();
+        let acquired = self.acquisition.acquired;
         let request = move |id| request(id, acquired);
         Driven::call(async move { session.change(&session.shared.servers, request).await }).await
     }
@@ -468,7 +473,8 @@ impl Drop for PendingAcquisition {
             && self.end_guard(Instant::now()).is_none()
             && self.blocking_task != task::try_id()
             && self.shared().exit.is_dropping_tasks();
-        let (kind, acquired) = (self.session().kind, self.acquisition.acquired);
+        let kind = self.session().kind;
+        let acquired = self.acquisition.acquired;
         match (kind, self.released_in) {
             (Kind::Guards, _) if is_interrupted => self.release_after_a_lease(),
             (Kind::Guards, Some(view)) => {

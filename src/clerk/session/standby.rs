@@ -64,9 +64,11 @@ pub(super) fn start(session: &Arc<LeasedSession>) {
         releaser: Arc::default(),
     });
     handover.release_on(&session.runtime, &session.shared.servers);
-    let (task, running) = (handover.clone(), Running(session.clone()));
+    let task = handover.clone();
+    let running = Running(session.clone());
     session.runtime.spawn(async move {
-        let (session, _running) = (&*task.session, running);
+        let session = &*task.session;
+        let _running = running;
         tokio::select! {
             biased;
             () = renew_and_close(session, &session.shared.servers) => {}
@@ -157,7 +159,8 @@ impl Handover {
 
     /// Returns when a renewal is late, and the task sends no heartbeat.
     async fn renewals_stall(&self) {
-        let (lease, interval) = (&self.session.lease, self.heartbeat_interval());
+        let lease = &self.session.lease;
+        let interval = self.heartbeat_interval();
         loop {
             self.renewal_late().await;
             let renewed = lease.renewed_at();
@@ -172,7 +175,8 @@ impl Handover {
 
     /// Returns when a release, or the closing of the session, is overdue, and its task is silent.
     async fn releases_stall(&self) {
-        let (lease, acquisitions) = (&self.session.lease, &self.session.acquisitions);
+        let lease = &self.session.lease;
+        let acquisitions = &self.session.acquisitions;
         loop {
             tokio::select! {
                 biased;

@@ -196,7 +196,8 @@ impl Fake {
         let mut member: MemberStatus = postcard::from_bytes(&[0; 64]).expect("all zeros");
         member.applied = Some(applied);
         let status = &mut self.script().status;
-        (status.cluster, status.member) = (Some(ClusterId(cluster)), Some(member));
+        status.cluster = Some(ClusterId(cluster));
+        status.member = Some(member);
         status.servers = servers.iter().map(ToString::to_string).collect();
         status.leader = status.servers.first().cloned();
     }

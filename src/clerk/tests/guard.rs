@@ -339,7 +339,8 @@ async fn a_guard_that_was_lost_before_its_release_was_not_held() {
 async fn a_watcher_sees_the_end_before_the_release_is_sent() {
     let pair = Pair::up().await;
     let (_clerk, guard) = held(&pair, LEASE).await;
-    let (watcher, mut release) = (guard.watcher(), guard.release().boxed());
+    let watcher = guard.watcher();
+    let mut release = guard.release().boxed();
     assert!(futures::poll!(&mut release).is_pending());
     assert_eq!(pair.a.count(Kind::Release), 0);
     assert_eq!(watcher.state(), GuardState::Lost);

@@ -111,7 +111,8 @@ async fn a_server_of_an_earlier_release_is_not_asked_what_it_does_not_know() {
 #[tokio::test(start_paused = true)]
 async fn a_lost_ticket_neither_renews_nor_closes_its_session() {
     let pair = Pair::up().await;
-    let (clerk, view) = (pair.clerk().await, View::first(ServerId::A));
+    let clerk = pair.clerk().await;
+    let view = View::first(ServerId::A);
     let (ticket, token) = clerk.acquire_ticket("x", HOUR).await.expect("granted");
     pair.a.enters(view, &[(0, Some(token.0))]);
     let guard = clerk.resume_ticket(&ticket).await.expect("held");

@@ -171,7 +171,8 @@ async fn a_clerk_that_is_closed_loses_its_guards() {
     let pair = Pair::up().await;
     let clerk = pair.clerk().await;
     let guard = clerk.acquire("x").await.expect("granted");
-    let (clone, waiting) = (clerk.clone(), clerk.clone());
+    let clone = clerk.clone();
+    let waiting = clerk.clone();
     pair.a.on_acquires([Acquired::Queued]);
     let waiting = tokio::spawn(async move { waiting.acquire("y").await });
     sleep(SOON).await;

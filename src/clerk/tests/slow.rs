@@ -105,7 +105,8 @@ async fn a_holder_redials_in_time_after_its_servers_have_become_distant() {
 
 /// Silences all connections after `near` renewals without a delay, and `far` ones with it.
 async fn redials_in_time<const MILLIS: u64>(near: usize, far: usize) {
-    let (pair, round_trip) = (Pair::up().await, Duration::from_millis(MILLIS));
+    let pair = Pair::up().await;
+    let round_trip = Duration::from_millis(MILLIS);
     let network = Distant::new(&pair.network, |_, _| Duration::from_millis(3 * MILLIS));
     if near == 0 {
         pair.a.on_session(Reply::Late(round_trip));

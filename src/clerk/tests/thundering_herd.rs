@@ -269,7 +269,8 @@ async fn slow_servers_get_no_more_requests_from_a_holder_than_fast_ones() {
         let guard = pair.clerk().await.acquire("x").await.expect("granted");
         sleep(LEASE).await;
         let sent = || [&pair.a, &pair.b].map(|it| it.asked().len() + it.status_requests());
-        let (before, probes) = (sent(), pair.a.status_requests());
+        let before = sent();
+        let probes = pair.a.status_requests();
         slow_down();
         sleep(6 * LEASE).await;
         let [at_a, at_b] = [0, 1].map(|server| sent()[server] - before[server]);
@@ -313,7 +314,8 @@ async fn a_slow_server_that_then_hangs_is_left_with_over_a_quarter_of_the_lease(
     let pair = Pair::up().await;
     let clerk = pair.clerk().await;
     let guard = clerk.acquire("x").await.expect("granted");
-    let (interval, lateness) = (LEASE / RENEWALS_IN_LEASE, ATTEMPT_TIMEOUT / 2);
+    let interval = LEASE / RENEWALS_IN_LEASE;
+    let lateness = ATTEMPT_TIMEOUT / 2;
     pair.a.was_asked_to(Kind::KeepAlive, 1).await;
     pair.a.on_session(Reply::Never);
     // The server is noted as slow just before the keepalive is due.

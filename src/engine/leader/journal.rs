@@ -50,7 +50,8 @@ impl Journal {
 
     /// Answers a request with what there is now.
     pub(super) fn read(&self, machine: &Machine, request: &WatchRequest) -> Updates {
-        let (history, end) = (self.history, end(machine));
+        let history = self.history;
+        let end = end(machine);
         let from = request.from.as_ref();
         let from = from.filter(|from| self.continues(machine, request, from));
         let mut cursor = from.cloned().unwrap_or_else(|| WatchCursor {

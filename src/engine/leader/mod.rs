@@ -352,7 +352,8 @@ impl<T> Leader<T> {
     pub(crate) fn next_expiry(&self) -> Now {
         let sweep = self.last_seen.next_sweep();
         let broken = self.unacknowledged.map(|(since, _)| since);
-        let (leases, waits) = (self.leases.next_due(), self.waits.next_due());
+        let leases = self.leases.next_due();
+        let waits = self.waits.next_due();
         let due = [leases, waits, self.retentions.next_due(), broken];
         due.into_iter().flatten().fold(sweep, Now::min)
     }

@@ -82,7 +82,8 @@ impl<T> Polls<T> {
     }
 
     pub(super) fn assert_invariants(&self) {
-        let (polls, deadlines) = (self.waiting.len(), self.deadlines.len());
+        let polls = self.waiting.len();
+        let deadlines = self.deadlines.len();
         assert_eq!(polls, deadlines, "each waiting poll has one deadline");
     }
 

@@ -75,7 +75,8 @@ impl RetentionTimer {
 
 impl Retentions {
     pub(super) fn assert_invariants(&self) {
-        let (timers, deadlines) = (self.timers.len(), self.deadlines.len());
+        let timers = self.timers.len();
+        let deadlines = self.deadlines.len();
         assert_eq!(timers, deadlines, "each retention has one deadline");
     }
 
@@ -230,7 +231,8 @@ mod tests {
 
     #[test]
     fn many_long_retentions_are_replicated_every_50_seconds_in_steps_with_pauses() {
-        let (mut retentions, machine) = (Retentions::default(), Machine::default());
+        let mut retentions = Retentions::default();
+        let machine = Machine::default();
         for token in 0..=EXPIRIES_IN_STEP as u64 {
             retentions.start(Token(token), retention(3_600).duration(), None, at(0));
         }

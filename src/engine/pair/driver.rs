@@ -120,7 +120,8 @@ impl Driver {
             }
             self.flush();
             let state = self.core.peer_state();
-            let (obstacle, peer_timeout) = (self.core.obstacle(), self.core.peer_timeout());
+            let obstacle = self.core.obstacle();
+            let peer_timeout = self.core.peer_timeout();
             self.reporter
                 .tell_waiting(state, obstacle, &self.peer, peer_timeout);
             self.reporter.tell_alone(&self.peer);
@@ -179,7 +180,8 @@ impl Driver {
     fn take_from_client(&mut self, message: FromClient) {
         match message {
             FromClient::Requests(submitted) => {
-                let (now, via) = (self.now(), submitted.via);
+                let now = self.now();
+                let via = submitted.via;
                 for (request, to) in submitted.into_requests() {
                     self.step_at(now, Input::Request { to, via, request }, Some);
                 }
@@ -383,7 +385,8 @@ impl Driver {
             }
             void.abort();
         }
-        let (peer, inbox) = (self.peer.clone(), self.inbox.clone());
+        let peer = self.peer.clone();
+        let inbox = self.inbox.clone();
         let task = tokio::spawn(async move {
             tokio::time::sleep(pause).await;
             let result = probe::ask(&peer, request).await;

@@ -40,7 +40,8 @@ impl Forwarder {
         let (frames, queue) = mpsc::channel(FRAMES_IN_FLIGHT);
         let task = tokio::spawn(async move {
             if let Ok((connection, version)) = peer.dial().await {
-                let (pipeline, metrics) = (Pipeline::new(connection), &peer.metrics);
+                let pipeline = Pipeline::new(connection);
+                let metrics = &peer.metrics;
                 let ended = run(metrics, (stream, version), pipeline, queue, &inbox).await;
                 peer.warn_of_end("replication", ended);
             }
@@ -128,7 +129,8 @@ mod tests {
             seq: Seq(0),
             first_incomplete: Seq(0),
         };
-        let (name, token) = ("a".parse().expect("a name"), Token(1));
+        let name = "a".parse().expect("a name");
+        let token = Token(1);
         let note = Some(BreakNote::new("why", None).into());
         let frame = Frame::Forward {
             view: View::first(ServerId::A),
@@ -159,7 +161,8 @@ mod tests {
                 .expect("a frame")
                 .expect("it decodes");
             let error = ServerError::new(io::ErrorKind::Other, "a panic".to_owned());
-            let (request_id, message) = (0, Err(error));
+            let request_id = 0;
+            let message = Err(error);
             let sent = transport
                 .send(Response {
                     request_id,
@@ -168,11 +171,14 @@ mod tests {
                 .await;
             sent.expect("it is taken");
         };
-        let ((frames, queue), (inbox, _driver)) = (mpsc::channel(1), mpsc::channel(1));
-        let (view, op) = (View::first(ServerId::A), OpNumber(1));
+        let (frames, queue) = mpsc::channel(1);
+        let (inbox, _driver) = mpsc::channel(1);
+        let view = View::first(ServerId::A);
+        let op = OpNumber(1);
         let frame = (FrameNumber(0), Frame::Join { view, op });
         frames.try_send(frame).expect("there is room");
-        let (metrics, inbox) = (Metrics::default(), PeerInbox(inbox));
+        let metrics = Metrics::default();
+        let inbox = PeerInbox(inbox);
         let pipeline = Pipeline::new(Stream::new(near));
         let running = run(
             &metrics,

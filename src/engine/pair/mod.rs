@@ -82,7 +82,8 @@ impl PairHandle {
         impl Future<Output = Infallible> + Send + use<>,
         impl Future<Output = Infallible> + Send + use<>,
     ) {
-        let (settings, peer) = (settings(config), Peer::new(config));
+        let settings = settings(config);
+        let peer = Peer::new(config);
         let (requests, from_clients) = Requests::new(&settings.limits);
         let (peers, from_peers) = mpsc::channel(INBOX);
         let peers = PeerInbox(peers);

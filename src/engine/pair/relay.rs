@@ -40,7 +40,8 @@ impl RelayQueue {
         let (requests, queue) = mpsc::channel(capacity);
         let hang_up = CancellationToken::new();
         let timed_out = Arc::<AtomicBool>::default();
-        let (end, set_timed_out) = (hang_up.clone(), timed_out.clone());
+        let end = hang_up.clone();
+        let set_timed_out = timed_out.clone();
         tokio::spawn(async move {
             let relaying = Relaying {
                 max_silence,
@@ -98,7 +99,8 @@ impl Relaying {
         inbox: PeerInbox,
         hang_up: CancellationToken,
     ) -> End {
-        let (mut arrived, mut answers) = (Vec::new(), FuturesUnordered::new());
+        let mut arrived = Vec::new();
+        let mut answers = FuturesUnordered::new();
         let mut end = End::Closed;
         let primary = Outdated::Server(peer.me.peer());
         let connection = tokio::select! {

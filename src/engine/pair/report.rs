@@ -101,7 +101,8 @@ impl Reporter {
         let since = *self.waits_since.get_or_insert(now);
         if now.saturating_duration_since(since) >= peer_timeout && self.waiting.pass(now).is_some()
         {
-            let (other, address) = (started_as(peer.me.peer()), &peer.address);
+            let other = started_as(peer.me.peer());
+            let address = &peer.address;
             // The peer is running, so suggesting --alone would cause a split brain.
             if let Some(obstacle) = obstacle {
                 return tracing::info!(

@@ -182,7 +182,8 @@ impl Shared {
             let others = others.iter();
             let asked = others.map(|(member, at)| find(&self.network, *member, at, deadline));
             for it in join_all(asked).await.into_iter().flatten() {
-                let (member, address) = (it.member, it.address);
+                let member = it.member;
+                let address = it.address;
                 if let Some(bootstrap) = it.bootstrap {
                     return (bootstrap.members.len() == 1).then_some(Founder { member, address });
                 }

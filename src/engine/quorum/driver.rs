@@ -214,7 +214,8 @@ impl Driver {
         let membership = &self.sources.raft_state.borrow().membership;
         let versions = self.sources.versions.borrow();
         self.core.set_oldest(versions.oldest(membership));
-        let (now, unseen) = (self.now(), versions.unseen(membership));
+        let now = self.now();
+        let unseen = versions.unseen(membership);
         self.core.set_unseen_members(now, unseen);
     }
 
@@ -311,7 +312,8 @@ impl Driver {
     }
 
     fn confirm(&self, term: Term, round: Round) {
-        let (consensus, tell) = (self.sources.consensus.clone(), self.tell.clone());
+        let consensus = self.sources.consensus.clone();
+        let tell = self.tell.clone();
         tokio::spawn(async move {
             let is_leader = match consensus.get() {
                 Some(consensus) => consensus.confirm(term).await,

@@ -147,8 +147,10 @@ mod tests {
                 seq: Seq(0),
                 first_incomplete: Seq(0),
             };
-            let (name, token) = ("a".parse().expect("a name"), Token(1));
-            let (time, note) = (UnixTime(1), note.map(Into::into));
+            let name = "a".parse().expect("a name");
+            let token = Token(1);
+            let time = UnixTime(1);
+            let note = note.map(Into::into);
             Entry::Batch(Batch {
                 round: Round(0),
                 time,

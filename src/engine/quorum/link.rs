@@ -215,7 +215,8 @@ impl Peer {
     }
 
     async fn maintain(self: Arc<Self>, refused: Arc<Notify>) {
-        let (mut pause, mut was_excluded) = (RETRY_DELAY_MIN, false);
+        let mut pause = RETRY_DELAY_MIN;
+        let mut was_excluded = false;
         loop {
             self.state.send_replace(State::Dialing);
             let begun = Instant::now();

@@ -174,7 +174,8 @@ impl Shared {
     }
 
     fn report_refusal(&self, refused: &Refused) {
-        let (me, address) = (self.me, &self.address);
+        let me = self.me;
+        let address = &self.address;
         match refused {
             Refused::Unknown(_) => self.report_removal(),
             Refused::Unreachable { why, .. } => tracing::error!(

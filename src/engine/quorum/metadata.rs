@@ -38,7 +38,8 @@ pub(super) struct ClusterIdentity {
 impl ClusterIdentity {
     /// The entry that the first leader proposes. Only initial members have it.
     pub(super) fn genesis(&self) -> Option<Genesis> {
-        let (cluster, bootstrap) = (self.cluster, self.bootstrap.as_ref()?);
+        let cluster = self.cluster;
+        let bootstrap = self.bootstrap.as_ref()?;
         Some(Genesis {
             cluster,
             base: bootstrap.base,
@@ -209,7 +210,8 @@ impl MetadataStore {
 
     /// Stores the founder durably, and returns it.
     pub(super) async fn store_founder(self: &Arc<Self>, founder: Founder) -> io::Result<Founder> {
-        let (this, stored) = (self.clone(), Some(founder.clone()));
+        let this = self.clone();
+        let stored = Some(founder.clone());
         let store = move || this.store(|it| it.founder = stored);
         self.dir.disk().run(store).await??;
         Ok(founder)

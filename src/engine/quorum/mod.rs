@@ -154,7 +154,8 @@ impl QuorumHandle {
                     kept_entries,
                 },
         } = config.storage;
-        let (snapshots, metadata) = (dir.snapshots().clone(), dir.metadata.clone());
+        let snapshots = dir.snapshots().clone();
+        let metadata = dir.metadata.clone();
         let is_empty = log.0.entries.is_empty() && snapshots.current().is_none();
         let settings = Settings {
             session_time_to_live: config.timing.session_time_to_live,
@@ -209,7 +210,8 @@ impl QuorumHandle {
         let running = Driver::new(settings, sources, busy_poll, config.metrics, logs_after).run();
         tasks.spawn(async { EngineFailure(running.await.to_string()) });
         handle.spawn_upkeep(config.bootstrap.then_some(config.servers), &mut tasks);
-        let (shared, network) = (handle.0.clone(), config.network);
+        let shared = handle.0.clone();
+        let network = config.network;
         tasks.spawn(async move {
             let cluster = cluster_of(identities).await;
             tell_cluster.send_replace(Some(cluster));

@@ -61,7 +61,8 @@ pub(super) async fn serve(
     let transport = server_transport(stream, MAX_FRAME_BYTES);
     let pending = AdmissionControl::new(CALLS_PER_CONNECTION).connection();
     let idle = Idle::new(LONGEST_WAIT);
-    let (serve, most) = (rpc.serve(), CALLS_PER_CONNECTION);
+    let serve = rpc.serve();
+    let most = CALLS_PER_CONNECTION;
     let closing = stopping.child_token();
     let mut serving = pin!(answer_requests(
         transport,
@@ -308,13 +309,15 @@ impl Administrator {
                 why => why.to_string(),
             },
         };
-        let (network, deadline) = (&self.0.network, || Instant::now() + self.0.timeouts.reach);
+        let network = &self.0.network;
+        let deadline = || Instant::now() + self.0.timeouts.reach;
         let described = administration::describe(network, address, deadline()).await;
         let (client, it) = described.map_err(unreachable)?;
         let members = self.0.known_members();
         let is_taken = |(id, at): &(&MemberId, &Addr)| **id != it.member && **at == it.address;
         if let Some((member, address)) = members.iter().find(is_taken) {
-            let (address, member) = (address.clone(), *member);
+            let address = address.clone();
+            let member = *member;
             return Err(Refused::Taken { address, member });
         }
         let version = async {
@@ -497,7 +500,8 @@ impl Administration for Administrator {
             None => return Err(Refused::Unknown(member)),
             Some(known) if *known == address => return self.check_version(member, known),
             Some(known) => {
-                let (network, deadline) = (&self.0.network, Instant::now() + self.0.timeouts.reach);
+                let network = &self.0.network;
+                let deadline = Instant::now() + self.0.timeouts.reach;
                 let (found, old) = tokio::join!(
                     administration::find(network, member, &address, deadline),
                     administration::find(network, member, known, deadline),

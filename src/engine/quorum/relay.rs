@@ -32,7 +32,8 @@ impl QuorumHandle {
             return refuse_all(&batch, Refusal::NotReady);
         };
         let interrupted = refuse_all(&batch, Refusal::Interrupted);
-        let (trace, batcher) = (&trace, &batcher);
+        let trace = &trace;
+        let batcher = &batcher;
         let relayed = join_all(batch.into_iter().map(|request| async move {
             match trace
                 .relay(batcher, Outdated::Member(leader), request?)

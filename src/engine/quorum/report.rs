@@ -26,7 +26,8 @@ const NO_CLUSTER_HINT_DELAY: Duration = Duration::from_secs(1);
 impl Shared {
     /// Logs when the disk stalls and resumes, and while the timeouts are too tight.
     pub(super) async fn report_timing(&self) {
-        let (mut was_stalled, mut quiet_until) = (false, Instant::now());
+        let mut was_stalled = false;
+        let mut quiet_until = Instant::now();
         loop {
             sleep(self.timeouts.probe).await;
             let Some(timing) = self.timing() else {
@@ -79,7 +80,8 @@ impl Shared {
 
     /// Logs while this member has no leader or a peer has a problem, and when that ends.
     pub(super) async fn report_problems(&self) {
-        let (mut own, mut peers) = (Episode::default(), BTreeMap::new());
+        let mut own = Episode::default();
+        let mut peers = BTreeMap::new();
         loop {
             sleep(self.timeouts.probe.min(MAX_CHECK_INTERVAL)).await;
             let diagnosis = self.diagnose();
@@ -92,7 +94,8 @@ impl Shared {
     }
 
     fn report_outage(&self, outage: Option<&Outage>, episode: &mut Episode) {
-        let (me, now) = (self.me, Instant::now());
+        let me = self.me;
+        let now = Instant::now();
         let Some(outage) = outage else {
             if let Some(age) = episode.ends(now) {
                 tracing::info!("member {me} serves again after {age}");
@@ -149,7 +152,8 @@ fn report_peers(peers: &[PeerStatus], episodes: &mut BTreeMap<MemberId, Episode>
     episodes.retain(|member, _| peers.iter().any(|peer| peer.member == *member));
     let now = Instant::now();
     for peer in peers {
-        let (member, address) = (peer.member, &peer.address);
+        let member = peer.member;
+        let address = &peer.address;
         let episode = episodes.entry(member).or_default();
         if let Some(problem) = &peer.problem {
             if let Some(age) = episode.lasts(now) {

@@ -49,7 +49,8 @@ pub(super) async fn serve(
     let transport = server_transport(stream, MAX_FRAME_BYTES);
     let pending = AdmissionControl::new(MEMBER_REQUESTS).connection();
     let idle = Idle::new(LONGEST_WAIT);
-    let (serve, most) = (rpc.serve(), MEMBER_REQUESTS);
+    let serve = rpc.serve();
+    let most = MEMBER_REQUESTS;
     answer_requests(
         transport,
         serve,
@@ -85,7 +86,8 @@ struct Incoming {
 impl MemberRpc {
     /// Returns consensus if the leader or candidate that a call names is the caller.
     fn consensus(&self, claim: Vote) -> Result<&Consensus, Unanswered> {
-        let (from, claimed) = (self.from, claim.candidate);
+        let from = self.from;
+        let claimed = claim.candidate;
         if claimed != from {
             let warning = format!("refused a call from member {from} in another member's name");
             if let Some(skipped) = self.quorum.0.warnings.pass(&warning) {
@@ -171,7 +173,8 @@ impl super::protocol::Consensus for MemberRpc {
 
     async fn install(self, _: Context, part: SnapshotPart) -> Result<Installed, Unanswered> {
         let consensus = self.consensus(part.leader)?;
-        let (leader, meta) = (part.leader, part.snapshot.clone());
+        let leader = part.leader;
+        let meta = part.snapshot.clone();
         // Unconstrained, so that each part queues when it is first polled: in the order of arrival.
         let _permit = unconstrained(self.installing.acquire()).await;
         match self.write_part(part).await {

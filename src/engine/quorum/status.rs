@@ -161,7 +161,8 @@ impl Shared {
             .unwrap_or_else(PoisonError::into_inner);
         let mut earlier = std::mem::take(&mut *replicas);
         let mut is_in_sync = |member, connected_at, reached| {
-            let (now, epoch) = (Instant::now(), (state.term, connected_at));
+            let now = Instant::now();
+            let epoch = (state.term, connected_at);
             let known = earlier.remove(&member).filter(|(of, _)| *of == epoch);
             let mut replica =
                 known.map_or_else(|| CatchUp::new(now, progress.committed), |it| it.1);
@@ -267,7 +268,8 @@ impl CatchUp {
         let is_late = now - self.set_at >= limit;
         if reached >= self.target {
             self.is_in_sync = !is_late || reached >= committed;
-            (self.target, self.set_at) = (committed, now);
+            self.target = committed;
+            self.set_at = now;
         } else if is_late {
             self.is_in_sync = false;
         }
@@ -285,7 +287,8 @@ mod tests {
         let mut replica = CatchUp::new(start, Some(1_000));
         std::array::from_fn(|index| {
             let second = index as u64;
-            let (now, committed) = (start + Duration::from_secs(second), 1_000 + 100 * second);
+            let now = start + Duration::from_secs(second);
+            let committed = 1_000 + 100 * second;
             let limit = Duration::from_secs(3);
             replica.observe(now, Some(reached[index]), Some(committed), limit)
         })

@@ -129,7 +129,8 @@ impl Storage {
         let snapshots = SnapshotStore::open(dir.disk())?;
         let newest = snapshots.current().map(|snapshot| snapshot.at());
         let (wal, recovered) = Wal::open(dir.disk(), identity, newest, segment_bytes)?;
-        let (me, identity) = (MemberId::from(identity.disk), stored.identity.clone());
+        let me = MemberId::from(identity.disk);
+        let identity = stored.identity.clone();
         let metadata = MetadataStore::new(me, dir, stored);
         Ok(Self {
             me,

@@ -19,7 +19,8 @@ fn waits(graph: &WaitGraph) -> Vec<(u64, &str, &str, usize)> {
     let waits = graph.waits().iter();
     waits
         .map(|wait| {
-            let (holds, waits_for) = (wait.holds.as_str(), wait.waits_for.as_str());
+            let holds = wait.holds.as_str();
+            let waits_for = wait.waits_for.as_str();
             (wait.who.session.0, holds, waits_for, wait.position)
         })
         .collect()

@@ -38,7 +38,8 @@ impl Horizons {
 
     /// Notes that grants of any lock that ended up to `time` may be missing.
     pub(super) const fn missed_all_until(&mut self, time: UnixTime) {
-        (self.start, self.has_gap) = (UnixTime(time.0.saturating_add(1)), true);
+        self.start = UnixTime(time.0.saturating_add(1));
+        self.has_gap = true;
     }
 
     /// Notes a grant of that time. A member that replays its whole log sees some before its start.
@@ -71,9 +72,11 @@ impl Horizons {
 
 impl Forgotten {
     fn of(name: &[u8]) -> Self {
-        let (mut prefix, mut length) = ([0; PREFIX_BYTES], 0);
+        let mut prefix = [0; PREFIX_BYTES];
+        let mut length = 0;
         for (kept, byte) in prefix.iter_mut().zip(name) {
-            (*kept, length) = (*byte, length + 1);
+            *kept = *byte;
+            length = length + 1;
         }
         Self {
             prefix,

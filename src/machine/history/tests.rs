@@ -20,7 +20,8 @@ struct World {
 
 impl World {
     fn new(bytes: u64) -> Self {
-        let (machine, next) = (Machine::default(), 0);
+        let machine = Machine::default();
+        let next = 0;
         let mut world = Self { machine, next };
         world.keep(bytes, None);
         world.at(START.0);
@@ -60,8 +61,10 @@ impl World {
 
     /// Returns the call, and its token unless it waits.
     fn acquire(&mut self, session: SessionId, lock: &str) -> (Seq, Option<Token>) {
-        let (id, name) = (self.id(session), name(lock));
-        let (mode, waits) = (LockMode::Exclusive, true);
+        let id = self.id(session);
+        let name = name(lock);
+        let mode = LockMode::Exclusive;
+        let waits = true;
         let options = AcquireOptions { mode, waits };
         match self.apply(&Command::Acquire { id, name, options }) {
             Outcome::Acquired(Acquired::Granted(token)) => (id.seq, Some(token)),
@@ -85,7 +88,8 @@ impl World {
 
     /// Reads all pages. Returns the grants, the oldest first, and since when they are complete.
     fn read(&self, prefix: &str) -> (Vec<EndedGrant>, u64) {
-        let (prefix, visible) = (prefix.to_owned(), None);
+        let prefix = prefix.to_owned();
+        let visible = None;
         let mut request = HistoryRequest {
             scope: Scope::Prefix { prefix, visible },
             before: None,
@@ -129,11 +133,13 @@ fn each_grant_is_recorded_once_with_its_end_and_its_times() {
     world.at(1_007);
     world.release(first, acquired);
     world.at(1_010);
-    let (session, seen) = (second, Seq(3));
+    let session = second;
+    let seen = Seq(3);
     world.apply(&Command::Expire { session, seen });
 
     let token = world.acquire(third, "a").1.expect("it is free");
-    let (id, name) = (world.id(first), name("a"));
+    let id = world.id(first);
+    let name = name("a");
     let note = Some(BreakNote::new(&"é".repeat(600), None).into());
     let command = Command::Break {
         id,
@@ -144,12 +150,14 @@ fn each_grant_is_recorded_once_with_its_end_and_its_times() {
     world.apply(&command);
     world.apply(&command);
     world.acquire(third, "a");
-    let (client, session) = (ALICE, third);
+    let client = ALICE;
+    let session = third;
     world.apply(&Command::CloseSession { client, session });
 
     let (grants, complete_since) = world.read("a");
     let row = |it: &EndedGrant| {
-        let (waited, held) = (it.waited.map(|it| it.as_secs()), it.held().as_secs());
+        let waited = it.waited.map(|it| it.as_secs());
+        let held = it.held().as_secs();
         (it.session, it.end, waited, held, it.contended)
     };
     let expected = [
@@ -318,7 +326,8 @@ fn a_snapshot_leaves_a_gap_and_unknown_waits() {
 #[test]
 fn waits_beyond_their_memory_are_unknown_and_not_zero() {
     let mut world = World::new(SMALLEST);
-    let (session, most) = (world.open(), world.grants().max_queued);
+    let session = world.open();
+    let most = world.grants().max_queued;
     let calls: Vec<_> = (0..most + 2).map(|_| world.acquire(session, "a")).collect();
     assert_eq!(world.grants().queued.len(), most);
     world.at(1_003);

@@ -315,7 +315,8 @@ fn sessions_with_the_longest_numbers_are_cut_to_fit() {
             seq,
             first_incomplete: seq,
         };
-        let (verb, name) = (Verb::Lock, name("job"));
+        let verb = Verb::Lock;
+        let name = name("job");
         machine.apply(&Command::Call { id, verb, name }, ServerId::A);
     }
     assert!(chunks(machine.snapshot(), MAX_PAYLOAD_BYTES).len() > 1);

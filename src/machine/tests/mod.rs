@@ -285,7 +285,8 @@ fn the_digest_does_not_depend_on_the_order_of_commands() {
         }
         machine
     };
-    let (one, other) = (by_order(["a", "b"]), by_order(["b", "a"]));
+    let one = by_order(["a", "b"]);
+    let other = by_order(["b", "a"]);
     assert_eq!(one, other);
     assert_eq!(one.digest(), other.digest());
     assert_ne!(one.digest(), by_order(["a", "c"]).digest());

@@ -223,7 +223,9 @@ impl Model {
     }
 
     fn grant_waiters(&mut self, name: &LockName) {
-        let (op, revision, issuer) = (self.op, &mut self.revision, self.issuer);
+        let op = self.op;
+        let revision = &mut self.revision;
+        let issuer = self.issuer;
         let Some(lock) = self.locks.get_mut(name) else {
             return;
         };
@@ -390,7 +392,8 @@ impl Model {
             .flat_map(|lock| &lock.entries);
         let holder = entries.find(|entry| entry.token == Some(token.0));
         if let Some(holder) = holder {
-            let (session, seq) = (holder.session, holder.seq);
+            let session = holder.session;
+            let seq = holder.seq;
             self.retained.remove(&token.0);
             if holder.left_by.is_some() {
                 self.drop_entries(|entry| entry.token == Some(token.0));
@@ -617,7 +620,8 @@ impl Model {
 /// Whether the ids are of one client, whose identity both servers know, or only one.
 fn is_same(one: ClientId, other: ClientId) -> bool {
     let digits = |client: ClientId| format!("{:032x}", client.as_u128());
-    let (one, other) = (digits(one), digits(other));
+    let one = digits(one);
+    let other = digits(other);
     let identities = [&one[8..16], &other[8..16]];
     one[..8] == other[..8]
         && one[16..] == other[16..]

@@ -400,7 +400,8 @@ fn the_broken_locks_of_a_session_are_limited() {
     for at in 0..=MAX_BROKEN {
         let (seq, _) = alice.acquire(&mut machine, "job", WAITS);
         let id = admin.id;
-        let (name, token) = (name("job"), alice.token(&machine, seq));
+        let name = name("job");
+        let token = alice.token(&machine, seq);
         let outcome = machine.apply(
             &Command::Break {
                 id,

@@ -62,11 +62,13 @@ proptest! {
         };
         let mut machine = Machine::default();
         for command in &commands {
-            let (before, mut touched) = (machine.clone(), Vec::new());
+            let before = machine.clone();
+            let mut touched = Vec::new();
             let touch = |name: &LockName, part| touched.push((name.clone(), part));
             machine.apply_and_report(command, ServerId::A, |_| {}, touch);
             for name in ["lock-0", "lock-1", "lock-2"].map(name) {
-                let (old, new) = (shown(&before, &name), shown(&machine, &name));
+                let old = shown(&before, &name);
+                let new = shown(&machine, &name);
                 let parts = || touched.iter().filter(|it| it.0 == name).map(|it| it.1);
                 prop_assert!(old == new || parts().count() > 0);
                 let of_holder = parts().any(|part| matches!(part, Touched::Holder(_)));
@@ -92,7 +94,8 @@ proptest! {
         commands in commands(),
         take_overs in vec(any::<bool>(), 60),
     ) {
-        let (mut machine, mut model) = (Machine::default(), Model::default());
+        let mut machine = Machine::default();
+        let mut model = Model::default();
         let mut issuer = ServerId::A;
         for (command, takes_over) in commands.iter().zip(take_overs) {
             if takes_over {
@@ -108,7 +111,8 @@ proptest! {
     fn states_differ_in_their_digests_when_different_primaries_have_granted(
         commands in commands(),
     ) {
-        let (mut machine, mut other) = (Machine::default(), Machine::default());
+        let mut machine = Machine::default();
+        let mut other = Machine::default();
         for command in &commands {
             machine.apply(command, ServerId::A);
             other.apply(command, ServerId::B);
@@ -174,9 +178,11 @@ proptest! {
 
     #[test]
     fn digests_are_equal_exactly_when_states_are(one in commands(), other in commands()) {
-        let (one, other) = (after(&one), after(&other));
+        let one = after(&one);
+        let other = after(&other);
         prop_assert_eq!(one.digest() == other.digest(), one == other);
-        let (one, other) = (without_op(&one), without_op(&other));
+        let one = without_op(&one);
+        let other = without_op(&other);
         prop_assert_eq!(one.digest() == other.digest(), one == other);
     }
 

@@ -248,7 +248,8 @@ fn retention() -> impl Strategy<Value = Retention> {
 /// The numbers of a call, rarely ones that no correct client sends.
 fn numbers() -> impl Strategy<Value = (u64, u64)> {
     (number(), number(), prop::bool::weighted(0.05)).prop_map(|(one, other, is_odd)| {
-        let (seq, first_incomplete) = (one.max(other), one.min(other));
+        let seq = one.max(other);
+        let first_incomplete = one.min(other);
         if is_odd {
             (first_incomplete, seq)
         } else {

@@ -123,7 +123,8 @@ async fn a_lone_request_travels_at_once_as_its_own_method() {
 async fn batches_fit_the_limits_of_a_server() {
     for (bytes, length) in [(1, MAX_BATCH_REQUESTS), (LockName::MAX_BYTES, 3)] {
         let mut link = Link::new(BATCHES_SINCE);
-        let (client, request) = (link.client.clone(), lock(&"x".repeat(bytes)));
+        let client = link.client.clone();
+        let request = lock(&"x".repeat(bytes));
         let mut calls: Vec<_> = (0..=length)
             .map(|_| client.ask(request.clone(), without_deadline).boxed())
             .collect();
@@ -142,7 +143,8 @@ async fn a_caller_that_gives_up_affects_no_other() {
             .now_or_never(),
         None
     );
-    let (gone, stays) = (link.ask(lock("gone")), link.ask(lock("stays")));
+    let gone = link.ask(lock("gone"));
+    let stays = link.ask(lock("stays"));
     let (id, batch) = link.batch().await;
     assert_eq!(batch, [lock("gone"), lock("stays")]);
     gone.abort();
@@ -200,7 +202,8 @@ async fn among_many_messages_cancellations_wait_for_a_sixteenth_unless_room_is_n
 #[tokio::test(start_paused = true)]
 async fn a_message_is_cancelled_at_its_deadline() {
     let mut link = Link::new(BATCHES_SINCE);
-    let (mut context, begun) = (without_deadline(), Instant::now());
+    let mut context = without_deadline();
+    let begun = Instant::now();
     context.deadline = std::time::Instant::now() + 60 * SECOND;
     let reply = link.client.ask_alone(lock("a"), context).await;
     assert_eq!(reply, Err(Failure::Late));

@@ -117,7 +117,8 @@ mod tests {
     #[test]
     fn above_the_limit_only_connections_with_few_requests_may_send_more() {
         let admission = AdmissionControl::new(5);
-        let (mut greedy, mut modest) = (admission.connection(), admission.connection());
+        let mut greedy = admission.connection();
+        let mut modest = admission.connection();
         while greedy.has_room() {
             greedy.add(Cost::Requests(1));
         }

@@ -32,7 +32,8 @@ pub(super) fn execute<S: Serve>(
 /// Makes the server's span, with the names that users of tarpc filter by, as a child of the
 /// client's.
 fn continue_trace(request: &mut Request<impl RequestName>) -> Span {
-    let (context, deadline) = (&mut request.context.trace_context, request.context.deadline);
+    let context = &mut request.context.trace_context;
+    let deadline = request.context.deadline;
     let span = tracing::info_span!(
         target: "tarpc::server",
         "RPC",
@@ -42,7 +43,8 @@ fn continue_trace(request: &mut Request<impl RequestName>) -> Span {
         rpc.deadline = %humantime::format_rfc3339(SystemTime::now() + (deadline - Instant::now())),
     );
     if !span.is_disabled() {
-        let (trace, id) = (context.trace_id.into(), context.span_id.into());
+        let trace = context.trace_id.into();
+        let id = context.span_id.into();
         let flags = context.sampling_decision.into();
         let client = SpanContext::new(trace, id, flags, true, TraceState::NONE);
         // Both fail unless traces are recorded.

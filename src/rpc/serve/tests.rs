@@ -56,12 +56,15 @@ fn gated(
     pending: PendingRequests,
 ) -> (client::Channel<u64, u64>, Arc<AtomicUsize>, Arc<Semaphore>) {
     let (near, far) = duplex(MAX_FRAME_BYTES);
-    let (begun, gate) = (Arc::<AtomicUsize>::default(), Arc::new(Semaphore::new(0)));
-    let (counter, opened) = (begun.clone(), gate.clone());
+    let begun = Arc::<AtomicUsize>::default();
+    let gate = Arc::new(Semaphore::new(0));
+    let counter = begun.clone();
+    let opened = gate.clone();
     tokio::spawn(async move {
         let transport = server_transport(Stream::new(far), MAX_FRAME_BYTES);
         let handler = tarpc::server::serve(move |_, n: u64| {
-            let (counter, opened) = (counter.clone(), opened.clone());
+            let counter = counter.clone();
+            let opened = opened.clone();
             async move {
                 if n != 99 {
                     counter.fetch_add(1, Ordering::Relaxed);
@@ -192,7 +195,8 @@ fn sleepy(most: usize) -> (ClientTransport<u64, u64>, JoinHandle<()>) {
         let transport = server_transport(Stream::new(far), MAX_FRAME_BYTES);
         let handler =
             tarpc::server::serve(|_, n| sleep(Duration::from_secs(n)).map(move |()| Ok(n)));
-        let (pending, idle) = (AdmissionControl::new(10).connection(), Idle::new(IDLE));
+        let pending = AdmissionControl::new(10).connection();
+        let idle = Idle::new(IDLE);
         let stop = CancellationToken::new();
         answer_requests(
             transport,

@@ -131,7 +131,8 @@ impl GatewayConnection {
     ///
     /// [`Rejection`] if the client does not get in.
     pub fn exempt_client(&self, token: Option<&str>) -> Result<GatewayClient, Rejection> {
-        let (shared, who) = (&self.shared, &self.who);
+        let shared = &self.shared;
+        let who = &self.who;
         let connection = self.security.as_deref().and_then(OnceLock::get);
         let token = token.map(|token| Security::AccessToken(AccessToken::hash_of(token)));
         let security = token.as_ref().or(connection);

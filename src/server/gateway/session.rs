@@ -277,7 +277,8 @@ pub(super) async fn open<F: Future<Output = Result<Answer, Refusal>>>(
     terms: SessionTerms,
     send: impl FnOnce(Request) -> F,
 ) -> Result<Secret, Refusal> {
-    let (client, terms) = (ClientId::stateless(terms.lease), Some(terms.into()));
+    let client = ClientId::stateless(terms.lease);
+    let terms = Some(terms.into());
     let opened = send(Request::OpenSession { client, terms }).await?;
     let Opened { session, .. } = opened.try_into()?;
     Ok(Secret { client, session })

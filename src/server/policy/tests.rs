@@ -170,14 +170,16 @@ fn policies_that_say_the_same_have_the_same_digest() {
         let policy = Policy::new([(identity("a", rules), vec![Credential::User(1)])]);
         policy.expect("a policy").digest()
     };
-    let (all, some) = (("*", Right::Look), ("a", Right::Look));
+    let all = ("*", Right::Look);
+    let some = ("a", Right::Look);
     assert_eq!(policy(&[all, some]), policy(&[all]));
     assert_ne!(policy(&[some]), policy(&[all]));
 }
 
 #[test]
 fn a_history_has_only_what_its_client_may_look_at() {
-    let (prefix, visible) = (String::new(), None);
+    let prefix = String::new();
+    let visible = None;
     let request = crate::service::HistoryRequest {
         scope: crate::service::Scope::Prefix { prefix, visible },
         before: None,

@@ -57,7 +57,9 @@ const ID: CallId = CallId {
 };
 
 fn value_set() -> (Request, Answer) {
-    let (id, acquired, value) = (ID, Seq(1), "v".parse().expect("a value"));
+    let id = ID;
+    let acquired = Seq(1);
+    let value = "v".parse().expect("a value");
     (
         Request::SetValue {
             id,
@@ -146,8 +148,10 @@ fn found(name: LockName) -> (Request, Answer) {
 }
 
 fn polls() -> [(Request, Answer); 2] {
-    let (client, session) = (CLIENT, SESSION);
-    let (since, view) = (Revision(8), View::first(ServerId::A));
+    let client = CLIENT;
+    let session = SESSION;
+    let since = Revision(8);
+    let view = View::first(ServerId::A);
     let answer = Notifications::default();
     let answer = Answer::Notifications(InView { view, answer }.into());
     let polls = [
@@ -169,8 +173,12 @@ fn polls() -> [(Request, Answer); 2] {
 
 /// Each request about the lock `name`, or none in particular, with an answer to it.
 pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
-    let (id, client, session, acquired) = (ID, CLIENT, SESSION, Seq(1));
-    let (view, second) = (View::first(ServerId::A), Duration::from_secs(1));
+    let id = ID;
+    let client = CLIENT;
+    let session = SESSION;
+    let acquired = Seq(1);
+    let view = View::first(ServerId::A);
+    let second = Duration::from_secs(1);
     let name = name.clone();
     let call = |verb| Request::Call {
         id,

@@ -78,7 +78,8 @@ impl Mirror {
 
     /// Takes the answer to the last request. Returns `None` if the next state needs more answers.
     pub(crate) fn apply(&mut self, updates: Updates) -> Option<Progress> {
-        let (next, is_scanning) = (updates.cursor.next, updates.cursor.scan.is_some());
+        let next = updates.cursor.next;
+        let is_scanning = updates.cursor.scan.is_some();
         let scope = updates.cursor.scope;
         let before = self.cursor.replace(updates.cursor);
         let scope_before = before.as_ref().map_or(scope, |cursor| cursor.scope);

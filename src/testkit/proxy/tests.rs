@@ -349,7 +349,8 @@ async fn a_connection_that_lost_a_large_packet_carries_nothing_more_in_that_dire
     let echo = Echo::start().await;
     let proxy = echo.proxy().await;
     proxy.lose_larger_than(Direction::Requests, 8);
-    let (mut one, mut other) = (client(&proxy).await, client(&proxy).await);
+    let mut one = client(&proxy).await;
+    let mut other = client(&proxy).await;
     sends(&mut one, "small").await;
     receives(&mut one, "small").await;
     sends(&mut one, "larger than that").await;

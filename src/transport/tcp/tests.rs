@@ -9,7 +9,8 @@ async fn small_segments_apply_to_the_dialer_and_on_linux_to_both_sides() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let addr = listener.local_addr().expect("bound");
     let (near, far) = tokio::join!(connect_to(addr, Segments::Small), listener.accept());
-    let (near, (far, _)) = (near.expect("it listens"), far.expect("one comes"));
+    let near = near.expect("it listens");
+    let (far, _) = far.expect("one comes");
     let far = cfg!(target_os = "linux").then_some(far);
     for stream in [near].into_iter().chain(far) {
         let mss = SockRef::from(&stream).tcp_mss().expect("it is TCP");

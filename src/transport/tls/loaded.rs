@@ -235,7 +235,8 @@ impl ServerSide {
     /// How long a client with these certificates may stay; none if it may not.
     pub(super) fn accepts_for(&self, chain: &[CertificateDer<'_>]) -> Option<Duration> {
         let (cert, others) = chain.split_first()?;
-        let (usage, now) = (KeyUsage::client_auth(), UnixTime::now());
+        let usage = KeyUsage::client_auth();
+        let now = UnixTime::now();
         let expiry = self.clients.verify(cert, others, usage, now).ok()?;
         // A certificate is valid throughout its last second.
         Some(time_until(expiry.presented + Duration::from_secs(1)))

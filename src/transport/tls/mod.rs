@@ -270,7 +270,8 @@ impl Tls {
     pub(crate) async fn distrusts(&self, chain: Arc<[CertificateDer<'static>]>, helper: Handle) {
         let mut loaded = self.loaded.subscribe();
         loop {
-            let (now, chain) = (loaded.borrow_and_update().clone(), chain.clone());
+            let now = loaded.borrow_and_update().clone();
+            let chain = chain.clone();
             let judged = helper.spawn(async move { now.server.as_ref()?.accepts_for(&chain) });
             // It fails only when the server ends.
             let Ok(Some(left)) = judged.await else { return };
@@ -414,7 +415,8 @@ impl Network for TlsNetwork {
         Box::pin(async {
             let networks = self.inner.per_address(addr).await?.into_iter();
             let encrypted = networks.map(|inner| {
-                let (tls, side) = (self.tls.clone(), self.side.clone());
+                let tls = self.tls.clone();
+                let side = self.side.clone();
                 Arc::new(Self { inner, tls, side }) as _
             });
             Ok(encrypted.collect())

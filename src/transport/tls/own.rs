@@ -25,7 +25,8 @@ pub(super) fn certified_key(
 ) -> Result<Arc<SingleCertAndKey>, TlsError> {
     let refuse = |problem: String| invalid(&files.cert, &problem);
     let leaf = EndEntityCert::try_from(&chain[0]).map_err(|error| refuse(defect(&error)))?;
-    let (now, usage) = (UnixTime::now(), KeyUsage::client_auth());
+    let now = UnixTime::now();
+    let usage = KeyUsage::client_auth();
     // webpki checks the leaf itself before it looks for an issuer.
     let verified = leaf.verify_for_usage(&[], &[], &[], now, usage, None, None);
     if let Err(error @ Error::CaUsedAsEndEntity) = verified {

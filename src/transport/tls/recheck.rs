@@ -27,7 +27,8 @@ pub(super) fn until_revoked(
     chain: Arc<[CertificateDer<'static>]>,
     mut loaded: watch::Receiver<Arc<Loaded>>,
 ) -> Stream {
-    let (connected, mut is_revoked) = (UnixTime::now(), false);
+    let connected = UnixTime::now();
+    let mut is_revoked = false;
     Stream::new(with_read_hook(stream, move |stream, cx, buf| {
         let filled = buf.filled().len();
         ready!(stream.poll_read(cx, buf))?;

@@ -38,7 +38,8 @@ impl Revoked {
         cas: &[Certificate],
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Result<Self, CrlError> {
-        let (mut revoked, mut verified) = (Self::default(), HashSet::new());
+        let mut revoked = Self::default();
+        let mut verified = HashSet::new();
         for der in crls {
             let issuer = revoked.add(der).map_err(CrlError::Unsupported)?;
             let mut named = cas.iter().filter(|ca| ca.subject == issuer);

@@ -53,7 +53,8 @@ impl Authorities {
     ) -> Result<Expiry, webpki::Error> {
         let cert = EndEntityCert::try_from(cert)?;
         let check = |path: &VerifiedPath<'_>| self.check(path).map(drop);
-        let (algorithms, roots) = (self.algorithms().all, &self.roots.roots);
+        let algorithms = self.algorithms().all;
+        let roots = &self.roots.roots;
         let path = cert.verify_for_usage(
             algorithms,
             roots,
@@ -133,7 +134,8 @@ impl Authorities {
 
     /// `is_optional`: whether a client may present no certificate.
     pub(super) fn client_verifier(&self, is_optional: bool) -> Arc<dyn ClientCertVerifier> {
-        let (roots, provider) = (self.roots.clone(), self.provider.clone());
+        let roots = self.roots.clone();
+        let provider = self.provider.clone();
         let mut standard = WebPkiClientVerifier::builder_with_provider(roots, provider);
         if is_optional {
             standard = standard.allow_unauthenticated();
@@ -145,7 +147,8 @@ impl Authorities {
     }
 
     pub(super) fn server_verifier(&self) -> Arc<dyn ServerCertVerifier> {
-        let (roots, provider) = (self.roots.clone(), self.provider.clone());
+        let roots = self.roots.clone();
+        let provider = self.provider.clone();
         let standard = WebPkiServerVerifier::builder_with_provider(roots, provider);
         Arc::new(Verifier {
             standard: standard.build().expect("there is a CA"),

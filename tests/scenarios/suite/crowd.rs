@@ -59,7 +59,8 @@ pub(crate) async fn all_with_one_lock(servers: Replicas) {
     let mut clients = JoinSet::new();
     for _ in 0..CLIENTS {
         let client = fixture.client().await;
-        let (guarded, is_over) = (guarded.clone(), is_over.clone());
+        let guarded = guarded.clone();
+        let is_over = is_over.clone();
         clients.spawn(async move { compete(&client, &guarded, &is_over).await });
     }
     kill_in_the_middle(&mut fixture, CLIENTS, &is_over).await;

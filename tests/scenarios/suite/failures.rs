@@ -37,7 +37,8 @@ pub(crate) async fn of_the_backup(servers: Replicas) {
 
 async fn outlive(leader_dies: bool, servers: Replicas) {
     let mut fixture = Fixture::new(servers).await;
-    let (leader, other) = (fixture.leader, fixture.other);
+    let leader = fixture.leader;
+    let other = fixture.other;
     let dead = if leader_dies { leader } else { other };
     let one = fixture.client().await;
     let other = fixture.client().await;

@@ -100,9 +100,11 @@ impl LostReply {
         client: &RecordedClerk,
         fixture: &Fixture,
     ) -> JoinHandle<bool> {
-        let (client, name) = (client.clone(), lock.name);
+        let client = client.clone();
+        let name = lock.name;
         let lost = || fixture.front().traffic().replies.discarded;
-        let (op_before, lost_before) = (fixture.op_of_other().await, lost());
+        let op_before = fixture.op_of_other().await;
+        let lost_before = lost();
         let call = tokio::spawn(async move { ask(&client, self.verb, name).await });
         wait_until("a lost reply", Duration::from_secs(30), async || {
             lost() > lost_before

@@ -147,7 +147,8 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
                     });
                 }
                 if index > 0 {
-                    let (ours, ratio) = (name(engine), ratio(&rounds[0], &rounds[index]));
+                    let ours = name(engine);
+                    let ratio = ratio(&rounds[0], &rounds[index]);
                     ratios.push(format!("| {load} | {ours} to {other} | {ratio} |"));
                 }
             }

@@ -72,7 +72,8 @@ impl Rival {
         let mut postgres = Self::new(Kind::Postgres, build_rust_clients(), 1);
         // That user may not reach the build's directory, and advisory locks write nothing.
         postgres.directory = TempDir::new().expect("a directory");
-        let (directory, port) = (postgres.directory.path(), port(postgres.ports[0].addr()));
+        let directory = postgres.directory.path();
+        let port = port(postgres.ports[0].addr());
         fs::set_permissions(directory, fs::Permissions::from_mode(0o1777)).expect("it is ours");
         let data = directory.join("data");
         let options = ["--no-sync", "--auth=trust", "--username=bench"];

@@ -45,7 +45,8 @@ async fn fail_over(setup: &Setup, fleet: &mut Fleet, fault: Fault) -> bool {
     let mut survivors = fleet.deployment.pids();
     survivors.remove(leader);
     let meters = [CpuMeter::start(survivors), CpuMeter::start(fleet.pids())];
-    let (dials, failed) = (fleet.dials(), Instant::now());
+    let dials = fleet.dials();
+    let failed = Instant::now();
 
     let silent_since = fleet.deployment.fail(leader, fault).await;
     let margin = fleet.wait_renewed(silent_since).await.margin;

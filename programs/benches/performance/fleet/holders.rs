@@ -95,7 +95,8 @@ impl Holders {
     }
 
     fn report(&self, since: SystemTime) -> Report {
-        let (elapsed, now) = (since.elapsed().unwrap_or_default(), Instant::now());
+        let elapsed = since.elapsed().unwrap_or_default();
+        let now = Instant::now();
         let guards = self.all.iter().map(|(_, guard)| guard);
         let margins: Vec<_> = guards
             .filter(|guard| guard.state() != GuardState::Lost)

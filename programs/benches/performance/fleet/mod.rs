@@ -82,7 +82,9 @@ impl Setup {
 
 impl fmt::Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (engine, holders, lease) = (name(&self.plan.engine), self.holders, self.lease);
+        let engine = name(&self.plan.engine);
+        let holders = self.holders;
+        let lease = self.lease;
         let tls = if self.plan.has_tls { " with TLS" } else { "" };
         write!(f, "{engine}{tls}, {holders} holders, lease {lease:?}")
     }
@@ -227,9 +229,11 @@ async fn overload(setup: &Setup, limit: &str, at_once: usize) {
     let (_, before) = fleet.deployment.leader().await;
     // Full servers would refuse a later connection.
     let operator = fleet.deployment.clerk().await;
-    let (dials, begun) = (fleet.dials(), Instant::now());
+    let dials = fleet.dials();
+    let begun = Instant::now();
     let arrived = fleet.arrive(newcomers, at_once).await;
-    let (dials, took) = ((fleet.dials() - dials) / newcomers as f64, begun.elapsed());
+    let dials = (fleet.dials() - dials) / newcomers as f64;
+    let took = begun.elapsed();
     let ended = SystemTime::now();
     fleet.wait_renewed(ended).await;
     let after = wait_for("a leader", async || {

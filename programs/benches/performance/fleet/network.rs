@@ -43,7 +43,8 @@ pub(super) fn link(pid: u32) {
     static NEXT: AtomicU16 = AtomicU16::new(1);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
     let [high, low] = number.to_be_bytes();
-    let (here, subnet) = (std::process::id(), format!("10.{high}.{low}"));
+    let here = std::process::id();
+    let subnet = format!("10.{high}.{low}");
     let peer = format!("peer name eth0 netns {pid}");
     ip(
         here,
@@ -66,7 +67,8 @@ pub(super) fn connections(port: u16) -> (usize, usize) {
     const ESTABLISHED: &str = "01";
     let host = format!("{:08X}:", u32::from_ne_bytes(SERVERS.octets()));
     let server = format!("{host}{port:04X}");
-    let (mut there, mut elsewhere) = (0, 0);
+    let mut there = 0;
+    let mut elsewhere = 0;
     for socket in process::read(std::process::id(), "net/tcp").lines() {
         let fields: Vec<_> = socket.split_whitespace().take(4).collect();
         match fields[..] {

@@ -41,14 +41,16 @@ pub(super) async fn measure(mut setup: Setup) {
     sleep(setup.renewal_period()).await;
     let kib = (resident_bytes(victim) - empty) / 1024.0 / count as f64;
 
-    let (cpu, killed) = (CpuMeter::start(survivors), Instant::now());
+    let cpu = CpuMeter::start(survivors);
+    let killed = Instant::now();
     deployment.fail(leader, Fault::Kill).await;
     let connections = connect(&deployment, count).await;
     let resuming: JoinSet<_> = (sessions.into_iter().zip(connections.iter().cycle()))
         .map(|(session, server)| session.resume(server.clone()))
         .collect();
     let lost = count - resuming.join_all().await.into_iter().flatten().count();
-    let (elapsed, cpu) = (killed.elapsed(), cpu.used());
+    let elapsed = killed.elapsed();
+    let cpu = cpu.used();
     let (_, after) = deployment.leader().await;
     println!(
         "{setup}, shared connections: {lost} lost, {} by the servers' count; resumed within \
@@ -148,7 +150,8 @@ impl Session {
     }
 
     async fn poll(self, server: &LockServiceClient, mut since: Revision, mut view: View) {
-        let (client, session) = (self.client, self.id);
+        let client = self.client;
+        let session = self.id;
         loop {
             let poll = || {
                 let request = Request::LongPoll {
@@ -163,7 +166,8 @@ impl Session {
             let Some(Answer::Notifications(news)) = retry(poll).await else {
                 return;
             };
-            (since, view) = (news.answer.through, news.view);
+            since = news.answer.through;
+            view = news.view;
         }
     }
 }

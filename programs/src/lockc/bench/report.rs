@@ -163,7 +163,8 @@ mod tests {
                 }
             })
         };
-        let (before, after) = (reports(|it| it.0, 1), reports(|it| it.1, 3));
+        let before = reports(|it| it.0, 1);
+        let after = reports(|it| it.1, 3);
         let costs = ServerCost::between(&before, &after).into_iter();
         costs.map(|it| (it.address, it.cpu_seconds)).collect()
     }

@@ -83,7 +83,8 @@ pub(super) fn unquoted(word: &str) -> String {
 }
 
 fn unquote(word: &str) -> (String, Quoting) {
-    let (mut text, mut quoting) = (String::new(), Quoting::Bare);
+    let mut text = String::new();
+    let mut quoting = Quoting::Bare;
     let mut chars = word.chars().peekable();
     while let Some(char) = chars.next() {
         quoting = match (quoting, char) {

@@ -19,14 +19,16 @@ impl fmt::Display for Sentence<'_> {
             LockEvent::Locked => write!(f, "{name}: locked, and belongs to nobody"),
             LockEvent::Unlocked => write!(f, "{name}: unlocked"),
             LockEvent::Granted(entry) => {
-                let (who, mode) = (HolderName(entry), mode(entry));
+                let who = HolderName(entry);
+                let mode = mode(entry);
                 write!(f, "{name}: granted to {who}, {mode}")
             }
             LockEvent::Ended(entry) => write!(f, "{name}: no longer held by {}", HolderName(entry)),
             LockEvent::Updated(entry) => write!(f, "{name}: updated by {}", HolderName(entry)),
             LockEvent::Left(entry) => write!(f, "{name}: {} left the queue", HolderName(entry)),
             LockEvent::Queued(entry) => {
-                let (who, mode) = (HolderName(entry), mode(entry));
+                let who = HolderName(entry);
+                let mode = mode(entry);
                 write!(f, "{name}: {who} queued, {mode}")
             }
             event => write!(f, "{name}: {}", event.name()),

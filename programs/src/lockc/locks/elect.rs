@@ -98,7 +98,8 @@ impl Stop {
 
 async fn campaign(client: LazyClient, options: &ElectOptions) -> Result<Exit, Deposed> {
     let mut stop = Stop::catch()?;
-    let (name, outer) = (options.name.as_str(), outer_session());
+    let name = options.name.as_str();
+    let outer = outer_session();
     let builder = client.builder("lockc elect").lease(*options.lease);
     let clerk = builder.connect_lazily()?;
     let elected = tokio::select! {

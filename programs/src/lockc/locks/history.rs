@@ -117,7 +117,8 @@ async fn last_success(clerk: &Clerk, job: &str) -> Option<Success> {
 
 impl Success {
     fn text(&self, now: SystemTime) -> String {
-        let (at, record) = (UnixTime(self.at).time(), escaped(self.record.as_str()));
+        let at = UnixTime(self.at).time();
+        let record = escaped(self.record.as_str());
         let ago = roughly(now.duration_since(at).unwrap_or_default());
         let by = self.session_name.as_ref();
         let by = by.map_or_else(String::new, |it| format!(", by {}", escaped(it.as_str())));

@@ -83,7 +83,8 @@ pub(super) async fn why(mut client: LazyClient, options: &WhyOptions) -> Exit {
         .inspect(async |clerk| Explanation::ask(clerk, name).await)
         .await;
     conclude(client, answer, async |it| {
-        let (json, now) = (|| to_string_pretty(&it.view()), SystemTime::now());
+        let json = || to_string_pretty(&it.view());
+        let now = SystemTime::now();
         let text = || why_text(&it.graph, now) + &it.past_text(now, terminal_width());
         let printed = print_either(options.json, json, text);
         exit_after(printed.await, yes_or_no(!it.graph.is_deadlock()))
@@ -93,7 +94,8 @@ pub(super) async fn why(mut client: LazyClient, options: &WhyOptions) -> Exit {
 
 /// Takes a lock from its holder.
 pub(super) async fn break_lock(mut client: LazyClient, options: &BreakOptions) -> Exit {
-    let (name, reason) = (options.name.as_str(), options.reason.as_str());
+    let name = options.name.as_str();
+    let reason = options.reason.as_str();
     let asked = client.ask(async |clerk| clerk.break_lock(name, options.token, reason).await);
     let answer = asked.await.map(BreakOutcome::is_broken);
     if matches!(answer, Ok(false)) {

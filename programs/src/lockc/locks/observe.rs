@@ -52,7 +52,8 @@ async fn print_states(clerk: &Clerk, options: &ObserveOptions) -> Exit {
 }
 
 fn sentence(name: &LockName, holders: &[QueueEntryInfo]) -> String {
-    let (name, now) = (escaped(name.as_str()), SystemTime::now());
+    let name = escaped(name.as_str());
+    let now = SystemTime::now();
     if holders.is_empty() {
         return format!("{name} has no holder");
     }

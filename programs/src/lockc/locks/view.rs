@@ -22,11 +22,15 @@ pub(in crate::lockc) fn listing_table(locks: &[LockInfo], width: Option<usize>) 
         }
         let mode = lock_mode(lock);
         for holder in lock.holders() {
-            let (name, mode, waiters) = (name.clone(), mode.clone(), waiters.clone());
+            let name = name.clone();
+            let mode = mode.clone();
+            let waiters = waiters.clone();
             let who = HolderName(holder).to_string();
             let weight = (holder.weight != 1).then(|| holder.weight.to_string());
-            let (token, weight) = (token(holder), weight.unwrap_or_default());
-            let (retained, value) = (retention(holder), value(holder));
+            let token = token(holder);
+            let weight = weight.unwrap_or_default();
+            let retained = retention(holder);
+            let value = value(holder);
             rows.push([name, who, mode, token, waiters, weight, retained, value]);
         }
     }

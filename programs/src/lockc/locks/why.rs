@@ -22,7 +22,8 @@ pub(super) fn why_text(graph: &WaitGraph, now: SystemTime) -> String {
         for wait in waits {
             let mut holders = lock.holders();
             let outer = holders.find(|holder| Some(holder.session) == wait.inside);
-            let (who, name) = (waiter(&wait.who, outer), escaped(wait.waits_for.as_str()));
+            let who = waiter(&wait.who, outer);
+            let name = escaped(wait.waits_for.as_str());
             // A string takes what is written to it.
             let _ = writeln!(text, "  {who} waits for {name}, place {}", wait.position);
         }
@@ -45,7 +46,8 @@ fn verdict(graph: &WaitGraph) -> String {
     let locks = counted(graph.cycle().len() as u64, "lock");
     let mut lines = vec![format!("POSSIBLE DEADLOCK: a cycle of {locks}")];
     for (link, before) in graph.cycle().iter().zip(before) {
-        let (held, holder) = (escaped(before.waits_for.as_str()), &before.held_by);
+        let held = escaped(before.waits_for.as_str());
+        let holder = &before.held_by;
         lines.push(format!("  {held} is held by {},", HolderName(holder)));
         if link.who.session != holder.session {
             lines.push(format!("    which runs {},", HolderName(&link.who)));

@@ -40,7 +40,8 @@ impl Wanted {
         options: &RunOptions,
         at: SystemTime,
     ) -> Result<Self, OnceError> {
-        let (name, value) = (&options.name, options.request.value.as_deref());
+        let name = &options.name;
+        let value = options.request.value.as_deref();
         let once = match (&options.once, options.once_per) {
             (Some(key), _) => clerk.once(name, key),
             (None, Some(period)) => clerk.once_per(name, period).at(at),

@@ -118,8 +118,10 @@ impl Origin {
 
 impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (leader, supervisor) = (self.group.leader(), self.supervisor);
-        let (started, session) = (self.started, self.session);
+        let leader = self.group.leader();
+        let supervisor = self.supervisor;
+        let started = self.started;
+        let session = self.session;
         let inherited = self.has_inherited_children;
         write!(f, "{leader} {supervisor} {started} {session} {inherited}")
     }
@@ -225,10 +227,8 @@ impl Job {
             Group::from_raw(process.group).is_some_and(|group| self.has(group))
                 || (needs_variable && process::has_variable(pid, &variable))
         };
-        let (found, before) = (
-            self.origin.groups(&table, this.session, is_known),
-            self.groups.len(),
-        );
+        let found = self.origin.groups(&table, this.session, is_known);
+        let before = self.groups.len();
         for (number, is_nested) in found {
             if let Some(group) = Group::from_raw(number).filter(|group| !self.has(*group)) {
                 self.groups.push(Members::of(group));

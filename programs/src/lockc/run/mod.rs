@@ -156,7 +156,8 @@ async fn acquire_and_run(
     let at = options.at.map_or(now, |at| at.time(now));
     let wanted = Wanted::new(clerk, options, at)?.at_most(terms.hold_limit());
     report::unexpanded_key(options);
-    let (request, names) = (&options.request, options.names());
+    let request = &options.request;
+    let names = options.names();
     let job = wanted.job_times(terms.lease);
     let attempt = async |time| wanted.attempt(time).await;
     let acquired = tokio::select! {

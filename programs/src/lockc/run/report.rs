@@ -25,7 +25,8 @@ pub(super) fn skipped(options: &RunOptions, time: SystemTime) {
 
 /// Reports how long a new success is remembered.
 pub(super) fn recorded(options: &RunOptions, lifetime: Lifetime) {
-    let (name, time) = (options.name.as_str(), how_long(lifetime));
+    let name = options.name.as_str();
+    let time = how_long(lifetime);
     let is_default = options.remember.is_none() && options.once.is_some();
     let hint = if is_default {
         " (--remember sets another time)"

@@ -83,7 +83,8 @@ impl Stragglers {
         if !others.is_empty() {
             Terminated::note(terminated, others);
         }
-        (self.phase, self.until) = (Phase::Draining, now + self.grace);
+        self.phase = Phase::Draining;
+        self.until = now + self.grace;
         false
     }
 }

@@ -221,7 +221,8 @@ impl Supervisor<'_> {
     fn tell_time(&mut self) {
         // In this order: if the thread pauses in between, the deadline comes out too early, not too
         // late.
-        let (moment, now) = (Moment::now(), Instant::now());
+        let moment = Moment::now();
+        let now = Instant::now();
         let until = self.deadline();
         if self
             .reported_deadline

@@ -103,7 +103,8 @@ impl Executor {
                 Ok(serde_json::to_string(&asked.await?.view())?)
             }
             ShellCommand::Break(name, token, reason) => {
-                let (name, reason) = (name.as_str(), reason.as_str());
+                let name = name.as_str();
+                let reason = reason.as_str();
                 let asked = self
                     .client
                     .ask(async |clerk| clerk.break_lock(name, token, reason).await);

@@ -91,7 +91,9 @@ impl<R: AsyncBufRead + Unpin> Lines<R> {
     /// Returns the next line without the white space around it; none at the end of the input.
     pub(super) async fn next(&mut self) -> io::Result<Option<Result<String, LineError>>> {
         let width = self.encoding.unit_bytes();
-        let (mut line, mut unit, mut count) = (Vec::new(), [0; 2], 0);
+        let mut line = Vec::new();
+        let mut unit = [0; 2];
+        let mut count = 0;
         while self.input.read(&mut unit[count % width..][..1]).await? > 0 {
             if count < MAX_LINE_BYTES * width {
                 line.push(unit[count % width]);

@@ -47,7 +47,8 @@ impl Watches {
 }
 
 async fn wait(client: &mut LazyClient, watch: &mut Watch) -> Result<Vec<LockChange>, Failure> {
-    let (limit, begun) = (client.timeout, Instant::now());
+    let limit = client.timeout;
+    let begun = Instant::now();
     let waited = client.inspect(async |_| timeout(limit, watch.changes()).await.ok().transpose());
     if let Some(changes) = waited.await? {
         return Ok(changes);

@@ -78,8 +78,10 @@ pub(super) async fn top(mut client: LazyClient, options: &TopOptions) -> Exit {
 /// Draws the frames. The locks are listed beside that, because a listing takes its whole timeout
 /// just when the status matters most.
 async fn show(client: &mut LazyClient, every: Duration, terminal: &Terminal) -> Unwritten {
-    let (cluster, longest) = (client.cluster.clone(), client.timeout);
-    let (wanted, (tell, mut listed)) = (Notify::new(), mpsc::channel(1));
+    let cluster = client.cluster.clone();
+    let longest = client.timeout;
+    let wanted = Notify::new();
+    let (tell, mut listed) = mpsc::channel(1);
     let list = async {
         loop {
             wanted.notified().await;
@@ -88,7 +90,8 @@ async fn show(client: &mut LazyClient, every: Duration, terminal: &Terminal) -> 
         }
     };
     let draw = async {
-        let (mut status_timeout, mut listing_wait) = (longest, longest);
+        let mut status_timeout = longest;
+        let mut listing_wait = longest;
         let mut found = Err(NOT_LISTED.to_owned());
         loop {
             let begun = Instant::now();

@@ -36,7 +36,8 @@ pub(super) fn screen(
     found: Result<Contention, String>,
     size: Size,
 ) -> String {
-    let (status, width) = (status.by_member_id(), Some(size.columns));
+    let status = status.by_member_id();
+    let width = Some(size.columns);
     let mut lines: Vec<_> = status.summary(width).lines().map(str::to_owned).collect();
     let wrap = |text: &String| wrapped(text, size.columns);
     lines.extend(status.sentences().iter().flat_map(wrap));

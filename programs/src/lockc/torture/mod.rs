@@ -74,7 +74,8 @@ pub(super) async fn run(cluster: &Cluster, timeout: Duration, options: TortureOp
 
 async fn print_result(report: &Report, json: bool) -> Exit {
     if report.not_freed > 0 {
-        let (locks, prefix) = (report.not_freed, &report.prefix);
+        let locks = report.not_freed;
+        let prefix = &report.prefix;
         complain(
             "lockc",
             &format!("{locks} locks under {prefix} may still be held"),

@@ -85,7 +85,8 @@ impl Owners {
     async fn work_as(&self, clerk: &Clerk, mut random: Rng, stop: &CancellationToken) {
         while !stop.is_cancelled() && self.count.borrow().wrong.is_none() {
             let at = random.usize(..self.locks.len());
-            let (name, is_last) = (&self.locks[at], at + 1 == self.locks.len());
+            let name = &self.locks[at];
+            let is_last = at + 1 == self.locks.len();
             let most = if is_last { PERMITS } else { 1 };
             if random.u32(..REQUESTS_PER_BREAK) == 0 {
                 self.break_newest(clerk, name).await;
@@ -134,7 +135,8 @@ impl Owners {
         if guard.state() == GuardState::Lost {
             return;
         }
-        let (token, guard) = (granted.token, Rc::new(guard));
+        let token = granted.token;
+        let guard = Rc::new(guard);
         self.count.borrow_mut().granted += 1;
         let is_lost = |guard: &Rc<LockGuard>| guard.state() == GuardState::Lost;
         let granted = self

@@ -107,7 +107,8 @@ impl Period {
 /// Estimates a quantile in microseconds, as if the calls of a bucket were spread evenly over it.
 fn quantile(counts: &Buckets, quantile: f64) -> Option<f64> {
     let all: u64 = counts.iter().map(|(_, count)| count).sum();
-    let (mut below, mut lower) = (0.0, 0.0);
+    let mut below = 0.0;
+    let mut lower = 0.0;
     let rank = quantile * all as f64;
     for (upper, count) in counts {
         let count = *count as f64;

@@ -48,7 +48,8 @@ pub(super) fn start(
     let tls = trust.tls.as_ref();
     // A load balancer has no certificate. The gate lets it see the health checks only.
     let lenient = tls.map(|tls| tls.for_http().accepting_tokens());
-    let (client, server) = (network(tls), network(lenient.as_ref()));
+    let client = network(tls);
+    let server = network(lenient.as_ref());
     let site = move |address: &Addr| {
         let admission = match check_local_admin(address) {
             Ok(()) => Admission::Local {

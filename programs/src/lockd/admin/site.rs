@@ -91,7 +91,8 @@ impl Site {
 
     /// Whether all servers of this process are fine, and what each says.
     async fn check(&self, fine: &str, is_fine: impl Fn(&ServerStatus) -> bool) -> Answer {
-        let (mut told, mut are_fine) = (String::new(), true);
+        let mut told = String::new();
+        let mut are_fine = true;
         for (_, status) in self.statuses().await {
             let is_one_fine = status.as_ref().is_some_and(&is_fine);
             are_fine &= is_one_fine;

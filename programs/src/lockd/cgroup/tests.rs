@@ -34,10 +34,8 @@ fn the_limit_of_a_group_of_version_1_is_found() {
 fn the_limit_of_a_group_of_version_2_is_found() {
     let groups = "0::/system.slice/lockd.service\n";
     let directory = "/sys/fs/cgroup/system.slice/lockd.service";
-    let (max, high) = (
-        format!("{directory}/memory.max"),
-        format!("{directory}/memory.high"),
-    );
+    let max = format!("{directory}/memory.max");
+    let high = format!("{directory}/memory.high");
     let limit = |a, b| limited(groups, VERSION_2, &[(&max, a), (&high, b)]);
     assert_eq!(limit("67108864\n", "max\n"), Some(67_108_864));
     assert_eq!(limit("67108864\n", "50331648\n"), Some(50_331_648));

@@ -28,7 +28,8 @@ impl Others {
     pub(super) fn of(server: &ServerOptions, cli: &Cli, trust: &TrustFiles) -> Self {
         let (network, servers, asked) = match server {
             ServerOptions::Pair(config) => {
-                let (peer, mut servers) = (config.me.peer(), config.servers.clone());
+                let peer = config.me.peer();
+                let mut servers = config.servers.clone();
                 if let Some(detour) = &config.peer_addr {
                     let mut addresses = servers.addresses().to_vec();
                     addresses[peer.index()].clone_from(detour);

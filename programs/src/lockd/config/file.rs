@@ -154,7 +154,8 @@ impl ConfigFile {
         let mut values = BTreeMap::new();
         for (key, value) in table {
             let at = key.span();
-            let (key, value) = (key.into_inner(), value.into_inner().into_text());
+            let key = key.into_inner();
+            let value = value.into_inner().into_text();
             let checked = settable.check(&role, &key, &value);
             checked.map_err(|refusal| (at, refusal.into()))?;
             values.insert(key, value);

@@ -66,7 +66,8 @@ async fn demonstrate<E: From<DemoError>>(
         ("primary", ServerId::A, &primary),
         ("backup", ServerId::B, &backup),
     ] {
-        let (address, pid) = (servers.address(id), server.0.id());
+        let address = servers.address(id);
+        let pid = server.0.id();
         say(role, &format!("serves on {address} (pid {pid})")).await?;
     }
     let first = Clerk::connect(servers.clone()).await.map_err(failed)?;
@@ -151,7 +152,8 @@ impl Pair {
 
 fn free_addresses() -> io::Result<Servers> {
     let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
-    let (first, second) = (bind()?, bind()?);
+    let first = bind()?;
+    let second = bind()?;
     let list = format!("{},{}", first.local_addr()?, second.local_addr()?);
     list.parse().map_err(io::Error::other)
 }

@@ -327,7 +327,8 @@ impl LockRequest {
     }
 
     async fn observe(&self, mut parameters: Parameters) -> Result<Answer, Failure> {
-        let (name, wait) = (parameters.lock()?, parameters.wait()?);
+        let name = parameters.lock()?;
+        let wait = parameters.wait()?;
         let known = parameters.version()?;
         parameters.end()?;
         let (version, lock) = self.client.observe(&name, known, wait).await?;

@@ -158,7 +158,8 @@ async fn serve<S: Site>(mut listener: Listener, site: Arc<S>) {
     loop {
         match listener.accept().await {
             Ok((stream, who)) => {
-                let (slot, site) = (slots.take().await, site.clone());
+                let slot = slots.take().await;
+                let site = site.clone();
                 tokio::spawn(async move {
                     tokio::select! {
                         biased;

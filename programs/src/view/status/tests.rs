@@ -107,8 +107,10 @@ fn a_server_that_does_not_answer_is_shown_with_the_reason() {
 #[test]
 fn what_keeps_the_servers_apart_is_told() {
     let pair = pair(|primary, backup| {
-        (primary.in_sync, backup.in_sync) = (false, false);
-        let (ours, theirs) = (Duration::from_secs(1), Duration::from_secs(2));
+        primary.in_sync = false;
+        backup.in_sync = false;
+        let ours = Duration::from_secs(1);
+        let theirs = Duration::from_secs(2);
         primary.obstacle = Some(Obstacle::PeerTimeout { ours, theirs });
     });
     let status = ClusterStatus::new(&pair);
@@ -246,8 +248,10 @@ fn member(id: u32, leader: u32) -> MemberStatus {
 #[test]
 fn two_members_of_a_cluster_are_no_pair() {
     let reports = pair(|leader, follower| {
-        (leader.role, follower.role) = (RoleName::Leader, RoleName::Follower);
-        (leader.member, follower.member) = (Some(member(1, 1)), Some(member(1, 1)));
+        leader.role = RoleName::Leader;
+        follower.role = RoleName::Follower;
+        leader.member = Some(member(1, 1));
+        follower.member = Some(member(1, 1));
     });
     let table = ClusterStatus::new(&reports).table(None);
     assert!(
@@ -339,8 +343,10 @@ fn a_cluster_whose_majority_is_wiped_does_not_claim_to_have_its_locks() {
 fn a_cluster_serves_although_its_leader_is_not_listed() {
     let led_by = |leader| {
         let reports = pair(|one, other| {
-            (one.role, other.role) = (RoleName::Follower, RoleName::Follower);
-            (one.member, other.member) = (Some(member(1, leader)), Some(member(2, leader)));
+            one.role = RoleName::Follower;
+            other.role = RoleName::Follower;
+            one.member = Some(member(1, leader));
+            other.member = Some(member(2, leader));
         });
         ClusterStatus::new(&reports).table(None)
     };
@@ -354,11 +360,15 @@ fn a_cluster_serves_although_its_leader_is_not_listed() {
 fn the_table_shows_how_far_members_are_behind_the_leader_and_the_size_of_their_data() {
     let reports = |last| {
         pair(|leader, follower| {
-            (leader.role, follower.role) = (RoleName::Leader, RoleName::Follower);
+            leader.role = RoleName::Leader;
+            follower.role = RoleName::Follower;
             let [mut first, mut second] = [member(1, 1), member(2, 1)];
-            (first.last, second.last) = (Some(20), last);
-            (second.log_bytes, second.snapshot_bytes) = (3 << 20, 2 << 20);
-            (leader.member, follower.member) = (Some(first), Some(second));
+            first.last = Some(20);
+            second.last = last;
+            second.log_bytes = 3 << 20;
+            second.snapshot_bytes = 2 << 20;
+            leader.member = Some(first);
+            follower.member = Some(second);
         })
     };
     let lags = |reports: &[ServerReport]| {

@@ -192,7 +192,8 @@ impl ClusterStatus {
     /// Names the members that the leader misses, and that were not asked.
     fn unlisted_complaints(&self) -> impl Iterator<Item = String> {
         self.followers.iter().filter_map(|peer| {
-            let (id, address) = (peer.member.to_string(), escaped(&peer.address));
+            let id = peer.member.to_string();
+            let address = escaped(&peer.address);
             let problem = escaped(peer.problem.as_ref()?);
             let is_listed = self.servers.iter().any(|it| it.id() == Some(&id));
             (!is_listed).then(|| format!("According to the leader, {id} at {address} {problem}"))
@@ -244,7 +245,8 @@ impl ClusterStatus {
     }
 
     fn pair_complaint(&self, of: &ServerLine) -> Option<String> {
-        let (server, state) = (&of.server, of.state.as_ref()?);
+        let server = &of.server;
+        let state = of.state.as_ref()?;
         let obstacle = state.obstacle.as_ref().map(|text| escaped(text));
         let others = self.servers.iter().filter(|other| other.server != *server);
         let is_alone = others.clone().all(|other| !other.reachable);

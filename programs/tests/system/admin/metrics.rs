@@ -374,7 +374,8 @@ async fn usage_has_reached_the_limit_when_refusals_begin() {
     for group in [pair, Group::cluster()] {
         let mut group = group.with(&limits);
         group.start_all().await;
-        let (mut clerks, mut guards) = (vec![group.clerk().await], Vec::new());
+        let mut clerks = vec![group.clerk().await];
+        let mut guards = Vec::new();
         while let Ok(guard) = clerks[0].acquire(guards.len().to_string()).await {
             guards.push(guard);
         }
@@ -411,7 +412,8 @@ async fn a_member_tells_the_size_and_the_age_of_its_snapshot() {
     let clerk = builder.connect().await.expect("a server answers");
     // 64 MiB of names, and some more.
     lock_all(&clerk, &"n".repeat(1_000), 0..rounds(100, 72_000)).await;
-    let (bytes, written) = ("lockd_snapshot_bytes", "lockd_snapshot_timestamp_seconds");
+    let bytes = "lockd_snapshot_bytes";
+    let written = "lockd_snapshot_timestamp_seconds";
     if is_long() {
         wait_until_above(&cluster, 0, bytes, 1e6).await;
         let age = since_1970() - scrape(&cluster, 0).await[written];

@@ -35,7 +35,8 @@ fn collect(received: Received) -> String {
 /// Takes a request.
 fn take(mut stream: &TcpStream, received: &Received) -> io::Result<()> {
     let mut reader = BufReader::new(stream);
-    let (mut path, mut length) = (String::new(), 0);
+    let mut path = String::new();
+    let mut length = 0;
     loop {
         let mut line = String::new();
         if reader.read_line(&mut line)? == 0 {
@@ -109,7 +110,8 @@ async fn a_relayed_request_stays_in_the_trace_of_its_client() {
             return false;
         };
         let has_trace = |body: &[u8]| body.windows(16).any(|id| id == traced::TRACE.to_be_bytes());
-        let (span, parent) = (0x12, 0x22);
+        let span = 0x12;
+        let parent = 0x22;
         let relayed = ids(at_backup, span);
         let mut parents = ids(at_primary, parent).into_iter();
         has_trace(at_primary) && has_trace(at_backup) && parents.any(|id| relayed.contains(&id))

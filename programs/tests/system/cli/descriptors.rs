@@ -29,7 +29,8 @@ fn start(pair: &mut Testbed, server: usize) {
 async fn exhaust(servers: &Servers) -> (Vec<Stream>, Vec<Stream>) {
     let address = servers.address(lockservice::ServerId::B);
     let network = SystemNetwork::default();
-    let (mut clients, mut silent) = (Vec::new(), Vec::new());
+    let mut clients = Vec::new();
+    let mut silent = Vec::new();
     for _ in 0..2 * DESCRIPTORS {
         let dialled = timeout(HELLO, dial(&network, address, Purpose::Client));
         match dialled.await {

@@ -420,7 +420,8 @@ async fn a_list_of_servers_of_two_pairs_is_refused_by_name_and_grants_nothing() 
         place.wait_until_whole();
     }
     let [one, other] = places.each_ref().map(|place| place.path().display());
-    let (first, second) = (format!("unix:{one}/a"), format!("unix:{other}/b"));
+    let first = format!("unix:{one}/a");
+    let second = format!("unix:{other}/b");
     let mix = format!("{first},{second}");
     let lockc = |args: &[&str]| {
         let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));

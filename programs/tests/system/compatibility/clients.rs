@@ -42,7 +42,8 @@ async fn a_released_client_is_served_in_its_own_version_of_the_protocol() {
 
             let mut reply = [0; 11];
             stream.read_exact(&mut reply).await.expect("a reply");
-            let (magic_and_version, welcome) = (&preface[..10], &[0][..]);
+            let magic_and_version = &preface[..10];
+            let welcome = &[0][..];
             assert_eq!(reply.split_at(10), (magic_and_version, welcome));
             stream.read_u64().await.expect("the id of its cluster");
 

@@ -22,7 +22,8 @@ fn includes(now: &Value, released: &Value) -> bool {
 
 /// Returns the highest token.
 async fn assert_has_released_locks(site: &Site, release: Release) -> u64 {
-    let (locks, mut highest) = (release.fixture("locks.jsonl"), None);
+    let locks = release.fixture("locks.jsonl");
+    let mut highest = None;
     for line in locks.lines() {
         let released: Value = serde_json::from_str(line).expect("JSON");
         let name = released["name"].as_str().expect("a name");
@@ -51,10 +52,8 @@ async fn assert_opens_whole(release: Release) {
     site.restart(&["--config member.toml"]).await;
     let highest = assert_has_released_locks(&site, release).await;
 
-    let (sessions, locks) = (
-        release.fixture("sessions.txt"),
-        release.fixture("locks.jsonl"),
-    );
+    let sessions = release.fixture("sessions.txt");
+    let locks = release.fixture("locks.jsonl");
     let has_weights = locks.contains("/weighted");
     for source in ["snapshot", "log"] {
         let secret = |who| {

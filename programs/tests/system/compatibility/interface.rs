@@ -89,7 +89,9 @@ async fn every_released_metric_has_its_type_and_labels() {
     .await;
     for line in all_lines("metrics.txt") {
         let words: Vec<_> = line.split(' ').collect();
-        let (name, kind, labels) = (words[0], words[1], &words[2..]);
+        let name = words[0];
+        let kind = words[1];
+        let labels = &words[2..];
         assert!(
             metrics.contains(&format!("# TYPE {name} {kind}\n")),
             "{line}"

@@ -82,7 +82,8 @@ async fn only_a_dead_holder_loses_its_lock_while_the_leader_is_paused_again_and_
     const PAUSE: Duration = Duration::from_millis(500);
     for group in [Group::pair(), Group::cluster()] {
         let (group, leader) = start(group).await;
-        let (clerk, server) = (group.clerk().await, connect(&group, leader).await);
+        let clerk = group.clerk().await;
+        let server = connect(&group, leader).await;
         let alive = clerk.acquire("other").await.expect("it is free");
         hold(&server, 4 * PAUSE).await;
         wait_until("the dead holder's lock is free", TIMEOUT, async || {
@@ -104,14 +105,16 @@ async fn only_a_dead_holder_loses_its_lock_while_the_leader_is_paused_again_and_
 async fn a_retention_ends_although_it_is_renewed_while_its_session_closes() {
     for group in [Group::pair(), Group::cluster()] {
         let (group, leader) = start(group).await;
-        let (clerk, server) = (group.clerk().await, connect(&group, leader).await);
+        let clerk = group.clerk().await;
+        let server = connect(&group, leader).await;
         let first = hold(&server, TIMEOUT).await;
         let retain = |seq| Request::Retain {
             id: CallId { seq, ..first },
             acquired: first.seq,
             retention: Retention::new(Duration::from_secs(1)).expect("less than a day"),
         };
-        let (client, session) = (first.client, first.session);
+        let client = first.client;
+        let session = first.session;
         let close = Request::CloseSession { client, session };
         for batch in [vec![retain(Seq(1))], vec![close, retain(Seq(2))]] {
             let answers = server

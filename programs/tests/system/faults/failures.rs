@@ -441,7 +441,8 @@ async fn waits_for_no_poll_of_its_own_clients(terminated: ServerId) {
     pair.cut_client(terminated.peer());
     let builder = || Clerk::builder(pair.servers().clone()).lease(long_lease());
     let (holder, waiter) = tokio::join!(builder().connect(), builder().connect());
-    let (holder, waiter) = (holder.expect("it answers"), waiter.expect("it answers"));
+    let holder = holder.expect("it answers");
+    let waiter = waiter.expect("it answers");
     waits_for_no_poll(&mut pair, terminated, holder, waiter).await;
 }
 

@@ -222,7 +222,8 @@ async fn a_server_that_is_told_to_be_its_own_peer_says_so_and_answers_nobody() {
     let directory = tempfile::tempdir().expect("a directory");
     let [own, other] = [(); 2].map(|()| Reserved::tcp().expect("a port"));
     let servers = Servers::new(own.addr().clone(), other.addr().clone()).expect("two addresses");
-    let (list, own) = (servers.to_string(), own.addr().to_string());
+    let list = servers.to_string();
+    let own = own.addr().to_string();
     let args = ["primary", "--alone", "--servers", &list];
     let lockd = Launch::lockd(args).args(["--peer-addr", &own]);
     let lockd = lockd.spawn(directory.path());

@@ -62,7 +62,8 @@ async fn a_pool_with_more_holders_than_a_listing_shows_fills_up_and_refuses() {
 async fn any_number_of_locks_of_a_session_can_be_broken() {
     for group in [Group::pair(), Group::cluster()] {
         let api = Api::start(group).await;
-        let (session, clerk) = (api.open(0, "lease=1h").await, api.group.clerk().await);
+        let session = api.open(0, "lease=1h").await;
+        let clerk = api.group.clerk().await;
         let kept = api.acquire(0, &session, "name=kept").await;
         let mut breaks = Vec::new();
         for name in 0..=2 * MAX_BROKEN {

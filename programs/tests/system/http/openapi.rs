@@ -56,7 +56,8 @@ async fn the_openapi_document_describes_every_request_and_answer() {
 
     let session = api.open(0, "name=one").await;
     let waiter = api.open(0, "").await;
-    let (one, other) = (session.as_str(), waiter.as_str());
+    let one = session.as_str();
+    let other = waiter.as_str();
     let mut seen = BTreeSet::new();
     let mut asked = BTreeSet::new();
     for (method, path, query, session, form) in [

@@ -16,7 +16,8 @@ async fn a_session_that_asks_many_times_at_once_acquires_each_lock_once() {
         let api = Api::start(group).await;
         let session = api.open(0, "").await;
         let ask = async |number: usize| {
-            let (lock, wait) = (number % 3, number % 2 * 60);
+            let lock = number % 3;
+            let wait = number % 2 * 60;
             let form = format!("name=lock-{lock}&permits=5&wait={wait}s");
             (lock, api.acquire(number % 2, &session, &form).await)
         };

@@ -32,7 +32,8 @@ async fn handlers_without_a_session_exclude_each_other() {
             let (status, grant) = api.try_acquire(number % 2, "", form).await;
             assert_eq!(status, 200, "{grant}");
             assert_eq!(grant["lease_seconds"], 3_600);
-            let (session, read) = (grant["session"].as_str().expect("a secret"), balance.get());
+            let session = grant["session"].as_str().expect("a secret");
+            let read = balance.get();
             let (_, renewed) = api.ask(0, "POST /v1/sessions/renew", session, "").await;
             assert_eq!(renewed["tokens"], json!([grant["token"]]));
             let (_, lock) = api.ask(1, "GET /v1/lock?name=account/7", "", "").await;
@@ -73,7 +74,8 @@ async fn a_refusal_and_an_abandoned_wait_leave_no_session() {
 async fn a_server_that_is_stopped_closes_the_sessions_of_its_waiting_requests() {
     for stopped in [0, 1] {
         for group in [Group::pair(), Group::cluster()] {
-            let (api, other) = (Api::start_on_sockets(group).await, 1 - stopped);
+            let api = Api::start_on_sockets(group).await;
+            let other = 1 - stopped;
             api.acquire(0, "", "name=a&lease=1h").await;
             let request = "POST /v1/locks/acquire?name=a&lease=1h&wait=1h HTTP/1.1\r\n\r\n";
             let _waiter = api.begin(stopped, request).await;

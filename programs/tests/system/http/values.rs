@@ -9,7 +9,8 @@ use crate::support::group::Group;
 async fn an_acquire_publishes_its_value_and_takes_its_weight() {
     for group in [Group::pair(), Group::cluster()] {
         let api = Api::start(group).await;
-        let (one, other) = (api.open(0, "").await, api.open(1, "").await);
+        let one = api.open(0, "").await;
+        let other = api.open(1, "").await;
         let form = "name=a&permits=5&weight=3&value=%3Cb%3E%0A";
         let token = api.acquire(0, &one, form).await;
         for server in 0..api.group.size() {
@@ -58,7 +59,8 @@ async fn an_invalid_value_or_weight_is_refused_and_changes_nothing() {
 async fn a_holder_changes_its_value_and_keeps_its_token() {
     for group in [Group::pair(), Group::cluster()] {
         let api = Api::start(group).await;
-        let (holder, other) = (api.open(0, "").await, api.open(1, "").await);
+        let holder = api.open(0, "").await;
+        let other = api.open(1, "").await;
         let token = api.acquire(0, &holder, "name=a&value=one").await;
         for (session, form, status, value) in [
             (&holder, "name=a&value=two".to_owned(), 204, "two"),
@@ -96,7 +98,8 @@ async fn a_try_that_does_not_fit_keeps_nobody_out_and_writes_nothing() {
         let request = clerk.request("pool").permits(100).value("v".repeat(1_024));
         let holders = try_join_all((0..40).map(|_| request.clone().acquire())).await;
         let _holders = holders.expect("there is room");
-        let (large, small) = (api.open(0, "lease=1h").await, api.open(1, "lease=1h").await);
+        let large = api.open(0, "lease=1h").await;
+        let small = api.open(1, "lease=1h").await;
         for server in [0, 1] {
             let tried = api.try_acquire(server, &large, "name=pool&permits=100&weight=65");
             assert_eq!(tried.await.0, 409);

@@ -83,7 +83,8 @@ impl Seen {
 
     /// Reads and compares the states of all servers.
     async fn compare(&mut self, servers: &Replicas) {
-        let (mut ops, mut view) = (BTreeSet::new(), None);
+        let mut ops = BTreeSet::new();
+        let mut view = None;
         for report in servers.reports().await {
             let status = report.status.expect("it answers");
             self.note(&status);

@@ -105,7 +105,8 @@ async fn every_answer_is_right_whatever_happens_to_one_server_at_a_time() {
     println!("seed {seed}");
     let mut random = Rng::with_seed(seed);
     let mut pair = Pair::start(processes().peer_timeout(PEER_TIMEOUT)).await;
-    let (duration, seed) = (format!("{seconds}s"), seed.to_string());
+    let duration = format!("{seconds}s");
+    let seed = seed.to_string();
     let mut torture = Torture::start(&pair, &["--duration", &duration, "--seed", &seed]).await;
     let mut faults = 0;
     while !torture.is_over() {

@@ -57,7 +57,8 @@ impl Group {
 
     /// Starts the next server, and returns when its admin listener is there.
     pub(crate) async fn start_next(&mut self) {
-        let (server, name) = (self.started, self.names[self.started]);
+        let server = self.started;
+        let name = self.names[self.started];
         let admin = self.socket(&format!("admin-{name}"));
         let options = self.options.iter().map(|option| option.replace("{}", name));
         let lockd = self.lockd(server).args(["--admin", &admin]).args(options);

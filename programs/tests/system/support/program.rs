@@ -56,7 +56,8 @@ impl Program {
 
     /// Returns the rest of stdout and stderr, when both have ended.
     pub(crate) async fn rest(&mut self) -> (String, String) {
-        let (mut out, mut err) = (String::new(), String::new());
+        let mut out = String::new();
+        let mut err = String::new();
         let read = async {
             self.stdout.read_to_string(&mut out).await.expect("text");
             self.stderr.read_to_string(&mut err).await.expect("text");

@@ -67,7 +67,8 @@ impl Testbed {
 
     /// Prepares servers on one port of these loopback addresses.
     pub(crate) fn on_hosts(hosts: &[&str]) -> Self {
-        let (mut testbed, port) = (Self::at(&[]), Reserved::tcp().expect("a free port"));
+        let mut testbed = Self::at(&[]);
+        let port = Reserved::tcp().expect("a free port");
         let address = |host: &&str| port.addr().to_string().replace("127.0.0.1", host);
         testbed.addresses = hosts.iter().map(address).collect();
         testbed.port = Some(port);

@@ -279,7 +279,8 @@ roles = ["all"]
     let proxy = Proxy::start(pair.addresses[0].parse().expect("an address"));
     let proxy = proxy.await.expect("a free port");
     let servers = format!("{},127.0.0.1:1", proxy.addr());
-    let (one, other) = (pair.ca.client("a"), pair.ca.client("b"));
+    let one = pair.ca.client("a");
+    let other = pair.ca.client("b");
     let tls = one.tls();
     let clerk = Clerk::builder(servers.parse().expect("a list"))
         .tls(tls.clone())

@@ -76,7 +76,8 @@ fn an_unusable_chain_is_refused_by_the_check_and_at_the_start_of_either_engine()
 #[tokio::test]
 async fn an_unusable_chain_is_not_reloaded() {
     let mut pair = Pair::new();
-    let (server, client) = (pair.ca.server(HOSTS[0]), pair.ca.client("app"));
+    let server = pair.ca.server(HOSTS[0]);
+    let client = pair.ca.client("app");
     let clients = Ca::new(pair.path(), "clients");
     let peer_ca = format!("--tls-peer-ca={}", pair.ca.pem.display());
     pair.start(0, &server.trusting(&clients), &[&peer_ca]).await;

@@ -117,7 +117,8 @@ async fn only_an_administrator_changes_the_members() {
                 [role.ops]\nadmin = true\n'*' = ['lock']";
     let access = cluster.write_policy(policy);
     cluster.start_three(&access).await;
-    let (ops, app) = (cluster.ca.client("ops"), cluster.ca.client("app"));
+    let ops = cluster.ca.client("ops");
+    let app = cluster.ca.client("app");
     cluster
         .lockc_as(&app, &["members", "init"])
         .assert()

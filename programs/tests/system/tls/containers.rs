@@ -43,7 +43,8 @@ async fn the_health_check_needs_no_resolver_and_falls_back_to_the_advertised_add
     let at = |host| listen.replace(HOSTS[0], host);
     pair.addresses[0] = at("localhost");
     pair.start(0, &own, &["--listen", &listen]).await;
-    let (client, elsewhere) = (pair.ca.client("probe"), pair.addresses[1].clone());
+    let client = pair.ca.client("probe");
+    let elsewhere = pair.addresses[1].clone();
     let other_port = Reserved::tcp().expect("a free port");
     for (identity, listen, advertise, code) in [
         (&own, at("0.0.0.0"), at(name), 1),

@@ -23,16 +23,15 @@ async fn an_application_reads_the_variables_of_lockc() {
         return println!("{:?}", application().await.map_err(|it| it.to_string()));
     }
     let mut pair = Pair::new();
-    let (token, policy) = (pair.path().join("token"), pair.path().join("access.toml"));
+    let token = pair.path().join("token");
+    let policy = pair.path().join("access.toml");
     let mut lockc = pair.lockc(&["access", "token"]);
     let made = lockc.arg(&token).assert().success();
     let hash = String::from_utf8_lossy(&made.get_output().stdout);
     let identity = format!("[[identity]]\nname = 'app'\nsan = ['app']\n{hash}roles = ['all']");
     fs::write(&policy, identity + "\n[role.all]\n'*' = ['lock']").expect("a file");
-    let (server, access) = (
-        pair.ca.server(HOSTS[0]),
-        format!("--access={}", policy.display()),
-    );
+    let server = pair.ca.server(HOSTS[0]);
+    let access = format!("--access={}", policy.display());
     pair.start(0, &server, &["--alone", &access]).await;
 
     let run = |mut command: Command, variables: &[(&str, &OsStr)]| {

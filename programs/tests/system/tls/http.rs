@@ -43,7 +43,8 @@ async fn http_clients_prove_who_they_are_like_all_others() {
     let port = Reserved::tcp().expect("a free port");
     let address = port.addr().to_string();
     let http = format!("--http={}", address.replace(HOSTS[0], "0.0.0.0"));
-    let (secure, open_text) = (format!("https://{address}"), format!("http://{address}"));
+    let secure = format!("https://{address}");
+    let open_text = format!("http://{address}");
     let [app, stranger] = ["app", "stranger"].map(|name| pair.ca.client(name));
     let identity = pair.ca.server(HOSTS[0]);
     let token = ["-H", "Authorization: Bearer 0123456789abcdef"];
@@ -76,7 +77,8 @@ async fn http_clients_prove_who_they_are_like_all_others() {
 async fn the_examples_use_the_certificates_of_lockc_or_name_what_fails() {
     let mut pair = Pair::new();
     let port = Reserved::tcp().expect("a free port");
-    let (identity, app) = (pair.ca.server(HOSTS[0]), pair.ca.client("app"));
+    let identity = pair.ca.server(HOSTS[0]);
+    let app = pair.ca.client("app");
     let http = format!("--http={}", port.addr());
     pair.start(0, &identity, &["--alone", &http]).await;
     pair.logs(0, "alone").await;

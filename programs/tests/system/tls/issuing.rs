@@ -55,7 +55,8 @@ impl Directory {
     }
 
     fn copy(&self, from: &str, to: &str) -> Identity {
-        let (from, to) = (self.identity(from), self.identity(to));
+        let from = self.identity(from);
+        let to = self.identity(to);
         fs::copy(from.cert, &to.cert).expect("a copy");
         fs::copy(from.key, &to.key).expect("a copy");
         to
@@ -129,7 +130,8 @@ fn a_shell_takes_the_printed_paths_as_they_are() {
 async fn a_running_server_takes_a_renewed_certificate_with_all_its_names() {
     let mut pair = Pair::new();
     let made = Directory::new(&pair, "made");
-    let (server, client) = (made.identity(HOSTS[0]), made.identity("client"));
+    let server = made.identity(HOSTS[0]);
+    let client = made.identity("client");
 
     // The same CA and key, with a day left.
     let key = |identity: &Identity| KeyPair::from_pem(&text(&identity.key)).expect("a key");
@@ -204,10 +206,8 @@ async fn revoking_a_certificate_revokes_those_that_it_superseded() {
 #[test]
 fn only_a_certificate_of_the_same_ca_is_renewed() {
     let pair = Pair::new();
-    let (made, other) = (
-        Directory::new(&pair, "made"),
-        Directory::new(&pair, "other"),
-    );
+    let made = Directory::new(&pair, "made");
+    let other = Directory::new(&pair, "other");
     let foreign = made.identity("foreign").cert;
     for source in [other.identity("client").cert, made.identity("ca").cert] {
         fs::copy(&source, &foreign).expect("a copy");

@@ -76,7 +76,8 @@ struct Outage {
 impl Network for Outage {
     fn connect<'a>(&'a self, addr: &'a Addr) -> BoxFuture<'a, io::Result<Stream>> {
         Box::pin(async move {
-            let (now, begins) = (Instant::now(), self.begins);
+            let now = Instant::now();
+            let begins = self.begins;
             if (begins..self.ends).contains(&now) {
                 return Err(self.failures[usize::from(addr.to_string() == "memory:b")].into());
             }
@@ -116,7 +117,8 @@ async fn with_outage(failures: [ErrorKind; 2], millis: [u64; 2]) -> ClerkBuilder
 
 #[tokio::test(start_paused = true)]
 async fn a_refusal_is_final_after_two_seconds() {
-    let (builder, begun) = (with_outage([REFUSED; 2], [0, 60_000]).await, Instant::now());
+    let builder = with_outage([REFUSED; 2], [0, 60_000]).await;
+    let begun = Instant::now();
     assert_says_tls(builder.connect().await.expect_err("refused"), "memory:b");
     assert_eq!(begun.elapsed().as_secs(), 2);
 }
@@ -139,10 +141,8 @@ async fn a_new_clerk_outlasts_a_brief_refusal_that_of_one_server_and_broken_hand
 #[tokio::test(start_paused = true)]
 async fn a_clerk_that_has_been_connected_retries_until_its_timeout() {
     for (ends, is_served) in [(10_000, true), (60_000, false)] {
-        let (builder, begun) = (
-            with_outage([REFUSED; 2], [3_000, ends]).await,
-            Instant::now(),
-        );
+        let builder = with_outage([REFUSED; 2], [3_000, ends]).await;
+        let begun = Instant::now();
         let clerk = builder.connect().await.expect("a server answers");
         sleep_until(begun + Duration::from_secs(4)).await;
         let (locked, acquired) = tokio::join!(clerk.lock("a"), clerk.acquire("b"));

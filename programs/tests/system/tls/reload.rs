@@ -35,7 +35,8 @@ async fn a_certificate_is_reloaded_through_a_symlink() {
         ca: file("ca.pem"),
     };
     pair.start(0, &linked, &["--alone"]).await;
-    let (old, new) = (pair.ca.client("old"), next.client("new"));
+    let old = pair.ca.client("old");
+    let new = next.client("new");
     assert!(is_served(&pair, &old, "a") && !is_served(&pair, &new, "b"));
 
     let beside = pair.path().join("beside");

@@ -11,7 +11,8 @@ async fn the_documented_policy_refuses_the_names_of_other_clusters() {
     let mut cluster = Cluster::new();
     let access = cluster.write_policy(policy);
     cluster.start_three(&access).await;
-    let (ops, app) = (cluster.ca.client("ops"), cluster.ca.client("app"));
+    let ops = cluster.ca.client("ops");
+    let app = cluster.ca.client("app");
     cluster
         .lockc_as(&ops, &["members", "init"])
         .assert()

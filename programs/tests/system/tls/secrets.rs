@@ -62,7 +62,8 @@ async fn no_secret_is_in_arguments_logs_or_core_dumps() {
 fn a_secret_in_place_of_its_path_is_not_printed() {
     let pair = Pair::new();
     let server = pair.ca.server(HOSTS[0]);
-    let (key, token) = (text(&server.key), "q83vEjRWeJ/rze8SNFZ4kA==");
+    let key = text(&server.key);
+    let token = "q83vEjRWeJ/rze8SNFZ4kA==";
     let assert_hidden = |command: &mut Command, expected: &str| {
         let output = command.output().expect("it runs");
         let said = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");

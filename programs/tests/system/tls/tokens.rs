@@ -17,7 +17,8 @@ fn hash(pair: &Pair, token: &str) -> String {
 
 fn lockc(pair: &Pair, token: &str, args: &[&str]) -> Command {
     let mut lockc = pair.lockc(&["--timeout", "3s"]);
-    let (token, ca) = (pair.path().join(token), &pair.ca.pem);
+    let token = pair.path().join(token);
+    let ca = &pair.ca.pem;
     lockc.arg("--access-token").arg(token);
     lockc.arg("--tls-ca").arg(ca).args(args);
     lockc

@@ -60,7 +60,8 @@ async fn a_lock_that_a_pair_hides_is_not_reported_as_free() {
     let write = |visible| fs::write(&path, policy(visible)).expect("a file");
     write("hidden");
     let access = format!("--access={}", path.display());
-    let (server, app) = (pair.ca.server(HOSTS[0]), pair.ca.client("app"));
+    let server = pair.ca.server(HOSTS[0]);
+    let app = pair.ca.client("app");
     pair.start(0, &server, &["--alone", &access]).await;
     reports_only_what_happened(&pair, &app, || write("other")).await;
 }

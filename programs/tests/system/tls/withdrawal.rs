@@ -71,7 +71,8 @@ impl Site {
     async fn start(withdrawal: Withdrawal) -> Self {
         let mut pair = Pair::new();
         let [http, admin] = [(); 2].map(|()| Reserved::tcp().expect("a free port"));
-        let (ca, judge) = (Ca::new(pair.path(), "apps"), pair.ca.client("judge"));
+        let ca = Ca::new(pair.path(), "apps");
+        let judge = pair.ca.client("judge");
         let server = pair.ca.server(HOSTS[0]).also_trusting(&ca);
         fs::write(pair.path().join("access.toml"), POLICY).expect("a file");
         let options = [
@@ -196,7 +197,8 @@ fn acquire(name: &str) -> String {
 
 /// `has_token`: whether the requests have a token, as if the certificate were that of a proxy.
 async fn assert_http_ends(withdrawal: Withdrawal, has_token: bool) {
-    let (site, case) = (Site::start(withdrawal).await, (withdrawal, has_token));
+    let site = Site::start(withdrawal).await;
+    let case = (withdrawal, has_token);
     let mut idle = site.connect(&site.http, has_token).await;
     let mut waiting = site.connect(&site.http, has_token).await;
     assert_eq!(idle.ask(&acquire("held")).await, Some(200), "{case:?}");
@@ -338,7 +340,8 @@ async fn the_connection_of_an_administrator_is_closed() {
     let [access] = cluster.write_policy(POLICY);
     let options = [access, format!("--tls-crl={}", crl.display())];
     cluster.start(0, &options).await;
-    let (address, mut streams) = (cluster.addresses[0].parse().expect("an address"), vec![]);
+    let address = cluster.addresses[0].parse().expect("an address");
+    let mut streams = vec![];
     for (name, serial) in [("judge", SERIAL), ("app", SERIAL + 2)] {
         let tls = cluster.ca.issue(name, numbered(serial)).tls();
         let network = tls.over(Arc::new(SystemNetwork::default()));

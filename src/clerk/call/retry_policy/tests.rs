@@ -59,7 +59,8 @@ fn a_holder_spares_a_slow_server_until_its_lease_runs_short() {
     assert_eq!(changed(|it| it.is_waiting = true), 300);
     assert_eq!(changed(|it| it.min_rtt = ms(600)), 1_400);
     let loaded = |it: &mut RenewalState| {
-        (it.min_rtt, it.last_round_trip) = (ms(900), ms(900));
+        it.min_rtt = ms(900);
+        it.last_round_trip = ms(900);
         it.renewed_at -= it.delay();
     };
     assert_eq!(changed(loaded), 1_800);

@@ -346,7 +346,8 @@ impl Candidate {
             }
             return Ok(DONE);
         }
-        let (clerk, record) = (self.request.clerk, self.record);
+        let clerk = self.request.clerk;
+        let record = self.record;
         Ok(lock.map_or(TryAcquired::Held, |lock| {
             TryAcquired::Acquired(Once::Due(OnceGuard {
                 lock,
@@ -358,7 +359,8 @@ impl Candidate {
 
     /// Errors if a server would end a long record within a day, so that the job would run again.
     async fn check_servers(&self) -> Result<(), AcquireError> {
-        let (shared, limit) = (&self.request.clerk.shared, self.request.answer_limit());
+        let shared = &self.request.clerk.shared;
+        let limit = self.request.answer_limit();
         let checked = shared.ask(&Request::CheckRecords, &limit).await;
         checked.map_err(|error| error.unavailable(limit.after))?;
         Ok(())

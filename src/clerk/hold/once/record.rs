@@ -128,7 +128,8 @@ mod tests {
 
     #[test]
     fn a_success_is_remembered_for_whole_seconds_and_at_least_for_its_period() {
-        let (key, minute) = (Occasion::Key("k".into()), Duration::from_mins(1));
+        let key = Occasion::Key("k".into());
+        let minute = Duration::from_mins(1);
         for (occasion, millis, is_valid) in [
             (&key, 0, false),
             (&key, 1_000, true),

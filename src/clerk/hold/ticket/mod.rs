@@ -132,19 +132,18 @@ impl Clerk {
     ///
     /// Safe: the lock stays held, and its lease may have been renewed.
     pub async fn resume_ticket(&self, ticket: &Ticket) -> Result<TicketGuard, TicketError> {
-        let (Ticket { client, session }, renewed) = (*ticket, Sent::now());
+        let Ticket { client, session } = *ticket;
+        let renewed = Sent::now();
         let InView {
             view,
             answer: (acquired, token),
         } = self.read_grant(ticket).await?;
-        let (shared, request) = (
-            &self.shared,
-            Request::HeldName {
-                client,
-                session,
-                acquired,
-            },
-        );
+        let shared = &self.shared;
+        let request = Request::HeldName {
+            client,
+            session,
+            acquired,
+        };
         let opened = Opened {
             session,
             time_to_live: client.lease().map_or(UNKNOWN_LEASE, Lease::duration),
@@ -180,14 +179,16 @@ impl Clerk {
 
     /// Renews a ticket. Returns the call that has acquired its lock, and the token.
     async fn read_grant(&self, ticket: &Ticket) -> Result<InView<(Seq, Token)>, TicketError> {
-        let (Ticket { client, session }, from) = (*ticket, Seq(0));
+        let Ticket { client, session } = *ticket;
+        let from = Seq(0);
         let request = Request::Holdings {
             client,
             session,
             from,
         };
         let page: Box<InView<Holdings>> = typed(self.ask_for_ticket(&request).await?);
-        let (view, holdings) = (page.view, page.answer.holdings);
+        let view = page.view;
+        let holdings = page.answer.holdings;
         // The session of an HTTP client remembers the locks that were broken.
         let mut live = holdings
             .iter()
@@ -268,7 +269,8 @@ impl LockRequest {
         lease: Duration,
         waits: bool,
     ) -> Result<Option<(Ticket, Token)>, AcquireError> {
-        let (name, lease) = (self.name?, Lease::new(lease)?);
+        let name = self.name?;
+        let lease = Lease::new(lease)?;
         let request = self.terms.begin(self.clerk)?.for_ticket(lease)?;
         let granted = request.guard(&name, waits).await;
         if !matches!(granted, Ok(Some(_))) {

@@ -81,7 +81,8 @@ impl Subscription {
 
     /// Stops waiting for changes until all that has happened by now is received.
     pub(super) fn catch_up(&mut self) {
-        (self.asking, self.not_before) = (None, None);
+        self.asking = None;
+        self.not_before = None;
         self.mode = Mode::CatchingUp(None);
     }
 
@@ -100,7 +101,8 @@ impl Subscription {
         loop {
             let asking = self.asking.take().unwrap_or_else(|| self.spawn(every));
             let joined = ready!(self.asking.insert(asking).poll_unpin(cx));
-            (self.asking, self.not_before) = (None, None);
+            self.asking = None;
+            self.not_before = None;
             let Exchange {
                 begun,
                 ended,
@@ -172,7 +174,8 @@ impl Subscription {
             Mode::LongPolling => every.clamp(MIN_RENEWAL_PAUSE, WatchRequest::MAX_HOLD),
             Mode::CatchingUp(_) => Duration::ZERO,
         });
-        let (clerk, not_before) = (self.clerk.clone(), self.not_before);
+        let clerk = self.clerk.clone();
+        let not_before = self.not_before;
         let unchecked = self.unchecked.clone().map(|it| (it, self.mirror.locks()));
         AbortOnDropHandle::new(tokio::spawn(async move {
             if let Some(time) = not_before {

@@ -110,7 +110,8 @@ impl AcquisitionTable {
         holdings: &[Holding],
         next: Option<Seq>,
     ) -> Vec<Seq> {
-        let (from, pages) = (reconciliation.from, self.pages);
+        let from = reconciliation.from;
+        let pages = self.pages;
         let holdings = holdings.iter().map(|it| (it.acquired, it.state));
         let mut unexpected: BTreeMap<_, _> = holdings.collect();
         let entries = self.acquisitions.range_mut(from..);

@@ -74,7 +74,8 @@ fn locks_are_refused_before_memory_is_short_and_clients_after_that() {
     let mut filling = Filling::new();
     let (names, lacking) = filling.fill();
     assert_eq!(lacking, Some(Resource::Memory));
-    let (machine, limits) = (&mut filling.machine, limits());
+    let machine = &mut filling.machine;
+    let limits = limits();
     assert!(
         names.len() as u64 * 1_000 <= limits.lock_bytes(),
         "{}",
@@ -122,7 +123,8 @@ fn an_unlocked_lock_frees_its_memory() {
 
 #[test]
 fn a_refusal_is_reported_at_once_and_again_only_after_less_than_70_percent_were_used() {
-    let (mut filling, mut watermark) = (Filling::new(), UsageWatermark::default());
+    let mut filling = Filling::new();
+    let mut watermark = UsageWatermark::default();
     for name in 0..70 {
         filling.call(Verb::Lock, &name.to_string().parse().expect("a good name"));
     }

@@ -170,7 +170,8 @@ impl Engine {
 
     /// Acquires the free lock, and retains it for a lease.
     fn retain_new(&mut self, session: SessionId) -> Token {
-        let (acquired, acquire) = (Seq(self.next_seq), self.acquire(session));
+        let acquired = Seq(self.next_seq);
+        let acquire = self.acquire(session);
         let Ok(Answer::Acquired(Acquired::Granted(token))) = self.run(at(0), &acquire) else {
             panic!("not granted");
         };
@@ -198,7 +199,8 @@ impl Engine {
         let Plan::Park(request, lease) = self.plan(now, &request) else {
             panic!("it does not wait");
         };
-        let (to, via) = ((), Via::Client);
+        let to = ();
+        let via = Via::Client;
         let before = self.leader.park(now, Poll { to, via, request }, lease);
         assert_eq!(before, None);
     }
@@ -248,7 +250,8 @@ fn a_long_poll_waits_for_a_minute_and_stays_long_at_the_next_leader() {
     let Plan::Park(request, lease) = engine.plan(at(1), &long) else {
         panic!("it does not wait");
     };
-    let (to, via) = ((), Via::Client);
+    let to = ();
+    let via = Via::Client;
     engine.leader.park(at(1), Poll { to, via, request }, lease);
     assert_eq!(engine.leader.pop_due_poll(at(60)), None);
     let poll = engine.leader.pop_due_poll(at(61)).expect("it is due");
@@ -322,7 +325,8 @@ fn a_retention_runs_from_its_command_until_the_lock_is_broken() {
     let Request::Acquire { id, name, .. } = &request else {
         unreachable!("it is an acquisition");
     };
-    let (acquired, name) = (id.seq, name.clone());
+    let acquired = id.seq;
+    let name = name.clone();
     let Ok(Answer::Acquired(Acquired::Granted(token))) = engine.run(at(1), &request) else {
         panic!("it is free");
     };
@@ -380,7 +384,8 @@ fn a_retention_that_is_renewed_as_it_ends_does_not_end() {
 
 #[test]
 fn a_session_that_has_expired_is_not_confirmed() {
-    let (client, name) = (client(), "job".parse().expect("a good name"));
+    let client = client();
+    let name = "job".parse().expect("a good name");
     let (mut engine, [session, _]) = Engine::new();
     assert_eq!(engine.expire(at(10)).len(), 2);
     for request in [

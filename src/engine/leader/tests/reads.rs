@@ -19,7 +19,8 @@ fn is_held(engine: &mut Engine) -> bool {
 fn a_lock_is_held_while_it_is_unowned_owned_or_retained() {
     let (mut engine, [session, _]) = Engine::new();
     for verb in [Verb::Lock, Verb::Unlock] {
-        let (id, name) = (engine.call_id(session), "job".parse().expect("a good name"));
+        let id = engine.call_id(session);
+        let name = "job".parse().expect("a good name");
         let call = Request::Call { id, verb, name };
         assert_eq!(engine.run(at(0), &call), Ok(Answer::Call(true)));
         assert_eq!(is_held(&mut engine), verb == Verb::Lock);

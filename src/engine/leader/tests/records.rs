@@ -19,7 +19,8 @@ fn days(count: u64) -> Lifetime {
 fn recorded(lifetime: Lifetime) -> Engine {
     let (mut engine, sessions) = Engine::new();
     let id = engine.call_id(sessions[0]);
-    let (mode, waits) = (LockMode::Shared, false);
+    let mode = LockMode::Shared;
+    let waits = false;
     let attributes = AcquireAttributes {
         value: lifetime.value().and_then(|it| LockValue::new(it).ok()),
         ..AcquireAttributes::default()
@@ -65,7 +66,8 @@ fn shown(engine: &mut Engine, now: u64) -> Option<u64> {
 #[test]
 fn a_record_costs_one_command_an_hour_and_ends_on_time() {
     for count in [1, 2, 16] {
-        let (mut engine, end) = (recorded(days(count)), count * DAY);
+        let mut engine = recorded(days(count));
+        let end = count * DAY;
         assert_eq!(engine.expire(at(HOUR - 1)), []);
         assert_eq!(rest(&mut engine, 0, end - HOUR) as u64, count * 24 - 1);
         assert_eq!(shown(&mut engine, end - HOUR), Some(HOUR));
@@ -76,7 +78,8 @@ fn a_record_costs_one_command_an_hour_and_ends_on_time() {
 
 #[test]
 fn a_failover_extends_a_record_by_less_than_an_hour_and_a_handover_not_at_all() {
-    let (mut engine, now) = (recorded(days(16)), 3 * DAY + HOUR / 2);
+    let mut engine = recorded(days(16));
+    let now = 3 * DAY + HOUR / 2;
     rest(&mut engine, 0, now);
     fail_over(&mut engine, now);
     assert_eq!(shown(&mut engine, now), Some(13 * DAY));
@@ -90,7 +93,8 @@ fn a_failover_extends_a_record_by_less_than_an_hour_and_a_handover_not_at_all() 
 
 #[test]
 fn a_record_that_is_kept_forever_costs_no_command() {
-    let (mut engine, forever) = (recorded(Lifetime::FOREVER), 36_500 * DAY);
+    let mut engine = recorded(Lifetime::FOREVER);
+    let forever = 36_500 * DAY;
     assert_eq!(rest(&mut engine, 0, 3 * DAY), 0);
     assert_eq!(engine.leader.checkpoint(at(3 * DAY), &engine.machine), []);
     fail_over(&mut engine, 3 * DAY);

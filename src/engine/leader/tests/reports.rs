@@ -11,7 +11,8 @@ fn open_named(engine: &mut Engine, name: &str) -> SessionId {
         inside: None,
         address: Some(ClientAddress::new("host\n1")),
     };
-    let (client, terms) = (client(), Some(terms.into()));
+    let client = client();
+    let terms = Some(terms.into());
     match engine.run(at(0), &Request::OpenSession { client, terms }) {
         Ok(Answer::Opened(opened)) => opened.session,
         other => panic!("not opened: {other:?}"),
@@ -38,7 +39,8 @@ fn an_expiry_names_the_first_session_with_a_lock_and_escapes_its_text() {
 #[test]
 fn a_limit_that_is_reached_is_named_and_needs_attention() {
     let (mut engine, _) = Engine::new();
-    let (machine, refused) = (&engine.machine, Some(Resource::Locks));
+    let machine = &engine.machine;
+    let refused = Some(Resource::Locks);
     let event = engine.leader.note_usage(machine, &engine.limits, refused);
     let event = event.expect("an event");
     assert!(event.to_string().contains("the limit of held locks"));
@@ -62,7 +64,8 @@ fn usage_counts_retentions_and_the_text_of_sessions() {
 #[test]
 fn a_client_without_a_lease_is_told_its_time_to_live() {
     let (mut engine, _) = Engine::new();
-    let (client, terms) = (client(), None);
+    let client = client();
+    let terms = None;
     let opened = engine.run(at(0), &Request::OpenSession { client, terms });
     assert!(matches!(opened, Ok(Answer::Opened(it)) if it.time_to_live == TIME_TO_LIVE));
 }

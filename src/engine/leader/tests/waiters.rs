@@ -86,13 +86,15 @@ impl Waiter {
     }
 
     fn grant(&mut self, now: Now) {
-        let (client, session) = (client(), self.holder);
+        let client = client();
+        let session = self.holder;
         let close = Request::CloseSession { client, session };
         self.engine.run(now, &close).expect("closed");
     }
 
     fn renew(&mut self, now: Now) {
-        let (client, session) = (self.id.client, self.id.session);
+        let client = self.id.client;
+        let session = self.id.session;
         let plan = self
             .engine
             .plan(now, &Request::KeepAlive { client, session });
@@ -114,7 +116,8 @@ fn stateless() -> ClientId {
 }
 
 fn acquire_by(id: CallId, name: &str) -> Request {
-    let (mode, waits) = (LockMode::Exclusive, true);
+    let mode = LockMode::Exclusive;
+    let waits = true;
     Request::Acquire {
         id,
         name: name.parse().expect("a good name"),

@@ -17,7 +17,8 @@ fn name(text: &str) -> LockName {
 }
 
 fn prefix(text: &str) -> Scope {
-    let (prefix, visible) = (text.to_owned(), None);
+    let prefix = text.to_owned();
+    let visible = None;
     Scope::Prefix { prefix, visible }
 }
 
@@ -108,7 +109,8 @@ impl World {
         match self.engine.plan(at(0), &request) {
             Plan::Read(answer) => return Some(answer),
             Plan::Hold(hold) => {
-                let (to, via) = ((), Via::Client);
+                let to = ();
+                let via = Via::Client;
                 self.engine
                     .leader
                     .hold(hold, PendingRequest { to, via, request });
@@ -166,7 +168,8 @@ impl World {
 
     /// What the mirror should have, found without a scan.
     fn truth(&self) -> Vec<LockState> {
-        let (machine, scope) = (&self.engine.machine, self.mirror.scope());
+        let machine = &self.engine.machine;
+        let scope = self.mirror.scope();
         let names = LOCKS.map(name).into_iter();
         let held = names.filter(|name| scope.includes(name) && machine.is_held(name));
         let state = |name: LockName| {
@@ -224,9 +227,11 @@ proptest! {
         } else {
             World::new(prefix("a"))
         };
-        let (mut states, mut calls) = (vec![world.truth()], vec![Seq(0)]);
+        let mut states = vec![world.truth()];
+        let mut calls = vec![Seq(0)];
         for (action, lock, pick) in steps {
-            let (lock, acquired) = (LOCKS[lock], calls[pick % calls.len()]);
+            let lock = LOCKS[lock];
+            let acquired = calls[pick % calls.len()];
             match action {
                 0 | 1 => calls.push(world.acquire(lock, LockMode::Exclusive)),
                 2 => for _ in 0..pick % 50 {
@@ -242,7 +247,9 @@ proptest! {
                     world.call(|id| Request::Retain { id, acquired, retention });
                 }
                 10 => if let Some(&Some(token)) = world.tokens(lock).first() {
-                    let (name, reason, address) = (name(lock), String::new(), None);
+                    let name = name(lock);
+                    let reason = String::new();
+                    let address = None;
                     world.call(|id| Request::Break { id, name, token, reason, address });
                 },
                 11 => {
@@ -279,7 +286,8 @@ fn a_thousand_holders_are_observed_exactly_although_they_change_faster_than_page
     let mut calls: Vec<_> = (0..1_000)
         .map(|_| world.acquire("a", LockMode::Shared))
         .collect();
-    let (mut states, mut seen) = (Vec::new(), 0);
+    let mut states = Vec::new();
+    let mut seen = 0;
     while seen < 3 {
         // A state may take a scan and a replay, of up to 40 pages each.
         assert!(states.len() < (seen + 1) * 80 * 60, "the observer starves");
@@ -401,7 +409,8 @@ fn waiting_requests_have_a_64th_of_the_memory_and_end_with_the_leadership() {
     let visible: LockPatterns = ["a*".parse().expect("a pattern")].into_iter().collect();
     let each = 512 + 2 * (1_000 + visible.max_encoded_bytes() as u64);
     for (memory, budget) in [(MIB, MIB / 4), (64 * MIB, MIB), (4_096 * MIB, 16 * MIB)] {
-        let (prefix, visible) = ("a".repeat(1_000), Some(visible.clone()));
+        let prefix = "a".repeat(1_000);
+        let visible = Some(visible.clone());
         let mut world = World::new(Scope::Prefix { prefix, visible });
         world.engine.limits.memory = Some(memory);
         world.read().expect("a state");

@@ -255,7 +255,8 @@ impl<T> Core<T> {
                 FrameAnswer::Ack { op }
             }
             Ok(Received::Join(backup)) => {
-                let (view, op) = (backup.view, backup.machine.op());
+                let view = backup.view;
+                let op = backup.machine.op();
                 let event = Event::BecameBackup { view, op };
                 self.enter(now, Role::Backup(*backup), event, effects);
                 FrameAnswer::Ack { op }

@@ -259,7 +259,8 @@ impl FailureDetector {
 
     #[cfg(test)]
     pub(super) fn canonicalize(&mut self, names: &mut impl Names) {
-        let (tick, quiet) = (self.tick(), self.quiet());
+        let tick = self.tick();
+        let quiet = self.quiet();
         names.past(&mut self.ran, tick);
         names.past(&mut self.last_seen, quiet);
         names.past(&mut self.last_seen_on_stream, self.peer_timeout);
@@ -291,7 +292,8 @@ mod tests {
     #[test]
     fn a_tick_that_is_late_by_a_quarter_voids_and_one_by_a_half_makes_unconfirmed() {
         let late = |late| detector().check_clock(Now(detector().tick() + late));
-        let (quarter, half) = (PEER_TIMEOUT / 4, PEER_TIMEOUT / 2);
+        let quarter = PEER_TIMEOUT / 4;
+        let half = PEER_TIMEOUT / 2;
         assert_eq!(late(quarter), Lateness::None);
         assert_eq!(late(quarter + INSTANT), Lateness::Voids);
         assert_eq!(late(half), Lateness::Voids);

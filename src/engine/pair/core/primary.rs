@@ -74,7 +74,8 @@ impl<T> Primary<T> {
         effects: &mut Vec<Effect<T>>,
     ) {
         if self.backlog_is_full(settings) {
-            let (to, result) = (pending.to, Err(Refusal::Overloaded(Resource::Calls)));
+            let to = pending.to;
+            let result = Err(Refusal::Overloaded(Resource::Calls));
             effects.push(Effect::Reply(Reply { to, result }));
             return;
         }
@@ -130,7 +131,8 @@ impl<T> Primary<T> {
     /// Applies a command, which gives it the next op number, and queues it for forwarding. This is
     /// the only place that decides the order of commands.
     fn append(&mut self, now: Now, command: Command) -> Result<Answer, Refusal> {
-        let (issuer, op) = (self.view.primary, self.machine.op().next());
+        let issuer = self.view.primary;
+        let op = self.machine.op().next();
         let outcome = self.leader.apply(&mut self.machine, &command, issuer);
         // The backup numbers forwarded commands by counting them.
         assert!(self.machine.op() == op, "a command takes one op number");

@@ -362,7 +362,8 @@ impl<T> Core<T> {
 
     /// The limits of both servers, unless they are equal.
     pub(super) fn different_limits(&self) -> Option<DifferentLimits> {
-        let (ours, theirs) = (self.limits, self.peer_limits);
+        let ours = self.limits;
+        let theirs = self.peer_limits;
         (ours != theirs).then_some(DifferentLimits { ours, theirs })
     }
 }

@@ -68,7 +68,8 @@ impl ElectionTimer {
         leader: MemberId,
     ) {
         if (self.term, self.leader()) != (term, Some(leader)) {
-            (self.term, self.phase) = (term, Phase::Following { leader, since: now });
+            self.term = term;
+            self.phase = Phase::Following { leader, since: now };
         }
         self.reset(now);
     }
@@ -82,7 +83,8 @@ impl ElectionTimer {
             Phase::Electing { backoff } => (2 * backoff).min(MAX_BACKOFF),
             Phase::Starting | Phase::Following { .. } => 1,
         };
-        (self.term, self.phase) = (term, Phase::Electing { backoff });
+        self.term = term;
+        self.phase = Phase::Electing { backoff };
         self.reset(now);
     }
 

@@ -378,7 +378,8 @@ impl<T> Core<T> {
         } else if genesis_at.take_if(|at| *at <= now).is_some()
             && let Some(Genesis { cluster, base }) = self.settings.genesis
         {
-            let (round, entry) = (Round::default(), Entry::Genesis { cluster, base }.encode());
+            let round = Round::default();
+            let entry = Entry::Genesis { cluster, base }.encode();
             effects.push(Effect::Propose { term, round, entry });
         }
     }
@@ -412,7 +413,8 @@ impl<T> Core<T> {
             }
             Entry::Batch(batch) => {
                 self.digests.compare(batch.checkpoint)?;
-                let (machine, settings) = (&mut self.machine, &self.settings);
+                let machine = &mut self.machine;
+                let settings = &self.settings;
                 match &mut self.role {
                     Role::Leading(leadership) if leadership.term() == term => {
                         leadership.apply(now, machine, settings, &batch, effects);

@@ -28,7 +28,8 @@ pub(super) enum CallKey {
 impl CallKey {
     pub(super) fn of(request: &mut Request) -> Option<Self> {
         if let Request::OpenSession { client, terms } = request {
-            let (clerk, has_lease) = (*client, terms.is_some());
+            let clerk = *client;
+            let has_lease = terms.is_some();
             return (clerk.confirms_grants()).then_some(Self::Open { clerk, has_lease });
         }
         if let Request::CloseSession { client, session } = request {

@@ -52,7 +52,8 @@ impl Spare {
         }
         take(&self.path)?;
         let (made, receiver) = sync_channel(1);
-        let (path, lock) = (self.path.clone(), self.lock.clone());
+        let path = self.path.clone();
+        let lock = self.lock.clone();
         let fill = move || {
             let filled = fill(&path, size);
             drop(lock);

@@ -67,7 +67,8 @@ impl Disk for SystemDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
-        let (from, to) = (self.path.join(from), self.path.join(to));
+        let from = self.path.join(from);
+        let to = self.path.join(to);
         fs::rename(&from, &to).map_err(DiskError::io("rename", &from))
     }
 

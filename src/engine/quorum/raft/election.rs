@@ -194,7 +194,8 @@ impl Consensus {
         candidacy: Candidacy,
     ) -> BTreeMap<MemberId, Ballot> {
         let leader = self.elections.timer(|timer, _| timer.leader());
-        let (mut asked, mut awaited) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut asked = FuturesUnordered::new();
+        let mut awaited = BTreeSet::new();
         for (id, address) in self.other_voters(membership) {
             if self.links.reaches(id) {
                 asked.push(async move { (id, self.pre_vote_of(id, address, candidacy).await) });

@@ -115,7 +115,8 @@ impl Consensus {
     ) -> Result<Self, Stopped> {
         let failed = |error: io::Error| Stopped(error.to_string());
         let log = LogStore::new(log, disk.clone(), link_config.versions.clone()).map_err(failed)?;
-        let (me, timeouts) = (link_config.from, link_config.timeouts);
+        let me = link_config.from;
+        let timeouts = link_config.timeouts;
         let links = Links::new(link_config);
         let raft = Raft::new(
             me,

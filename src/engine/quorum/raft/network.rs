@@ -126,7 +126,9 @@ impl NetStreamAppend<Types> for Member {
             let has_entries = |request: &AppendEntriesRequest<Types>| !request.entries.is_empty();
             let requests = requests.filter(move |request| ready(has_entries(request)));
             let requests = iter([first]).chain(requests);
-            let (id, acknowledged, link) = (self.id, &self.acknowledged, &self.link);
+            let id = self.id;
+            let acknowledged = &self.acknowledged;
+            let link = &self.link;
             let append = move |request: AppendEntriesRequest<Types>| {
                 let leader = request.vote.into();
                 // Each must be sent when it is polled first, even if this task has done so much
@@ -212,9 +214,12 @@ fn cut(request: &AppendEntriesRequest<Types>) -> Vec<Append> {
         entries: Vec::new(),
         committed: request.leader_commit.map(Into::into),
     };
-    let (mut parts, mut part, mut room) = (Vec::new(), first, MAX_PAYLOAD_BYTES);
+    let mut parts = Vec::new();
+    let mut part = first;
+    let mut room = MAX_PAYLOAD_BYTES;
     for entry in &request.entries {
-        let (at, body) = (Position::from(entry.log_id), body_of(entry));
+        let at = Position::from(entry.log_id);
+        let body = body_of(entry);
         if body.len() > room && !part.entries.is_empty() {
             let previous = part.entries.last().map(|(at, _)| *at);
             let next = Append {

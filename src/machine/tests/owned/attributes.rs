@@ -18,7 +18,8 @@ impl TestSession {
             weight: weight.try_into().expect("not zero"),
             value: LockValue::new("v".repeat(LockValue::MAX_BYTES)).ok(),
         });
-        let (id, name) = (self.next(), name(lock));
+        let id = self.next();
+        let name = name(lock);
         machine.apply(
             &Command::AcquireWith {
                 id,

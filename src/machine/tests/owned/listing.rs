@@ -15,13 +15,16 @@ fn a_listing_shows_every_lock_once_page_by_page() {
     alice.acquire(&mut machine, "owned/job", WAITS);
     bob.acquire(&mut machine, "owned/job", WAITS);
     let list = |prefix: &str| {
-        let (mut names, mut pages, mut next) = (Vec::new(), 0, Some(Cursor::default()));
+        let mut names = Vec::new();
+        let mut pages = 0;
+        let mut next = Some(Cursor::default());
         while let Some(from) = next {
             let page = machine.list(&|name| name.as_str().starts_with(prefix), &from);
             let bytes = postcard::to_stdvec(&page).expect("it encodes");
             assert!(bytes.len() <= crate::config::MAX_PAYLOAD_BYTES);
             names.extend(page.locks.into_iter().map(|lock| lock.name));
-            (next, pages) = (page.next, pages + 1);
+            next = page.next;
+            pages = pages + 1;
         }
         names.sort();
         (names, pages)
@@ -102,7 +105,8 @@ fn a_listing_of_queue_entries_and_long_names_fits_and_makes_progress() {
             session.acquire(&mut machine, lock, permits(u32::MAX));
         }
     }
-    let (mut listed, mut next) = (0, Some(Cursor::default()));
+    let mut listed = 0;
+    let mut next = Some(Cursor::default());
     while let Some(from) = next {
         let page = machine.list(&|_| true, &from);
         let bytes = postcard::to_stdvec(&page).expect("it encodes").len();

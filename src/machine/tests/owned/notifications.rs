@@ -40,7 +40,9 @@ fn acquire_and_notify(
     session: &mut TestSession,
     lock: &str,
 ) -> (Acquired, Vec<SessionId>) {
-    let (id, name, options) = (session.next(), name(lock), WAITS);
+    let id = session.next();
+    let name = name(lock);
+    let options = WAITS;
     let mut notified = Vec::new();
     let command = Command::Acquire { id, name, options };
     match machine.apply_and_notify(&command, ServerId::A, |session| notified.push(session)) {
@@ -107,7 +109,8 @@ fn notifications_that_are_cut_off_continue_where_they_stopped() {
         .map(|lock| alice.acquire(&mut machine, lock, WAITS).0)
         .collect();
     let Caller { id } = Caller::open(&mut machine, BOB);
-    let (name, token) = (name("three"), alice.token(&machine, calls[2]));
+    let name = name("three");
+    let token = alice.token(&machine, calls[2]);
     machine.apply(
         &Command::Break {
             id,
@@ -118,7 +121,8 @@ fn notifications_that_are_cut_off_continue_where_they_stopped() {
         ServerId::A,
     );
 
-    let (mut since, mut acquired) = (Revision(0), Vec::new());
+    let mut since = Revision(0);
+    let mut acquired = Vec::new();
     for _ in 0..3 {
         let notifications = machine.notifications(alice.0.session, since, 1);
         acquired.extend(notifications.changes.iter().map(|change| change.acquired));
@@ -180,13 +184,12 @@ fn holdings_come_page_by_page_in_the_order_of_their_calls() {
         .iter()
         .map(|lock| alice.acquire(&mut machine, lock, WAITS).0)
         .collect();
-    let (one, four) = (
-        alice.token(&machine, calls[0]),
-        alice.token(&machine, calls[3]),
-    );
+    let one = alice.token(&machine, calls[0]);
+    let four = alice.token(&machine, calls[3]);
     bob.acquire(&mut machine, "four", WAITS);
     let Caller { id } = Caller::open(&mut machine, BOB);
-    let (name, token) = (name("three"), alice.token(&machine, calls[2]));
+    let name = name("three");
+    let token = alice.token(&machine, calls[2]);
     machine.apply(
         &Command::Break {
             id,
@@ -205,7 +208,8 @@ fn holdings_come_page_by_page_in_the_order_of_their_calls() {
         (calls[3], held(four, true)),
     ];
     for most in [1, 2, 3, 9] {
-        let (mut notified, mut next) = (Vec::new(), Some(Seq(0)));
+        let mut notified = Vec::new();
+        let mut next = Some(Seq(0));
         while let Some(from) = next {
             let page = machine.holdings(alice.0.session, from, most);
             let last = machine

@@ -9,7 +9,9 @@ const MANUAL: &str = include_str!("../../../../../docs/operations.md");
 async fn an_option_goes_before_a_variable_before_the_file_before_the_default() {
     for sources in 0..8 {
         let has = |source: u8| sources & 1 << source != 0;
-        let (in_file, in_environment, in_options) = (has(0), has(1), has(2));
+        let in_file = has(0);
+        let in_environment = has(1);
+        let in_options = has(2);
         let listen = if in_file { "listen = 'unix:file'" } else { "" };
         let place = TestDir::new(&format!("role = 'primary'\n{listen}"));
         let mut lockd = place.lockd(&["--config", "lockd.toml"]);

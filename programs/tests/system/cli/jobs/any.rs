@@ -19,7 +19,8 @@ async fn eight_workers_share_the_three_slots_of_the_recipe_through_a_killed_lead
     on_both_engines(async |group| {
         let train = "mkdir busy-$2 && echo $2 && sleep 0.1 && rmdir busy-$2";
         group.install("train", train).await;
-        let (turns, devices) = (RefCell::new([0; 8]), RefCell::new(BTreeSet::new()));
+        let turns = RefCell::new([0; 8]);
+        let devices = RefCell::new(BTreeSet::new());
         let fewest = || turns.borrow().iter().copied().min().unwrap_or_default();
         // A busy disk can stall a cluster for longer than the default lease.
         let longer_lease = r#"lockc() { shift; command lockc run --lease 1m "$@"; }"#;
@@ -102,7 +103,8 @@ async fn a_pipeline_gets_a_ticket_for_the_device_that_comes_free_and_leaves_the_
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn jobs_that_need_two_devices_do_not_deadlock_and_free_both_however_they_end() {
     on_both_engines(async |group| {
-        let (clerk, script) = (group.clerk().await, recipe("Two of several devices"));
+        let clerk = group.clerk().await;
+        let script = recipe("Two of several devices");
         let train = "set -- ${FIRST#gpu/} ${LOCK_NAME#gpu/}; mkdir $@ && sleep 0.1 && rmdir $@";
         let train = train.replace("$@", "busy-$1 busy-$2");
         group.install("train", &train).await;

@@ -36,7 +36,8 @@ async fn candidate(group: &Group) -> (u64, bool) {
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn three_late_replicas_run_each_of_twenty_periods_once_through_a_leader_change() {
     on_both_engines(async |group| {
-        let (tried, runs) = (RefCell::new(BTreeSet::new()), RefCell::new(Vec::new()));
+        let tried = RefCell::new(BTreeSet::new());
+        let runs = RefCell::new(Vec::new());
         let periods = || tried.borrow().len();
         let replica = async |number: u32| {
             for round in (number..).take_while(|_| periods() < PERIODS) {

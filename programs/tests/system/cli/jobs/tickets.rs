@@ -104,7 +104,8 @@ async fn a_ticket_ends_with_its_lease_and_is_never_repeated() {
 async fn a_ticket_and_the_secret_of_an_http_acquire_are_valid_as_each_other() {
     for group in [Group::pair(), Group::cluster()] {
         let api = Api::start(group).await;
-        let (group, clerk) = (&api.group, api.group.clerk().await);
+        let group = &api.group;
+        let clerk = api.group.clerk().await;
         let grant = group.script("lockc acquire a --lease 30m --json").await;
         let grant: Value = serde_json::from_str(&grant.expect(0, "")).expect("JSON");
         assert_eq!(

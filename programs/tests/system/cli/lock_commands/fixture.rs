@@ -106,7 +106,8 @@ pub(crate) async fn wait_for_waiters(clerk: &Clerk, name: &str, count: u64) {
 /// Queues a clerk for a lock, and waits until it stands behind `before` others.
 pub(crate) async fn queue(clerk: &Clerk, name: &str, before: u64) -> JoinHandle<LockGuard> {
     let waits = tokio::spawn({
-        let (clerk, name) = (clerk.clone(), name.to_owned());
+        let clerk = clerk.clone();
+        let name = name.to_owned();
         async move { clerk.acquire(&name).await.expect("its turn comes") }
     });
     wait_for_waiters(clerk, name, before + 1).await;

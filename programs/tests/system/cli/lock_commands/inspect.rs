@@ -13,7 +13,8 @@ use crate::support::program::TIMEOUT;
 #[tokio::test]
 async fn locks_are_listed_by_name_with_their_holders_and_the_number_of_waiters() {
     let fixture = Fixture::new().await;
-    let (alice, bob) = (fixture.clerk().await, fixture.clerk().await);
+    let alice = fixture.clerk().await;
+    let bob = fixture.clerk().await;
     let b = alice.acquire("b/2").await.expect("it is free");
     let a = alice.acquire("a/1").await.expect("it is free");
     assert!(bob.lock("b/1").await.expect("an answer"));
@@ -122,7 +123,8 @@ async fn a_lock_is_shown_with_its_queue_in_order() {
     assert_eq!(told["holders"][0]["token"], held.token().get());
     assert_eq!(told["holders"][0]["mode"], "exclusive");
     let since = told["holders"][0]["since"].as_u64().expect("a time");
-    let (since, now) = (UnixTime(since).time(), SystemTime::now());
+    let since = UnixTime(since).time();
+    let now = SystemTime::now();
     let ago = now.duration_since(since).expect("it is over");
     assert!(ago < TIMEOUT, "{ago:?}");
     let queue = told["queue"].as_array().expect("a list");
@@ -149,7 +151,8 @@ async fn a_lock_is_shown_with_its_queue_in_order() {
 #[tokio::test]
 async fn why_follows_the_holders_and_finds_no_deadlock_where_there_is_none() {
     let fixture = Fixture::new().await;
-    let (alice, bob) = (fixture.clerk().await, fixture.clerk().await);
+    let alice = fixture.clerk().await;
+    let bob = fixture.clerk().await;
     let _a = alice.acquire("a").await.expect("it is free");
     let _b = bob.acquire("b").await.expect("it is free");
     let _waits = queue(&alice, "b", 0).await;
@@ -188,7 +191,8 @@ async fn why_follows_the_holders_and_finds_no_deadlock_where_there_is_none() {
 #[tokio::test]
 async fn why_names_a_deadlock_and_breaking_one_of_its_locks_ends_it() {
     let fixture = Fixture::new().await;
-    let (alice, bob) = (fixture.clerk().await, fixture.clerk().await);
+    let alice = fixture.clerk().await;
+    let bob = fixture.clerk().await;
     let _a = alice.acquire("a").await.expect("it is free");
     let b = bob.acquire("b").await.expect("it is free");
     let alice_waits = queue(&alice, "b", 0).await;

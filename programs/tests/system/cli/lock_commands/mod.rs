@@ -20,7 +20,8 @@ use tempfile::tempdir;
 #[tokio::test]
 async fn a_lock_is_broken_by_the_token_that_it_is_held_by_and_no_other() {
     let fixture = Fixture::new().await;
-    let (alice, bob) = (fixture.clerk().await, fixture.clerk().await);
+    let alice = fixture.clerk().await;
+    let bob = fixture.clerk().await;
     let held = alice.acquire("job").await.expect("it is free");
     let next = queue(&bob, "job", 0).await;
     let token = held.token().get();

@@ -138,7 +138,8 @@ async fn a_shell_waits_no_longer_than_the_timeout_and_leaves_the_queue() {
 #[tokio::test]
 async fn a_shell_breaks_a_lock_by_its_token_and_tells_of_bad_lines() {
     let fixture = Fixture::new().await;
-    let (alice, bob) = (fixture.clerk().await, fixture.clerk().await);
+    let alice = fixture.clerk().await;
+    let bob = fixture.clerk().await;
     let held = alice.acquire("a").await.expect("it is free");
     let next = queue(&bob, "a", 0).await;
     let token = held.token().get();
@@ -188,7 +189,8 @@ async fn told(shell: &mut Program, line: &str) -> Value {
 #[tokio::test]
 async fn a_shell_lists_locks_and_tells_who_waits_for_whom_as_the_commands_do() {
     let fixture = Fixture::new().await;
-    let (alice, bob) = (fixture.clerk().await, fixture.clerk().await);
+    let alice = fixture.clerk().await;
+    let bob = fixture.clerk().await;
     let mut shell = fixture.start("shell");
     assert_eq!(shell.answer("ls").await, r#"{"locks":[]}"#);
     let _a = alice.acquire("my a").await.expect("it is free");

@@ -58,7 +58,8 @@ async fn a_waiter_does_not_wait_for_the_poll_at_a_leader_that_hangs_or_is_cut_of
     };
     let of_cluster = async |fault: fn(&mut Cluster, ServerId)| {
         let mut cluster = Cluster::start(3).await;
-        let (servers, leader) = (cluster.servers().clone(), cluster.leader().await);
+        let servers = cluster.servers().clone();
+        let leader = cluster.leader().await;
         hands_over_after(&servers, leader, || fault(&mut cluster, leader)).await;
     };
     let cut_off = of_cluster(|cluster, leader| cluster.isolate(leader));

@@ -12,7 +12,8 @@ use crate::support::terminal::Terminal;
 async fn a_small_terminal_shows_the_deadlock_a_full_pool_and_how_many_locks_are_hidden() {
     for mut group in [Group::pair(), Group::cluster()] {
         group.start_all().await;
-        let (one, other) = (group.clerk().await, group.clerk().await);
+        let one = group.clerk().await;
+        let other = group.clerk().await;
         let idle = (0..40).map(|number| one.lock(format!("idle/{number}")));
         try_join_all(idle).await.expect("they are free");
         let permits = (0..6).map(|_| one.request("a-pool").permits(6).acquire());

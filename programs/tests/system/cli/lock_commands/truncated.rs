@@ -29,7 +29,9 @@ async fn why_does_not_rule_out_a_cycle_that_it_cannot_see() {
 async fn the_admin_api_finds_a_cycle_behind_other_waiters() {
     let mut pair = Group::pair();
     pair.start_all().await;
-    let (one, other, crowd) = (pair.clerk().await, pair.clerk().await, pair.clerk().await);
+    let one = pair.clerk().await;
+    let other = pair.clerk().await;
+    let crowd = pair.clerk().await;
     let _a = one.acquire("a").await.expect("it is free");
     let _b = other.acquire("b").await.expect("it is free");
     for ahead in 0..4 {

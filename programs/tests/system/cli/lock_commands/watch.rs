@@ -22,7 +22,8 @@ fn expected(event: &str, name: &str, token: Option<u64>) -> (String, String, Opt
 #[tokio::test]
 async fn each_change_is_a_line_beginning_with_what_is_there() {
     let fixture = Fixture::new().await;
-    let (alice, bob) = (fixture.clerk().await, fixture.clerk().await);
+    let alice = fixture.clerk().await;
+    let bob = fixture.clerk().await;
     let first = alice.acquire("a/1").await.expect("it is free");
     let mut watch = fixture.start("watch a/ --json --every 10ms");
     let token = Some(first.token().get());
@@ -65,10 +66,8 @@ async fn people_read_sentences_and_sigterm_ends_it_as_well() {
     let held = clerk.acquire("a").await.expect("it is free");
     let mut watch = fixture.start("watch --every 10ms");
     let line = watch.line().await;
-    let (beginning, end) = (
-        "a: granted to ",
-        format!(", exclusive, token {}", held.token()),
-    );
+    let beginning = "a: granted to ";
+    let end = format!(", exclusive, token {}", held.token());
     assert!(
         line.starts_with(beginning) && line.ends_with(&end),
         "{line}"

@@ -29,7 +29,8 @@ impl Pair {
                 Stdio::null(),
             )
         };
-        let (primary, backup) = (start("primary"), start("backup"));
+        let primary = start("primary");
+        let backup = start("backup");
         let pair = Self {
             place,
             primary,

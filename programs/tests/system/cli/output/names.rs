@@ -32,7 +32,8 @@ async fn written(fixture: &Fixture, args: &[&str], input: &str) -> (String, Stri
     let output = timeout(TIMEOUT, child.wait_with_output()).await;
     let output = output.expect("it ends in time").expect("it is ours");
     let text = |bytes| String::from_utf8(bytes).expect("it is text");
-    let (out, err) = (text(output.stdout), text(output.stderr));
+    let out = text(output.stdout);
+    let err = text(output.stderr);
     (format!("{out}{err}"), out)
 }
 
@@ -131,7 +132,8 @@ async fn queue(fixture: &Fixture, clerk: Clerk, name: &'static str) -> JoinHandl
 #[tokio::test]
 async fn the_name_of_a_session_is_shown_no_other_way() {
     let fixture = Fixture::new().await;
-    let (one, other) = (stranger(&fixture).await, stranger(&fixture).await);
+    let one = stranger(&fixture).await;
+    let other = stranger(&fixture).await;
     let held = one.acquire("a").await.expect("it is free");
     let line = watched(&fixture).await;
     assert!(

@@ -150,7 +150,8 @@ async fn work_in_another_group_may_clean_up_and_its_end_is_reported() {
 async fn a_daemon_in_a_session_of_its_own_outlives_a_run_that_is_cut_short() {
     let fixture = Fixture::new().await;
     for (round, cut) in CUTS.into_iter().enumerate() {
-        let (name, script) = (round.to_string(), format!("setsid {WORK} & wait"));
+        let name = round.to_string();
+        let script = format!("setsid {WORK} & wait");
         let mut run = Run::start(&fixture, BRIEF_GRACE, &name, &script).await;
         let watchdog = run.lockc.watchdog().await;
         run.cut(&fixture, &name, cut).await;
@@ -288,7 +289,8 @@ async fn of_the_orphans_that_lockc_adopts_only_those_of_the_command_are_ended() 
     // The id is printed when the subshell that has started the work is gone.
     let orphan = format!("echo $( (timeout 1h {WORK} 2>&- &) | head -n 1)");
     let start = format!("exec 3<&0; (read go <&3; {orphan}) & exec \"$@\"");
-    let (starter, script) = (["sh", "-c", &start, "sh"], format!("{orphan}; sleep 1000"));
+    let starter = ["sh", "-c", &start, "sh"];
+    let script = format!("{orphan}; sleep 1000");
     let mut lockc = fixture.run_by(&starter, &format!("{BRIEF_GRACE} x"), &script);
     let own = pid(&lockc.line().await);
     lockc.tell("go").await;

@@ -45,11 +45,9 @@ struct Owner {
 impl Owner {
     /// Begins a call, and drops it after a few polls. Returns false if the answer came first.
     async fn drop_call(&mut self) -> bool {
-        let (clerk, lock, verb) = (
-            self.clerk.clone(),
-            self.lock.clone(),
-            any_verb(&mut self.random),
-        );
+        let clerk = self.clerk.clone();
+        let lock = self.lock.clone();
+        let verb = any_verb(&mut self.random);
         let mut call = Box::pin(ask(&clerk, verb, &lock));
         for _ in 0..self.random.u32(1..12) {
             if let std::task::Poll::Ready(answer) = poll!(&mut call) {
@@ -132,7 +130,8 @@ async fn a_call_that_is_dropped_happens_once_before_the_next_one_or_never() {
     let held = owners.iter().filter(|owner| owner.may_be_held).count() as u64;
     pair.wait_whole().await;
     let [a, b] = [A, B].map(|server| pair.status(server));
-    let (a, b) = (a.await.expect("it answers"), b.await.expect("it answers"));
+    let a = a.await.expect("it answers");
+    let b = b.await.expect("it answers");
     assert_eq!((a.locks, b.locks), (held, held));
     check(&pair, &Recorder::new().history()).await;
 }
@@ -149,10 +148,8 @@ struct Resets {
 /// Makes calls until the resets end. Each must be answered.
 async fn endure(client: RecordedClerk, mut random: Rng, resets: &Resets) {
     while !resets.over.get() {
-        let (verb, name) = (
-            any_verb(&mut random),
-            format!("shared/{}", random.u32(..12)),
-        );
+        let verb = any_verb(&mut random);
+        let name = format!("shared/{}", random.u32(..12));
         resets.under_way.set(resets.under_way.get() + 1);
         let answer = match verb {
             Verb::Lock => client.lock(&name).await,

@@ -109,7 +109,8 @@ async fn what_a_dead_primary_had_sent_changes_nothing_when_it_arrives_after_the_
     let mut pair = Pair::start(processes().peer_timeout(PEER_TIMEOUT)).await;
     let recorder = Recorder::new();
     let mut most_held = 0;
-    let (mut played, mut round) = (0, 0);
+    let mut played = 0;
+    let mut round = 0;
     while played < rounds(2, 100) {
         round += 1;
         assert!(

@@ -28,7 +28,8 @@ async fn members_warn_of_an_election_timeout_that_is_too_tight() {
     regions.wait_until_all_log(warning).await;
     let is_measured = |status: &Value| {
         let servers = &status["servers"];
-        let (timing, peer) = (&servers[0]["timing"], servers[1]["member"]["id"].as_str());
+        let timing = &servers[0]["timing"];
+        let peer = servers[1]["member"]["id"].as_str();
         timing["round_trip_seconds"][peer.unwrap_or_default()].as_f64() >= Some(0.16)
             && timing["sync_seconds"].as_f64() > Some(0.0)
     };

@@ -49,7 +49,8 @@ impl Regions {
 
     /// Returns its advertised address.
     pub(super) async fn start_member(&mut self, round_trip: Duration, options: &[&str]) -> String {
-        let (number, dir) = (self.members.len(), self.dir.path());
+        let number = self.members.len();
+        let dir = self.dir.path();
         let port = Reserved::tcp().expect("a port");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let advertised = listener.local_addr().expect("it is bound").to_string();
@@ -142,7 +143,8 @@ async fn proxy(listener: TcpListener, upstream: SocketAddr, delay: Duration) {
             let mut far = TcpStream::connect(upstream).await?;
             near.set_nodelay(true)
                 .and_then(|()| far.set_nodelay(true))?;
-            let (near, far) = (near.split(), far.split());
+            let near = near.split();
+            let far = far.split();
             tokio::try_join!(carry(near.0, far.1, delay), carry(far.0, near.1, delay))
         });
     }

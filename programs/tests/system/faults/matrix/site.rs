@@ -241,7 +241,8 @@ impl Site {
 
     /// The proxies on the paths to and from a server.
     pub(super) fn paths_of(&self, who: Who) -> impl Iterator<Item = &Proxy> {
-        let (paths, number) = (self.proxies.iter(), self.number(who));
+        let paths = self.proxies.iter();
+        let number = self.number(who);
         paths.filter_map(move |((from, to), it)| [*from, *to].contains(&number).then_some(it))
     }
 
@@ -259,7 +260,8 @@ impl Site {
 
     /// `fault` is the size that `faulty_disk.c` reads.
     pub(super) fn set_disk(&self, who: Who, fault: usize) {
-        let (home, new) = (self.path(self.number(who)), self.path("fault"));
+        let home = self.path(self.number(who));
+        let new = self.path("fault");
         fs::write(&new, vec![0; fault]).expect("it is written");
         fs::rename(new, home.join("fault")).expect("it is moved");
     }

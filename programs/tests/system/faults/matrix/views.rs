@@ -67,7 +67,8 @@ impl Operator {
     /// Waits until all views tell this, and then calls as a client.
     pub(super) async fn expect(&mut self, site: &Site, told: &Told) {
         if self.list != site.list() {
-            (self.top, self.list) = (site.spawn_lockc(TOP), site.list());
+            self.top = site.spawn_lockc(TOP);
+            self.list = site.list();
         }
         let begun = Instant::now();
         loop {
@@ -110,7 +111,8 @@ impl Operator {
             format!("top has old locks: {frame}")
         })?;
         for &(who, pattern) in told.logs {
-            let (log, pattern) = (site.log(who), fill(site, pattern));
+            let log = site.log(who);
+            let pattern = fill(site, pattern);
             let mut new = log[self.read[who as usize]..].lines();
             let is_logged = new.any(|line| pattern.split('*').all(|part| line.contains(part)));
             check(is_logged, || {

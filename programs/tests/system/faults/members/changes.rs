@@ -18,7 +18,8 @@ async fn a_member_that_was_started_at_another_address_is_found_there() {
     let clerk = cluster.clerk().await;
     assert_eq!(clerk.lock("a").await, Ok(true));
     let leader = cluster.leader();
-    let (moved, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let moved = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     cluster.terminate(moved).await;
     let address = cluster.address(3);
     cluster.start_at(moved, &address).await;
@@ -118,7 +119,8 @@ async fn a_server_of_a_pair_becomes_no_member() {
 #[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_list_of_two_clusters_changes_neither() {
-    let (mut one, other) = (Cluster::begun().await, Cluster::begun().await);
+    let mut one = Cluster::begun().await;
+    let other = Cluster::begun().await;
     let mix = format!("{},{}", one.servers_of(&[0, 1]), other.address(0));
     let id = one.member_at((one.leader() + 1) % 3);
     let mixed = ["--servers", &mix];

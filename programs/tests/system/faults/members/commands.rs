@@ -44,7 +44,8 @@ async fn elections_shells_measurements_and_limits_work_on_a_cluster_too() {
     let leader = cluster.leader();
     cluster.kill(leader);
     first.send(Signal::TERM);
-    let (code, rest) = (first.exited().await.code(), first.rest().await);
+    let code = first.exited().await.code();
+    let rest = first.rest().await;
     assert_eq!(code, Some(0), "{rest:?}");
     let later = elected(&mut next).await;
     assert!(later > token, "{later} after {token}");
@@ -65,7 +66,8 @@ async fn elections_shells_measurements_and_limits_work_on_a_cluster_too() {
 async fn a_member_is_named_by_its_address_or_by_an_id_that_completes() {
     let cluster = Cluster::begun().await;
     let next = (cluster.leader() + 1) % 3;
-    let (id, address) = (cluster.member_at(next), cluster.address(next));
+    let id = cluster.member_at(next);
+    let address = cluster.address(next);
     for command in ["remove", "transfer"] {
         let line = [
             "__complete",

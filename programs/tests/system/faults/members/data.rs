@@ -96,7 +96,8 @@ async fn data_that_cannot_be_used_is_refused_by_name_and_nothing_is_lost() {
     let mut cluster = Cluster::begun().await;
     let clerk = cluster.clerk().await;
     assert_eq!(clerk.lock("a").await, Ok(true));
-    let (own, other) = (cluster.data_dir(0), cluster.data_dir(4));
+    let own = cluster.data_dir(0);
+    let other = cluster.data_dir(4);
 
     std::os::unix::fs::symlink(&own, &other).expect("a link");
     let (code, used) = cluster.try_start(4, "unix:other").await;
@@ -132,7 +133,8 @@ async fn a_server_with_an_older_copy_of_its_data_is_noticed_and_harms_no_other()
     let clerk = cluster.clerk().await;
     let leader = cluster.leader();
     let follower = (leader + 1) % 3;
-    let (own, backup) = (cluster.data_dir(follower), cluster.data_dir(4));
+    let own = cluster.data_dir(follower);
+    let backup = cluster.data_dir(4);
     cluster.kill(follower);
     copy(&own, &backup);
     cluster.start(follower).await;
@@ -211,7 +213,8 @@ async fn a_server_whose_disk_is_full_ends_and_says_so_while_the_others_go_on() {
 #[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_member_of_another_cluster_is_named_and_neither_cluster_loses_a_lock() {
-    let (mut one, mut other) = (Cluster::begun().await, Cluster::begun().await);
+    let mut one = Cluster::begun().await;
+    let mut other = Cluster::begun().await;
     for cluster in [&one, &other] {
         cluster.lockc(&["lock", "a"]).assert().code(0);
     }
@@ -222,7 +225,8 @@ async fn a_member_of_another_cluster_is_named_and_neither_cluster_loses_a_lock()
     // Its data directory is taken for that of a member of the other cluster.
     one.kill(place);
     other.kill(place);
-    let (home, away) = (one.data_dir(place), other.data_dir(3));
+    let home = one.data_dir(place);
+    let away = other.data_dir(3);
     fs::rename(&home, &away).expect("it is moved");
     let address = other.address(place);
     other.start_at(3, &address).await;

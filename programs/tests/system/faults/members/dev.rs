@@ -32,7 +32,8 @@ async fn an_ephemeral_cluster_serves_and_leaves_nothing_behind() {
 
 #[tokio::test]
 async fn a_cluster_in_one_process_keeps_its_locks_also_at_other_addresses() {
-    let (mut dev, temporary) = (Testbed::at(&[]), tempfile::tempdir().expect("a directory"));
+    let mut dev = Testbed::at(&[]);
+    let temporary = tempfile::tempdir().expect("a directory");
     let data = dev.data_dir(0).display().to_string();
     for (answer, names) in [
         ("true\n", ["a", "b", "c"]),

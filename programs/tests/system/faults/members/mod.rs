@@ -51,7 +51,8 @@ async fn a_server_without_a_majority_answers_nobody_and_goes_on_with_one() {
         .assert()
         .code(69);
     // Nor is a change accepted that would be made once they are back.
-    let (address, id) = (cluster.address(3), cluster.member_at(leader));
+    let address = cluster.address(3);
+    let id = cluster.member_at(leader);
     cluster.start(3).await;
     for change in [["remove", &id], ["transfer", &id], ["add", &address]] {
         let change = [&["--timeout", "500ms", "members"], &change[..]].concat();

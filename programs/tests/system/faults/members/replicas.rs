@@ -30,7 +30,8 @@ impl Service {
 
     /// Starts a replica that listens on `listen`, and resolves the name to `hosts`.
     fn start(&self, listen: &str, hosts: &[&str], options: &str) -> Process {
-        let (place, port) = (self.place.path(), &self.port);
+        let place = self.place.path();
+        let port = &self.port;
         let lines: Vec<_> = hosts.iter().map(|host| format!("{host} locks\n")).collect();
         fs::write(place.join(format!("{listen}.hosts")), lines.concat()).expect("a file");
         let line = format!(

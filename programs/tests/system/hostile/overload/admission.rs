@@ -75,7 +75,8 @@ async fn reaches(api: &Api, server: usize, parts: &[&str], least: u64) {
 }
 
 async fn native(api: &Api, server: usize) -> Result<LockServiceClient, DialError> {
-    let (network, servers) = (SystemNetwork::default(), api.group.servers());
+    let network = SystemNetwork::default();
+    let servers = api.group.servers();
     let stream = dial(&network, &servers.addresses()[server], Purpose::Client).await?;
     let transport = client_transport(stream, MAX_FRAME_BYTES);
     Ok(LockServiceClient::new(Config::default(), transport).spawn())
@@ -120,7 +121,8 @@ impl Holders {
     async fn new(api: &Api, server: usize, name: &str) -> Self {
         let native = patiently(async || native(api, server).await.ok()).await;
         let lease = Lease::new(Duration::from_hours(1)).expect("a lease");
-        let (client, terms) = (ClientId::random(), Some(SessionTerms::nameless(lease)));
+        let client = ClientId::random();
+        let terms = Some(SessionTerms::nameless(lease));
         let open_session = || native.open_session(without_deadline(), client, terms.clone());
         let opened = patiently(async || open_session().await.ok()?.ok()).await;
         let acquired = CallId {
@@ -129,11 +131,13 @@ impl Holders {
             seq: Seq(0),
             first_incomplete: Seq(0),
         };
-        let (mode, waits) = (LockMode::Exclusive, false);
+        let mode = LockMode::Exclusive;
+        let waits = false;
         let options = AcquireOptions { mode, waits };
         let acquire = || native.acquire(without_deadline(), acquired, name.to_owned(), options);
         patiently(async || acquire().await.ok()?.ok()).await;
-        let (session, form) = (open(api, server).await, format!("name=http/{name}"));
+        let session = open(api, server).await;
+        let form = format!("name=http/{name}");
         let token = post(api, server, "locks/acquire", &session, &form).await["token"].take();
         Self {
             server,
@@ -158,7 +162,8 @@ impl Holders {
         send("POST /v1/locks/release", &self.form, 204).await;
         send("DELETE /v1/sessions", "", 204).await;
 
-        let (native, mut id) = (&self.native, self.acquired);
+        let native = &self.native;
+        let mut id = self.acquired;
         let renewed = native
             .keep_alive(without_deadline(), id.client, id.session)
             .await;
@@ -346,12 +351,14 @@ async fn flood(
     count: usize,
     next: fn(Option<Answer>) -> Request,
 ) -> JoinSet<()> {
-    let (mut tasks, answered) = (JoinSet::new(), Arc::new(AtomicUsize::new(0)));
+    let mut tasks = JoinSet::new();
+    let answered = Arc::new(AtomicUsize::new(0));
     for _ in 0..count {
         let client = native(api, server).await.expect("there is room");
         for (client, answered) in vec![(client, answered.clone()); 4] {
             tasks.spawn(async move {
-                let (mut last, mut pace) = (None, interval(Duration::from_millis(100)));
+                let mut last = None;
+                let mut pace = interval(Duration::from_millis(100));
                 while let Ok(mut answers) = client
                     .batch(without_deadline(), vec![next(last.clone())])
                     .await
@@ -430,10 +437,8 @@ async fn until_refused(
     form: &str,
     cause: &str,
 ) {
-    let (line, headers) = (
-        format!("POST /v1/{path}"),
-        format!("Lock-Session: {session}\r\n"),
-    );
+    let line = format!("POST /v1/{path}");
+    let headers = format!("Lock-Session: {session}\r\n");
     let repeat = async {
         for number in 0_u64.. {
             let form = form.replace("{}", &number.to_string());
@@ -572,10 +577,8 @@ async fn http_has_a_quarter_of_the_connections_that_the_memory_allows() {
 async fn a_message_beyond_the_limit_of_its_connection_is_counted() {
     let api = start(Group::pair(), &["--max-calls=1"], "").await;
     let client = native(&api, 0).await.expect("there is room");
-    let (scope, hold) = (
-        Scope::Holders("a".parse().expect("a name")),
-        WatchRequest::MAX_HOLD,
-    );
+    let scope = Scope::Holders("a".parse().expect("a name"));
+    let hold = WatchRequest::MAX_HOLD;
     let watch = Request::Watch(Box::new(WatchRequest {
         scope,
         from: None,

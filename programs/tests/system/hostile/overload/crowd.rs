@@ -92,7 +92,8 @@ async fn an_operator_sees_and_mends_full_servers_until_the_reserved_connections_
 async fn only_an_administrator_gets_a_reserved_connection() {
     for (admin, reserved) in [(false, 0), (true, 8)] {
         let group = Group::pair();
-        let (file, uid) = (group.path().join("access.toml"), getuid().as_raw());
+        let file = group.path().join("access.toml");
+        let uid = getuid().as_raw();
         let identity = format!("[[identity]]\nname = 'me'\nuid = [{uid}]\nroles = ['all']");
         let role = format!("[role.all]\nadmin = {admin}\n'*' = ['lock', 'look']");
         fs::write(&file, format!("{identity}\n{role}\n")).expect("a file");
@@ -111,7 +112,8 @@ async fn only_an_administrator_gets_a_reserved_connection() {
 
 /// Connects to each server until it is busy.
 async fn fill(group: &Group, purpose: Purpose) -> Vec<Stream> {
-    let (network, mut streams) = (SystemNetwork::default(), Vec::new());
+    let network = SystemNetwork::default();
+    let mut streams = Vec::new();
     for address in group.servers().addresses() {
         while let Ok(stream) = dial(&network, address, purpose).await {
             streams.push(stream);

@@ -49,7 +49,8 @@ async fn a_request_takes_the_first_free_name_or_gives_up_without_a_trace() {
 async fn overlapping_lists_and_direct_requests_are_served_in_order_through_a_failover() {
     for engine in Engine::BOTH {
         let mut replicas = engine.start().await;
-        let (holder, clerk) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let holder = replicas.clerk(LONG).await;
+        let clerk = replicas.clerk(LONG).await;
         let held = holder.acquire_all(["a", "b", "c"]).await.expect("free");
         let [a, b, _c] = <[_; 3]>::try_from(Vec::from_iter(held)).expect("three");
         let mut waiters = Vec::new();
@@ -75,7 +76,8 @@ async fn overlapping_lists_and_direct_requests_are_served_in_order_through_a_fai
 async fn of_two_grants_one_is_passed_on_even_unpolled_and_a_cancellation_frees_the_other() {
     for engine in Engine::BOTH {
         let replicas = engine.start().await;
-        let (holder, clerk) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let holder = replicas.clerk(LONG).await;
+        let clerk = replicas.clerk(LONG).await;
         let _held = holder.acquire_all(["a", "b"]).await.expect("free");
         {
             let mut waiter = pin!(clerk.acquire_any(["a", "b"]));

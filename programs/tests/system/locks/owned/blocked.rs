@@ -32,7 +32,8 @@ fn a_task_that_blocks_its_runtime_sees_that_its_lock_is_broken() {
             .acquire("job")
             .await;
         let guard = guard.expect("it is free");
-        let (token, other) = (guard.token(), fixture.observer.clone());
+        let token = guard.token();
+        let other = fixture.observer.clone();
         let breaks = async move { other.break_lock("job", token, "a test").await };
         fixture.elsewhere.spawn(breaks);
         let start = Instant::now();
@@ -68,10 +69,12 @@ impl Fixture {
     /// Returns a function that blocks its thread for more than a lease, and then returns who holds
     /// the lock at the servers.
     fn observing(&self) -> impl Fn() -> Option<Token> + Send + use<> {
-        let (elsewhere, observer) = (self.elsewhere.handle().clone(), self.observer.clone());
+        let elsewhere = self.elsewhere.handle().clone();
+        let observer = self.observer.clone();
         let servers = self.pair.servers().clone();
         move || {
-            let (elsewhere, observer) = (elsewhere.clone(), observer.clone());
+            let elsewhere = elsewhere.clone();
+            let observer = observer.clone();
             let servers = servers.clone();
             let observe = move || {
                 elsewhere.block_on(async {
@@ -112,7 +115,8 @@ fn keeps_its_lock(blocked: &Runtime, block: impl FnOnce(&dyn Fn())) {
         let by_one = by_one.expect("a server of the pair answers");
         let lost = by_one.acquire("other").await.expect("it is free");
         let guard = holder.acquire("job").await.expect("it is free");
-        let (observe, token) = (fixture.observing(), Cell::new(None));
+        let observe = fixture.observing();
+        let token = Cell::new(None);
         block(&|| token.set(observe()));
         assert_eq!(token.get(), Some(guard.token()), "at the servers");
         assert_eq!(guard.state(), GuardState::Held);
@@ -130,7 +134,8 @@ fn a_task_keeps_its_locks_while_all_workers_of_its_runtime_are_blocked() {
     keeps_its_lock(&runtime(builder), |observe| {
         let [begun, over] = [(); 2].map(|()| Arc::new(Barrier::new(WORKERS + 1)));
         for _ in 0..WORKERS {
-            let (begun, over) = (begun.clone(), over.clone());
+            let begun = begun.clone();
+            let over = over.clone();
             tokio::spawn(async move {
                 begun.wait();
                 over.wait();

@@ -15,7 +15,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 async fn queue(clerk: &Clerk, name: &str) -> JoinHandle<LockGuard> {
     let before = clerk.show(name).await.expect("an answer").waiters;
     let waits = tokio::spawn({
-        let (clerk, name) = (clerk.clone(), name.to_owned());
+        let clerk = clerk.clone();
+        let name = name.to_owned();
         async move { clerk.acquire(&name).await.expect("its turn comes") }
     });
     wait_until("it is in the queue", TIMEOUT, async || {
@@ -57,7 +58,8 @@ async fn a_listing_has_every_holder_and_everybody_who_waits() {
 async fn why_names_a_deadlock_that_ends_when_one_of_its_locks_is_broken() {
     for engine in Engine::BOTH {
         let mut replicas = engine.start().await;
-        let (alice, bob) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let alice = replicas.clerk(LONG).await;
+        let bob = replicas.clerk(LONG).await;
         let a = alice.acquire("a").await.expect("it is free");
         let b = bob.acquire("b").await.expect("it is free");
         let alice_waits = queue(&alice, "b").await;
@@ -97,10 +99,12 @@ async fn inside(replicas: &Replicas, outer: &LockGuard) -> Clerk {
 async fn why_names_a_deadlock_of_two_that_each_run_inside_a_holder() {
     for engine in Engine::BOTH {
         let mut replicas = engine.start().await;
-        let (alice, bob) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let alice = replicas.clerk(LONG).await;
+        let bob = replicas.clerk(LONG).await;
         let a = alice.acquire("a").await.expect("it is free");
         let b = bob.acquire("b").await.expect("it is free");
-        let (in_alice, in_bob) = (inside(&replicas, &a).await, inside(&replicas, &b).await);
+        let in_alice = inside(&replicas, &a).await;
+        let in_bob = inside(&replicas, &b).await;
         let waits = [queue(&in_alice, "b").await, queue(&in_bob, "a").await];
 
         replicas.kill_leader().await;

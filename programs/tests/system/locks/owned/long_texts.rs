@@ -17,11 +17,13 @@ fn assert_too_long<T: std::fmt::Debug>(result: Result<T, impl Into<Error>>, what
 #[tokio::test]
 async fn a_reason_or_prefix_that_is_too_long_is_refused_without_a_server() {
     let mut replicas = Engine::Pair.start().await;
-    let (servers, clerk) = (replicas.servers().clone(), replicas.clerk(LONG).await);
+    let servers = replicas.servers().clone();
+    let clerk = replicas.clerk(LONG).await;
     let blocking = spawn_blocking(|| blocking::Clerk::connect(servers)).await;
     let blocking = blocking.expect("no panic").expect("a server answers");
     replicas.stop_all();
-    let (long, token) = ("x".repeat(4_097), Token::new(1));
+    let long = "x".repeat(4_097);
+    let token = Token::new(1);
 
     assert_too_long(clerk.break_lock("a", token, &long).await, "reason");
     assert_too_long(clerk.list(&long).await, "prefix");

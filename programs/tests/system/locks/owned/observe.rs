@@ -38,7 +38,8 @@ async fn events(watch: &mut Watch, count: usize) -> Vec<&'static str> {
 async fn an_observer_follows_tokens_and_values_through_a_handover_and_a_failover() {
     for engine in Engine::BOTH {
         let mut replicas = engine.start().await;
-        let (clerk, rival) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let clerk = replicas.clerk(LONG).await;
+        let rival = replicas.clerk(LONG).await;
         let mut observation = clerk.observe("db");
         assert_eq!(holders(&mut observation).await, []);
         let first = clerk

@@ -81,7 +81,8 @@ async fn candidates_run_until_one_succeeds_and_only_a_break_forgets_that() {
 async fn periods_neither_overlap_nor_hide_each_other() {
     for engine in Engine::BOTH {
         let replicas = engine.start().await;
-        let (alice, bob) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let alice = replicas.clerk(LONG).await;
+        let bob = replicas.clerk(LONG).await;
         for second in [1, 3] {
             let job = due(period(&alice, second)).await;
             assert_eq!(job.period(), Some(second));

@@ -34,7 +34,8 @@ async fn wait_for_entries(clerk: &Clerk, name: &str, holders: usize, waiters: u6
 async fn one_more_than_there_are_permits_waits_until_a_holder_is_killed_also_through_a_failover() {
     for engine in Engine::BOTH {
         let mut replicas = engine.start().await;
-        let (alice, bob) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let alice = replicas.clerk(LONG).await;
+        let bob = replicas.clerk(LONG).await;
         let mut holder = Command::new(env!("CARGO_BIN_EXE_lockc"))
             .args(["--servers", &replicas.servers().to_string(), "run"])
             .args(["--permits", "2", "--lease", "5s", "pool/db"])
@@ -77,7 +78,8 @@ async fn one_more_than_there_are_permits_waits_until_a_holder_is_killed_also_thr
 async fn a_session_can_have_several_permits_and_an_exclusive_waiter_is_not_overtaken() {
     for engine in Engine::BOTH {
         let replicas = engine.start().await;
-        let (alice, bob) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let alice = replicas.clerk(LONG).await;
+        let bob = replicas.clerk(LONG).await;
         let permit = || alice.request("pool").permits(3).acquire();
         let one = permit().await.expect("it is free");
         let two = permit().await.expect("there are more");

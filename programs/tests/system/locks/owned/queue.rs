@@ -15,7 +15,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 async fn a_lock_goes_to_its_next_waiter_and_its_tokens_rise() {
     for engine in Engine::BOTH {
         let replicas = engine.start().await;
-        let (alice, bob) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let alice = replicas.clerk(LONG).await;
+        let bob = replicas.clerk(LONG).await;
         let first = alice.acquire("jobs/nightly").await.expect("it is free");
         assert!(
             bob.try_acquire("jobs/nightly")
@@ -61,10 +62,8 @@ async fn waiters_leave_room_for_renewals_and_other_calls() {
     const ROUNDS: u64 = 10;
     const WAITERS: u64 = 500;
     let pair = Pair::start(PairOptions::threads()).await;
-    let (alice, bob) = (
-        clerk(pair.servers(), Duration::from_secs(5)).await,
-        clerk(pair.servers(), LONG).await,
-    );
+    let alice = clerk(pair.servers(), Duration::from_secs(5)).await;
+    let bob = clerk(pair.servers(), LONG).await;
     let held = bob.acquire("job").await.expect("it is free");
     let own = alice.acquire("own").await.expect("it is free");
     let mut waiters = JoinSet::new();
@@ -136,7 +135,8 @@ async fn two_hundred_waiters_are_served_in_their_order_through_three_failovers()
         let clerks = futures::future::join_all((0..20).map(|_| replicas.clerk(LONG))).await;
         for number in 0..WAITERS {
             let clerk = clerks[usize::try_from(number % 20).expect("few")].clone();
-            let (served, may_release) = (served.clone(), may_release.clone());
+            let served = served.clone();
+            let may_release = may_release.clone();
             waiters.spawn(async move {
                 let guard = clerk.acquire("queue").await.expect("its turn comes");
                 served

@@ -16,9 +16,11 @@ const TIME: Duration = Duration::from_secs(2);
 async fn a_lock_stays_held_for_its_time_though_its_clerk_is_gone_and_a_server_as_well() {
     for engine in Engine::BOTH {
         let mut replicas = engine.start().await;
-        let (alice, bob) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let alice = replicas.clerk(LONG).await;
+        let bob = replicas.clerk(LONG).await;
         let guard = alice.acquire("job").await.expect("it is free");
-        let (token, session) = (guard.token(), guard.session());
+        let token = guard.token();
+        let session = guard.session();
         let retained = Instant::now();
         guard.release_after(TIME).await.expect("it is held");
         alice.close().await;
@@ -43,7 +45,8 @@ async fn a_lock_stays_held_for_its_time_though_its_clerk_is_gone_and_a_server_as
 async fn a_lock_that_is_retained_is_broken_like_any_other() {
     for engine in Engine::BOTH {
         let replicas = engine.start().await;
-        let (alice, bob) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let alice = replicas.clerk(LONG).await;
+        let bob = replicas.clerk(LONG).await;
         let guard = alice.acquire("job").await.expect("it is free");
         let token = guard.token();
         guard.release_after(LONG).await.expect("it is held");
@@ -57,7 +60,8 @@ async fn a_lock_that_is_retained_is_broken_like_any_other() {
 async fn a_guard_holds_its_lock_also_when_the_time_is_over_or_taken_back() {
     for engine in Engine::BOTH {
         let replicas = engine.start().await;
-        let (alice, bob) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let alice = replicas.clerk(LONG).await;
+        let bob = replicas.clerk(LONG).await;
         let guard = alice.acquire("job").await.expect("it is free");
         let too_long = guard.retain(Retention::MAX + Duration::from_secs(1)).await;
         assert!(

@@ -19,7 +19,8 @@ use super::fixture::{Engine, LONG, clerk};
 async fn the_locks_of_a_closed_clerk_are_free_at_once() {
     for engine in Engine::BOTH {
         let replicas = engine.start().await;
-        let (alice, bob) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let alice = replicas.clerk(LONG).await;
+        let bob = replicas.clerk(LONG).await;
         let held = alice.acquire("job").await.expect("it is free");
         alice.close().await;
         let next = bob.acquire("job").await.expect("it is free again");

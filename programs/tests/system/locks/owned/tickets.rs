@@ -37,7 +37,8 @@ async fn is_held(clerk: &Clerk) -> bool {
 async fn a_ticket_outlives_its_clerk_and_a_leader_and_never_touches_the_next_holder() {
     for engine in Engine::BOTH {
         let mut replicas = engine.start().await;
-        let (alice, bob) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let alice = replicas.clerk(LONG).await;
+        let bob = replicas.clerk(LONG).await;
         let (ticket, token) = alice.acquire_ticket("job", HOUR).await.expect("free");
         assert!(!ticket.to_string().starts_with(&alice.client().to_string()));
         alice.close().await;
@@ -61,7 +62,8 @@ async fn a_ticket_outlives_its_clerk_and_a_leader_and_never_touches_the_next_hol
 async fn a_request_without_a_ticket_leaves_nothing() {
     for engine in Engine::BOTH {
         let replicas = engine.start().await;
-        let (alice, bob) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let alice = replicas.clerk(LONG).await;
+        let bob = replicas.clerk(LONG).await;
         let held = alice.acquire("job").await.expect("it is free");
         let tried = bob.request("job").try_acquire_ticket(HOUR).await;
         assert!(!tried.expect("an answer").is_acquired());
@@ -100,7 +102,8 @@ async fn a_guard_renews_the_tickets_own_lease_until_it_is_detached() {
         assert!(first <= Instant::now() + SHORT);
         let is_renewed = async || guard.safe_until() > first + SHORT + SHORT / 4;
         wait_until("it has outlasted a lease", LONG, is_renewed).await;
-        let (token, detached) = (guard.token(), guard.detach());
+        let token = guard.token();
+        let detached = guard.detach();
         assert_eq!(clerk.renew_ticket(&detached).await, Ok(token));
         wait_until("it expires", LONG, async || !is_held(&clerk).await).await;
     };
@@ -111,9 +114,11 @@ async fn a_guard_renews_the_tickets_own_lease_until_it_is_detached() {
 async fn two_guards_of_a_ticket_are_one_holder_and_learn_of_its_end() {
     let check = async |engine: Engine| {
         let replicas = engine.start().await;
-        let (alice, bob) = (replicas.clerk(LONG).await, replicas.clerk(LONG).await);
+        let alice = replicas.clerk(LONG).await;
+        let bob = replicas.clerk(LONG).await;
         let shared = ticket(&alice, HOUR).await;
-        let (one, other) = (resume(&alice, &shared).await, resume(&bob, &shared).await);
+        let one = resume(&alice, &shared).await;
+        let other = resume(&bob, &shared).await;
         assert_eq!(one.token(), other.token());
         assert!(one.safe_until() > Instant::now() + HOUR / 2);
         one.release().await.expect("it is held");
@@ -141,16 +146,12 @@ async fn two_guards_of_a_ticket_are_one_holder_and_learn_of_its_end() {
 async fn a_guard_that_is_cut_off_is_lost_and_leaves_the_lock_to_the_one_that_took_over() {
     let check = async |engine: Engine| {
         let replicas = engine.start().await;
-        let (clerk, uplink) = (
-            replicas.clerk(LONG).await,
-            Uplink::to(replicas.servers()).await,
-        );
+        let clerk = replicas.clerk(LONG).await;
+        let uplink = Uplink::to(replicas.servers()).await;
         let cut_off = uplink.builder().connect().await.expect("a server answers");
         let ticket = ticket(&clerk, SHORT).await;
-        let (old, new) = (
-            resume(&cut_off, &ticket).await,
-            resume(&clerk, &ticket).await,
-        );
+        let old = resume(&cut_off, &ticket).await;
+        let new = resume(&clerk, &ticket).await;
         uplink.cut();
         assert_eq!(lost(&old).await, LossReason::Expired);
         uplink.mend();

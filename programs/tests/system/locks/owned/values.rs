@@ -52,7 +52,8 @@ async fn the_released_methods_show_every_holder_of_the_longest_values_at_any_ser
     for engine in Engine::BOTH {
         let replicas = engine.start().await;
         let clerk = replicas.clerk(LONG).await;
-        let (value, mut guards) = ("v".repeat(LockValue::MAX_BYTES), Vec::new());
+        let value = "v".repeat(LockValue::MAX_BYTES);
+        let mut guards = Vec::new();
         for _ in 0..70 {
             let request = clerk.request("group").shared().value(&value);
             guards.push(request.acquire().await.expect("it is shared"));

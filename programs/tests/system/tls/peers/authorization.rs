@@ -164,7 +164,8 @@ async fn a_pair_admits_only_the_certificate_of_the_other_host() {
 #[tokio::test]
 async fn a_cluster_admits_only_the_certificates_of_its_members_hosts() {
     let it = Guarded::start().await;
-    let (ca, first) = (&it.cluster.ca, &it.cluster.addresses[0]);
+    let ca = &it.cluster.ca;
+    let first = &it.cluster.addresses[0];
     let known = it.as_member(it.describe(1).await.member).await;
     for (identity, is_member) in certificates(ca, HOSTS[1]) {
         for (purpose, why) in [
@@ -214,7 +215,8 @@ async fn a_new_server_admits_only_the_hosts_of_its_list() {
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn removal_ends_the_connections_and_the_rights_of_a_member() {
     let it = Guarded::start().await;
-    let (first, id) = (&it.cluster.addresses[0], it.describe(2).await.member);
+    let first = &it.cluster.addresses[0];
+    let id = it.describe(2).await.member;
     let removed = it
         .cluster
         .ca

@@ -105,7 +105,8 @@ fn a_new_pair_gives_higher_tokens_than_either_server_before() {
             highest: OpNumber(theirs),
             ..World::says(PeerState::Starting)
         };
-        let (mut core, mut effects) = (world.core(A).clone(), Vec::new());
+        let mut core = world.core(A).clone();
+        let mut effects = Vec::new();
         let now = Now(world.now);
         let probe = core.detector.begin_probe(now);
         let result = ProbeResult::Answered(peer);

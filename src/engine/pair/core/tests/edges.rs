@@ -126,7 +126,8 @@ fn stream_of(world: &World, server: ServerId) -> InStream {
 #[test]
 fn only_an_unexpected_probe_makes_a_server_suspicious() {
     let world = World::new().whole();
-    let (now, op) = (view(&world, A), world.machine(A).op());
+    let now = view(&world, A);
+    let op = world.machine(A).op();
     let other = now.next(B);
     assert!(!suspects(&world, A, PeerState::Backup { view: now, op }));
     assert!(suspects(&world, A, PeerState::Backup { view: other, op }));
@@ -160,7 +161,8 @@ fn a_peer_that_is_syncing_is_suspected_only_if_it_has_a_view() {
 #[test]
 fn the_end_of_an_old_stream_changes_nothing() {
     let world = World::new().whole();
-    let (_, late) = (stream_of(&world, B), InStream(0));
+    let _ = stream_of(&world, B);
+    let late = InStream(0);
     assert_eq!(
         effects_of(&world, B, Input::InStreamClosed { stream: late }),
         []
@@ -206,7 +208,8 @@ fn a_partial_snapshot_is_dropped_when_its_stream_ends_or_is_silent() {
 #[test]
 fn a_frame_on_another_stream_is_refused() {
     let frame = |world: &World, server, stream| {
-        let (view, op) = (view(world, B), OpNumber(u64::MAX / 2));
+        let view = view(world, B);
+        let op = OpNumber(u64::MAX / 2);
         let frame = forward(view, op, Vec::new());
         effects_of(world, server, Input::Frame { stream, frame })
     };
@@ -252,7 +255,8 @@ fn only_heartbeats_may_come_between_the_chunks_of_a_snapshot() {
 #[test]
 fn a_backup_refuses_frames_of_another_view_and_a_second_opening() {
     let world = World::new().whole();
-    let (stream, view) = (stream_of(&world, B), view(&world, B));
+    let stream = stream_of(&world, B);
+    let view = view(&world, B);
     let next = world.machine(B).op().next();
     let reason = Suspicion::BadFrame;
     let take = |stream, frame| effects_of(&world, B, Input::Frame { stream, frame });
@@ -322,7 +326,8 @@ fn the_views_in_a_probe_decide_which_server_continues() {
 fn a_client_cannot_keep_alive_or_close_the_session_of_another() {
     let mut world = World::new().whole();
     let mut owner = world.open_session(A, 1);
-    let (client, session) = (ClientId::from_u128(2), owner.session);
+    let client = ClientId::from_u128(2);
+    let session = owner.session;
     let unknown = Err(Refusal::UnknownSession);
     assert_eq!(
         world.answer(A, Request::KeepAlive { client, session }),
@@ -333,7 +338,8 @@ fn a_client_cannot_keep_alive_or_close_the_session_of_another() {
         Ok(Answer::Done)
     );
     assert_eq!(world.answer(A, owner.lock("x")), Ok(Answer::Call(true)));
-    let (client, session) = (owner.id, SessionId(session.0 + 1));
+    let client = owner.id;
+    let session = SessionId(session.0 + 1);
     assert_eq!(
         world.answer(A, Request::KeepAlive { client, session }),
         unknown

@@ -120,7 +120,8 @@ fn equal_limits_are_not_reported() {
 
 #[test]
 fn the_status_has_the_limits_that_apply_and_those_that_differ_also_while_the_peer_is_gone() {
-    let (small, large) = (of(7, 10, Some(MIN_MEMORY)), Limits::default());
+    let small = of(7, 10, Some(MIN_MEMORY));
+    let large = Limits::default();
     let mut world = pair(B, small);
     let different = |ours: Limits, theirs: Limits| DifferentLimits {
         ours: ours.into(),

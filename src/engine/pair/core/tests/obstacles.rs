@@ -78,7 +78,8 @@ fn a_newcomer_with_another_peer_timeout_does_not_disturb_a_pair() {
             ..World::says(PeerState::Starting)
         };
         let stream = InStream(u64::MAX);
-        let (mut core, mut effects) = (world.core(server).clone(), Vec::new());
+        let mut core = world.core(server).clone();
+        let mut effects = Vec::new();
         core.step(
             Now(world.now),
             Input::Probe { stream, prober },

@@ -148,7 +148,8 @@ fn added(world: &mut World, replaced: impl FnOnce(&mut World)) -> Duration {
         let left = holder(&show(world, server)).retained_for;
         left.expect("it is retained")
     };
-    let (start, before) = (world.now, left(world, A));
+    let start = world.now;
+    let before = left(world, A);
     replaced(world);
     let after = left(world, B) + world.now.saturating_sub(start);
     after.checked_sub(before).expect("it does not end early")

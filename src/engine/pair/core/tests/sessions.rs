@@ -516,7 +516,8 @@ fn a_primary_wakes_when_a_poll_has_waited_long_enough() {
     let (mut world, _, bob) = contended();
     world.halt(B);
     world.run(PEER_TIMEOUT);
-    let (pending, instant) = (world.now, Duration::from_millis(1));
+    let pending = world.now;
+    let instant = Duration::from_millis(1);
     let view = world.view(A).expect("it is alone");
     world.ask(A, bob.poll_in(view, 0));
     world.now = pending + (LEASE / 4).saturating_sub(instant);

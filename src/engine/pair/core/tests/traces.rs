@@ -232,7 +232,8 @@ fn m7_a_frame_from_a_lower_view_is_refused() {
     world.stop(A);
     world.run(PEER_TIMEOUT * 2);
     assert_eq!(world.role(B), RoleName::Standalone);
-    let (op, digest) = (world.machine(B).op(), world.machine(B).digest());
+    let op = world.machine(B).op();
+    let digest = world.machine(B).digest();
     for envelope in held {
         world.deliver(envelope);
     }

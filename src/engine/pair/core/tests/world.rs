@@ -286,7 +286,8 @@ impl World {
                 else {
                     panic!("an answer without a frame");
                 };
-                let (conn, number) = (*conn, *number);
+                let conn = *conn;
+                let number = *number;
                 self.send(
                     me,
                     life,
@@ -303,7 +304,8 @@ impl World {
                 else {
                     panic!("an answer without a question");
                 };
-                let (probe, result) = (*probe, ProbeResult::Answered(peer));
+                let probe = *probe;
+                let result = ProbeResult::Answered(peer);
                 self.send(me, life, Message::ProbeResult { probe, result });
             }
             Effect::OpenStream {

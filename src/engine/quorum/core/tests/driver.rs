@@ -23,7 +23,8 @@ fn a_member_leads_from_its_first_entry_until_it_is_deposed() {
 #[test]
 fn a_restored_member_has_the_state_and_the_term_of_the_snapshot() {
     let machine = holding_x().core(A).machine().clone();
-    let (mut core, term) = (Core::<()>::new(settings(B)), Term(7));
+    let mut core = Core::<()>::new(settings(B));
+    let term = Term(7);
     core.restore(machine, term);
     assert!(core.machine().is_held(&name("x")));
     let elected = core.step(Now::default(), Input::Elected { term }, &mut Vec::new());
@@ -32,7 +33,9 @@ fn a_restored_member_has_the_state_and_the_term_of_the_snapshot() {
 
 #[test]
 fn the_first_leader_proposes_its_genesis() {
-    let (mut world, cluster, base) = (World::new(), ClusterId(77), OpNumber(1));
+    let mut world = World::new();
+    let cluster = ClusterId(77);
+    let base = OpNumber(1);
     world.core(A).set_genesis(Genesis { cluster, base });
     world.elect(A);
     world.settle();
@@ -71,7 +74,8 @@ fn the_leaders_clock_is_replicated_before_a_grant_also_if_it_is_set_back() {
 fn the_leader_refuses_by_the_oldest_release_and_by_the_quotas_that_it_is_told() {
     let mut world = World::begun_by(A);
     let (session, seq) = world.open_leased(A, LEASE);
-    let (server, version) = (Outdated::Member(MemberId(2)), Versions::OURS.oldest);
+    let server = Outdated::Member(MemberId(2));
+    let version = Versions::OURS.oldest;
     let oldest = PeerVersion { server, version };
     world.core(A).set_oldest(Some(oldest));
     let attributes = AcquireAttributes {
@@ -90,7 +94,8 @@ fn the_leader_refuses_by_the_oldest_release_and_by_the_quotas_that_it_is_told() 
     let table = [(IdentityHash::of("app"), quotas)].into_iter().collect();
     world.core(A).set_quotas(table);
     let [_, second] = [(); 2].map(|()| {
-        let (client, terms) = (ClientId::from_u128(2).seen_as(Some("app")), None);
+        let client = ClientId::from_u128(2).seen_as(Some("app"));
+        let terms = None;
         let open = world.request(A, Request::OpenSession { client, terms });
         world.settle();
         world.answer(open)
@@ -103,10 +108,12 @@ fn the_leader_refuses_by_the_oldest_release_and_by_the_quotas_that_it_is_told() 
 fn an_unseen_member_is_reported_as_outdated_only_after_four_seconds() {
     let mut world = World::begun_by(A);
     let (session, seq) = world.open_leased(A, LEASE);
-    let (server, version) = (Outdated::Member(MemberId(2)), Versions::OURS.oldest);
+    let server = Outdated::Member(MemberId(2));
+    let version = Versions::OURS.oldest;
     let oldest = PeerVersion { server, version };
     world.core(A).set_oldest(Some(oldest));
-    let (not_ready, outdated) = (Refusal::NotReady, server.into());
+    let not_ready = Refusal::NotReady;
+    let outdated = server.into();
     // The milliseconds that pass, the unseen members after that, and the refusal.
     let steps = [
         (0, 2, not_ready),
@@ -208,7 +215,8 @@ fn planned_commands_share_an_entry_which_waits_for_none_of_the_same_size() {
 
 #[test]
 fn a_member_remembers_its_last_1024_states() {
-    let (mut machine, mut digests) = (Machine::default(), RecentDigests::default());
+    let mut machine = Machine::default();
+    let mut digests = RecentDigests::default();
     let ops = (0..=1_024).map(|time| {
         let time = UnixTime(time);
         machine.apply(&Command::Clock { time }, ISSUER);

@@ -126,7 +126,8 @@ fn an_earlier_retention_does_not_end_the_last_one_while_that_commits() {
 #[test]
 fn a_failover_extends_a_retention_by_at_most_a_minute() {
     let (mut world, session) = holding_x();
-    let (time, before) = (Duration::from_mins(10), Duration::from_secs(149));
+    let time = Duration::from_mins(10);
+    let before = Duration::from_secs(149);
     retain(&mut world, session, 2, time);
     close(&mut world, session);
     world.settle();

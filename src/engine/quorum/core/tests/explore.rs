@@ -146,7 +146,8 @@ impl State {
             let lease = Lease::new(lease).expect("a lease");
             let session = state.open(Some(SessionTerms::nameless(lease)));
             state.leased.push(session);
-            let (id, name) = (id(session, 1), name("x"));
+            let id = id(session, 1);
+            let name = name("x");
             let options = exclusive();
             let acquired = state.prepare(Request::Acquire { id, name, options });
             assert!(matches!(acquired, Ok(Answer::Acquired(_))), "{acquired:?}");
@@ -237,7 +238,8 @@ impl State {
             }
             Event::Ask(member, to) => {
                 let is_done = |answer: &Result<_, _>| *answer == Ok(Answer::Call(true));
-                let (at, is_later) = (self.now, self.answers.values().any(is_done));
+                let at = self.now;
+                let is_later = self.answers.values().any(is_done);
                 self.asked.insert(to, Asked { at, is_later });
                 let request = self.request(to);
                 self.step(member, Input::Request { to, request });
@@ -284,14 +286,16 @@ impl State {
             _ => {
                 let machine = self.members[A].core.machine();
                 let session = machine.sessions().next().map_or(SessionId(0), |(id, _)| id);
-                let (id, verb) = (id(session, to.into()), Verb::Lock);
+                let id = id(session, to.into());
+                let verb = Verb::Lock;
                 Request::Call { id, verb, name }
             }
         }
     }
 
     fn step(&mut self, member: usize, input: Input<u32>) {
-        let (mut effects, core) = (Vec::new(), &mut self.members[member].core);
+        let mut effects = Vec::new();
+        let core = &mut self.members[member].core;
         core.step(Now(self.now), input, &mut effects)
             .expect("it goes on");
         core.flush(&mut effects);
@@ -426,7 +430,8 @@ fn explore(start: State) {
     let mut frontier = vec![(start, Vec::new())];
     while let Some((state, path)) = frontier.pop() {
         for event in state.events() {
-            let (mut next, mut path) = (state.clone(), path.clone());
+            let mut next = state.clone();
+            let mut path = path.clone();
             path.push(event);
             let is_new = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
                 next.take(event);

@@ -126,7 +126,8 @@ fn assert_succeeded(world: &World, request: u32) {
 #[test]
 fn reads_share_a_round_and_one_that_comes_during_it_waits_for_the_next() {
     let mut world = World::begun_by(A);
-    let (one, other) = (world.show(A, "x"), world.show(A, "x"));
+    let one = world.show(A, "x");
+    let other = world.show(A, "x");
     assert_eq!(world.confirmations(A), 1);
     world.confirm(A);
     assert_succeeded(&world, one);
@@ -330,7 +331,8 @@ fn a_member_whose_state_differs_from_the_leaders_stops() {
         })
     };
     let mut commit = |entry: &Entry| {
-        let (term, entry) = (Term(1), entry.encode());
+        let term = Term(1);
+        let entry = entry.encode();
         let input = Input::Committed { term, entry };
         core.step(Now::default(), input, &mut Vec::new())
     };

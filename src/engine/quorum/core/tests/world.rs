@@ -178,7 +178,8 @@ impl World {
         self.committed.append(&mut self.tail);
         for member in 0..self.members.len() {
             while let Some((term, entry)) = self.committed.get(self.members[member].applied) {
-                let (term, entry) = (*term, entry.clone());
+                let term = *term;
+                let entry = entry.clone();
                 self.members[member].applied += 1;
                 self.step(member, Input::Committed { term, entry });
             }

@@ -124,7 +124,8 @@ proptest! {
                     disk.lose_power(&kept, names);
                     let (opened, recovered) = open(&disk).expect("no damage");
                     prop_assert!(recovered == next || written.is_err() && recovered == state);
-                    (wal, state) = (opened, recovered);
+                    wal = opened;
+                    state = recovered;
                 }
                 Step::Tidy => wal.tidy().expect("written"),
                 Step::Restart => {

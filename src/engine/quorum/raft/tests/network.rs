@@ -174,7 +174,8 @@ async fn serve(mut stream: Stream, recorder: Recorder) {
     welcome(&mut stream, None).await.expect("it listens");
     let transport = server_transport(stream, MAX_FRAME_BYTES);
     let pending = AdmissionControl::new(usize::MAX).connection();
-    let (idle, stopping) = (Idle::new(LONGEST_WAIT), CancellationToken::new());
+    let idle = Idle::new(LONGEST_WAIT);
+    let stopping = CancellationToken::new();
     let serve = recorder.serve();
     answer_requests(
         transport,

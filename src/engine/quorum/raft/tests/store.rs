@@ -122,7 +122,8 @@ async fn consensus_goes_on_while_the_old_log_is_removed() {
 #[tokio::test(start_paused = true)]
 async fn a_vote_waits_for_the_disk_unless_it_only_notes_that_the_candidate_has_won() {
     let disk = SimulatedDisk::new(7);
-    let (mut log, sync) = (log_on(disk.clone()), Duration::from_secs(1));
+    let mut log = log_on(disk.clone());
+    let sync = Duration::from_secs(1);
     disk.set_sync_time(sync);
     let votes = [
         (1, 1, false, 1),
@@ -144,7 +145,8 @@ async fn a_vote_waits_for_the_disk_unless_it_only_notes_that_the_candidate_has_w
 #[tokio::test(start_paused = true)]
 async fn a_member_confirms_no_leader_once_it_has_begun_to_write_a_later_vote() {
     let disk = SimulatedDisk::new(7);
-    let (mut log, leader) = (log_on(disk.clone()), vote(1, 1, true));
+    let mut log = log_on(disk.clone());
+    let leader = vote(1, 1, true);
     log.save_vote(&leader.into()).await.expect("it is written");
     disk.set_sync_time(Duration::from_secs(1));
     assert!(log.follows(leader));

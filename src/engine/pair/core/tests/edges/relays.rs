@@ -11,7 +11,8 @@ fn a_backup_relays_up_to_its_limit_and_never_relays_a_relayed_request() {
         ..Limits::default()
     };
     let mut world = World::new().with_limits(limits).whole();
-    let (to, via) = (Caller::Client(99), Via::Peer);
+    let to = Caller::Client(99);
+    let via = Via::Peer;
     let request = open_request();
     let circling = effects_of(&world, B, Input::Request { to, via, request });
     assert_eq!(replies(&circling), [Err(Refusal::NotReady)]);

@@ -7,7 +7,9 @@ fn a_primary_refuses_calls_when_too_many_wait_for_its_backup() {
     let world = World::new().whole();
     let mut core = world.core(A).clone();
     let ask = |core: &mut Core<Caller>| {
-        let (to, via, request) = (Caller::Client(0), Via::Client, open_request());
+        let to = Caller::Client(0);
+        let via = Via::Client;
+        let request = open_request();
         replies(&step(core, world.now, Input::Request { to, via, request }))
     };
     fill(&mut core, MAX_UNACKED_COMMANDS - 1);
@@ -38,7 +40,9 @@ fn the_replication_queue_stays_within_its_memory_limit() {
         let mut core = world.core(A).clone();
         little(&mut core);
         fill(&mut core, commands);
-        let (to, via, request) = (Caller::Client(0), Via::Client, open_request());
+        let to = Caller::Client(0);
+        let via = Via::Client;
+        let request = open_request();
         let effects = step(&mut core, world.now, Input::Request { to, via, request });
         replies(&effects) == [Err(Refusal::Overloaded(Resource::Calls))]
     };
@@ -200,7 +204,8 @@ fn every_stream_and_every_frame_has_its_own_number() {
         Role::Primary(primary) => primary.queue().and_then(ReplicationQueue::stream),
         _ => None,
     };
-    let (mut streams, mut frames) = (BTreeSet::new(), BTreeSet::new());
+    let mut streams = BTreeSet::new();
+    let mut frames = BTreeSet::new();
     for n in 0..3 {
         assert!(streams.insert(stream(&world).expect("a stream")));
         let mut note = |world: &mut World| {

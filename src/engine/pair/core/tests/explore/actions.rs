@@ -94,7 +94,8 @@ impl World {
             }
         }
         for (at, conn) in self.conns.iter().enumerate() {
-            let (dialer, acceptor) = (conn.from, conn.from.peer());
+            let dialer = conn.from;
+            let acceptor = conn.from.peer();
             if self.runs(acceptor) && conn.forth.is_ready() {
                 actions.push(Action::Forth(at));
                 if conn.forth.ended && !conn.forth.queue.is_empty() {

@@ -106,7 +106,8 @@ impl World {
             Action::Copy(client, step, server) => {
                 self.budget.copies -= 1;
                 let request = self.request(client, step, context.scope);
-                let (to, via) = (Caller::Nobody, Via::Client);
+                let to = Caller::Nobody;
+                let via = Via::Client;
                 self.input(server, Input::Request { to, via, request }, None, context)?;
             }
             Action::LateAnnouncement(at) => {
@@ -144,7 +145,8 @@ impl World {
                 (Input::Probed { probe, result }, None)
             }
             Message::Relay { who: to, request } => {
-                let (via, request) = (Via::Peer, Rc::unwrap_or_clone(request));
+                let via = Via::Peer;
+                let request = Rc::unwrap_or_clone(request);
                 (Input::Request { to, via, request }, None)
             }
             Message::Relayed { who, result } => {
@@ -158,7 +160,8 @@ impl World {
             }
             Message::AnnounceView(view) => (Input::ViewAnnounced { view }, None),
             Message::Request { who, request } => {
-                let (to, request) = (Caller::Client(who), Rc::unwrap_or_clone(request));
+                let to = Caller::Client(who);
+                let request = Rc::unwrap_or_clone(request);
                 (Input::Request { to, via, request }, None)
             }
         };
@@ -167,7 +170,8 @@ impl World {
 
     pub(super) fn forth(&mut self, at: usize, context: &mut Context) -> Outcome {
         let conn = &mut self.conns[at];
-        let (acceptor, stream) = (conn.from.peer(), conn.accepted);
+        let acceptor = conn.from.peer();
+        let stream = conn.accepted;
         let Some((number, frame)) = conn.forth.queue.pop_front() else {
             conn.close_by_acceptor();
             return self.input(acceptor, Input::InStreamClosed { stream }, None, context);
@@ -256,7 +260,8 @@ impl World {
             });
             return Ok(());
         }
-        let (to, via) = (Caller::Client(who), Via::Client);
+        let to = Caller::Client(who);
+        let via = Via::Client;
         self.input(server, Input::Request { to, via, request }, None, context)
     }
 

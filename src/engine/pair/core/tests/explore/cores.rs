@@ -209,7 +209,8 @@ fn drive_core(
     base: OpNumber,
     effects: &mut Vec<Effect<Caller>>,
 ) -> Now {
-    let (beat, quiet) = (core.detector.heartbeat_interval(), core.detector.quiet());
+    let beat = core.detector.heartbeat_interval();
+    let quiet = core.detector.quiet();
     if let Role::Primary(primary) = &mut core.role {
         match drive {
             Drive::LeaseEnds(session) => primary.leader.end_lease(session, NOW),

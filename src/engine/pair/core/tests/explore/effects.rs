@@ -103,7 +103,8 @@ impl World {
                 self.reply(*of, result.clone(), context)?;
             }
             NamedEffect::Reply(Caller::Relay(who), result) => {
-                let (who, result) = (*who, Some(result.clone()));
+                let who = *who;
+                let result = Some(result.clone());
                 self.send(peer, Message::Relayed { who, result });
             }
             NamedEffect::Reply(Caller::Nobody, _) => {}
@@ -173,7 +174,8 @@ impl World {
             let message = Message::Relayed { who, result: None };
             return self.flights.push(Flight { to: me, message });
         }
-        let (who, request) = (Caller::Relay(who), request.clone());
+        let who = Caller::Relay(who);
+        let request = request.clone();
         self.send(me.peer(), Message::Relay { who, request });
     }
 

@@ -33,7 +33,8 @@ pub(super) const MINIMUM: InStream = InStream(3);
 
 fn show(core: &mut Servant, names: &mut impl Names) {
     let interval = core.detector.heartbeat_interval();
-    let (peer_timeout, feed_timeout) = (core.settings.peer_timeout, core.settings.feed_timeout);
+    let peer_timeout = core.settings.peer_timeout;
+    let feed_timeout = core.settings.feed_timeout;
     core.detector.canonicalize(names);
     core.minimum_stream.canonicalize(names);
     core.relays.canonicalize(names);

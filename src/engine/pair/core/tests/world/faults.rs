@@ -108,11 +108,9 @@ impl World {
 
     /// Loses a message with its connection. The sender learns of that if it waits for an answer.
     fn bounce(&mut self, envelope: &Envelope) {
-        let (to, from, life) = (
-            envelope.from,
-            envelope.to,
-            self.hosts[envelope.to.index()].life,
-        );
+        let to = envelope.from;
+        let from = envelope.to;
+        let life = self.hosts[envelope.to.index()].life;
         let message = match &envelope.message {
             Message::Probe { probe, .. } | Message::Dismiss { probe, .. } => Message::ProbeResult {
                 probe: *probe,
