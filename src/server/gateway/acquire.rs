@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::GatewayClient;
 use super::session::{GatewayError, GatewaySession};
-use super::{GatewayClient, fenced};
 use crate::config::WAITER_LEASE;
 use crate::engine::Permit;
 use crate::server::policy::Identity;
@@ -191,7 +191,7 @@ impl<'a> Acquisition<'a> {
         };
         match session.ask_leader(request).await {
             Some(answer) => answer?.try_into(),
-            None => fenced::acquire_entry(session, self).await,
+            None => session.fenced_acquire_entry(self).await,
         }
     }
 

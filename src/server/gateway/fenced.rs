@@ -18,87 +18,85 @@ use crate::service::{
 };
 use crate::types::{LockName, Seq};
 
-/// Emulates [`Request::AcquireEntry`]. Reports a new entry as queued, even if it is granted.
-pub(super) async fn acquire_entry(
-    session: &GatewaySession<'_>,
-    acquisition: &Acquisition<'_>,
-) -> Result<Acquired, Refusal> {
-    let mut last_reply = None;
-    loop {
-        // The lock is read first, because another request of the session may be what fills it.
-        let obstacle = acquisition.obstacle(last_reply.is_some()).await?;
-        let found = session.find(acquisition.name).await?.answer;
-        if let Some(entry) = found.entry {
-            return Ok(match last_reply {
-                Some((call, true)) if call == entry.acquired => Acquired::Queued,
-                _ => Acquired::Ended,
-            });
-        }
-        if obstacle.is_some() {
-            return Ok(Acquired::Held);
-        }
-        // Concurrent requests send the same call. The fence makes the machine forget its reply,
-        // so that only one of them takes the entry for its own.
-        let call = found.next_call;
-        let steps = vec![
-            acquisition.as_call(session.call_id(call)),
-            fence(session.call_id(Seq(call.0 + 1))),
-        ];
-        let has_entered = match session.client.steps(steps).await {
-            Ok(Answer::Acquired(Acquired::Granted(_) | Acquired::Queued)) => true,
-            Ok(_) | Err(Refusal::GivenUp) => false,
-            Err(refusal) => return Err(refusal),
-        };
-        last_reply = Some((call, has_entered));
-    }
-}
-
-/// Emulates [`Request::ChangeEntry`], after the read `found`.
-pub(super) async fn change_entry(
-    session: &GatewaySession<'_>,
-    name: &LockName,
-    found: &FoundEntry,
-    acquired: Seq,
-    change: &EntryChange,
-) -> Result<bool, Refusal> {
-    let mut next_call = found.next_call;
-    loop {
-        call(
-            session,
-            change.as_call(session.call_id(next_call), acquired),
-        )
-        .await?;
-        let found = session.find(name).await?.answer;
-        let Some(entry) = found.entry.filter(|entry| entry.acquired == acquired) else {
-            return Ok(false);
-        };
-        match change {
-            EntryChange::Withdraw if entry.token.is_some() => return Ok(false),
-            EntryChange::SetValue(value) if found.attributes.value.as_ref() == Some(value) => {
-                return Ok(true);
+impl GatewaySession<'_> {
+    /// Emulates [`Request::AcquireEntry`]. Reports a new entry as queued, even if it is granted.
+    pub(super) async fn fenced_acquire_entry(
+        &self,
+        acquisition: &Acquisition<'_>,
+    ) -> Result<Acquired, Refusal> {
+        let mut last_reply = None;
+        loop {
+            // The lock is read first, because another request of the session may be what fills it.
+            let obstacle = acquisition.obstacle(last_reply.is_some()).await?;
+            let found = self.find(acquisition.name).await?.answer;
+            if let Some(entry) = found.entry {
+                return Ok(match last_reply {
+                    Some((call, true)) if call == entry.acquired => Acquired::Queued,
+                    _ => Acquired::Ended,
+                });
             }
-            _ => next_call = found.next_call,
+            if obstacle.is_some() {
+                return Ok(Acquired::Held);
+            }
+            // Concurrent requests send the same call. The fence makes the machine forget its reply,
+            // so that only one of them takes the entry for its own.
+            let call = found.next_call;
+            let steps = vec![
+                acquisition.as_call(self.call_id(call)),
+                fence(self.call_id(Seq(call.0 + 1))),
+            ];
+            let has_entered = match self.client.steps(steps).await {
+                Ok(Answer::Acquired(Acquired::Granted(_) | Acquired::Queued)) => true,
+                Ok(_) | Err(Refusal::GivenUp) => false,
+                Err(refusal) => return Err(refusal),
+            };
+            last_reply = Some((call, has_entered));
         }
     }
-}
 
-/// Emulates [`Request::Grants`].
-pub(super) async fn grants(session: &GatewaySession<'_>, from: Seq) -> Result<Holdings, Refusal> {
-    // The read of any lock has the number of the next call.
-    let found = session.find(&LockName::new("-")?).await?.answer;
-    let id = session.call_id(found.next_call);
-    call(session, fence(id)).await?;
-    let request = Request::Holdings {
-        client: id.client,
-        session: id.session,
-        from,
-    };
-    let mut page: Box<InView<Holdings>> = session.client.step(request).await?.try_into()?;
-    page.answer.holdings.retain(|holding| match holding.state {
-        HoldingState::Held { token, .. } => token.0 <= found.through.0,
-        HoldingState::Queued | HoldingState::Broken => true,
-    });
-    Ok(page.answer)
+    /// Emulates [`Request::ChangeEntry`], after the read `found`.
+    pub(super) async fn fenced_change_entry(
+        &self,
+        name: &LockName,
+        found: &FoundEntry,
+        acquired: Seq,
+        change: &EntryChange,
+    ) -> Result<bool, Refusal> {
+        let mut next_call = found.next_call;
+        loop {
+            call(self, change.as_call(self.call_id(next_call), acquired)).await?;
+            let found = self.find(name).await?.answer;
+            let Some(entry) = found.entry.filter(|entry| entry.acquired == acquired) else {
+                return Ok(false);
+            };
+            match change {
+                EntryChange::Withdraw if entry.token.is_some() => return Ok(false),
+                EntryChange::SetValue(value) if found.attributes.value.as_ref() == Some(value) => {
+                    return Ok(true);
+                }
+                _ => next_call = found.next_call,
+            }
+        }
+    }
+
+    /// Emulates [`Request::Grants`].
+    pub(super) async fn fenced_grants(&self, from: Seq) -> Result<Holdings, Refusal> {
+        // The read of any lock has the number of the next call.
+        let found = self.find(&LockName::new("-")?).await?.answer;
+        let id = self.call_id(found.next_call);
+        call(self, fence(id)).await?;
+        let request = Request::Holdings {
+            client: id.client,
+            session: id.session,
+            from,
+        };
+        let mut page: Box<InView<Holdings>> = self.client.step(request).await?.try_into()?;
+        page.answer.holdings.retain(|holding| match holding.state {
+            HoldingState::Held { token, .. } => token.0 <= found.through.0,
+            HoldingState::Queued | HoldingState::Broken => true,
+        });
+        Ok(page.answer)
+    }
 }
 
 const fn fence(id: CallId) -> Request {

@@ -2,14 +2,14 @@
 //!
 //! Several requests of one session may run at several servers at once, for example because the
 //! client has given one up. The leader puts them in order, and keeps that safe: see
-//! `engine/leader/entries.rs`. Where it cannot, its requests are [emulated](fenced).
+//! `engine/leader/entries.rs`. Where it cannot, its requests are [emulated](super::fenced).
 
 use std::cmp::min;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{GatewayClient, Secret, fenced};
+use super::{GatewayClient, Secret};
 use crate::config::WAITER_LEASE;
 use crate::service::{
     Answer, CallId, EntryChange, FoundEntry, Holding, HoldingState, Holdings, InView, LockInfo,
@@ -175,7 +175,7 @@ impl<'a> GatewaySession<'a> {
         {
             return Ok(*page);
         }
-        fenced::grants(self, from).await
+        self.fenced_grants(from).await
     }
 
     /// Whether the leader releases its entries while it waits in silence, before its lease ends.
@@ -215,7 +215,10 @@ impl<'a> GatewaySession<'a> {
             // At an older leader, a withdrawal can lose its number to another call.
             Some(Err(Refusal::GivenUp)) => Ok(false),
             Some(answer) => answer?.try_into(),
-            None => fenced::change_entry(self, name, found, acquired, &change).await,
+            None => {
+                self.fenced_change_entry(name, found, acquired, &change)
+                    .await
+            }
         }
     }
 
