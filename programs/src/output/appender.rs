@@ -15,6 +15,9 @@ use super::queue::Queue;
 /// failed to store a write. One sync a second is little beside those of a member's own log.
 const SYNC_DELAY: Duration = Duration::from_secs(1);
 
+/// Queued in place of a line, it has the file synced at once. No real line is empty.
+pub(super) const SYNC_REQUEST: Vec<u8> = Vec::new();
+
 /// Appends the lines of a queue to the file at a path.
 pub(super) struct Appender {
     /// The name of the log, for messages.
@@ -56,6 +59,10 @@ impl Appender {
             }
         }
         let line = queue.next();
+        if line == SYNC_REQUEST {
+            self.sync(queue);
+            return queue.skipped();
+        }
         match self.follow_rotation(queue).and_then(|()| self.write(&line)) {
             Ok(()) => {
                 self.is_failing = false;

@@ -7,9 +7,9 @@
 use std::io;
 use std::path::Path;
 use std::thread::Builder;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use super::appender::Appender;
+use super::appender::{Appender, SYNC_REQUEST};
 use super::queue::{Line, Queue};
 use super::thread::WriterThread;
 use lockservice::server;
@@ -82,12 +82,16 @@ impl LogFile {
         self.thread.queue().map_or(0, Queue::lost)
     }
 
-    /// Waits until the queued lines are written, and reports those that are not.
+    /// Waits until the queued lines are written and synced, and reports those that are not.
     pub(super) fn finish(&self) {
         let Some(queue) = self.thread.queue() else {
             return;
         };
-        queue.wait_until_empty(EXIT_TIMEOUT);
+        let begun = Instant::now();
+        if queue.wait_until_empty(EXIT_TIMEOUT) {
+            queue.push(SYNC_REQUEST);
+            queue.wait_until_empty(EXIT_TIMEOUT.saturating_sub(begun.elapsed()));
+        }
         let lost = queue.abandon();
         if lost > 0 {
             (self.report)(lost);

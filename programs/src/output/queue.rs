@@ -136,6 +136,11 @@ impl Queue {
         self.ended().lost += 1;
     }
 
+    /// Notes that there was nothing to write.
+    pub(super) fn skipped(&self) {
+        drop(self.ended());
+    }
+
     /// Counts lines as lost that had seemed to be written.
     pub(super) fn count_lost(&self, lines: u64) {
         self.lock().lost += lines;

@@ -199,8 +199,10 @@ async fn lines_that_the_disk_accepts_and_then_fails_to_store_are_counted() {
     let clerk = start(&mut bed, lockd).await;
     acquire_and_break(&clerk, "x").await;
     both_report(&bed, "loses lines: Input/output error").await;
+    // Only the sync at the exit reveals the loss of this one.
+    acquire_and_break(&clerk, "y").await;
     bed.terminate(0).await;
-    assert_eq!(reported(&bed, "history"), 1);
+    assert_eq!(reported(&bed, "history"), 2);
 }
 
 #[tokio::test]
