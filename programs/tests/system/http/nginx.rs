@@ -1,7 +1,6 @@
 //! The nginx configuration of the manual, at a real nginx.
 
 use std::fs;
-use std::path::Path;
 
 use lockservice::testkit::wait_until;
 use rustix::process::Signal;
@@ -14,7 +13,7 @@ use crate::support::group::{Group, TIMEOUT};
 use crate::support::program::Program;
 use crate::support::say_skipped;
 
-const NGINX: &str = "/usr/sbin/nginx";
+const NGINX: &str = "nginx";
 
 /// The manual's configuration, with these addresses and with all files in nginx's prefix.
 fn configuration(listen: &str, servers: &[String]) -> String {
@@ -37,7 +36,7 @@ fn configuration(listen: &str, servers: &[String]) -> String {
 #[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn every_renewal_through_nginx_is_answered_while_a_server_hangs() {
-    if !Path::new(NGINX).exists() {
+    if Command::new(NGINX).arg("-v").output().await.is_err() {
         return say_skipped(format!("the recipe for a reverse proxy needs {NGINX}"));
     }
     let mut api = Api::start_on_sockets(Group::cluster()).await;
