@@ -143,7 +143,7 @@ library:
 
 # Show that a lock survives the loss of a server
 demo:
-    cargo run --locked --bin lockd -- demo
+    cargo run --locked --package lockservice-demo
 
 # Run a pair of servers on this machine
 dev *ARGS:
