@@ -5,10 +5,8 @@ mod scenario;
 
 use std::env;
 use std::error::Error;
-use std::future::pending;
 use std::io::{self, Write as _};
-use std::process::{self, ExitCode};
-use std::thread;
+use std::process::ExitCode;
 
 use lockservice::{Server, ServerId};
 
@@ -31,10 +29,9 @@ async fn main() -> ExitCode {
 
 /// Runs one server of the pair, until the demo kills it or is gone itself.
 async fn serve(id: ServerId, servers: &str) -> Result<(), Box<dyn Error>> {
-    thread::spawn(|| {
-        let _ = io::copy(&mut io::stdin(), &mut io::sink());
-        process::exit(0);
-    });
+    let end_of_input = async {
+        let _ = tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink()).await;
+    };
     let server = Server::builder(servers.parse()?, id).bind().await?;
-    Ok(server.run(pending()).await?)
+    Ok(server.run(end_of_input).await?)
 }

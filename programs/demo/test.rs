@@ -9,7 +9,7 @@ fn without_digits(text: &str) -> String {
 
 #[test]
 fn the_demo_prints_what_the_readme_shows() {
-    let output = Command::new(env!("CARGO_BIN_EXE_lockservice-demo")).output();
+    let output = Command::new(env!("CARGO_BIN_EXE_demo")).output();
     let output = output.expect("it starts");
     assert!(output.status.success(), "{output:?}");
     let printed = without_digits(&String::from_utf8_lossy(&output.stdout));

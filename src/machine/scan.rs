@@ -79,7 +79,7 @@ impl Machine {
                     page.push(update);
                 }
             }
-            shard = shard + 1;
+            shard += 1;
             entry = None;
         }
         (page, Some(ScanCursor { shard, entry }))

@@ -254,14 +254,14 @@ fn tries(clerk: &Clerk, limit: Duration) -> Vec<(&'static str, BoxFuture<'static
     let one = |name| clerk.request(name).timeout(limit);
     let any = |name| clerk.request_any(["x", name]).timeout(limit);
     let all = clerk.request_all(["a", "b"]).timeout(limit);
-    let once = clerk.once("job", "key").timeout(limit);
+    let job = clerk.once("job", "key").timeout(limit);
     vec![
         ("one", error_of(one("c").try_acquire())),
         ("ticket", error_of(one("d").try_acquire_ticket(LEASE))),
         ("any", error_of(any("e").try_acquire())),
         ("any ticket", error_of(any("f").try_acquire_ticket(LEASE))),
         ("all", error_of(all.try_acquire())),
-        ("once", error_of(once.try_begin())),
+        ("once", error_of(job.try_begin())),
     ]
 }
 

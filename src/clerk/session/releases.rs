@@ -60,8 +60,8 @@ impl PendingReleases {
     /// Adds a release, which requests for the lock `name` wait for.
     pub(in crate::clerk) fn add(self: &Arc<Self>, name: Option<LockName>) -> PendingRelease {
         let mut state = locked(&self.state);
-        state.count = state.count + 1;
-        state.next_id = state.next_id + 1;
+        state.count += 1;
+        state.next_id += 1;
         let key = name.map(|name| (name, state.next_id));
         let ended = key.clone().map(|key| (key, CancellationToken::new()));
         state.by_name.extend(ended);

@@ -61,9 +61,9 @@ impl PlanContext<'_> {
         (!is_enabled && version < required).then_some(server)
     }
 
-    fn in_view<A>(&self, answer: A) -> Box<InView<A>> {
+    const fn in_view<A>(&self, answer: A) -> InView<A> {
         let view = self.view;
-        Box::new(InView { view, answer })
+        InView { view, answer }
     }
 
     fn all_speak(&self, version: u16) -> Result<Answer, Refusal> {
@@ -193,7 +193,7 @@ impl<T> Leader<T> {
                 from,
             } => {
                 let page = self.holdings(context, *client, *session, *from);
-                Plan::Read(page.map(|page| Answer::Holdings(context.in_view(page))))
+                Plan::Read(page.map(|page| Answer::Holdings(context.in_view(page).into())))
             }
             Request::Grants {
                 client,
@@ -227,7 +227,7 @@ impl<T> Leader<T> {
                 name,
             } => {
                 let found = self.find_entry(context, *client, *session, name);
-                Plan::Read(found.map(|found| Answer::Entry(context.in_view(found))))
+                Plan::Read(found.map(|found| Answer::Entry(context.in_view(found).into())))
             }
             Request::HeldName {
                 client,

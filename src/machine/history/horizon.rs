@@ -76,7 +76,7 @@ impl Forgotten {
         let mut length = 0;
         for (kept, byte) in prefix.iter_mut().zip(name) {
             *kept = *byte;
-            length = length + 1;
+            length += 1;
         }
         Self {
             prefix,

@@ -68,7 +68,7 @@ async fn passes_on_after(scene: &mut Scene<'_>, time: Duration) -> Verdict<LockG
     scene.has_started();
     let judge = scene
         .control
-        .within(time, "the rival's turn", scene.take_over())
+        .within(time, "the rival's turn", Box::pin(scene.take_over()))
         .await?;
     let held = asked.elapsed();
     ensure!(

@@ -169,7 +169,7 @@ async fn killed_waiter(scene: &mut Scene<'_>) -> Verdict {
     };
     scene
         .control
-        .within(DEAD_WAITER, "the next waiter's turn", next_turn)
+        .within(DEAD_WAITER, "the next waiter's turn", Box::pin(next_turn))
         .await
 }
 
@@ -178,7 +178,11 @@ async fn killed_holder(scene: &mut Scene<'_>) -> Verdict {
     scene.driver.tell(Order::Kill);
     let _judge = scene
         .control
-        .within(SHORT_LEASE, "the next holder's turn", scene.take_over())
+        .within(
+            SHORT_LEASE,
+            "the next holder's turn",
+            Box::pin(scene.take_over()),
+        )
         .await?;
     scene.has_stopped().await?;
     scene.has_no_record().await

@@ -338,9 +338,9 @@ async fn the_filter_of_the_manual_leaves_out_grants_that_were_only_passed_on() {
         .args(["-c", filter])
         .write_stdin(history.to_string())
         .output();
-    let uses = parse(&String::from_utf8_lossy(&output.expect("jq runs").stdout));
+    let kept = parse(&String::from_utf8_lossy(&output.expect("jq runs").stdout));
     assert!(
-        matches!(&uses[..], [only] if only["token"] == token),
-        "{uses:?}"
+        matches!(&kept[..], [only] if only["token"] == token),
+        "{kept:?}"
     );
 }

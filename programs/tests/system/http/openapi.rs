@@ -54,10 +54,8 @@ async fn the_openapi_document_describes_every_request_and_answer() {
     let api = Api::start(Group::pair()).await;
     assert_eq!(api.ask(0, "GET /openapi.json", "", "").await.1, document);
 
-    let session = api.open(0, "name=one").await;
-    let waiter = api.open(0, "").await;
-    let one = session.as_str();
-    let other = waiter.as_str();
+    let one: &str = &api.open(0, "name=one").await;
+    let other: &str = &api.open(0, "").await;
     let mut seen = BTreeSet::new();
     let mut asked = BTreeSet::new();
     for (method, path, query, session, form) in [

@@ -24,7 +24,7 @@ fn a_listing_shows_every_lock_once_page_by_page() {
             assert!(bytes.len() <= crate::config::MAX_PAYLOAD_BYTES);
             names.extend(page.locks.into_iter().map(|lock| lock.name));
             next = page.next;
-            pages = pages + 1;
+            pages += 1;
         }
         names.sort();
         (names, pages)
