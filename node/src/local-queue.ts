@@ -39,7 +39,8 @@ const TOO_LATE: Failure = {
 
 interface Caller {
   terms: Terms;
-  signal: AbortSignal | undefined;
+  /** Whether it has a signal, and has not been passed over before. */
+  mayBeShed: boolean;
   since: number;
   settle: (result: HeldLock | Outcome | Promise<Outcome>) => void;
 }
@@ -60,7 +61,7 @@ export class LocalQueue {
   #suspect: HeldLock | undefined;
   #places: Place[] = [];
   #lostPlaces = 0;
-  readonly #backlog = new Set<Caller>();
+  #backlog = new Set<Caller>();
   /** The callers of the backlog that do not wait. */
   readonly #tries = new Set<Caller>();
   /** The callers that were shed, each with the timer that queues it again if it is still there. */
@@ -82,7 +83,7 @@ export class LocalQueue {
       const suspicion = terms.waits ? this.#suspectSelfWait() : undefined;
       const giveUp = () => {
         const outcome = this.#withdraw(caller);
-        settle(hasTimedOut(signal) ? this.#explainTimeout(outcome) : outcome);
+        settle(hasTimedOut(signal) ? this.#explainTimeout(terms, outcome) : outcome);
         this.#advance();
       };
       const settle: Caller["settle"] = (result) => {
@@ -94,7 +95,7 @@ export class LocalQueue {
         this.#passedOver.delete(caller);
         resolve(result);
       };
-      const caller: Caller = { terms, signal, since: now(), settle };
+      const caller: Caller = { terms, mayBeShed: signal !== undefined, since: now(), settle };
       signal?.addEventListener("abort", giveUp);
       this.#backlog.add(caller);
       if (!terms.waits) this.#tries.add(caller);
@@ -158,7 +159,7 @@ export class LocalQueue {
     this.#holders.add(lock);
     this.#lostPlaces = Math.max(this.#lostPlaces - 1, 0);
     this.#suspect = lock;
-    if (lock.mode !== "shared") this.#heldAt = now();
+    if (lock.mode === "exclusive") this.#heldAt = now();
     caller.settle(lock);
   }
 
@@ -216,14 +217,15 @@ export class LocalQueue {
   #shed(limit: number): void {
     const backlog = Array.from(this.#backlog);
     const cutoff = now() - limit / 2;
-    const firstKept = backlog.findIndex((it) => it.since > cutoff || it.signal === undefined);
+    const firstKept = backlog.findIndex((it) => it.since > cutoff || !it.mayBeShed);
     this.#lostPlaces = 0;
     if (firstKept < 0) return;
     for (const caller of backlog.slice(0, firstKept).filter((it) => it.terms.waits)) {
       const queueAgain = () => {
-        caller.since = now();
+        const callers = [...this.#backlog, caller].sort((a, b) => a.since - b.since);
+        caller.mayBeShed = false;
         this.#passedOver.delete(caller);
-        this.#backlog.add(caller);
+        this.#backlog = new Set(callers);
         this.#advance();
       };
       this.#backlog.delete(caller);
@@ -240,10 +242,11 @@ export class LocalQueue {
   }
 
   /** Decides whether a time limit has ended because the lock is held, or for lack of a server. */
-  async #explainTimeout(withdrawal: Promise<Outcome>): Promise<Outcome> {
+  async #explainTimeout(terms: Terms, withdrawal: Promise<Outcome>): Promise<Outcome> {
     // A waiter hears of each renewal, so older news means that the servers have gone silent.
     const wasHeld = () => now() - this.#heldAt < 2 * this.#timing.renewalInterval;
-    const hadHolder = this.#holders.size > 0;
+    const [holder] = this.#holders;
+    const hadHolder = holder !== undefined && [holder.mode, terms.mode].includes("exclusive");
     const deadline = now() + CLEANUP_MS;
     const outcome = await withdrawal;
     if (outcome.type !== "cancelled") return outcome;

@@ -95,6 +95,12 @@ test("a timeout in the backlog says that the lock is held only if a server has",
   assert.deepEqual(await outcome, { type: "busy" });
 });
 
+test("a holder that admits the caller does not explain its timeout", async () => {
+  const { places, callers } = queueOf(2, () => ({ mode: "shared" }));
+  places[0]?.report(GRANT);
+  assert.equal((await callers[1]?.timeOut())?.type, "failed");
+});
+
 test("the backlog fails with the request that it has waited behind", PATIENCE, async () => {
   const { places, callers } = queueOf(100, () => ({}), 1);
   const outcome = { type: "failed", code: "unavailable", message: "silence" } as const;

@@ -220,6 +220,20 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     assert.equal(await locks.request("a", ({ token }) => token), TOKEN);
   },
 
+  async "a request behind a waiter outlasts the timeout of a call"(t) {
+    let downUntil = Infinity;
+    const later = () => (Date.now() < downUntil ? refusal(503, "not_ready") : GRANTED);
+    const server = await mock(t, {
+      try: (_, parameters) => (parameters.has("value") ? later() : QUEUED),
+      wait: () => undefined,
+    });
+    await using locks = client(server.url, { timeoutMs: 10_000 });
+    void locks.acquire("a").catch(() => undefined);
+    await until(() => server.count("wait"));
+    downUntil = Date.now() + 11_000;
+    assert.equal((await locks.acquire("a", { value: "second" })).token, TOKEN);
+  },
+
   async "a waiter whose polls are refused still gets its lock"(t) {
     const server = await mock(t, {
       try: () => (server.count("wait") > 0 ? GRANTED : QUEUED),

@@ -29,6 +29,10 @@ export class Contenders {
     return undefined;
   }
 
+  get hasWaiter(): boolean {
+    return Array.from(this.#joined).some((contender) => contender.isWaiting);
+  }
+
   add(contender: Contender): void {
     this.#joined.add(contender);
   }

@@ -65,6 +65,8 @@ export class Servers {
     renew: new Semaphore(32),
   };
   readonly hedges: Record<"urgent" | "other", HedgeBudget>;
+  /** Closes each open session, of any pool, if it is empty. */
+  readonly reclaimers = new Set<() => void>();
   /** When an acquire was last answered. */
   acquiredAt = -Infinity;
   /** When a release was last confirmed. */

@@ -110,7 +110,9 @@ export class Hold implements Entry, Contender {
   /** Has no token if a try has failed. */
   async #acquire(): Promise<{ session: Session; token: bigint | undefined }> {
     const { timeout, waiterTimeout } = this.#pool.servers.timing;
-    for (let deadline = now() + timeout; ;) {
+    // Behind a waiter, it is one too, and may have waited in the local queue for hours.
+    const isWaiter = this.#terms.waits && this.#contenders.hasWaiter;
+    for (let deadline = now() + (isWaiter ? waiterTimeout : timeout); ;) {
       try {
         const { session, token: immediate } = await this.#join(deadline);
         if (immediate === undefined && !this.#terms.waits) return { session, token: undefined };

@@ -37,7 +37,11 @@ export class SessionPool {
   async assign(name: string, entry: Entry, limits: Pick<Call, "deadline" | "signal">) {
     let session = this.#leastUsed(name);
     if (session === undefined || (session.size > 0 && this.#hasRoom())) {
-      const yieldsToLimit = () => this.#leastUsed(name) !== undefined;
+      const yieldsToLimit = () => {
+        if (this.#leastUsed(name) !== undefined) return true;
+        for (const reclaim of this.servers.reclaimers) reclaim();
+        return false;
+      };
       this.#opening++;
       try {
         session = this.#adopt(await this.#open({ ...limits, yieldsToLimit }));
@@ -85,12 +89,17 @@ export class SessionPool {
   }
 
   #adopt(opened: Reply): Session {
+    const reclaim = (): void => {
+      if (session.size === 0) void session.close();
+    };
     const session = new Session(this.servers, opened, (closing) => {
       this.#sessions.delete(session);
+      this.servers.reclaimers.delete(reclaim);
       this.#closing.add(closing);
       void closing.then(() => this.#closing.delete(closing));
     });
     this.#sessions.add(session);
+    this.servers.reclaimers.add(reclaim);
     return session;
   }
 }
