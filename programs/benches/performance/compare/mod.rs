@@ -9,12 +9,12 @@ mod load;
 mod rivals;
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use self::chart::Bar;
 use self::load::{Figures, Load, Span};
-use self::rivals::Rival;
+use self::rivals::{Rival, build_rust_clients};
 use crate::deployment::{Deployment, Engine, Plan};
 use crate::{Common, name, spread};
 
@@ -34,6 +34,10 @@ pub(crate) struct Options {
     #[arg(long, value_delimiter = ',', num_args = 0..)]
     #[arg(default_value = "redis,redis-wait,postgres,etcd")]
     against: Vec<Opponent>,
+    /// Measure the lockd and lockc in this directory. Those that `cargo bench` builds have the
+    /// features of the tests, such as Tokio's pausable clock
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
     /// Also compare with the lockd and lockc in this directory
     #[arg(long, value_name = "DIR")]
     baseline: Option<PathBuf>,
@@ -43,6 +47,16 @@ pub(crate) struct Options {
     /// How long to measure in each round, after a warm-up of a third of that
     #[arg(long, value_parser = round, default_value = "2s")]
     duration: Duration,
+}
+
+impl Options {
+    fn plan(&self, engine: Engine) -> Plan {
+        let mut plan = Plan::new(engine);
+        if let Some(programs) = &self.programs {
+            plan.programs.clone_from(programs);
+        }
+        plan
+    }
 }
 
 fn round(text: &str) -> Result<Duration, &'static str> {
@@ -103,12 +117,13 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
     let measured = common.scale(options.duration, Duration::from_millis(500));
     let warm_up = measured / 3;
     let span = Span { warm_up, measured };
-    let floor = System::Rival(Rival::floor().await);
+    let clients = build_rust_clients(common.test);
+    let floor = System::Rival(Rival::floor(&clients).await);
     let mut ratios = Vec::new();
     let mut bars = Vec::new();
     let mut noise = 1.0_f64;
     for engine in &common.engine {
-        let systems = start(*engine, options).await;
+        let systems = start(*engine, options, &clients).await;
         println!(
             "| load | system | calls/s | p50, us | p99, us | longest, us \
              | server CPU per call, us | client CPU per call, us |\n{}|",
@@ -174,21 +189,23 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
 }
 
 /// Starts the engine, which comes first, and what it is compared with.
-async fn start(engine: Engine, options: &Options) -> Vec<(String, System)> {
-    let mut systems = vec![(name(&engine), System::ours(Plan::new(engine)).await)];
+async fn start(engine: Engine, options: &Options, clients: &Path) -> Vec<(String, System)> {
+    let mut systems = vec![(name(&engine), System::ours(options.plan(engine)).await)];
     for opponent in &options.against {
         let started = match (opponent, engine) {
-            (Opponent::Redis, Engine::Pair) => Rival::redis(0).await.map(System::Rival),
-            (Opponent::RedisWait, Engine::Pair) => Rival::redis(1).await.map(System::Rival),
-            (Opponent::Postgres, Engine::Pair) => Rival::postgres().await.map(System::Rival),
+            (Opponent::Redis, Engine::Pair) => Rival::redis(clients, 0).await.map(System::Rival),
+            (Opponent::RedisWait, Engine::Pair) => {
+                Rival::redis(clients, 1).await.map(System::Rival)
+            }
+            (Opponent::Postgres, Engine::Pair) => Rival::postgres(clients).await.map(System::Rival),
             (Opponent::Polling, Engine::Pair) => {
-                let mut plan = Plan::new(engine);
+                let mut plan = options.plan(engine);
                 plan.options.push("--busy-poll=500us".to_owned());
                 Ok(System::ours(plan).await)
             }
             (Opponent::Etcd, Engine::Cluster) => Rival::etcd().await.map(System::Rival),
             (Opponent::Tls, _) => {
-                let mut plan = Plan::new(engine);
+                let mut plan = options.plan(engine);
                 plan.has_tls = true;
                 Ok(System::ours(plan).await)
             }
@@ -200,7 +217,7 @@ async fn start(engine: Engine, options: &Options) -> Vec<(String, System)> {
         }
     }
     if let Some(programs) = &options.baseline {
-        let mut plan = Plan::new(engine);
+        let mut plan = options.plan(engine);
         plan.programs.clone_from(programs);
         systems.push(("baseline".to_owned(), System::ours(plan).await));
     }

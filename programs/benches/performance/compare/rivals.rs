@@ -44,8 +44,8 @@ pub(super) struct Rival {
 
 impl Rival {
     /// Starts the two processes that only pass messages.
-    pub(super) async fn floor() -> Self {
-        let mut floor = Self::new(Kind::Floor, build_rust_clients(), 2);
+    pub(super) async fn floor(clients: &Path) -> Self {
+        let mut floor = Self::new(Kind::Floor, clients.to_owned(), 2);
         let backup = floor.ports[1].addr().to_string();
         floor.start(command(&floor.client).args(["floor-backup", &backup]));
         floor.wait_for_log(0, "listening").await;
@@ -55,7 +55,7 @@ impl Rival {
     }
 
     /// Starts Debian's PostgreSQL, or returns what is not installed.
-    pub(super) async fn postgres() -> Result<Self, String> {
+    pub(super) async fn postgres(clients: &Path) -> Result<Self, String> {
         let versions = fs::read_dir(POSTGRES).into_iter().flatten().flatten();
         let programs = versions.map(|version| version.path().join("bin"));
         let programs = programs.filter(|it| it.join("initdb").exists()).max();
@@ -69,7 +69,7 @@ impl Rival {
             command
         };
         println!("{}", output(program("postgres").arg("--version"))?);
-        let mut postgres = Self::new(Kind::Postgres, build_rust_clients(), 1);
+        let mut postgres = Self::new(Kind::Postgres, clients.to_owned(), 1);
         // That user may not reach the build's directory, and advisory locks write nothing.
         postgres.directory = TempDir::new().expect("a directory");
         let directory = postgres.directory.path();
@@ -86,10 +86,10 @@ impl Rival {
     }
 
     /// Starts Redis without persistence, or returns what is not installed.
-    pub(super) async fn redis(replicas: usize) -> Result<Self, String> {
+    pub(super) async fn redis(clients: &Path, replicas: usize) -> Result<Self, String> {
         print_version("redis-server")?;
         let kind = [Kind::Redis, Kind::RedisWait][replicas];
-        let mut redis = Self::new(kind, build_rust_clients(), 1 + replicas);
+        let mut redis = Self::new(kind, clients.to_owned(), 1 + replicas);
         let ports: Vec<_> = redis.ports.iter().map(|it| port(it.addr())).collect();
         for (index, port) in ports.iter().enumerate() {
             let mut server = command("redis-server");
@@ -214,13 +214,13 @@ fn print_version(program: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn build_rust_clients() -> PathBuf {
+pub(super) fn build_rust_clients(is_test: bool) -> PathBuf {
     let target = Path::new(SCRATCH).join("rivals");
     let mut cargo = command(env!("CARGO"));
     cargo.current_dir(Path::new(SOURCES).join("rivals"));
     cargo.args(["build", "--quiet", "--locked", "--target-dir"]);
     cargo.arg(&target);
-    let profile = if cfg!(debug_assertions) {
+    let profile = if is_test {
         "debug"
     } else {
         cargo.arg("--release");
