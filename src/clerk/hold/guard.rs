@@ -31,8 +31,8 @@ use crate::types::{LockName, LockValue, Retention, Seq, SessionId, Token};
 ///
 /// - with its session: if no server could be reached for a lease, if the servers lost their state,
 ///   or if the clerk was closed;
-/// - alone: if the lock was broken, if its [`at_most`](crate::clerk::LockRequest::at_most) limit has
-///   ended, or if the servers were partitioned and kept a state without this grant.
+/// - alone: if the lock was broken, if its [`at_most`](crate::clerk::LockRequest::at_most) limit
+///   has ended, or if the servers were partitioned and kept a state without this grant.
 ///
 /// Then others may hold the lock. So a task that works under it watches [`lost`](Self::lost). Even
 /// that comes too late for a process that was suspended, together with its machine's clock. If two
@@ -40,8 +40,9 @@ use crate::types::{LockName, LockValue, Retention, Seq, SessionId, Token};
 /// refuses tokens lower than one it has seen: see [`fencing`](crate::fencing).
 ///
 /// A holder that computes for long, or blocks its thread, keeps the lock (see
-/// [`Clerk`](crate::clerk::Clerk)); it can check [`state`](Self::state) meanwhile. So does a holder that
-/// hangs, unless it has such a limit: a lease ends only for a process that is stopped or cut off.
+/// [`Clerk`](crate::clerk::Clerk)); it can check [`state`](Self::state) meanwhile. So does a holder
+/// that hangs, unless it has such a limit: a lease ends only for a process that is stopped or cut
+/// off.
 #[derive(Debug)]
 #[must_use = "a guard that is dropped releases its lock"]
 pub struct LockGuard {
@@ -86,7 +87,8 @@ impl LockGuard {
     }
 
     /// Until when the lock is certainly held, unless it is broken, or lost when a partition heals.
-    /// Each renewal extends this time, up to the [`at_most`](crate::clerk::LockRequest::at_most) limit.
+    /// Each renewal extends this time, up to the [`at_most`](crate::clerk::LockRequest::at_most)
+    /// limit.
     #[must_use]
     pub fn safe_until(&self) -> Instant {
         self.acquisition.safe_until().into_std()
@@ -168,9 +170,9 @@ impl LockGuard {
     /// so time without one does not count. A failover adds at most a minute, and a planned handover
     /// at most a second.
     ///
-    /// For a job that must run once a period, use [`Clerk::once_per`](crate::clerk::Clerk::once_per). A
-    /// retention does that only if `time` is above the lateness of any candidate, and below the
-    /// period less that lateness.
+    /// For a job that must run once a period, use
+    /// [`Clerk::once_per`](crate::clerk::Clerk::once_per). A retention does that only if `time` is
+    /// above the lateness of any candidate, and below the period less that lateness.
     ///
     /// # Errors
     ///

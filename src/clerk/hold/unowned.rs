@@ -1,7 +1,8 @@
 //! Unowned locks: `lock` and `unlock`, from the public method to the numbered request.
 //!
-//! [`Shared::execute_in_session`] gives a call its sequence number, once. [`call`](crate::clerk::call)
-//! then sends that same request to one server after another until it has a reply.
+//! [`Shared::execute_in_session`] gives a call its sequence number, once.
+//! [`call`](crate::clerk::call) then sends that same request to one server after another until it
+//! has a reply.
 //!
 //! The servers can lose the session: it expired while the clerk was cut off, or the pair lost its
 //! state. The recorded results are lost with it. So a call that was certainly not executed starts

@@ -131,8 +131,8 @@ impl LeasedSession {
         self.change(servers, move |id| Request::Release { id, acquired })
     }
 
-    /// Whether a call would be sent at once. Any other call is [driven](super::call::driven) as a whole,
-    /// or it could be handed a permit while nobody polls it.
+    /// Whether a call would be sent at once. Any other call is [driven](super::call::driven) as a
+    /// whole, or it could be handed a permit while nobody polls it.
     fn is_ready(&self) -> bool {
         self.shared.servers.has_permit() && self.opened.has_number()
     }

@@ -1,8 +1,8 @@
 //! Locks that outlive the process that acquired them.
 //!
-//! A [`Ticket`] is the secret of an ordinary [session](crate::clerk::session) with one lock. The request
-//! acquires a guard in that session, and detaches it. Until then nobody else knows the session, so
-//! a request that fails or is cancelled closes it.
+//! A [`Ticket`] is the secret of an ordinary [session](crate::clerk::session) with one lock. The
+//! request acquires a guard in that session, and detaches it. Until then nobody else knows the
+//! session, so a request that fails or is cancelled closes it.
 //!
 //! Afterwards any number of processes may act for it at once. Reading its holdings renews the
 //! lease, and closing it releases the lock. Both are idempotent, need no other session, and cannot
