@@ -20,7 +20,12 @@ pub(super) fn kept(history: &History, it: &Attempt) -> Option<Finding> {
     if !has_lost || history.first_break(it).is_some() {
         return None;
     }
-    let noticed = if it.was_told { it.ended } else { it.finished }?;
+    let was_told_of_loss = it.was_told && !is_cancelled_command(it);
+    let noticed = if was_told_of_loss {
+        it.ended
+    } else {
+        it.finished
+    }?;
     if at_most(it).is_some_and(|limit| noticed >= it.asked + limit) {
         return None;
     }
@@ -32,8 +37,7 @@ pub(super) fn kept(history: &History, it: &Attempt) -> Option<Finding> {
 /// A loss reaches the work, and is never reported as a success.
 pub(super) fn told(history: &History, it: &Attempt) -> Option<Finding> {
     let finding = |what| Finding::new("told", what, &[it]);
-    let is_cancelled_command = it.is_command() && it.request.cancel_ms.is_some();
-    if it.was_told && it.is_done() && !is_cancelled_command {
+    if it.was_told && it.is_done() && !is_cancelled_command(it) {
         return Some(finding("a loss was reported as a success"));
     }
     let held = it.held?;
@@ -91,6 +95,10 @@ pub(super) fn nothing_left(history: &History) -> Vec<Finding> {
     findings
         .map(|it| it.inconclusive_if(history.has_service_stalled(last)))
         .collect()
+}
+
+fn is_cancelled_command(it: &Attempt) -> bool {
+    it.is_command() && it.request.cancel_ms.is_some()
 }
 
 fn at_most(it: &Attempt) -> Option<Duration> {

@@ -207,6 +207,13 @@ fn a_limit_ends_a_grant_neither_early_nor_late() {
     let limited = |held| work(ONE, 1, 0, held).asking(|it| it.at_most_ms = Some(500));
     history([limited(400).lost_at(499)]).breaks("kept");
     history([limited(400).lost_at(500)]).passes();
+    let signalled = || Attempt {
+        client: COMMAND,
+        finished: Some(Duration::from_millis(500)),
+        ..limited(400).lost_at(499)
+    };
+    history([signalled()]).breaks("kept");
+    history([signalled().asking(|it| it.cancel_ms = Some(490))]).passes();
     history([limited(501)]).breaks("told");
     let hung = || {
         limited(0)
