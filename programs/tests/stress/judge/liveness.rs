@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::Finding;
-use crate::history::{Attempt, Comparison, History, Round, Span};
+use crate::history::{Attempt, Comparison, Effect, History, Round, Span};
 use crate::protocol::{LEASE, Outcome};
-use crate::ways::Way;
+use crate::ways::{Language, Way};
 
 /// The 3 s by which a request may exceed its time limit, and 2 s for the scheduler.
 const OVERRUN: Duration = Duration::from_secs(5);
@@ -26,14 +26,24 @@ pub(super) fn on_time(history: &History, it: &Attempt) -> Option<Finding> {
     );
     let refused = it.finished.filter(|_| was_refused);
     let span = Span::new(it.asked, it.began.or(refused)?);
-    // Resuming a ticket is a second call, which the limit does not cover.
-    let is_exempt = it.request.way == Way::Ticket || history.is_unresponsive(it.client, span)
-// `--wait` limits only the time in the queue, and each call has its own `--timeout`.
-|| (it.is_command() && history.is_disturbed(it.client, span));
+    let is_exempt = history.is_unresponsive(it.client, span) || is_exception(history, it, span);
     (span.length() > limit + OVERRUN && !is_exempt).then(|| {
         let finding = Finding::new("on time", "a wait outlasted its time limit", &[it]);
         finding.inconclusive_if(history.has_machine_stalled(span))
     })
+}
+
+/// Whether the request has waited for something that its time limit does not cover.
+fn is_exception(history: &History, it: &Attempt, span: Span) -> bool {
+    match it.client.language {
+        // Resuming a ticket is a second call.
+        _ if it.request.way == Way::Ticket => true,
+        // `--wait` limits only the time in the queue, and each call has its own `--timeout`.
+        Language::Lockc => history.is_disturbed(it.client, span),
+        // `timeout=0` limits only silence, and servers with slow disks still answer reads.
+        Language::Python => it.request.wait_ms == Some(0) && history.has(Effect::Degraded, span),
+        Language::Rust | Language::Node => false,
+    }
 }
 
 /// Each request ends, with a result that the manual names.

@@ -266,6 +266,14 @@ fn a_wait_ends_on_time_even_without_servers() {
     command.attempts[0].client = COMMAND;
     command.breaks("on time");
     command.with(Effect::Degraded, 0, 3_000).passes();
+    let python_try = || {
+        let mut tried = wait(0, 6_001).asking(|it| it.wait_ms = Some(0));
+        tried.client.language = Language::Python;
+        history([tried])
+    };
+    let cut = Effect::Disconnected(python_try().attempts[0].client);
+    python_try().with(cut, 0, 9_000).breaks("on time");
+    python_try().with(Effect::Degraded, 0, 3_000).passes();
     let mut with_a_slow_read = waited(6_001);
     with_a_slow_read.controls.reads.push(span(0, 3_000));
     with_a_slow_read.has_no_verdict();
