@@ -122,7 +122,7 @@ fn a_job_runs_again_only_if_its_success_could_not_be_recorded() {
         .passes();
     twice(Outcome::Killed).passes();
     history([first().cut_short(), second()]).passes();
-    history([first(), second().asking(|it| it.key = "next".to_owned())]).passes();
+    history([first(), second().asking(|it| it.key = "next".into())]).passes();
 }
 
 fn a_job_is_skipped_only_after_a_success() {
