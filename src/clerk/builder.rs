@@ -131,8 +131,8 @@ impl ClerkBuilder {
         self
     }
 
-    /// Sets how long the clerk's owned locks stay held when the servers hear nothing of it: from
-    /// 100 milliseconds to an hour. Default: 10 s.
+    /// Sets how long the clerk's owned locks stay held without a renewal: from 100 milliseconds to
+    /// an hour. Default: 10 s.
     ///
     /// Too low, and a holder that is slow, or cut off during a failover, loses its locks; too high,
     /// and the locks of a crashed holder stay held for that long.

@@ -53,7 +53,7 @@ pub(super) use self::time_limit::{TimeLimit, clamp};
 use crate::service::{Answer, Request};
 use crate::types::{ClientId, SessionId};
 
-/// Converts an answer to the type that its request has. The connection has checked that.
+/// Converts an answer to the type that its request has. The connection has checked the type.
 pub(super) fn typed<T: TryFrom<Answer>>(answer: Answer) -> T {
     let typed = T::try_from(answer).ok();
     typed.expect("a connection passes on only an answer that fits its request")
@@ -65,7 +65,8 @@ impl ServerList {
     ///
     /// # Cancel safety
     ///
-    /// Safe; but the request may be executed, or may have been. So are the methods below.
+    /// Safe; but the request may be executed, or may have been. The same holds for the methods
+    /// below.
     pub(super) async fn ask(
         self: &Arc<Self>,
         request: &Request,
@@ -100,7 +101,8 @@ impl ServerList {
         session: SessionId,
         limit: TimeLimit,
     ) -> Result<(), AskError> {
-        // The closing of a session may outlast that of its clerk, which leaves no connection.
+        // A session may still be closing after its clerk has closed all connections. The request
+        // then goes over new connections.
         let reconnected = self.is_disconnected().then(|| self.successor.of(self));
         let servers = reconnected.as_ref().unwrap_or(self);
         let request = Request::CloseSession { client, session };

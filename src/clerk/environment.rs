@@ -88,7 +88,8 @@ impl<F: Fn(&'static str) -> Option<OsString>> Environment<F> {
         if let Some(name) = self.parsed("LOCK_SESSION_NAME", str::parse::<SessionName>)? {
             builder = builder.name(name.as_str());
         }
-        // `lockc run` sets a number. Any other value is another program's, such as an HTTP session.
+        // `lockc run` sets a number. Any other value is ignored, because it belongs to another
+        // program, and may name an HTTP session.
         if let Ok(Some(outer)) = self.parsed("LOCK_SESSION", str::parse) {
             builder = builder.inside(SessionId(outer));
         }
@@ -102,7 +103,7 @@ impl<F: Fn(&'static str) -> Option<OsString>> Environment<F> {
         Ok(builder)
     }
 
-    /// Unit files and shells leave an empty variable if a value is missing.
+    /// Treats an empty variable as unset: unit files and shells leave one if a value is missing.
     fn value(&self, name: &'static str) -> Option<OsString> {
         self.0(name).filter(|value| !value.is_empty())
     }
@@ -155,7 +156,8 @@ fn variable_of(error: &TlsError, files: [FileSetting<'_>; 4]) -> &'static str {
     let (Unreadable { path, .. } | Exposed { path } | Invalid { path, .. }) = error;
     let set = files.into_iter();
     let set = set.filter_map(|(name, file)| Some((name, file?)));
-    // An error omits a path that does not exist if it may be the secret itself.
+    // The error omits a nonexistent path that may be the secret itself. So if no path matches the
+    // error, a variable whose file does not exist is chosen.
     let likeliest = set.min_by_key(|(_, file)| (file != path, file.exists()));
     likeliest.expect("a file was read").0
 }

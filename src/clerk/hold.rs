@@ -3,7 +3,8 @@
 //! Each way to own a lock makes its requests through [`acquire`], and gets a [`guard`]. So all of
 //! them renew, lose and release their locks alike. Only an [`unowned`] lock has no guard.
 
-// `Clerk` has methods in each of these. Its documentation shows them in this order.
+// `Clerk` has methods in each of these modules. Rustdoc lists the methods in the order of the
+// modules.
 pub(super) mod request;
 
 pub(super) mod all;

@@ -254,7 +254,8 @@ impl Clerk {
         loop {
             let locks = self.list("").await?;
             if locks.iter().all(|lock| lock.name != name) {
-                // It is free, or the client may not look at it, which is an error here.
+                // A lock that is not listed is free, or the client has no read access to it. In the
+                // second case, `show` returns the error.
                 self.show(&name).await?;
             }
             let graph = WaitGraph::new(&locks, &name);

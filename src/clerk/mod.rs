@@ -17,10 +17,11 @@
 //! A clerk that is dropped closes its sessions in the background, once its guards are gone as well.
 //! [`Clerk::close`] waits for that.
 
-// The clerk has three layers: the ways to `hold` a lock, the `session` that keeps their lease, and
-// the `call`s and connections below both.
+// The clerk has three layers: `hold` has the ways to hold a lock, `session` keeps the lease of the
+// locks, and `call` has the calls and connections below both.
 //
-// `Clerk` has methods in the first four modules. Its documentation shows them in this order.
+// `Clerk` has methods in the first four modules. Rustdoc lists the methods in the order of the
+// modules.
 mod builder;
 mod environment;
 mod hold;
@@ -108,7 +109,7 @@ impl Clerk {
     #[doc(hidden)]
     pub async fn await_releases(&self, name: &LockName) {
         let mut limit = call::TimeLimit::new(self.shared.timeout);
-        // The releases go on in the background.
+        // A timeout is ignored, because the releases continue in the background.
         let _ = self.shared.released(name, &mut limit).await;
     }
 
@@ -153,7 +154,7 @@ impl Clerk {
             self.shared.servers.disconnect();
             drop(self);
         });
-        // It fails only with its runtime, and then the sessions expire.
+        // The task fails only if its runtime shuts down, and then the sessions expire.
         let _ = closing.await;
     }
 

@@ -51,7 +51,8 @@ pub(super) struct Shared {
     pub(super) runtime: Handle,
     /// Limits the long polls of watches and observers, so that renewals have room.
     pub(super) watches: Semaphore,
-    /// Leaves half of those to watches. Further requests for tickets learn of a grant by a renewal.
+    /// Limits the long polls of requests for tickets, so that half of `watches` is left. Further
+    /// requests for tickets learn of a grant by a renewal.
     pub(super) ticket_polls: Semaphore,
     /// The session without a lease.
     pub(super) session: SingleFlight<OpenSession, AskError>,
@@ -226,13 +227,15 @@ impl Shared {
                 self.in_task(open(begun), begun.deadline)
             }));
             let opened = match timeout_at(limit.deadline, &mut opening).await {
-                // The task has the same deadline, and its error says what it has tried.
+                // The task that this call has started has the same deadline. The call waits for the
+                // task's error, which lists the attempts.
                 Err(_) if is_ours.load(SeqCst) => Ok(opening.await),
                 opened => opened,
             };
             limit.resume(None);
             match opened {
-                // Another call opened it, with an earlier deadline.
+                // Another call started the attempt with an earlier deadline. This call still has
+                // time, and tries again.
                 Ok(Err(AskError::Unanswered(_)))
                     if limit.now < limit.deadline && !self.is_closed() => {}
                 Ok(opened) => return opened.map_err(AskError::before_the_call),
@@ -290,7 +293,8 @@ impl Shared {
         if !matches!(opened, Err(AskError::Overloaded(_))) {
             return opened;
         }
-        // Otherwise clerks that fill the servers by connecting would keep each other out.
+        // The servers are full, so the clerk retries once its unused session is closed. Otherwise
+        // clerks that fill the session limit just by connecting would keep each other out.
         let _ = closed.await;
         limit.resume(None);
         open(limit).await
@@ -328,7 +332,7 @@ impl Shared {
         if let Err(AskError::Refused(Refusal::UnknownSession, _)) = asked {
             tracing::info!(session = %session.id, "the servers have lost the session");
             session.is_lost.store(true, SeqCst);
-            // If this fails, the next call opens one.
+            // If opening a new session fails here, the next call opens the session.
             let _ = self.unleased(&mut limit).await;
         }
     }

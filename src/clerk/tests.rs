@@ -112,7 +112,7 @@ impl Pair {
 #[derive(Debug)]
 struct Distant {
     network: MemoryNetwork,
-    /// By the address, and the number of earlier dials.
+    /// The delay of a dial, given its address and the number of earlier dials.
     delay: fn(&str, usize) -> Duration,
     dials: Mutex<Vec<String>>,
 }
@@ -145,7 +145,7 @@ impl Network for Distant {
     }
 }
 
-/// What `work` gives, and how long it took. Fails if that is for ever.
+/// Returns the output of `work`, and how long it took. Panics if `work` does not finish.
 async fn timed<T>(work: impl Future<Output = T>) -> (T, Duration) {
     let start = Instant::now();
     let done = timeout(Duration::from_hours(24), work).await;

@@ -21,12 +21,12 @@ use super::{AskError, CallPermit, TimeLimit};
 /// the callers that give up, and must not starve.
 const MAX_DEFERRALS: u32 = 2;
 
-/// A request for a lock, from its wait for a permit until its answer. If it is dropped before, its
-/// caller has given up.
+/// A request for a lock, from its wait for a permit until its answer. An entry that is dropped
+/// before the answer shows that the caller has given up.
 #[derive(Debug)]
 pub(in crate::clerk) struct BacklogEntry<'a> {
     servers: &'a Arc<ServerList>,
-    /// None unless it had to wait, and is not answered yet.
+    /// When the request began to wait. None if it did not have to wait, or has been answered.
     since: Option<Instant>,
 }
 

@@ -33,7 +33,7 @@ impl ServerList {
             return Err(AttemptError::NotSent("the clerk is closed".to_owned()));
         }
         let live = server.connect().await?;
-        // A server without a cluster executes nothing.
+        // A server that has not joined a cluster executes nothing, so it needs no check.
         let Some(cluster) = live.cluster else {
             return Ok(live);
         };

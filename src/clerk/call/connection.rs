@@ -197,7 +197,8 @@ impl Connection {
             match (&state.live, &state.dial) {
                 (Some(live), _) if live.is_open() => return Ok(live.clone()),
                 (_, Some((until, Some(error)))) if now < *until => return Err(error.clone()),
-                // A dial may also have ended with its runtime.
+                // The set of dials is checked too, because a dial whose runtime has shut down ends
+                // without a result.
                 (_, Some((until, None))) if now < *until && !state.dials.is_empty() => *until,
                 _ => self.begin_dial(&mut state, now),
             }
@@ -220,7 +221,7 @@ impl Connection {
         self.open().is_some()
     }
 
-    /// Returns when the dial is overdue.
+    /// Starts a dial, and returns the time at which it becomes overdue.
     fn begin_dial(self: &Arc<Self>, state: &mut State, now: Instant) -> Instant {
         let Dialer { network, purpose } = self.dialer.clone();
         let addr = self.addr.clone();
@@ -239,7 +240,8 @@ impl Connection {
                 });
             }
         });
-        // A thundering herd, at startup or at an advertised address, queues for handshakes.
+        // At startup or at an advertised address, many clients dial at once (a thundering herd),
+        // and their handshakes queue at the server. So such a dial gets more time.
         let is_first = state.live.is_none();
         let expects_slow_dial =
             self.advertised_by.is_some() || (is_first && self.expects_slow_dial);
@@ -259,9 +261,10 @@ impl Connection {
         match dialled {
             _ if state.live.as_ref().is_some_and(|it| it.is_open()) => state.dial = None,
             Ok(live) => {
-                // Otherwise a late reply would revive the old connection beside the new one.
+                // The old connection is marked broken, or a late reply would make it usable again
+                // beside the new connection.
                 state.live.as_ref().inspect(|old| old.mark_broken());
-                // A dial takes at least two round trips.
+                // A dial takes at least two round trips, so half of its time estimates the latency.
                 state.slow = Some((now, live.dial_time / 2));
                 state.live = Some(live);
                 state.dial = None;
@@ -290,7 +293,8 @@ impl Live {
         cluster: Option<ClusterId>,
         begun: Instant,
     ) -> Arc<Self> {
-        // A server refuses calls beyond its limit for one connection, so they wait here.
+        // A server refuses calls beyond its limit for one connection, so the batcher queues the
+        // excess calls.
         let (batcher, running) = Batcher::over(stream, version, CALLS_PER_CONNECTION);
         tokio::spawn(running.map(|ended| tracing::debug!(?ended, "a connection has ended")));
         Arc::new(Self {
@@ -335,8 +339,9 @@ impl Live {
             Request::OpenSession { client, .. } => {
                 Box::pin(open_session(&self.batcher, *client, request, until(ends))).await
             }
-            // In a batch, a keepalive would wait for the other requests' disk writes. A relaying
-            // server still batches keepalives, as it carries a whole fleet after a failover.
+            // A keepalive is sent alone, because in a batch it would wait for the other requests'
+            // disk writes. A relaying server still batches keepalives, because it carries the
+            // renewals of a whole fleet after a failover.
             Request::KeepAlive { .. } => {
                 Box::pin(self.batcher.ask_alone(request.clone(), until(ends))).await
             }
@@ -403,8 +408,8 @@ impl Live {
 
 /// The context of a request that its caller drops at `end`.
 ///
-/// The deadline is a little later, because it is by the system's clock. That clock goes on while a
-/// test or a simulation, on a busy machine, does not.
+/// The deadline is a little later, because tarpc measures it by the system's clock. On a busy
+/// machine, that clock advances while the clock of a test or a simulation stands still.
 fn until(end: Instant) -> context::Context {
     let remaining = end.saturating_duration_since(Instant::now()) + DEADLINE_SLACK;
     let mut context = context::current();

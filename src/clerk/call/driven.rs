@@ -31,7 +31,8 @@ use crate::config::DRIVE_AFTER;
 #[must_use = "the work ends when this is dropped"]
 pub(in crate::clerk) struct Driven<F: Future>(Arc<Slot<F>>);
 
-/// Once the work has a task, this is its waker, which wakes both pollers.
+/// The shared state of the work. Once the work has a task, the slot is also the work's waker, and
+/// wakes both pollers.
 struct Slot<F: Future> {
     state: Mutex<State<F>>,
     owner: AtomicWaker,
@@ -100,13 +101,14 @@ fn drive_soon(runtime: &Handle, call: Arc<dyn Drive>) {
         let mut calls = locked(recent);
         let untimed = calls.is_none().then(|| recent.clone());
         let calls = calls.get_or_insert_default();
-        // The memory of a call that is over is still in the cache for the next one.
+        // A finished call is freed here, so that the next call can reuse its memory while that
+        // memory is still in the CPU cache.
         calls.pop_front_if(|oldest| Arc::strong_count(oldest) == 1);
         calls.extend(call.take());
         untimed
     });
     if let Some(call) = call {
-        // The thread is ending, and its list is gone.
+        // The thread is exiting and its thread-local list is gone, so the call gets a task at once.
         call.drive(runtime);
     } else if let Ok(Some(recent)) = untimed {
         runtime.spawn(async move {
@@ -117,7 +119,8 @@ fn drive_soon(runtime: &Handle, call: Arc<dyn Drive>) {
                 call.drive(&runtime);
             }
         });
-        // No other worker steals the task that a worker has spawned last, and this one may block.
+        // Tokio keeps a worker's newest task in a LIFO slot, from which no other worker steals. The
+        // current worker may block, so an empty task pushes the timer task out of that slot.
         runtime.spawn(async {});
     }
 }

@@ -116,7 +116,8 @@ impl<'a> Failover<'a> {
             let is_refused = self.overload().is_some_and(is_final);
             let is_closed = !self.policy.is_renewal() && self.servers.is_disconnected();
             let is_futile = is_refused || is_closed;
-            // A futile request still awaits its sent attempts, or its outcome would be unknown.
+            // Even if retries are futile, the attempts that were sent are still awaited. Otherwise
+            // the outcome of the request would be unknown.
             if now >= deadline || (is_futile && !self.is_sent()) {
                 return Err(self.failed(now));
             }
@@ -141,7 +142,7 @@ impl<'a> Failover<'a> {
         }
     }
 
-    /// The clerk may have discovered servers since the request began.
+    /// Adds a track for each server. The clerk may have discovered some since the request began.
     fn track_all(&mut self) {
         for server in self.servers.all() {
             self.track(&server);
@@ -203,7 +204,9 @@ impl<'a> Failover<'a> {
                 let mut probe = at.probe;
                 let limit = at.repeat - at.probe;
                 sleep_until(probe).await;
-                // A relay may have lost the request. A renewal is overdue only when time is short.
+                // The wait is extended only while a leader answers the probes, because a relaying
+                // server may have lost the request. A renewal gets no extension, because it becomes
+                // overdue only when its lease runs short.
                 while (live.probe(limit).await).is_some_and(|it| it.role.leads() && !is_renewal) {
                     probe = Instant::now() + limit;
                     sleep_until(probe).await;
@@ -223,7 +226,8 @@ impl<'a> Failover<'a> {
     fn handle(&mut self, index: usize, event: Event<'a>) -> Result<Option<Answer>, AskError> {
         let now = Instant::now();
         match event {
-            // Another dial has won the race, and that attempt is not late yet: no hedge is due.
+            // An attempt at another server was sent during this dial, and its reply is not late
+            // yet. So no hedge is due, and the request is not sent here.
             Event::Connected(Ok(_)) if self.tracks.iter().any(|it| it.is_awaited(now)) => {
                 let track = &mut self.tracks[index];
                 track.attempt = Attempt::Idle(now);
@@ -252,7 +256,8 @@ impl<'a> Failover<'a> {
             }
             Event::Overdue(live, reply) => {
                 self.record_failure(index, AttemptError::NoAnswer, now);
-                // One late reply per server is awaited, which bounds the attempts in flight.
+                // Only the first overdue attempt at each server is still awaited, which bounds the
+                // attempts in flight.
                 if !mem::replace(&mut self.tracks[index].was_overdue, true) {
                     let late = reply.then(async move |reply| match reply {
                         Ok(_) => (index, Event::Replied(live, reply)),
@@ -277,7 +282,8 @@ impl<'a> Failover<'a> {
             let cause = cause.as_ref().map(tracing::field::display);
             tracing::info!(from = %first.addr, to = %server.addr, cause, "failed over");
         }
-        // After a refusal, another server may lead.
+        // If an earlier attempt at this server failed for a reason other than overload, the leader
+        // may have changed.
         let has_failed = (report.last.as_ref()).is_some_and(|it| it.overload().is_none());
         if has_moved || has_failed {
             let delay = jittered(self.policy.leader_search_delay());
@@ -308,12 +314,13 @@ impl<'a> Failover<'a> {
         }
         let is_outdated = matches!(error, AttemptError::Outdated(_));
         self.record_failure(index, error, retry.same_server);
-        // An outdated server fails the request for good only if no other server may support it.
+        // The error of an outdated server is final only if no other server may support the request.
         let may_answer = |track: &Track| {
             use AttemptError::{Dial, NoConnection, NotAMember, Outdated};
             match track.report.last {
                 Some(Outdated(_) | NotAMember) => false,
-                // A watch of a prefix can fall back to listings at the outdated server.
+                // A watch of a prefix does not wait for an unreachable server, because it can fall
+                // back to listings at the outdated server.
                 Some(Dial(_) | NoConnection) => {
                     !matches!(self.request, Request::Watch(it) if it.scope.has_waiters())
                 }
@@ -321,7 +328,8 @@ impl<'a> Failover<'a> {
             }
         };
         let permanent = permanent.filter(|_| !is_outdated || !self.tracks.iter().any(may_answer));
-        // TLS errors before any successful connection mean a misconfiguration: fail early.
+        // TLS errors before any successful connection mean a misconfiguration, so the request fails
+        // early.
         let is_new =
             !self.outcome_matters() && !self.tracks.iter().any(|it| it.server.was_connected());
         let report = is_new.then(|| self.report().report);
@@ -363,7 +371,8 @@ impl<'a> Failover<'a> {
     /// The exhausted resource, if overload is why the request was not executed.
     fn overload(&self) -> Option<Resource> {
         let last = || self.tracks.iter().map(|it| it.report.last.as_ref());
-        // Each server has its own limit of connections. A renewal waits for one to become free.
+        // Each server has its own connection limit, so that limit counts as overload only if the
+        // dials to all servers have failed. A renewal instead waits for a free connection slot.
         let is_shut_out = !self.policy.is_renewal()
             && last().flatten().any(AttemptError::is_connection_limit)
             && last()

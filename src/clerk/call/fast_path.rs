@@ -60,7 +60,8 @@ where
         let servers = self.permit.servers();
         let TimeLimit { now, deadline, .. } = self.limit;
         let late = RetryPolicy::call(servers.hedge_delay, deadline).first_attempt_late(now);
-        // The fast path has no timer, so nothing may be due before `Driven` polls again.
+        // The fast path has no timer. So it is used only if no hedge, probe or deadline is due
+        // before `Driven` polls the call again.
         let route = servers
             .route()
             .filter(|_| late.min(deadline) > now + DRIVE_AFTER);
@@ -79,7 +80,8 @@ where
     /// Moves the call to the slow path, with the `first` attempt if the fast path has sent one.
     fn slow(self, first: Option<(Route, Reply<'static>)>) -> Stage<F, E> {
         Stage::Slow(Box::pin(async move {
-            // The number stays incomplete until the last attempt, so the servers keep the result.
+            // The sequence number stays incomplete until the last attempt has ended, so that the
+            // servers keep the call's result.
             let servers = self.permit.servers();
             let _number = self.number;
             let first = first.or_else(|| servers.first_attempt(&self.request, &self.limit));
@@ -108,7 +110,8 @@ where
                     return Poll::Ready(Ok(Ok(answer)));
                 }
                 Poll::Ready(Err(error)) => Some(error),
-                // A second poll without a reply starts the timers. `Driven` makes one in time.
+                // A second poll without a reply moves the call to the slow path, which has the
+                // timers. `Driven` makes that poll within `DRIVE_AFTER`.
                 Poll::Pending if mem::replace(was_polled, true) => None,
                 Poll::Pending => return Poll::Pending,
             },

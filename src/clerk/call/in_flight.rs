@@ -33,7 +33,8 @@ impl ServerList {
         self.permits.available_permits() > 0
     }
 
-    /// Records progress for calls that may be queued. Other replies save reading the clock.
+    /// Records the time of a reply if other calls may be queued. Otherwise it does not read the
+    /// clock.
     pub(super) fn note_answer(&self) {
         if self.permits.available_permits() <= CALLS_IN_FLIGHT - RELEASES_IN_FLIGHT {
             *locked(&self.progress) = Some(Instant::now());

@@ -54,10 +54,11 @@ const FIRST_DISCOVERY: u32 = 2;
 /// The attempts between two requests for the members: every 2 s at the longest backoff.
 const ATTEMPTS_PER_DISCOVERY: u32 = 8;
 
-/// A round trip of up to a 20th of the lease is distance, and a longer one is a queue.
+/// A round trip of up to a 20th of the lease counts as network delay, and the rest as queueing.
 const ROUND_TRIPS_IN_LEASE: u32 = 20;
 
-/// The longest pause of a newcomer at overloaded servers. It leaves a call several attempts.
+/// The longest pause of a clerk to which overloaded servers have refused a session. It leaves a
+/// call time for several attempts.
 const MAX_ADMISSION_PAUSE: Duration = Duration::from_secs(2);
 
 /// The deadlines of one request.
@@ -225,7 +226,8 @@ impl RetryPolicy {
     pub(super) fn reply_deadlines(&self, sent: Instant, latency: Duration) -> ReplyDeadlines {
         let due = sent + self.hold;
         let probe_delay = self.probe_delay();
-        // A slow server is probably overloaded, and a fleet's hedges and probes would keep it so.
+        // A slow server is probably overloaded, and the hedges and probes of a whole fleet would
+        // keep it overloaded. So both are deferred.
         let late = due + self.grace.max(LATENCY_MARGIN * latency.min(probe_delay));
         let repeat = self.defer(due + self.attempt_timeout, late + probe_delay);
         ReplyDeadlines {
@@ -266,7 +268,8 @@ impl RetryPolicy {
             return None;
         }
         Some(match next.reach {
-            // A hedge is not worth a dial that will probably be refused, until time runs short.
+            // A full server will probably refuse the dial, so a hedge there is deferred until time
+            // runs short.
             Reach::Full => self.defer(hedge, hedge + self.attempt_timeout),
             Reach::Connected | Reach::NeedsDial => hedge,
         })
@@ -296,10 +299,12 @@ impl RenewalState {
     /// By how much the next renewal is put off, because the last one has queued.
     ///
     /// At a fixed interval, a fleet that needs 1 % more than its servers can do would queue for a
-    /// whole interval, and then all its holders would hedge. This way it renews more seldom.
+    /// whole interval, and then all its holders would hedge. With the delay, the fleet renews less
+    /// often instead.
     pub(in crate::clerk) fn delay(self) -> Duration {
         let queued = (self.last_round_trip).saturating_sub(self.lease / ROUND_TRIPS_IN_LEASE);
-        // An equally slow reply must still come before the probe.
+        // The delay is capped, so that a reply as slow as the last one still arrives before the
+        // probe is due.
         queued.min((self.lease / RENEWALS_IN_LEASE).saturating_sub(self.last_round_trip))
     }
 
@@ -328,7 +333,7 @@ impl Retry {
         grace: Duration,
     ) -> Self {
         let (same_server, any_server) = match error {
-            // The dial goes on, and the next attempt waits for it.
+            // The slow dial continues in the background, and the next attempt waits for that dial.
             AttemptError::NoConnection => (now, None),
             // The server is up, and a connection slot may become free at any moment.
             _ if error.is_connection_limit() => {
@@ -347,8 +352,8 @@ impl Retry {
     }
 }
 
-/// How long a clerk that has `waited` for a session pauses after overloaded servers have refused
-/// it.
+/// How long a clerk pauses after overloaded servers have refused it a session. It has `waited` this
+/// long so far.
 pub(in crate::clerk) fn admission_pause(waited: Duration) -> Duration {
     waited.clamp(RETRY_DELAY_MAX, MAX_ADMISSION_PAUSE)
 }

@@ -38,7 +38,7 @@ pub(in crate::clerk) struct ServerList {
     pub(in crate::clerk) hedge_delay: Duration,
     /// A permit for each call in flight.
     pub(in crate::clerk) permits: Semaphore,
-    /// After how long the last request was given up that had to wait for one of the permits.
+    /// Of the requests that had to wait for a permit, how long the last abandoned one had waited.
     pub(in crate::clerk) given_up_after: Mutex<Option<Duration>>,
     /// When a call last got a reply while other calls may have been queued.
     pub(in crate::clerk) progress: Mutex<Option<Instant>>,
@@ -94,7 +94,7 @@ impl ServerList {
         hedge_delay: Duration,
         discovers: bool,
     ) -> Arc<Self> {
-        // A single address may be a load balancer, where another dial reaches another server.
+        // A single address may be a load balancer, where a quick redial can reach another server.
         let expects_slow_dial = servers.addresses().len() > 1;
         let connect =
             |addr: &Addr| Connection::new(dialer.clone(), addr.clone(), None, expects_slow_dial);
@@ -197,7 +197,8 @@ impl ServerList {
         let keep = || AbortOnDropHandle::new(tokio::spawn(keep_spares(Arc::downgrade(self))));
         self.spares.get_or_init(keep);
         if let [only] = &self.given[..] {
-            // It may fail right after it has opened the session.
+            // The clerk asks for the members at once, because its only known server may fail right
+            // after it has opened the session.
             self.learn_from(only);
         }
     }

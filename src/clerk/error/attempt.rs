@@ -11,9 +11,9 @@ use crate::service::{Denial, Refusal, Resource};
 use crate::transport::Addr;
 use crate::types::ServerId;
 
-/// How long a clerk that has never been connected tries servers that all refuse its TLS. 2 s: it
-/// reads its files again after a second, and dials at least every second. That also tries several
-/// servers behind a load balancer.
+/// How long a clerk that has never been connected tries servers that all refuse its TLS. 2 s: the
+/// clerk rereads its TLS files after a second, and dials at least every second. That also tries
+/// several servers behind a load balancer.
 const TLS_REFUSAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why one attempt at one server brought no answer.
@@ -70,7 +70,7 @@ impl AttemptError {
         }
     }
 
-    /// Why other attempts are no use, if they are not.
+    /// Returns the reason if no further attempt can succeed.
     pub(in crate::clerk) fn permanent(&self) -> Option<Unavailable> {
         match self {
             Self::MixedClusters(clusters) => Some(Unavailable::MixedClusters(clusters.clone())),
@@ -168,8 +168,8 @@ impl AttemptReport {
     /// The error with which a clerk that has never been connected gives up `after` so long, if TLS
     /// keeps it out.
     ///
-    /// Such a clerk is misconfigured. One that was connected has had good files, so they are
-    /// probably being replaced, and it uses its whole timeout.
+    /// Such a clerk is misconfigured. A clerk that was connected before has had valid TLS files,
+    /// which are probably being replaced, so it retries for its whole timeout.
     pub(in crate::clerk) fn final_tls_refusal(self, after: Duration) -> Option<Unavailable> {
         let is_final = after >= TLS_REFUSAL_TIMEOUT && self.is_tls_refusal();
         is_final.then_some(Unavailable::Unanswered {

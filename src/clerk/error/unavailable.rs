@@ -7,7 +7,7 @@ use super::mixed::MixedClusters;
 use super::{AttemptError, AttemptReport};
 use crate::service::{Denial, Resource};
 
-/// Why the servers are of no use at the moment. The same request may succeed later, unless the
+/// Why the servers are unavailable at the moment. The same request may succeed later, unless the
 /// reason [is permanent](Self::is_permanent).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -21,8 +21,8 @@ pub enum Unavailable {
     },
     /// The servers are at a limit. The operation has not happened.
     ///
-    /// Most limits do not pass by waiting, so this is returned at once. Those of calls do pass: for
-    /// them, it is returned after most of the timeout.
+    /// Waiting does not help with most limits, so this error is returned at once. The limits on
+    /// calls do clear, so for those the error is returned after most of the timeout.
     Overloaded {
         /// How long the clerk tried.
         after: Duration,
@@ -63,7 +63,7 @@ impl Unavailable {
         matches!(self, Self::Unanswered { attempts, .. } if attempts.is_tls_refusal())
     }
 
-    /// Whether the servers are down or busy, rather than unwilling.
+    /// Whether the servers are down or busy, rather than rejecting this client or its request.
     #[doc(hidden)]
     #[must_use]
     pub fn is_outage(&self) -> bool {
@@ -73,12 +73,12 @@ impl Unavailable {
         }
     }
 
-    /// Adds what this means for the operation.
+    /// Displays the error together with its `meaning` for the operation.
     pub(super) fn with(&self, meaning: &'static str) -> impl Display {
         fmt::from_fn(move |f| self.fmt_with(meaning, f))
     }
 
-    /// The meaning stands before the attempts, which may be long.
+    /// Writes `meaning` before the list of attempts, because that list may be long.
     fn fmt_with(&self, meaning: &str, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unanswered { attempts, .. } if attempts.is_tls_refusal() => {

@@ -47,7 +47,7 @@ pub(super) struct AcquireTerms {
     pub(super) mode: Option<LockMode>,
     /// How long to wait in all; none for no limit.
     pub(super) timeout: Option<Duration>,
-    /// Whether that also limits the wait for the servers' reply.
+    /// Whether `timeout` also limits the wait for the servers' reply.
     pub(super) limits_reply: bool,
     /// How long the lock may be held; none for no limit.
     pub(super) at_most: Option<Duration>,
@@ -108,7 +108,7 @@ pub(super) struct TimedRequest {
     pub(super) attributes: AcquireAttributes,
     pub(super) limit: Option<TimeLimit>,
     limits_reply: bool,
-    /// The task that has made the request. Another one may drive it.
+    /// The task that has made the request. Another task may drive the request.
     caller: Option<task::Id>,
     /// The lease of a ticket, which gets a session of its own; none for a guard.
     ticket: Option<Lease>,
@@ -141,7 +141,7 @@ impl TimedRequest {
     ///
     /// Safe: a lock or queue entry that it has is released in the background.
     pub(super) async fn acquire(&self, name: &LockName) -> Result<LockGuard, AcquireError> {
-        // Servers do not answer a request that waits with `Held`.
+        // The guard is always there, because the servers never reply `Held` to a waiting request.
         self.guard(name, true).await?.ok_or(AcquireError::Ended)
     }
 
@@ -162,7 +162,7 @@ impl TimedRequest {
     ) -> Result<Option<LockGuard>, AcquireError> {
         let span = tracing::info_span!("acquire", ?name, token = Empty, wait = Empty);
         let begun = (!span.is_disabled()).then(Instant::now);
-        // Pinned first, so that the large future is not copied.
+        // The future is pinned before it is instrumented, so that the large future is not copied.
         let granted = pin!(self.granted(name, waits));
         let granted = granted.instrument(span.clone()).await?;
         Ok(granted.map(|(pending, token)| {
@@ -185,7 +185,8 @@ impl TimedRequest {
             let ready = self.clerk.sessions.ready(name, limit.now);
             let ready = ready.filter(|_| self.ticket.is_none());
             let place = ready.is_none().then(|| shared.order.join(name));
-            // A waiter with a time limit has to leave the queue even if nobody polls it.
+            // A waiter with a time limit must leave the queue even if nobody polls its future, so
+            // such a waiter needs a driven round.
             let is_plain = !waits || self.limit.is_none();
             let round = if let Some(session) = ready.filter(|_| is_plain) {
                 self.round(session, name, waits, None, limit).await?
@@ -216,7 +217,7 @@ impl TimedRequest {
             request.round(session, &name, waits, place, limit).await
         });
         match round.await? {
-            // The grant may have waited for this poll for longer than a lease.
+            // The caller may not have polled for longer than a lease, so the grant may be lost.
             Round::Granted(grant) => match grant.0.loss() {
                 None => Ok(Round::Granted(grant)),
                 Some(reason @ (LossReason::Broken | LossReason::HeldTooLong)) => Err(reason.into()),
@@ -236,7 +237,8 @@ impl TimedRequest {
         let Some(lease) = self.ticket else {
             return sessions.current(shared, limit).await;
         };
-        // That makes room at the limit of sessions.
+        // Pending releases of this lock finish first. Releasing a dropped ticket closes its
+        // session, which makes room if the servers are at their session limit.
         let released = shared.released(name, limit).await;
         released.map_err(|error| error.unavailable(limit.after))?;
         sessions.open_ticket(shared, lease, limit).await
@@ -271,14 +273,15 @@ impl TimedRequest {
         let (pending, granted) = Box::pin(self.wait_in_queue(name, pending)).await?;
         match granted {
             Ok(token) => Ok(Round::Granted((pending, token))),
-            // The servers kept a state without the queue entry.
+            // After a partition, the servers kept a state that lacks the queue entry.
             Err(LossReason::Diverged) => Ok(Round::Lost),
             Err(LossReason::SessionLost) if pending.has_lapsed() => Ok(Round::Lost),
             Err(reason) => Err(reason.into()),
         }
     }
 
-    /// None if its queue entries are tied to each other, so that no other request can use one.
+    /// Returns the terms on which another request may inherit a queue entry. None if the entries of
+    /// this request depend on each other, so that no other request can use one.
     fn entry_terms(&self) -> Option<EntryTerms> {
         let is_tied = self.alternatives.is_some() || self.shared_hold_limit.is_some();
         (!is_tied).then(|| EntryTerms {
@@ -311,9 +314,9 @@ impl TimedRequest {
         granted.map_err(|_| self.timed_out(name, limit))
     }
 
-    /// Waits until what was given up of `names` is released, as the caller may then block its
-    /// thread, start a process or exit. A failover does not hold it up: the releases go on in the
-    /// background.
+    /// Waits until the dropped grants and queue entries of `names` are released, as the caller may
+    /// then block its thread, start a process or exit. A failover does not hold it up: the releases
+    /// go on in the background.
     pub(super) async fn settle(&self, names: &[LockName]) {
         let releases = &self.clerk.shared.exit.releases;
         let over = join_all(names.iter().map(|name| releases.over(name)));

@@ -129,7 +129,7 @@ impl AnyRequest {
     pub async fn acquire(self) -> Result<LockGuard, AcquireError> {
         let (request, names) = self.begin()?;
         let guard = Driven::call(async move { any(request, &names, true).await }).await?;
-        // Servers do not answer a request that waits with `Held`.
+        // The guard is always there, because the servers never reply `Held` to a waiting request.
         guard.ok_or(AcquireError::Ended)?.unless_lost()
     }
 
@@ -171,7 +171,7 @@ impl AnyRequest {
         self,
         lease: Duration,
     ) -> Result<(Ticket, Token, LockName), AcquireError> {
-        // Servers do not answer a request that waits with `Held`.
+        // The ticket is always there, because the servers never reply `Held` to a waiting request.
         self.ticket(lease, true).await?.ok_or(AcquireError::Ended)
     }
 
@@ -246,7 +246,8 @@ async fn any(
         first_granted(request.clone(), names).await,
         request.ended_limit(),
     ) {
-        // The servers have said that all are held. The time ran out on the way into the queues.
+        // The servers have reported all locks as held, and the time ran out while the request
+        // joined the queues. So the error is a timeout, not an outage.
         (Err(AcquireError::Unavailable(Unavailable::Unanswered { .. })), Some(limit)) => {
             Err(request.timed_out(first, limit))
         }
@@ -267,7 +268,8 @@ async fn first_free(
     Ok(None)
 }
 
-/// Whether a try would fail. False if the servers do not say: then the try itself tells.
+/// Whether the lock is known to be held. False if the servers do not say, so that the caller tries
+/// to acquire it.
 async fn is_known_held(request: &TimedRequest, name: &LockName) -> Result<bool, Unavailable> {
     let shared = &request.clerk.shared;
     if shared.has_dropped(name) {
@@ -276,7 +278,8 @@ async fn is_known_held(request: &TimedRequest, name: &LockName) -> Result<bool, 
     let read = Request::IsHeld { name: name.clone() };
     let limit = request.answer_limit();
     let answer = shared.servers.ask_if_supported(&read, &limit).await;
-    // The try would wait for silent servers a second time.
+    // If the servers were silent until the deadline, the request fails here. An attempt to acquire
+    // would wait for the silent servers a second time.
     if answer.is_none() && Instant::now() >= limit.deadline {
         return Err(shared.servers.unanswered().unavailable(limit.after));
     }

@@ -2,11 +2,13 @@
 //! 2012).
 //!
 //! The tasks queue at a semaphore with one permit. The first takes an ordinary guard, and each
-//! holder leaves that guard for the next task. No task of ours watches a guard that was left. It
-//! needs none: the last task to leave the cohort drops it, whether it has held the lock or not.
+//! holder leaves that guard for the next task. No background task watches a guard that was left.
+//! None is needed: the last task to leave the cohort drops the guard, whether it has held the lock
+//! or not.
 //!
 //! The request to the servers belongs to the cohort in the same way. Under load, the first task is
-//! always the next one to time out, and it must not take the place of the process with it.
+//! always the next one to time out, and its timeout must not cost the process its place in the
+//! servers' queue.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex};
@@ -274,7 +276,7 @@ impl CohortMutex {
         });
         let result = result.await.expect("the clerk's task has panicked");
         let _finished = locked(state).request.take();
-        // The grant may have waited for this poll for longer than a lease.
+        // The caller may not have polled for longer than a lease, so the grant may be lost.
         result?.unless_lost()
     }
 
@@ -322,7 +324,8 @@ impl Drop for Member {
         let mut state = locked(&self.0.cohort.state);
         state.members -= 1;
         let unwanted = (state.members == 0).then(|| (state.left.take(), state.request.take()));
-        // Dropping a guard can wait, at the end of a runtime.
+        // The mutex is unlocked first, because dropping a guard can block while a runtime shuts
+        // down.
         drop(state);
         drop(unwanted);
     }
@@ -426,8 +429,8 @@ impl Drop for CohortGuard {
         let cohort = &self.member.0.cohort;
         // Unfinished work may have a write in flight, which only a higher token fences.
         let is_unfinished = self.drop_is_cancellation || thread::panicking();
-        // Blocking work of a task that a shutdown drops may still run, so no task of another
-        // runtime may begin. The guard keeps its lock for one more lease then.
+        // If a runtime's shutdown drops the task, the task's blocking work may still run. So the
+        // lock must not pass to a task of another runtime, and stays held for one more lease.
         if self.grant.is_some() && (is_unfinished || cohort.clerk.shared.exit.is_dropping_tasks()) {
             locked(&cohort.state).holder = None;
             self.grant = None;

@@ -159,7 +159,8 @@ impl Shared {
         {
             return Ok(done);
         }
-        // A task polls too. Otherwise a call could get a permit after its caller stopped polling.
+        // A call that has to wait is also polled by a task. Otherwise the call could be handed a
+        // permit after its caller has stopped polling, and never return the permit.
         let shared = self.clone();
         Driven::call(async move {
             loop {

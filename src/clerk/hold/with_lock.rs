@@ -394,7 +394,8 @@ async fn on_thread<G: Guards, T: Send + 'static>(
         let output = work(&held);
         let mut guards = held.into_guards();
         guards.end_work();
-        // If the caller has gone, this drops the guards, and their release needs no runtime.
+        // If the caller is gone, sending fails and drops the guards. Their locks are then released
+        // in the background, which does not need the caller's runtime.
         let _ = finish.send(Driven::call(guards.release_after_work()));
         shared.exit.wait_after_shutdown();
         Ok::<_, AcquireError>(output)
@@ -411,7 +412,7 @@ pub(super) async fn blocking<T: Send + 'static, E: From<AcquireError> + Send + '
     let span = tracing::Span::current();
     match spawn_blocking(move || span.in_scope(work)).await {
         Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
-        // A runtime that shuts down starts no thread.
+        // The task was cancelled, because a runtime that shuts down starts no blocking task.
         joined => joined.unwrap_or_else(|_| Err(AcquireError::Closed.into())),
     }
 }

@@ -81,7 +81,8 @@ impl Stream for Observation {
             match ready!(subscription.poll(cx, WatchRequest::MAX_HOLD)) {
                 Ok((Received::Pushed(Progress::Followed(steps)), _))
                     if steps.is_empty() && this.reported.is_some() => {}
-                // After an error, the next item must not be from before it.
+                // After an error, nothing is reported until the mirror has caught up, so that the
+                // next item is not older than the error.
                 Ok(_) if subscription.is_catching_up() => {}
                 Ok(_) => {
                     let version = subscription.mirror.version();

@@ -84,7 +84,7 @@ impl Clerk {
         let ask = async |server: ServerId| {
             let mut connection = self.shared.servers.given[server.index()].clone();
             if self.is_closed() {
-                // A closed clerk keeps no connection.
+                // A closed clerk keeps no connection, so the request uses a temporary one.
                 connection = connection.reconnected();
             }
             ServerReport {
@@ -171,7 +171,7 @@ pub fn is_whole(reports: &[ServerReport]) -> bool {
     let Some([first, others @ ..]) = servers.as_deref() else {
         return false;
     };
-    // A server is in a view, or in a term.
+    // A server of a pair has a view, and a member of a cluster has a term.
     let stands = |server: &ServerStatus| (server.view, server.member.map(|member| member.term));
     let is_one = |other: &&ServerStatus| stands(other) == stands(first);
     let count = |roles: [RoleName; 2]| {

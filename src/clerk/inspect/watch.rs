@@ -43,7 +43,8 @@ impl Clerk {
     /// # }
     /// ```
     pub fn watch(&self, prefix: &str) -> Watch {
-        // An oversized prefix fails each request, which throttles a caller that ignores errors.
+        // An oversized prefix is kept, so that each request fails. The pause after a failed request
+        // throttles a caller that ignores errors.
         let prefix = sent_prefix(prefix).unwrap_or(prefix);
         let prefix = prefix.to_owned();
         let visible = None;

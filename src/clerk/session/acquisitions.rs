@@ -113,7 +113,7 @@ impl Acquisition {
         self.state().is_over
     }
 
-    /// Notes that a guard has it.
+    /// Notes that a guard owns the acquisition.
     pub(super) fn begin(&self, token: Token) {
         self.state().unreported = Some(token);
     }
@@ -123,7 +123,7 @@ impl Acquisition {
         self.change(|state| (state.is_over, state.unreported) = (true, None));
     }
 
-    /// Logs that its guard is lost, once. Closing the clerk is no accident.
+    /// Logs that its guard is lost, once. A loss by closing the clerk is intended, and not logged.
     pub(super) fn report_loss(&self, reason: LossReason) {
         let token = self.state().unreported.take();
         if let Some(token) = token.filter(|_| reason != LossReason::Closed) {
@@ -195,7 +195,7 @@ struct AcquisitionTable {
     view: View,
     /// How often a reconciliation became due.
     times_due: u64,
-    /// Up to which of these times the session has reconciled.
+    /// The value of `times_due` that the completed reconciliations cover.
     reconciled: u64,
     /// The number of pages of holdings that were requested.
     pages: u64,
@@ -205,7 +205,7 @@ struct AcquisitionTable {
 struct Entry {
     acquisition: Arc<Acquisition>,
     known: Option<Known>,
-    /// The number of pages that had been requested when that became known.
+    /// The number of pages that had been requested when `known` was set.
     known_since: u64,
     /// Whether its release is on the way.
     is_leaving: bool,
@@ -215,7 +215,7 @@ struct Entry {
 }
 
 impl Acquisitions {
-    /// `view`: in which the session was opened.
+    /// `view` is the view in which the session was opened.
     pub(super) fn new(view: View, pending: Arc<PendingReleases>) -> Self {
         Self {
             table: Mutex::new(AcquisitionTable {
@@ -429,7 +429,8 @@ impl Entry {
         {
             match known {
                 Known::Granted(_) => limit.start(),
-                // The earlier locks of a request for several share the limit.
+                // A request for several locks has one hold limit, which an earlier grant has
+                // started. The limit must not count while the request waits for another lock.
                 Known::Queued => limit.stop(),
             }
         }
@@ -485,8 +486,8 @@ mod tests {
         }
     }
 
-    /// Two polls may be in flight: that of a runtime that was blocked, and that of the thread that
-    /// stood by for it.
+    /// Two long polls may be in flight: one from a runtime that was blocked, and one from the
+    /// standby thread that took over.
     #[test]
     fn an_answer_older_than_what_is_known_has_no_effect() {
         let acquisitions = Acquisitions::new(View::first(ServerId::A), Arc::default());

@@ -100,7 +100,8 @@ impl Sessions {
         tickets.push(Arc::downgrade(session));
         drop(tickets);
         if session.shared.is_closed() && session.kind == Kind::Resumed {
-            // The caller keeps the ticket, and with it the lock.
+            // The session is detached, not closed, so that the caller keeps the ticket and its
+            // lock.
             let _ = session.lease.detach();
         }
         (!session.shared.is_closed()).then_some(handle)
@@ -164,7 +165,8 @@ impl SessionHandle {
         };
         let (mut opened, begun) = open_when_admitted(&shared, client, terms.into(), limit).await?;
         opened.time_to_live = opened.time_to_live.min(lease.duration());
-        // Polls report only the membership changes after this view.
+        // The clerk reads the current members now, because long polls report only the membership
+        // changes after the view in which the session was opened.
         shared.servers.refresh();
         Ok(Self::start(shared, kind, client, opened, begun))
     }
@@ -176,8 +178,9 @@ impl SessionHandle {
         opened: Opened,
         renewed: Sent,
     ) -> Arc<Self> {
-        // The caller's runtime may be a short-lived helper. That of the connection has just shown
-        // that it runs, and is usually the one that created the clerk.
+        // The session runs on the connection's runtime, because the caller's runtime may be
+        // short-lived. The connection's runtime has just shown that it runs, and is usually the
+        // runtime that created the clerk.
         let route = shared.servers.route();
         let session = Arc::new(LeasedSession {
             kind,
@@ -239,8 +242,9 @@ impl SessionHandle {
     }
 }
 
-/// Opens a session, and returns it with the start of its lease. While overloaded servers refuse it,
-/// each attempt counts anew: a newcomer whose lease was nearly over would hedge and redial at once.
+/// Opens a session, and returns it with the start of its lease. While overloaded servers refuse the
+/// session, the lease counts from the latest attempt. Otherwise a new session could begin with its
+/// lease nearly over, and would hedge and redial at once.
 async fn open_when_admitted(
     shared: &Arc<Shared>,
     client: ClientId,
@@ -254,7 +258,8 @@ async fn open_when_admitted(
         let begun = Sent::now();
         match shared.open_leased(client, terms.clone(), limit).await {
             Err(AskError::Overloaded(it)) if it.resource == resource => was_refused = true,
-            // The last attempt may have had little time.
+            // After an overload refusal, a timeout still counts as overload, because the last
+            // attempt may have had little time left.
             Err(AskError::Unanswered(_)) if was_refused => {}
             opened => return Ok((opened?, begun)),
         }

@@ -71,7 +71,8 @@ impl Exit {
         });
         let mut timer = Box::pin(sleep(Duration::MAX));
         let waker = Waker::from(hook.clone());
-        // A task that has used up its budget would be woken at once.
+        // The poll is unconstrained, because a task that has used up its cooperative budget would
+        // trigger the waker, and so the hook, at once.
         let _ = Pin::new(&mut unconstrained(&mut timer)).poll(&mut Context::from_waker(&waker));
         runtimes.retain(|it| !it.has_ended());
         runtimes.push(WatchedRuntime {
@@ -91,7 +92,8 @@ impl Exit {
         let Ok(runtime) = Handle::try_current() else {
             return true;
         };
-        // After the hook, only blocking tasks are left, and those end by themselves.
+        // Once the shutdown hook has run, only blocking tasks are left, and the runtime does not
+        // drop those tasks.
         refuses_tasks(&runtime) && !self.has_ended(runtime.id())
     }
 

@@ -61,7 +61,8 @@ impl HoldLimit {
     pub(super) async fn enforce(self, session: Arc<LeasedSession>, acquisition: Arc<Acquisition>) {
         tokio::select! {
             biased;
-            // The end of the session remains the reason for the loss.
+            // If the session ends first, the limit stops, so that the session's end remains the
+            // reported reason for the loss.
             () = session.lease.ended() => return self.stop(),
             () = self.reached(&session) => {}
         }
@@ -78,7 +79,8 @@ impl HoldLimit {
             if let Some(deadline) = self.deadline() {
                 let _ = timeout_at(deadline, changes.changed()).await;
             } else {
-                // The session must learn of the grant even if the program hangs before it.
+                // The session must learn of the grant even if the program hangs before the grant
+                // arrives.
                 let _urgent = session.mark_urgent();
                 let _ = changes.changed().await;
             }

@@ -180,7 +180,7 @@ impl LeaseState {
         self.state.borrow().renewed.at
     }
 
-    /// The time since then, with that for which the machine was suspended.
+    /// The time since the last confirmed renewal was sent, including any suspension of the machine.
     pub(super) fn silence(&self) -> Duration {
         let renewed = self.state.borrow().renewed;
         renewed.at.elapsed() + suspended().saturating_sub(renewed.suspended)
@@ -230,7 +230,8 @@ impl LeaseState {
             if let Some(reason) = state.loss(Instant::now()) {
                 return reason;
             }
-            // Its sender is `self`, so it ends by a change or by the clock.
+            // `self` owns the sender, so the channel cannot close. The wait ends only on a change
+            // or at the deadline.
             let _ = timeout_at(state.safe_until(), changes.changed()).await;
         }
     }

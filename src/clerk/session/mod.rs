@@ -82,7 +82,8 @@ struct LeasedSession {
     /// Has a receiver for each party that needs the task to run more often than the lease does.
     urgent: watch::Sender<()>,
     /// Has a receiver for each job that is recording its success. An expiry by the local clock
-    /// closes the session at the servers only after them, as that frees the jobs' locks.
+    /// closes the session at the servers only after those jobs, because closing frees the jobs'
+    /// locks.
     recordings: watch::Sender<()>,
     /// Cancelled when its task has finished, or is gone with its runtime.
     task_ended: CancellationToken,

@@ -201,7 +201,7 @@ impl PendingAcquisition {
     /// within the lease that the program relies on.
     pub(in crate::clerk) fn has_lapsed(&self) -> bool {
         let session = self.session();
-        // Half of it, as the servers' clock may be faster.
+        // The threshold is half of the waiter lease, because the servers' clock may run faster.
         session.waits_briefly() && session.lease.silence() > WAITER_LEASE / 2
     }
 
@@ -209,7 +209,7 @@ impl PendingAcquisition {
     pub(in crate::clerk) fn detach(&mut self) -> Result<(), LossReason> {
         let loss = self.end_guard(Instant::now());
         self.session().lease.detach()?;
-        // Nothing is left to release, and no request has to wait for that.
+        // A detached session releases nothing, so no request must keep waiting for a release.
         self.session().acquisitions.close();
         loss.map_or(Ok(()), Err)
     }
@@ -298,7 +298,8 @@ impl PendingAcquisition {
     ///
     /// Safe: it is released in the background.
     pub(in crate::clerk) async fn release(mut self, token: Token) -> Result<bool, ReleaseError> {
-        // Before the request leaves, as the next holder may begin long before its reply arrives.
+        // The guard ends before the release is sent, because the next holder may begin long before
+        // the reply arrives.
         let begun = Instant::now();
         if let Some(reason) = self.end_guard(begun) {
             return Err(ReleaseError::Lost(reason));
@@ -350,7 +351,8 @@ impl PendingAcquisition {
     pub(in crate::clerk) fn end_guard(&mut self, now: Instant) -> Option<LossReason> {
         let loss = (self.acquisition.loss()).or_else(|| self.session().lease.loss_at(now));
         if let Some(weight) = self.held.take() {
-            // The holder may learn of an expiry, and act on it, before the session's task does.
+            // The loss is logged here too, because the holder may see an expiry, and act on it,
+            // before the session's task does.
             loss.inspect(|reason| self.acquisition.report_loss(*reason));
             self.acquisition.end();
             let own = &self.session().shared.own;
@@ -425,7 +427,7 @@ impl PendingAcquisition {
         match page.answer.holdings.first().map(|it| it.state) {
             Some(HoldingState::Held { token: held, .. }) if held == token => Ok(()),
             Some(HoldingState::Broken) => Err(ReleaseError::Lost(LossReason::Broken)),
-            // Another bearer of the ticket has released it.
+            // Another bearer of the ticket has released the lock.
             _ if self.session().kind == Kind::Resumed => {
                 Err(ReleaseError::Lost(LossReason::SessionLost))
             }
@@ -468,7 +470,8 @@ async fn granted(session: &LeasedSession, acquisition: &Acquisition) -> Result<T
 
 impl Drop for PendingAcquisition {
     fn drop(&mut self) {
-        // The program did not end this work, and a part of it may still run on another thread.
+        // If a runtime's shutdown drops the guard, the program has not ended the work, and part of
+        // the work may still run on another thread.
         let is_interrupted = self.held.is_some()
             && self.end_guard(Instant::now()).is_none()
             && self.blocking_task != task::try_id()
@@ -480,11 +483,12 @@ impl Drop for PendingAcquisition {
             (Kind::Guards, Some(view)) => {
                 (self.session().acquisitions).remove_released(acquired, view);
             }
-            // The ticket stays of use to its other bearers, if only to learn of the loss.
+            // The session is detached, not closed, because the ticket's other bearers still need
+            // the session, if only to learn of the loss.
             (Kind::Resumed, _) if is_interrupted || self.acquisition.loss().is_some() => {
                 let _ = self.detach();
             }
-            // For a ticket, that stays pending until its session is closed.
+            // For a ticket, the release stays pending until the ticket's session is closed.
             _ => self.session().acquisitions.release(acquired),
         }
     }

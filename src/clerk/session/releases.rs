@@ -35,7 +35,7 @@ pub(crate) struct PendingReleases {
 struct State {
     count: usize,
     next_id: u64,
-    /// Those that requests wait for, each with the signal of its end.
+    /// The releases that requests wait for, each with the signal of its end.
     by_name: BTreeMap<(LockName, u64), CancellationToken>,
 }
 
@@ -71,7 +71,8 @@ impl PendingReleases {
 
     /// Waits until the releases of the lock `name` that are pending now are over.
     pub(in crate::clerk) async fn over(&self, name: &LockName) {
-        // The newest one usually ends last, so a request waits once even if there are thousands.
+        // The newest release usually ends last, so a request that starts with the newest waits only
+        // once, even if there are thousands.
         let mut before = u64::MAX;
         while let Some((id, ended)) = self.newest_of(name, before) {
             ended.cancelled().await;
@@ -118,7 +119,7 @@ impl PendingReleases {
 }
 
 impl PendingRelease {
-    /// Lets the requests continue that wait for it.
+    /// Wakes the requests that wait for this release.
     pub(in crate::clerk) fn unblock(&mut self) {
         let remove = |key| locked(&self.releases.state).by_name.remove(&key);
         (self.key.take().and_then(remove)).inspect(CancellationToken::cancel);

@@ -54,7 +54,8 @@ impl Renewal<'_> {
                 ended = self.keepalives() => return ended,
             };
             if failed.is_some() {
-                // Jitter against a thundering herd: all polls fail at once, before an election.
+                // When a server fails, the polls of all its clients fail at once, before an
+                // election. The jitter prevents a thundering herd.
                 let most = self.policy().retry_pause;
                 sleep(jittered(2 * most).saturating_sub(most)).await;
             }
@@ -62,7 +63,7 @@ impl Renewal<'_> {
         }
     }
 
-    /// Polls and reconciles until there is no connection, or a server fails: returns that one.
+    /// Polls and reconciles until there is no connection, or a server fails. Returns that server.
     async fn polls(self) -> Result<Option<Arc<Connection>>, LossReason> {
         loop {
             self.check()?;
@@ -115,7 +116,8 @@ impl Renewal<'_> {
             return Ok(());
         };
         let notifications: Box<InView<Notifications>> = typed(answer?);
-        // The lease of a ticket counts from its grant, as nothing renews it afterwards.
+        // A grant to a ticket is confirmed by a renewal too. The ticket's lease must count from the
+        // grant, because nothing renews the lease afterwards.
         let must_confirm = session.waits_briefly() || session.kind == Kind::Ticket;
         let is_confirmed = !must_confirm
             || notifications.answer.changes.is_empty()
@@ -141,7 +143,8 @@ impl Renewal<'_> {
             };
             let page: Box<InView<Holdings>> = typed(self.renew_by(&request, failed).await?);
             if !acquisitions.compare(&mut reconciliation, *page) {
-                // The session may have other locks by now, which this must neither renew nor free.
+                // The ticket's lock is lost, but its session may hold other locks by now. This
+                // process detaches, because it must neither renew nor release those locks.
                 if self.session.kind == Kind::Resumed && acquisitions.has_loss() {
                     let _ = self.session.lease.detach();
                 }

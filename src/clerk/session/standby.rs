@@ -32,11 +32,11 @@ use crate::transport::Network;
 /// What the task of a session and the standby thread share.
 struct Handover {
     session: Arc<LeasedSession>,
-    /// Only one of them releases. A release that stalls with its runtime would stop the session's
-    /// window of calls, so a takeover drops it.
+    /// The work that sends the releases, which only one of the two runs at a time. A release that
+    /// stalls with its runtime would stop the session's window of calls, so a takeover drops it.
     releases: Mutex<Option<Driven<BoxFuture<'static, ()>>>>,
-    /// From the task while a renewal is late. It follows a timer, because a busy runtime is slow
-    /// to run a task that another thread has woken.
+    /// The task sends heartbeats while a renewal is late. It sends them on a timer, because a busy
+    /// runtime is slow to run a task that another thread has woken.
     heartbeat: Notify,
     task: Ping,
     /// The releases have a task of their own, which can be stuck alone: no worker steals the task
@@ -95,7 +95,8 @@ impl Ping {
     async fn answer(&self) -> Infallible {
         loop {
             self.ping.notified().await;
-            // A runtime may run tasks while the thread that drives its timers is blocked.
+            // The reply waits for a timer, because a runtime may still run tasks while the thread
+            // that drives its timers is blocked.
             sleep(Duration::from_millis(1)).await;
             self.pong.notify_waiters();
         }
@@ -165,7 +166,7 @@ impl Handover {
             self.renewal_late().await;
             let renewed = lease.renewed_at();
             let is_silent = timeout(interval, self.heartbeat.notified()).await.is_err();
-            // A renewal just in time leaves the task no reason for a heartbeat.
+            // If a renewal succeeded just in time, the task had no reason to send a heartbeat.
             if is_silent && lease.renewed_at() == renewed {
                 return;
             }
@@ -200,7 +201,7 @@ impl Handover {
         let LeasedSession { urgent, kind, .. } = &*self.session;
         let mut has_begun = urgent.subscribe();
         loop {
-            // One receiver is this one.
+            // `has_begun` is itself a receiver, so a count of 1 means that nothing is urgent.
             while urgent.receiver_count() == 1 && *kind != Kind::Resumed {
                 let _ = has_begun.changed().await;
             }
@@ -222,7 +223,7 @@ impl Handover {
         }
     }
 
-    /// It is also how late a heartbeat may be.
+    /// The time between two heartbeats, which is also how late a heartbeat may be.
     fn heartbeat_interval(&self) -> Duration {
         self.session.lease.duration / 100 * (LEASE_LEFT_TO_CHECK - LEASE_LEFT_TO_STANDBY)
     }
@@ -239,7 +240,8 @@ pub(in crate::clerk) fn runtime_for(network: &dyn Network) -> Option<Handle> {
 
 /// Starts the thread for the first session of a process. It then stays.
 fn thread() -> io::Result<Handle> {
-    /// With the id of its process, because a forked child has the runtime but not the thread.
+    /// The thread's runtime and the id of its process. The id is needed because a forked child has
+    /// the runtime but not the thread.
     static THREAD: Mutex<Option<(u32, Handle)>> = Mutex::new(None);
     let mut running = locked(&THREAD);
     if let Some((_, handle)) = running.as_ref().filter(|(of, _)| *of == process::id()) {

@@ -36,8 +36,9 @@ pub(super) async fn renew_and_close(session: &LeasedSession, servers: &Arc<Serve
     } else {
         session.acquisitions.close();
         session.recordings.closed().await;
-        // After an expiry here, the servers release the locks a little sooner. But another bearer
-        // of a ticket may have taken over from this one.
+        // A session that has expired by the local clock is closed too, so that the servers release
+        // its locks a little sooner. A resumed ticket is the exception, because another bearer may
+        // have taken over.
         if is_given_up || (reason == LossReason::Expired && session.kind != Kind::Resumed) {
             let _ = (session.close(servers, TimeLimit::new(CLOSE_SESSION_TIMEOUT))).await;
         }
@@ -67,15 +68,15 @@ async fn warn_of_risk(session: &LeasedSession) -> Infallible {
         sleep_until(lease.at_risk_from()).await;
         if lease.at_risk_from() <= Instant::now() {
             session.acquisitions.report_risk(lease.safe_until());
-            // A renewal by then ends this risk. Without one, the session ends.
+            // A renewal before `safe_until` ends the risk. Without a renewal, the session ends.
             sleep_until(lease.safe_until()).await;
         }
     }
 }
 
-/// Releases the locks and queue entries that were dropped, while the session lives. A ticket
-/// is released by closing its session. But that takes the caller's runtime, so the unwanted grants
-/// of a request for any one of several are released here.
+/// Releases the locks and queue entries that were dropped, while the session lives. A ticket is
+/// released by closing its session. But closing needs the caller's runtime, so the unwanted grants
+/// of a request for any one of several locks are released here.
 pub(super) async fn release_dropped(session: Arc<LeasedSession>, servers: Arc<ServerList>) {
     let next = async |from| {
         let (place, acquired) = session.acquisitions.next_to_release(from).await;
@@ -104,14 +105,16 @@ async fn release(
             Err(ReleaseError::Unavailable { reason, .. }) => {
                 tracing::debug!(error = %reason, "a dropped lock is not released yet");
                 if reason.is_permanent() {
-                    // Later calls should report the cause, not a timeout.
+                    // Later calls stop waiting for this release, so that they report the permanent
+                    // error and not a timeout.
                     acquisitions.unblock(place);
                     sleep(session.lease.duration / RENEWALS_IN_LEASE).await;
                 } else if matches!(reason, Unavailable::Overloaded { .. }) {
                     sleep(RETRY_DELAY_MAX).await;
                 }
             }
-            // The servers may have kept the state of another one than that which answered.
+            // The view has changed, so the state of the server that replied may have been
+            // discarded. The release is repeated.
             Ok(_) if acquisitions.view() != asked_in => {}
             Ok(was_held) => {
                 if let Some(name) = acquisitions.note_released(place)

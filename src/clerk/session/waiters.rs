@@ -138,7 +138,8 @@ impl Drop for Waiter {
         if queue.waiters.is_empty() {
             queues.remove(&self.name);
         }
-        // Dropping an entry can wait, at the end of a runtime.
+        // The mutex is unlocked first, because dropping an entry can block while a runtime shuts
+        // down.
         drop(queues);
         drop(entry);
     }

@@ -28,7 +28,7 @@ fn hows(fake: &Fake) -> Vec<(LockMode, bool)> {
     fake.asked().into_iter().filter_map(options).collect()
 }
 
-/// The calls that were given back, in the order of their numbers.
+/// The calls that were released, in the order of their numbers.
 fn released(fake: &Fake) -> Vec<u64> {
     let mut released = fake.released();
     released.sort_unstable();
@@ -450,7 +450,7 @@ async fn several_locks_are_not_waited_for_any_more_when_one_that_is_held_is_brok
     assert_eq!(released(&pair.a), [0, 1]);
 }
 
-/// Those that came first must not pass for held when their session was lost meanwhile.
+/// The locks that were granted first must not count as held if their session was lost meanwhile.
 #[tokio::test(start_paused = true)]
 async fn of_several_locks_none_is_granted_when_the_session_of_the_first_is_lost() {
     let pair = Pair::up().await;
@@ -488,8 +488,8 @@ async fn counted<T>(work: impl Future<Output = T>, polls: Arc<AtomicUsize>) -> T
     .await
 }
 
-/// However many wait, a grant wakes the one that it is for, and so does the renewal that comes with
-/// it.
+/// However many tasks wait, a grant and the renewal that comes with it wake only the task that gets
+/// the lock.
 #[tokio::test(start_paused = true)]
 async fn a_grant_wakes_nobody_but_whom_it_is_for() {
     const WAITERS: usize = 1_000;

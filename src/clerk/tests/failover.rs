@@ -12,7 +12,7 @@ async fn the_server_listed_first_is_asked_first() {
     assert_eq!(pair.b.asked(), []);
 }
 
-/// As a busy machine does. No time passes by the clerk's clock.
+/// The process stalls, as on a busy machine. No time passes by the clerk's clock.
 #[tokio::test(start_paused = true)]
 async fn an_answer_counts_though_the_process_did_not_run_for_a_while() {
     const WHILE: Duration = Duration::from_millis(100);

@@ -414,7 +414,8 @@ impl Fake {
             | Request::Grants { .. }
             | Request::List { .. } => script.unleased,
             Request::OpenSession { terms: Some(_), .. } => script.leased,
-            // So a watch lists the locks. Real servers test the pushed one.
+            // The fake reports itself as outdated, so that a watch falls back to listings. Pushed
+            // changes are tested with real servers.
             Request::Watch(_) => {
                 let server = crate::service::Outdated::Server(ServerId::A);
                 return Reply::No(Refusal::Outdated(server));

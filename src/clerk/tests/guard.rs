@@ -105,7 +105,7 @@ async fn a_guard_is_at_risk_when_renewals_are_overdue() {
     assert_eq!(guard.state(), GuardState::Held);
 }
 
-/// One that hangs; the other one holds a poll as long as any.
+/// One server hangs, disconnects or is not ready. The other holds a long poll for the usual time.
 #[tokio::test(start_paused = true)]
 async fn a_guard_outlives_a_server() {
     for millis in [100, 1_000, 5_000, 10_000] {
@@ -149,7 +149,7 @@ async fn a_connection_that_leads_nowhere_costs_no_guard() {
         pair.a.on_session(Reply::Never);
         pair.b.on_session(Reply::Never);
         sleep(LEASE / 3).await;
-        // What was sent is lost; what is sent from now on is answered.
+        // The requests that were already sent stay unanswered, but new requests are answered.
         pair.a.on_session(Reply::Yes);
         sleep(LEASE * 2).await;
     };
@@ -382,7 +382,7 @@ async fn a_guard_whose_lock_is_broken_is_lost_and_others_are_not() {
     let error = guard.release().await.expect_err("broken");
     let told = matches!(error, ReleaseError::Lost(LossReason::Broken));
     assert!(told, "{error}");
-    // The servers remember what was broken until they hear that the guard is gone.
+    // The servers remember a broken grant until the clerk releases it.
     pair.a.was_asked_to(Kind::Release, 1).await;
     assert_eq!(pair.a.released(), [0]);
 }
@@ -394,7 +394,7 @@ async fn a_notification_that_got_lost_is_repeated() {
     pair.a.on_acquires([Acquired::Queued]);
     let mut request = Box::pin(clerk.acquire("x"));
     timeout(SOON, request.as_mut()).await.expect_err("it waits");
-    // Nobody reads the answer to the poll that reports the grant.
+    // The connection closes, so the clerk never reads the poll reply that reports the grant.
     pair.a.on(Kind::Poll, Reply::HangUp);
     pair.b.on(Kind::Poll, Reply::HangUp);
     pair.a.was_asked_to(Kind::Poll, 2).await;

@@ -91,7 +91,7 @@ async fn a_first_call_in_vain_has_not_happened_and_the_next_one_connects() {
     assert!(clerk.lock("x").await.expect("answered"));
 }
 
-/// An opening without an answer is no call without an answer.
+/// If the request that opens the session gets no answer, the call itself was never sent.
 #[tokio::test(start_paused = true)]
 async fn a_call_that_could_not_be_sent_has_not_happened() {
     let pair = Pair::up().await;

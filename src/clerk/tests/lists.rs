@@ -70,7 +70,7 @@ async fn a_call_goes_round_the_list_from_the_server_that_answered_last() {
     assert_eq!(three.calls(), [1, 2, 1]);
     let ids: Vec<_> = three.fakes.iter().map(Fake::calls).collect();
     assert_eq!(ids[1].last(), ids[2].last(), "one call has one id");
-    // The first server follows the last.
+    // After the last server of the list, the call wraps around to the first.
     three.fakes[0].on_every_call(Reply::Yes);
     three.fakes[2].on_calls([not_ready]);
     assert!(clerk.lock("x").await.expect("answered"));
@@ -175,7 +175,7 @@ async fn servers_of_two_clusters_are_named_until_they_are_of_one() {
     assert_eq!(clerk.lock("x").await, Ok(true));
 }
 
-/// The machine of the second one vanished, so its connection looks open.
+/// The machine of the second server vanished, so its connection looks open.
 #[tokio::test(start_paused = true)]
 async fn a_pair_that_was_lost_and_formed_anew_is_no_mix() {
     let pair = Pair::up().await;

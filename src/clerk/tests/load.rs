@@ -85,8 +85,8 @@ async fn servers_at_their_connection_limit_are_reported_at_once_and_not_redialle
     assert_eq!(network.dials().len(), 2);
 }
 
-/// Together they take longer than the timeout and the lease, and follow more waiters than a
-/// connection has room for calls.
+/// Together the requests take longer than the timeout and the lease, and they come after more
+/// waiters than a connection has room for calls.
 #[tokio::test(start_paused = true)]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn twenty_thousand_tasks_acquire_on_one_clerk() {
@@ -153,7 +153,7 @@ async fn a_call_follows_the_release_of_a_dropped_guard_of_its_lock() {
     ] {
         drop(clerk.acquire("x").await.expect("granted"));
         if expected.is_zero() {
-            // Otherwise it shares a batch with the release.
+            // The call waits until the release is sent, or the two would share a batch.
             pair.a.was_asked_to(Kind::Release, 4).await;
         }
         let ((), elapsed) = timed(call).await;

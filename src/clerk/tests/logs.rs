@@ -19,8 +19,9 @@ pub(super) struct Log(Level, Arc<Mutex<Vec<String>>>);
 
 impl Log {
     pub(super) fn keep(level: Level) -> (Self, DefaultGuard) {
-        // While there is only one subscriber, tracing asks the default of the thread that first
-        // reaches an event whether to disable it for all threads. That may be another test's.
+        // While there is only one subscriber, `tracing` lets the default subscriber of the first
+        // thread that reaches an event disable the event for all threads. That thread may belong to
+        // another test, so a second subscriber is kept alive.
         static SECOND: OnceLock<Dispatch> = OnceLock::new();
         SECOND.get_or_init(|| Dispatch::new(Self(Level::TRACE, Arc::default())));
         let log = Self(level, Arc::default());
@@ -84,7 +85,8 @@ async fn an_acquisition_has_a_span_with_its_name_token_and_wait() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lease_at_risk_and_its_expiry_are_one_warning_each() {
-    // The holder sees the expiry first, or does not look.
+    // The guard is either dropped as soon as it is lost, before the session's task sees the expiry,
+    // or kept.
     for is_dropped_at_once in [true, false] {
         let pair = Pair::up().await;
         let (log, _keeps) = Log::keep(Level::WARN);

@@ -38,7 +38,7 @@ async fn a_task_that_waits_for_its_own_guard_is_told_once() {
     assert_eq!(warnings.take(), [""; 0]);
 }
 
-/// It can end, when that task releases the lock.
+/// Such a wait is no deadlock, because it ends when the other task releases the lock.
 #[tokio::test(start_paused = true)]
 async fn a_task_that_waits_for_another_task_of_its_clerk_is_not_warned() {
     let pair = Pair::up().await;

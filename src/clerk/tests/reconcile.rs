@@ -13,7 +13,7 @@ fn view(nth: u32) -> View {
     (0..nth).fold(View::first(ServerId::A), |view, _| view.next(ServerId::B))
 }
 
-/// The calls that were given back, in the order of their numbers.
+/// The calls that were released, in the order of their numbers.
 fn released(fake: &Fake) -> Vec<u64> {
     let mut released = fake.released();
     released.sort_unstable();
@@ -50,7 +50,7 @@ async fn a_new_view_costs_a_session_one_exchange_and_loses_nothing() {
     assert_eq!(pair.a.count(Kind::Holdings), 1);
     assert_eq!(guard.state(), GuardState::Held);
     assert!(pair.a.released().is_empty());
-    // The new view has its own count of notifications.
+    // The new view counts its notifications from 0 again.
     pair.a.tell(1, 7, false);
     let other = waiter.await.expect("no panic").expect("its turn has come");
     assert_eq!(other.token(), Token(7));
@@ -71,7 +71,7 @@ async fn a_guard_that_the_servers_did_not_keep_is_lost_at_once_and_others_are_no
     assert!(is_about(elapsed, Duration::ZERO), "{elapsed:?}");
     assert_eq!(gone.state(), GuardState::Lost);
     assert_eq!(kept.state(), GuardState::Held);
-    // Nobody believes in that grant.
+    // No guard has the grant with token 9, so the clerk releases that grant.
     pair.a.was_asked_to(Kind::Release, 1).await;
     assert_eq!(pair.a.released(), [2]);
     let error = gone.release().await.expect_err("lost");
@@ -136,7 +136,7 @@ async fn what_the_servers_have_and_nobody_holds_is_given_back() {
     assert_eq!(pair.a.released(), [0, 0]);
 }
 
-/// It is the servers that were left behind that have answered.
+/// The grant comes from a server whose state was discarded.
 #[tokio::test(start_paused = true)]
 async fn a_grant_that_was_asked_for_before_the_view_changed_is_compared_once_more() {
     let pair = Pair::up().await;
@@ -155,7 +155,7 @@ async fn a_grant_that_was_asked_for_before_the_view_changed_is_compared_once_mor
     assert!(is_about(elapsed, Duration::ZERO), "{elapsed:?}");
     assert_eq!(pair.a.count(Kind::Holdings), 2);
 
-    // Answers to requests in the new view count.
+    // A grant that was requested in the new view is trusted without another reconciliation.
     pair.a.on(Kind::Acquire, Reply::Yes);
     let [later] = guards(&clerk, ["z"]).await;
     sleep(LEASE).await;
@@ -182,7 +182,7 @@ async fn what_was_released_before_the_view_changed_is_given_back_once_more() {
     assert!(released.starts_with(&[0, 0, 1, 1]), "{released:?}");
 }
 
-/// The servers have done it already, and the answer is on its way.
+/// The servers have already executed the release, and the reply is on its way.
 #[tokio::test(start_paused = true)]
 async fn a_guard_that_is_being_released_is_not_lost() {
     let pair = Pair::up().await;
@@ -220,7 +220,7 @@ async fn a_session_reconciles_page_by_page_and_from_the_start_when_the_view_chan
     assert_eq!(pair.a.released(), [1], "nobody believes in it");
 }
 
-/// A server that was left behind answers for another one, and knows of nothing.
+/// One page comes from a server in an older view, which knows none of the locks.
 #[tokio::test(start_paused = true)]
 async fn a_page_of_another_view_than_the_first_one_is_not_believed() {
     for believed in [0, 1] {

@@ -45,7 +45,7 @@ async fn a_distant_clerk_does_not_fail_over_to_another_cluster() {
 #[tokio::test(start_paused = true)]
 async fn a_waiter_learns_of_a_grant_by_the_next_leader_within_three_seconds_whatever_its_lease() {
     let hangs: fn(&Fake) = |leader| leader.on_session(Reply::Never);
-    // It still holds polls, but confirms nothing.
+    // A leader that is cut off still holds long polls, but refuses keepalives.
     let is_cut_off: fn(&Fake) = |leader| leader.on(Kind::KeepAlive, Reply::No(Refusal::NotReady));
     for fault in [hangs, is_cut_off] {
         for lease in [7, 10, 60, 3_600].map(Duration::from_secs) {
@@ -58,7 +58,8 @@ async fn a_waiter_learns_of_a_grant_by_the_next_leader_within_three_seconds_what
                 sleep(after).await;
                 fault(&pair.a);
                 for _ in 0..2 {
-                    // Its revisions continue those of the former leader.
+                    // The grant is reported twice, so that the new leader's revision passes the
+                    // former leader's.
                     pair.b.tell(0, 7, false);
                 }
                 let (granted, late) = timed(waiter).await;

@@ -49,7 +49,7 @@ fn the_end_of_a_runtime_frees_its_locks_once_no_guard_is_left() {
 fn a_call_goes_on_when_the_runtime_ends_that_began_to_connect() {
     let servers = Runtime::new().expect("threads");
     let pair = servers.block_on(Pair::up());
-    // The first dials hang, and are awaited for longer than the call may take.
+    // The first two dials hang, and the redial delay is longer than the timeout of the call.
     let network = Distant::new(&pair.network, |_, earlier| TIMEOUT * u32::from(earlier < 2));
     let builder = pair.builder().network(network.clone());
     let builder = builder.timeout(OVERLOAD_REDIAL_DELAY * 3 / 4);
@@ -68,7 +68,7 @@ fn a_call_goes_on_when_the_runtime_ends_that_began_to_connect() {
     });
 }
 
-/// It would wait for itself, and renew no lease meanwhile.
+/// The standby thread would wait for itself, and renew no lease meanwhile.
 #[test]
 fn the_thread_never_waits_for_releases() {
     let network = Anywhere(MemoryNetwork::new());
@@ -78,7 +78,7 @@ fn the_thread_never_waits_for_releases() {
     assert!(PendingReleases::default().may_wait());
 }
 
-/// Without the limit, this would take 500 s.
+/// If each of the 1,000 waits ran until its timeout, the test would take 500 s.
 #[tokio::test]
 async fn a_thread_waits_once_for_releases_that_no_server_answers() {
     let pending = Arc::<PendingReleases>::default();

@@ -39,7 +39,7 @@ async fn the_lease_of_a_newcomer_counts_from_the_attempt_that_was_admitted() {
     let clerk = pair.clerk().await;
     pair.a
         .on(Kind::Open, Reply::No(Refusal::Overloaded(Resource::Calls)));
-    // No renewal may hide a short lease.
+    // Keepalives get no reply, because a renewal would hide a lease that began too early.
     for fake in [&pair.a, &pair.b] {
         fake.on(Kind::KeepAlive, Reply::Never);
     }
@@ -278,7 +278,7 @@ async fn slow_servers_get_no_more_requests_from_a_holder_than_fast_ones() {
         assert_eq!(pair.a.status_requests(), probes, "{millis}");
         let renewals = 6 * RENEWALS_IN_LEASE as usize;
         assert!(at_a <= renewals + 2, "{millis}: {at_a}");
-        // It still leaves in time when that server hangs.
+        // The holder still fails over in time when the slow server hangs.
         pair.a.on_session(Reply::Never);
         pair.b.on_session(Reply::Yes);
         sleep(2 * LEASE).await;

@@ -24,7 +24,7 @@ async fn calls_of_every_kind_fail_over_and_free_their_permits_unpolled() {
         kept.set_value("v").map(|it| it.is_ok()).boxed(),
         released.release().map(|it| it.is_ok()).boxed(),
     ];
-    // The fake has no answer to a break, so it is only checked for its permit.
+    // The fake cannot answer a break, so the test only checks that the break returns its permit.
     let mut broken = clerk.break_lock("f", Token(1), "a test").boxed();
     assert!(poll!(&mut broken).is_pending());
     for call in &mut calls {

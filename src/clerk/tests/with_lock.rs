@@ -96,7 +96,7 @@ async fn work_is_dropped_when_its_lease_is_over_though_no_server_answers() {
     assert!(dropped.load(Ordering::Relaxed));
 }
 
-/// It has no await between the loss and its end.
+/// The work has no await between the loss and its end.
 #[tokio::test(start_paused = true)]
 async fn an_output_that_comes_after_the_loss_is_not_returned() {
     let pair = Pair::up().await;

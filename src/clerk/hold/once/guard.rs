@@ -95,7 +95,7 @@ impl OnceGuard {
         if has_succeeded {
             return self.succeed().await;
         }
-        // The job's own error says more than one of the release.
+        // An error of the release is ignored, because the job's own error is more informative.
         let _ = self.release().await;
         Ok(())
     }

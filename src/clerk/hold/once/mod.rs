@@ -174,7 +174,7 @@ impl OnceRequest {
     ///
     /// Safe: a lock or queue entry that it has is released in the background.
     pub async fn begin(self) -> Result<Once, OnceError> {
-        // Servers do not answer a request that waits with `Held`.
+        // There is always a result, because the servers never reply `Held` to a waiting request.
         let once = self.decide(true).await?.acquired();
         Ok(once.ok_or(AcquireError::Ended)?)
     }
@@ -256,7 +256,8 @@ impl OnceRequest {
         blocking(move || {
             guard.begin_on_thread()?;
             let output = job(&guard);
-            // The caller's runtime may have ended. Its shutdown waits for this thread.
+            // The job is finished on the background runtime, because the caller's runtime may be
+            // shutting down. That shutdown waits for this blocking thread.
             let runtime = guard.acquisition.background().clone();
             let (tell, told) = oneshot::channel();
             runtime.spawn(guard.finish(output.is_ok()).map(|it| tell.send(it)));
@@ -267,8 +268,8 @@ impl OnceRequest {
         .await
     }
 
-    /// Like [`with_guard`](Self::with_guard), but returns none if the job was done. Prefer that:
-    /// here, the compiler does not warn if the job's error is discarded.
+    /// Like [`with_guard`](Self::with_guard), but returns none if the job was done. Prefer
+    /// `with_guard`: with this method, the compiler does not warn if the job's error is discarded.
     ///
     /// # Errors
     ///
@@ -290,7 +291,7 @@ impl OnceRequest {
 
     async fn decide(self, waits: bool) -> Result<TryAcquired<Once>, OnceError> {
         let decided = Driven::call(self.candidate()?.decide(waits)).await?;
-        // The guard may have waited for this poll for longer than a lease.
+        // The caller may not have polled for longer than a lease, so the guard may be lost.
         if let TryAcquired::Acquired(Once::Due(guard)) = &decided
             && let Some(reason) = guard.loss()
         {
@@ -338,10 +339,11 @@ impl Candidate {
             return Ok(DONE);
         }
         let lock = lock?;
-        // Also without the lock: its holder may be a candidate that only reads the record.
+        // The record is read even if the lock was not acquired, because the lock's holder may be
+        // another candidate that only reads the record.
         if self.is_recorded(self.last_read_limit()).await? {
             if let Some(lock) = lock {
-                // A release that fails goes on in the background.
+                // If the release fails or times out, it is retried in the background.
                 let _ = timeout(LAST_READ, lock.release()).await;
             }
             return Ok(DONE);
@@ -368,7 +370,8 @@ impl Candidate {
 
     /// Returns when there is a record.
     async fn recorded(&self) {
-        // Another candidate may have the default.
+        // The lifetime is capped at a day, because another candidate may record its success with
+        // the default lifetime.
         let kept = self.record.lifetime.min(Lifetime::DAY).duration();
         loop {
             sleep(kept / READS_IN_RETENTION).await;

@@ -74,14 +74,14 @@ impl Occasion {
         let day = Lifetime::DAY.duration();
         let time = match (remember, self) {
             (Remember::Forever, _) => return Ok(Lifetime::FOREVER),
-            // The job would run again within its period.
+            // With a record that is shorter than the period, the job would run twice in a period.
             (Remember::For(time), Self::Period(length)) if time < *length => {
                 return Err(OnceError::InvalidRemember(time));
             }
             (Remember::For(time), _) => time,
             (Remember::Default, Self::Key(_)) => day,
             (Remember::Default, &Self::Period(length)) if length > day => 2 * length,
-            // Servers of every release keep that.
+            // The default is capped at a day, which servers of every release support.
             (Remember::Default, &Self::Period(length)) => day.min(length + length.max(LEAST_SKEW)),
         };
         Lifetime::new(time).ok_or(OnceError::InvalidRemember(time))
@@ -98,7 +98,7 @@ mod tests {
         Record::of(&job, occasion, Remember::Default, now)
     }
 
-    /// Releases must agree on these names, or a job would run once for each.
+    /// All releases must agree on the names of records, or a job would run once for each release.
     #[test]
     fn a_period_counts_from_the_epoch_and_is_remembered_beyond_its_end() {
         for (seconds, now, start, kept) in [

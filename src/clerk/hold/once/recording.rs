@@ -33,7 +33,7 @@ impl OnceGuard {
             return Err(OnceError::Lost(reason));
         }
         let runtime = acquisition.background().clone();
-        // The end of the caller's runtime waits for the recording, as it does for a release.
+        // The shutdown of the caller's runtime waits for the recording, as it does for a release.
         let pending = self.clerk.shared.exit.releases.add(None);
         let recording = async move {
             let _pending = pending;
@@ -43,7 +43,8 @@ impl OnceGuard {
                 record = self.record_with_retries() => record,
             }?;
             drop(open_session);
-            // The record stands, and a release that fails goes on in the background.
+            // Errors are ignored, because the record is already retained, and a failed release is
+            // retried in the background.
             let _ = join(record.release(), free(self.lock)).await;
             Ok(())
         };
@@ -70,15 +71,15 @@ impl OnceGuard {
         }
     }
 
-    /// A record is of no use after its lifetime.
+    /// How long to retry the recording. A record is of no use after its lifetime.
     fn retry_time(&self) -> Duration {
         let lifetime = self.record.lifetime.min(Lifetime::DAY).duration();
         lifetime.max(self.clerk.shared.terms.lease.duration())
     }
 
     async fn record(&self) -> Result<LockGuard, OnceError> {
-        // A guard learns of a break only afterwards, so the servers are asked. That also renews
-        // the session there.
+        // A guard learns of a break only afterwards, so the servers must confirm that the lock is
+        // held. The request also renews the session at the servers.
         self.lock.confirm().await.map_err(not_recorded)?;
         let Record { name, lifetime, .. } = &self.record;
         let mut request = self.clerk.request(name).shared();
@@ -98,7 +99,8 @@ impl OnceGuard {
     }
 }
 
-/// Frees a job's lock, which the closing of its session does if that has expired meanwhile.
+/// Releases a job's lock. If the session has expired meanwhile, waits instead until the session is
+/// closed, which frees the lock.
 async fn free(lock: LockGuard) {
     if lock.loss() == Some(LossReason::Expired) {
         let _ = timeout(CLOSE_SESSION_TIMEOUT, lock.acquisition.session_closed()).await;

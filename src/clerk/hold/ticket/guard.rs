@@ -104,7 +104,7 @@ impl TicketGuard {
     /// the next process can resume it.
     pub fn detach(self) -> Ticket {
         let mut lock = self.into_lock();
-        // The next process learns of a loss when it resumes the ticket.
+        // A loss is ignored here, because the next process learns of it on resuming the ticket.
         let _ = lock.acquisition.detach();
         lock.acquisition.ticket()
     }
@@ -128,7 +128,8 @@ impl TicketGuard {
     }
 }
 
-// The field would release the lock by itself, but this implementation is released API.
+// Dropping the field would release the lock anyway. The `Drop` implementation stays because it is
+// part of the released public API.
 impl Drop for TicketGuard {
     fn drop(&mut self) {
         self.lock = None;

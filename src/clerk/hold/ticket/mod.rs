@@ -25,8 +25,8 @@ use crate::clerk::{Clerk, IntoLockName};
 use crate::service::{Answer, HoldingState, Holdings, InView, LockMode, Opened, Request};
 use crate::types::{Lease, LockName, Seq, Ticket, Token};
 
-/// The lease that is assumed of a secret that does not state its own, as those of older servers:
-/// the shortest that HTTP allows.
+/// The assumed lease of a ticket that does not state its lease, like the tickets of older servers.
+/// It is the shortest lease that the HTTP API allows.
 const UNKNOWN_LEASE: Duration = Duration::from_secs(1);
 
 impl Clerk {
@@ -112,7 +112,7 @@ impl Clerk {
         };
         match self.renew_ticket(ticket).await {
             Ok(_) => close().await,
-            // The session is still open. It expires if this fails.
+            // The session of a broken lock is still open. If closing fails, the session expires.
             Err(TicketError::Broken) => close().await.and(Err(TicketError::Broken)),
             Err(error) => Err(error),
         }
@@ -150,7 +150,8 @@ impl Clerk {
             inside: Vec::new(),
             view,
         };
-        // Nothing renews the lease yet.
+        // Nothing renews the lease until the guard exists, so reading the name may take at most
+        // half of the lease.
         let limit = TimeLimit::new(shared.timeout.min(opened.time_to_live / 2));
         let name = match shared.servers.ask_if_supported(&request, &limit).await {
             Some(Answer::Name(name)) => name,
@@ -189,7 +190,7 @@ impl Clerk {
         let page: Box<InView<Holdings>> = typed(self.ask_for_ticket(&request).await?);
         let view = page.view;
         let holdings = page.answer.holdings;
-        // The session of an HTTP client remembers the locks that were broken.
+        // The session of an HTTP client keeps entries for its broken locks, which are skipped.
         let mut live = holdings
             .iter()
             .filter(|it| it.state != HoldingState::Broken);
@@ -240,7 +241,7 @@ impl LockRequest {
     ///
     /// Safe: a lock or queue entry that it has is released in the background.
     pub async fn acquire_ticket(self, lease: Duration) -> Result<(Ticket, Token), AcquireError> {
-        // Servers do not answer a request that waits with `Held`.
+        // The ticket is always there, because the servers never reply `Held` to a waiting request.
         self.ticket(lease, true).await?.ok_or(AcquireError::Ended)
     }
 

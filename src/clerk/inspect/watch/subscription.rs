@@ -48,7 +48,7 @@ enum Mode {
 
 /// A new state of the locks.
 pub(in crate::clerk) enum Received {
-    /// It is in the mirror.
+    /// The servers pushed the state, and the mirror has it.
     Pushed(Progress),
     /// The servers are too old to push changes.
     Listed(Vec<LockInfo>),
@@ -90,8 +90,8 @@ impl Subscription {
         self.mode != Mode::LongPolling || self.unchecked.is_some()
     }
 
-    /// Returns the next state and when it arrived. Without changes, that is the same one `every`
-    /// so often.
+    /// Returns the next state and when it arrived. Without changes, it returns the same state again
+    /// at the interval `every`.
     pub(in crate::clerk) fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -110,7 +110,8 @@ impl Subscription {
             } = match joined {
                 Ok(exchange) => exchange,
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                // Its runtime has ended. If that is this one, another task would end at once too.
+                // The task's runtime has shut down. If that is the current runtime, a new task
+                // would be cancelled at once too, so the poll yields instead of looping.
                 Err(_) => {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
@@ -133,7 +134,8 @@ impl Subscription {
                 }
                 Err(error) => {
                     self.not_before = Some(begun + every.clamp(MIN_RENEWAL_PAUSE, WATCH_EVERY));
-                    // The caller should learn at once when the servers are back.
+                    // The next request is not a long poll, so that the caller learns at once when
+                    // the servers are back.
                     self.mode = Mode::CatchingUp(None);
                     return Poll::Ready(Err(error));
                 }
@@ -148,7 +150,7 @@ impl Subscription {
         let is_current = match &mut self.mode {
             Mode::CatchingUp(until) => {
                 let until = *until.get_or_insert(updates.end);
-                // Another history may end earlier.
+                // After a failover, the new leader's journal may end before `until`.
                 updates.cursor.next >= until.min(updates.end)
             }
             Mode::LongPolling => true,

@@ -20,7 +20,7 @@ use crate::types::{Seq, View};
 #[derive(Debug)]
 pub(in crate::clerk::session) struct Reconciliation {
     view: View,
-    /// How often one had become due when it began.
+    /// How often a reconciliation had become due when this one began.
     times_due: u64,
     /// The number of the current page.
     page: u64,
@@ -133,7 +133,8 @@ impl Entry {
             return true;
         }
         if let Some(reason) = self.acquisition.loss() {
-            // After a hold limit, the lock stays held while the work stops.
+            // A lock that has reached its hold limit is still expected, because it stays held for a
+            // margin in which the work can stop.
             return reason == LossReason::HeldTooLong;
         }
         let is_known_before = self.known_since < by.page;

@@ -27,7 +27,7 @@ async fn the_clock_alone_ends_it() {
     assert_eq!(lease.guard_state(), GuardState::Lost);
 }
 
-/// Then an answer to what was sent before renews nothing.
+/// After the suspension, the reply to a renewal that was sent before it renews nothing.
 #[tokio::test(start_paused = true)]
 async fn it_goes_on_while_the_machine_is_suspended() {
     let lease = lease();
