@@ -52,7 +52,7 @@ pub(super) use status_methods;
 #[derive(Debug)]
 #[must_use = "a guard that is dropped releases its lock"]
 pub struct LockGuard {
-    // Dropped before the thread that it needs.
+    // Fields drop in order, and the guard needs the runtime's thread, so the guard comes first.
     guard: clerk::LockGuard,
     runtime: Arc<RuntimeThread>,
 }

@@ -62,7 +62,7 @@ use crate::types::{ClientPrefix, LockName, NameError, Token};
 #[derive(Debug, Clone)]
 #[must_use = "a clerk that is dropped leaves the servers"]
 pub struct Clerk {
-    // Dropped before the thread that it needs.
+    // Fields drop in order, and the clerk needs the runtime's thread, so the clerk comes first.
     clerk: clerk::Clerk,
     runtime: Arc<RuntimeThread>,
 }

@@ -52,7 +52,7 @@ impl Clerk {
 #[derive(Debug)]
 #[must_use = "iterators are lazy"]
 pub struct Observation {
-    // Dropped before the thread that it needs.
+    // Fields drop in order, and the stream needs the runtime's thread, so the stream comes first.
     states: clerk::Observation,
     runtime: Arc<RuntimeThread>,
 }
@@ -89,7 +89,7 @@ impl Iterator for Observation {
 #[derive(Debug)]
 #[must_use = "iterators are lazy"]
 pub struct Watch {
-    // Dropped before the thread that it needs.
+    // Fields drop in order, and the watch needs the runtime's thread, so the watch comes first.
     events: clerk::Watch,
     runtime: Arc<RuntimeThread>,
 }

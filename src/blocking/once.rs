@@ -129,8 +129,8 @@ impl OnceRequest {
         Ok(output.map(Some))
     }
 
-    /// Like [`with_lock`](Self::with_lock), but returns none if the job was done. Prefer that:
-    /// here, the compiler does not warn if the job's error is discarded.
+    /// Like [`with_lock`](Self::with_lock), but returns none if the job was done. Prefer
+    /// `with_lock`: with this method, the compiler does not warn if the job's error is discarded.
     ///
     /// # Errors
     ///
@@ -158,7 +158,7 @@ fn blocking(once: Once, runtime: Arc<RuntimeThread>) -> Once<OnceGuard> {
 #[derive(Debug)]
 #[must_use = "a guard that is dropped releases its lock, and records no success"]
 pub struct OnceGuard {
-    // Dropped before the thread that it needs.
+    // Fields drop in order, and the guard needs the runtime's thread, so the guard comes first.
     guard: clerk::OnceGuard,
     runtime: Arc<RuntimeThread>,
 }

@@ -16,9 +16,10 @@ use crate::config::CLOSE_SESSION_TIMEOUT;
 /// tasks have released the guards that were dropped last.
 pub(super) struct RuntimeThread {
     handle: Handle,
-    /// Those of its clerk. Dropping this waits for them, as the process may be about to exit.
+    /// The clerk's pending releases. Dropping the `RuntimeThread` waits for them, as the process
+    /// may be about to exit.
     pub(super) releases: OnceLock<Arc<PendingReleases>>,
-    /// Sends nothing. The thread notices when it is dropped.
+    /// Sends nothing. Dropping the sender tells the thread to end.
     _running: oneshot::Sender<Infallible>,
 }
 

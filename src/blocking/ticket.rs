@@ -78,7 +78,7 @@ impl Clerk {
 #[derive(Debug)]
 #[must_use = "a guard that is dropped releases its lock"]
 pub struct TicketGuard {
-    // Dropped before the thread that it needs.
+    // Fields drop in order, and the guard needs the runtime's thread, so the guard comes first.
     guard: clerk::TicketGuard,
     runtime: Arc<RuntimeThread>,
 }

@@ -150,8 +150,8 @@ impl FileGate {
             file.sync_all()?;
             fs::rename(&new, &self.path)?;
         }
-        // Needed even if the token is known: the process that renamed the file may have been killed
-        // before it synced the directory.
+        // The directory is synced even if the token is already stored, because the process that
+        // renamed the file may have been killed before its own sync.
         platform::sync_rename(directory_of(&self.path), &self.path)
     }
 

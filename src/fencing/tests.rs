@@ -238,7 +238,7 @@ fn threads_that_share_a_gate_file_write_one_at_a_time() {
     let directory = directory();
     let log = directory.path().join("log");
     fs::write(&log, "").expect("a log");
-    // Reads and replaces the whole log, so that simultaneous writers would lose lines.
+    // Each append reads and replaces the whole log, so that simultaneous writers would lose lines.
     let append = |token: Token| {
         let before = fs::read_to_string(&log)?;
         fs::write(&log, format!("{before}{token}\n"))

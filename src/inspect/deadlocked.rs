@@ -80,7 +80,8 @@ fn kept_out<'a>(
         .holders()
         .filter(|holder| deadlocked.contains(&holder.session))
         .collect();
-    // Waiters ahead in the queue get the lock first.
+    // The waiters ahead in the queue get the lock first, so their limits and weights also apply to
+    // the waiters behind them.
     let mut tolerated = u32::MAX;
     let mut heaviest = 0;
     lock.queue().filter_map(move |waiter| {

@@ -6,7 +6,7 @@ use crate::types::{ClientId, SessionId, Token, UnixTime};
 
 fn entry(session: u64, mode: LockMode, token: Option<u64>) -> QueueEntryInfo {
     QueueEntryInfo {
-        // The first part of the client's id is the number.
+        // The prefix of the client's id is the session's number.
         client: ClientId::from_u128(u128::from(session) << 96).prefix(),
         session: SessionId(session),
         mode,

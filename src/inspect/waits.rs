@@ -198,7 +198,7 @@ pub fn deadlocks(locks: &[LockInfo]) -> Vec<Vec<CycleEdge>> {
     let deadlocked = Deadlocked::among(&locks.iter().collect::<Vec<_>>());
     let cycles = locks.iter().map(|lock| map.cycle(&lock.name, &deadlocked));
     let mut seen = BTreeSet::new();
-    // Several locks lead to the same cycle.
+    // Several locks can lead to the same cycle, which is reported only once.
     let is_new = |cycle: &Vec<CycleEdge>| {
         let sessions = cycle.iter().map(|edge| edge.who.session);
         let is_new = sessions.clone().any(|session| !seen.contains(&session));
