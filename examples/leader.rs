@@ -41,7 +41,7 @@ pub(crate) async fn main() -> Result {
     tokio::try_join!(lead(&replica, &clerk, &address), serve(&replica, listener)).map(drop)
 }
 
-/// Campaigns, through outages of any length, and again whenever it is deposed.
+/// Campaigns through outages of any length, and again whenever this replica is deposed.
 async fn lead(replica: &Replica, clerk: &Clerk, address: &str) -> Result {
     loop {
         let guard = Arc::new(clerk.request(LOCK).value(address).campaign().await?);
@@ -51,7 +51,8 @@ async fn lead(replica: &Replica, clerk: &Clerk, address: &str) -> Result {
     }
 }
 
-/// Tracks the leader. Without contact it keeps the last one, which checks its own lease.
+/// Tracks the leader. While the servers are unreachable, the replica keeps the last known leader.
+/// That is safe, because a leader checks its own lease.
 async fn follow(replica: Arc<Replica>, clerk: Clerk) {
     let mut states = clerk.observe(LOCK);
     while let Some(state) = states.next().await {
@@ -83,7 +84,8 @@ async fn next_id(replica: &Replica, is_forwarded: bool) -> Result<String> {
         let count = replica.count.fetch_add(1, Ordering::Relaxed);
         return Ok(format!("{}.{count}", guard.token()));
     }
-    // One hop at most: replicas may briefly take each other for the leader.
+    // A request is forwarded at most once, because two replicas may briefly take each other for the
+    // leader.
     let address = replica.leader_address.borrow().clone();
     let address = address.filter(|_| !is_forwarded).ok_or("no leader")?;
     let mut leader = TcpStream::connect(address.as_str()).await?;

@@ -17,7 +17,8 @@ use tokio_util::sync::CancellationToken;
 async fn main() -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
     let address = |name| format!("unix:{}", directory.path().join(name).display());
-    let servers = Servers::of(["a", "b", "c"].map(address))?; // or `HOST:PORT` for TCP
+    // For TCP, each address is `HOST:PORT`.
+    let servers = Servers::of(["a", "b", "c"].map(address))?;
 
     for (run, is_free) in [("first start", true), ("after a restart", false)] {
         let stop = CancellationToken::new();
@@ -37,7 +38,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Runs each member in a task. They form the cluster at their first start only.
+/// Runs each member in a task. The members form the cluster at their first start only.
 async fn start(
     servers: &Servers,
     directory: &Path,

@@ -12,14 +12,15 @@ use lockservice::{Clerk, Limits, ServeError, Server, ServerId, Servers};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-/// A running server: what stops it, and what it ends with.
+/// A running server: the sender that stops it, and the task that returns its result.
 type Running = (oneshot::Sender<()>, JoinHandle<Result<(), ServeError>>);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
     let address = |name| format!("unix:{}", directory.path().join(name).display());
-    let servers = Servers::new(address("a"), address("b"))?; // or `HOST:PORT` for TCP
+    // For TCP, each address is `HOST:PORT`.
+    let servers = Servers::new(address("a"), address("b"))?;
     let a = start(&servers, ServerId::A).await?;
     let b = start(&servers, ServerId::B).await?;
 
@@ -38,18 +39,22 @@ async fn main() -> Result<(), Box<dyn Error>> {
 async fn start(servers: &Servers, me: ServerId) -> Result<Running, Box<dyn Error>> {
     let mut limits = Limits::default();
     limits.locks = 10_000;
-    let server = Server::builder(servers.clone(), me).limits(limits); // and what else differs
+    // Any other setting that differs from its default goes on this builder too.
+    let server = Server::builder(servers.clone(), me).limits(limits);
     let server = server.bind().await?;
     let (stop, stopped) = oneshot::channel();
     let serving = tokio::spawn(server.run(async {
-        let _ = stopped.await; // an error: nobody can stop it any more, so it stops
+        // An error means that the sender was dropped. The server stops then too, because nobody
+        // could stop it later.
+        let _ = stopped.await;
     }));
     Ok((stop, serving))
 }
 
 /// Asks a server to stop; it hands over to its peer, and answers what is in flight.
 async fn stop((stop, serving): Running) -> Result<(), Box<dyn Error>> {
-    let _ = stop.send(()); // an error: it has stopped by itself, and says why
+    // Sending fails if the server has already stopped. The server's task then returns the reason.
+    let _ = stop.send(());
     serving.await??;
     Ok(())
 }

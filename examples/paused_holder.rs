@@ -18,7 +18,7 @@ use lockservice::testkit::{Pair, PairOptions, Process};
 use lockservice::{Clerk, Servers, Token};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, getpid, kill_process, waitid};
 
-/// Short, so that the example ends soon.
+/// The lease is short, so that the example ends soon.
 const LEASE: Duration = Duration::from_secs(1);
 
 #[tokio::main(flavor = "current_thread")]
@@ -44,16 +44,16 @@ async fn first_holder(servers: Servers, directory: &Path) -> Result<(), Box<dyn 
     let guard = clerk.acquire("report").await?;
     let token = guard.token();
 
-    // It checks its lock, and holds it. Then its machine is suspended, its memory swapped out, or
-    // somebody types `kill -STOP`. It does not run, so nothing renews its lease.
+    // The holder checks its lock, and finds it held. Then its machine is suspended, its memory is
+    // swapped out, or somebody types `kill -STOP`. A stopped process cannot renew its lease.
     println!(
         "first:  with token {token}, the lock is {:?}",
         guard.state()
     );
     kill_process(getpid(), Signal::STOP)?;
 
-    // It continues where it was, and does not know. Another check would not help: it can be stopped
-    // after that one too.
+    // The holder resumes, and does not know that it was paused. A second check would not help,
+    // because the process can be paused after any check.
     match write(directory, token, "by the first") {
         Err(GateError::Stale(stale)) => println!("first:  writes, and is refused: {stale}"),
         other => return Err(format!("it was not refused: {other:?}").into()),
@@ -67,7 +67,7 @@ async fn first_holder(servers: Servers, directory: &Path) -> Result<(), Box<dyn 
 
 /// Starts a pair and the first holder, takes over when the first holder's lease ends, and wakes it.
 async fn second_holder() -> Result<(), Box<dyn Error>> {
-    // Yours are `lockd primary` and `lockd backup`.
+    // In production, the pair is two processes: `lockd primary` and `lockd backup`.
     let pair = Pair::start(PairOptions::threads()).await;
     let clerk = Clerk::connect(pair.servers().clone()).await?;
     let directory = tempfile::tempdir()?;

@@ -22,7 +22,7 @@ const NAME: &str = "jobs/nightly";
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    // Two servers on loopback TCP. A is the primary.
+    // The pair is two servers on loopback TCP, and A is the primary.
     let mut pair = Pair::start(PairOptions::threads()).await;
     let network = SystemNetwork::default();
     let primary = connect(&network, pair.servers().address(ServerId::A)).await?;

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 const WORKERS: u32 = 6;
 const PERMITS: u32 = 2;
 
-/// How many use the database at this moment.
+/// How many workers use the database at this moment.
 static IN_USE: AtomicU32 = AtomicU32::new(0);
 
 #[tokio::main(flavor = "current_thread")]
@@ -24,7 +24,8 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     let pair = Pair::start(PairOptions::threads()).await;
     let mut workers = JoinSet::new();
     for number in 1..=WORKERS {
-        workers.spawn(worker(number, pair.clerk().await)); // each could be on its own machine
+        // Each worker has its own clerk, so the workers could run on different machines.
+        workers.spawn(worker(number, pair.clerk().await));
     }
     while let Some(ended) = workers.join_next().await {
         ended??;
@@ -43,7 +44,7 @@ async fn worker(number: u32, clerk: Clerk) -> Result<(), Box<dyn Error + Send + 
     );
 
     tokio::select! {
-        () = sleep(Duration::from_millis(50)) => {} // the work
+        () = sleep(Duration::from_millis(50)) => {} // The sleep stands for the work.
         reason = permit.lost() => println!("worker {number} stops: {reason}"),
     }
     IN_USE.fetch_sub(1, Ordering::Relaxed);

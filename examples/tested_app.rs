@@ -9,7 +9,7 @@ use lockservice::testkit::{Pair, PairOptions};
 use lockservice::{CallError, Clerk};
 
 /// Sends the greeting of a day, unless another instance of this application has. Returns whether
-/// this one did.
+/// this instance sent it.
 ///
 /// The lock is unowned: it marks the work as taken, and stays held when this process ends.
 async fn greet_once(clerk: &Clerk, day: &str) -> Result<bool, CallError> {
@@ -22,7 +22,8 @@ async fn greet_once(clerk: &Clerk, day: &str) -> Result<bool, CallError> {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), CallError> {
-    let pair = Pair::start(PairOptions::threads()).await; // yours: `lockd primary`, `lockd backup`
+    // In production, the pair is two processes: `lockd primary` and `lockd backup`.
+    let pair = Pair::start(PairOptions::threads()).await;
     let clerk = pair.clerk().await;
     for day in ["monday", "monday", "tuesday"] {
         greet_once(&clerk, day).await?;
@@ -45,7 +46,8 @@ mod tests {
             pair.kill(lost);
             assert_eq!(greet_once(&other, day).await, Ok(false), "{lost} is lost");
             pair.restart(lost);
-            pair.wait_whole().await; // before that, a second failure could cost the locks
+            // Until both servers are in sync again, a second failure could lose the locks.
+            pair.wait_whole().await;
         }
     }
 
@@ -53,7 +55,7 @@ mod tests {
     async fn a_greeting_whose_reply_is_lost_is_still_ours() {
         let mut pair = Pair::start(PairOptions::threads()).await;
         let clerk = pair.clerk().await;
-        pair.deafen(ServerId::A); // it carries calls out, and its replies are lost
+        pair.deafen(ServerId::A); // Server A still executes calls, but its replies are dropped.
         assert_eq!(greet_once(&clerk, "monday").await, Ok(true));
     }
 }

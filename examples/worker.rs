@@ -17,7 +17,8 @@ const ITEMS: u32 = 4;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let pair = Pair::start(PairOptions::threads()).await; // yours: `lockd primary`, `lockd backup`
+    // In production, the pair is two processes: `lockd primary` and `lockd backup`.
+    let pair = Pair::start(PairOptions::threads()).await;
     let servers = pair.servers();
     tokio::try_join!(worker("first", servers), worker("second", servers))?;
     Ok(())
@@ -28,7 +29,7 @@ async fn worker(name: &str, servers: &Servers) -> Result<(), Box<dyn Error>> {
     let clerk = Clerk::builder(servers.clone()).name(name).connect().await?;
     let mut left = ITEMS;
     while left > 0 {
-        let guard = clerk.acquire("warehouse").await?; // waits for its turn
+        let guard = clerk.acquire("warehouse").await?; // The worker waits here for its turn.
         println!("{name}: holds the lock with token {}", guard.token());
         tokio::select! {
             () = work(name, &guard, &mut left) => guard.release().await?,
@@ -43,7 +44,7 @@ async fn worker(name: &str, servers: &Servers) -> Result<(), Box<dyn Error>> {
 /// Works until nothing is left, or another session waits for the lock.
 async fn work(name: &str, guard: &LockGuard, left: &mut u32) {
     while *left > 0 {
-        sleep(Duration::from_millis(20)).await; // an item of work
+        sleep(Duration::from_millis(20)).await; // The sleep stands for one item of work.
         *left -= 1;
         println!("{name}: an item is done, {left} left");
         tokio::select! {

@@ -28,7 +28,7 @@ pub(crate) struct Bell(Local<Arc<Mailbox<u64>>>);
 impl Bell {
     #[new]
     fn new() -> PyResult<Self> {
-        // Each call posts once.
+        // The mailbox needs no limit, because each call posts only once.
         Ok(Self(Local::new(Arc::new(Mailbox::new(usize::MAX)?))))
     }
 
@@ -41,7 +41,7 @@ impl Bell {
     }
 }
 
-/// Rings when it is dropped, so also if its task panics.
+/// Posts the key of a call to its bell on drop, so that Python wakes even if the task panics.
 struct Ring(Arc<Mailbox<u64>>, u64);
 
 impl Drop for Ring {
@@ -80,7 +80,7 @@ impl Call {
         }
     }
 
-    /// Starts `work` at once. The call only waits for it, and so does its cleanup.
+    /// Starts `work` at once. The call and its cleanup only wait for `work`, and never cancel it.
     pub(crate) fn detached(
         py: Python<'_>,
         work: impl Future<Output = Result<(), Failure>> + Send + 'static,
@@ -143,7 +143,7 @@ impl Call {
         Ok(())
     }
 
-    /// Returns or raises the result of a call that has rung.
+    /// Returns or raises the result of a call that has posted its key.
     fn result(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         if let Stage::Started(_, mut output) = self.take()?
             && let Ok(output) = output.try_recv()
@@ -153,7 +153,7 @@ impl Call {
         Err(no_result().into())
     }
 
-    /// Cancels the call at once. If it has a cleanup, returns a call that waits for that.
+    /// Cancels the call at once. If it has a cleanup, returns a call that waits for the cleanup.
     fn cancel(&self) -> Option<Self> {
         let cleaned = self.clean_up(())?;
         Some(Self::new(async {

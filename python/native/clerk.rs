@@ -226,7 +226,8 @@ impl Observation {
 
 #[pymethods]
 impl Observation {
-    /// Uses this one up. The call returns the next holders, and the rest. None in a forked child.
+    /// Consumes this observation. The call returns the next holders, and the rest of the stream.
+    /// Returns none in a forked child.
     fn next(&self) -> Option<Call> {
         let mut stream = locked(self.0.get().ok()?).take()?;
         Some(Call::new(async move {

@@ -88,14 +88,14 @@ fn class_of(error: &Error) -> &'static str {
     }
 }
 
-/// Only a Python thread may convert.
+/// The conversion attaches to the interpreter, so it must run on a Python thread.
 impl From<Failure> for PyErr {
     fn from(failure: Failure) -> Self {
         let exception = |py: Python<'_>| {
             let class = py.import("lockservice._errors")?.getattr(failure.class)?;
             let exception = class.call1((failure.message,))?;
             exception.setattr("may_have_happened", failure.may_have_happened)?;
-            // Unlike `from_value`, this sets its `__context__`.
+            // Unlike `from_value`, `from_type` makes Python set the exception's `__context__`.
             Ok(Self::from_type(class.cast_into()?, exception.unbind()))
         };
         Python::attach(exception).unwrap_or_else(|error: Self| error)

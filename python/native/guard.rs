@@ -27,7 +27,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// The two interfaces among the kinds.
+    /// Returns the lock guards of this kind, or as `Err` the guard of a ticket, whose API differs.
     fn locks(&self) -> Result<&[LockGuard], &TicketGuard> {
         match self {
             Self::Lock(guard) => Ok(slice::from_ref(guard)),
@@ -86,13 +86,14 @@ impl Kind {
 /// Holds a lock until it is released or dropped.
 #[pyclass(frozen, module = "lockservice._native")]
 pub(crate) struct Guard {
-    /// The name and the token of each lock. Servers before 0.4.0 do not name that of a ticket.
+    /// The name and the token of each lock. Servers before 0.4.0 do not report the name of a
+    /// ticket's lock.
     #[pyo3(get)]
     tokens: Vec<(String, u64)>,
     is_ticket: bool,
     #[pyo3(get)]
     period: Option<u64>,
-    /// None once it is released.
+    /// None once the guard is released.
     kind: Local<watch::Sender<Option<Arc<Kind>>>>,
     clerk: Local<Clerk>,
 }
@@ -119,7 +120,8 @@ impl Guard {
         self.kind.get()?.borrow().clone().ok_or_else(released)
     }
 
-    /// Returns a call that uses the guard. It ends when the release begins, which needs it alone.
+    /// Returns a call that uses the guard. The call ends when the release begins, because the
+    /// release needs sole ownership of the guard.
     fn borrowing<F>(&self, work: impl FnOnce(Arc<Kind>) -> F + Send + 'static) -> PyResult<Call>
     where
         F: Future<Output = Result<(), Failure>> + Send,
@@ -222,7 +224,7 @@ impl Guard {
                     Ok(kind) => break kind,
                     Err(still_shared) => shared = still_shared,
                 }
-                // The calls that borrow it have been woken, and end in their next turn.
+                // The calls that borrow the guard have been woken, and end at their next poll.
                 yield_now().await;
             };
             let released = kind.release(has_succeeded).await;

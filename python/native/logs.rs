@@ -50,7 +50,7 @@ impl Subscriber for Forward {
 
 /// This library has its own copy of `tracing`, so no other extension module is affected.
 pub(crate) fn subscribe() {
-    // It fails if the module is imported a second time.
+    // Setting the subscriber fails harmlessly if the module is imported a second time.
     let _ = tracing::subscriber::set_global_default(Forward);
 }
 

@@ -36,13 +36,15 @@ impl<T> Mailbox<T> {
         }
         drop(items);
         if was_empty {
-            // A full socket is readable already.
+            // The write may fail if the socket's buffer is full, but then the socket is readable
+            // already.
             let _ = (&self.writer).write(&[0]);
         }
     }
 
     pub(crate) fn take(&self) -> Vec<T> {
-        // First, or the signal of an item that is posted in between would be lost.
+        // The socket is drained before the items are taken. In the other order, the wakeup for an
+        // item that is posted between the two steps would be lost.
         let _ = (&self.reader).read(&mut [0; 64]);
         mem::take(&mut locked(&self.items))
     }
@@ -52,7 +54,8 @@ impl<T> Mailbox<T> {
     }
 }
 
-/// Every value behind a mutex of this crate is consistent after each step.
+/// Ignores poisoning, because every value behind a mutex of this crate is consistent after each
+/// step.
 pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -143,7 +143,7 @@ impl<T> Drop for Local<T> {
 /// Notes that the interpreter exits. It then collects objects while daemon threads may still work
 /// in native code, so from now on a guard that is collected keeps its lock.
 ///
-/// Waits for the releases of what was given up before.
+/// Waits for the cleanups of the calls that were abandoned earlier.
 #[pyfunction]
 pub(crate) fn note_exit(py: Python<'_>) {
     IS_EXITING.store(true, SeqCst);
@@ -157,14 +157,14 @@ pub(crate) fn note_exit(py: Python<'_>) {
     let _ = py.detach(move || cleaned.recv_timeout(LONGEST_PAUSE));
 }
 
-/// Keeps the runtime between two tasks.
+/// Keeps the runtime paused between two tasks.
 #[pyclass(frozen, module = "lockservice._native")]
 pub(crate) struct Pause(Local<SyncSender<()>>);
 
 #[pymethods]
 impl Pause {
     fn resume(&self) -> PyResult<()> {
-        // The runtime may have resumed by itself.
+        // Sending fails if the runtime has already resumed, after `LONGEST_PAUSE`.
         let _ = self.0.get()?.try_send(());
         Ok(())
     }
@@ -185,7 +185,8 @@ pub(crate) fn pause(py: Python<'_>) -> Pause {
         let _ = report.send(());
         let _ = resumed.recv_timeout(LONGEST_PAUSE);
     });
-    // Another thread may have paused it first, and needs the GIL to resume it.
+    // The wait releases the GIL, because another thread may have paused the runtime first, and
+    // needs the GIL to resume it.
     let _ = py.detach(move || paused.recv_timeout(LONGEST_PAUSE));
     Pause(Local::new(resume))
 }

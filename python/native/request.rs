@@ -122,7 +122,8 @@ pub(crate) fn all(
         let guards = match wait.short() {
             None if wait.is_zero() => tried(request.try_acquire().await?, &all)?,
             None => request.acquire().await?,
-            // The try gives the servers their time, and shows that others hold a lock.
+            // A non-blocking attempt comes first, so that the servers have enough time to reply. If
+            // a lock is held, a timeout of the short wait can then be reported as "held by others".
             Some(limit) => match request.clone().try_acquire().await?.acquired() {
                 Some(guards) => guards,
                 None => (timeout(limit, request.acquire()).await).map_err(|_| held(&all))??,
@@ -211,7 +212,8 @@ fn issue(
     wait: Wait,
     granted: impl Future<Output = Result<(Ticket, Token, String), Failure>> + Send + 'static,
 ) -> Call {
-    // Unlike a guard, a ticket that Python never takes does not release its lock.
+    // A guard releases its lock on drop, but a ticket does not. So the cleanup must release a
+    // ticket that Python never receives.
     let issued = Arc::new(OnceLock::new());
     let untaken = issued.clone();
     let acquired = async move {

@@ -11,7 +11,8 @@ use crate::failure::Failure;
 /// `acquire(timeout=0.001)` would fail for a lock that is free.
 const SHORTEST_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Most tries end sooner, and so cost no probe.
+/// The pause before each probe of the servers. Most non-blocking attempts end sooner, and so cost
+/// no probe.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Python has checked that `seconds` is a number, and not negative.
