@@ -74,7 +74,7 @@ impl Shared {
     pub(super) async fn membership_loaded(&self) {
         if !self.provisional.started_empty {
             let mut raft_state = self.raft_state.clone();
-            // It fails only if the member is stopping.
+            // The wait fails only if the member is stopping.
             let _ = raft_state
                 .wait_for(|it| !it.membership.members.is_empty())
                 .await;
@@ -117,7 +117,8 @@ impl Shared {
     pub(super) fn may_replicate(&self, dialer: &Dialer, from: MemberId) -> bool {
         let Some(known) = self.known_members().remove(&from) else {
             let admits_admins = self.provisional.servers.borrow().admin_servers;
-            // A server that replaces another on the same host has a new id.
+            // An unknown member is trusted by its host, because a server that replaces another on
+            // the same host has a new id.
             return self.trusts_host(dialer) || (admits_admins && dialer.is_admin_server());
         };
         let moved = self.provisional.members().remove(&from);
@@ -152,7 +153,7 @@ impl Shared {
             tokio::select! {
                 biased;
                 Ok(()) = raft_state.changed() => {}
-                // Its sender is in `self`.
+                // `changed` cannot fail here, because `self` owns the sender.
                 _ = servers.changed() => {}
             }
         }

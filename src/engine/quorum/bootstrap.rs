@@ -128,7 +128,8 @@ impl Shared {
         let replies = join_all(networks.iter().map(|it| describe(it, address, deadline))).await;
         Ok(replies.iter().any(|reply| match reply {
             Ok((_, it)) => it.member != self.me,
-            // This server has just accepted its own call, so a rejection is from another.
+            // This server has just accepted its own call, so a rejection must come from another
+            // server.
             Err(error) => matches!(
                 error,
                 ReachError::Dial(DialError::Rejected(Rejection::NotAdmin))
@@ -157,7 +158,7 @@ impl Shared {
                 _ if members.values().any(|it| *it == founder.address) => {}
                 _ => self.dial_founder(&founder).await,
             }
-            // As often as a link dials a server that rejects it.
+            // The founder is dialed as often as a link dials a server that rejects it.
             sleep(self.timeouts.election).await;
         }
     }

@@ -19,8 +19,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// By how much a large state may lengthen the log, which a member replays when it starts.
 const MAX_GROWTH: u64 = 8;
 
-/// The members' thresholds relative to each other, by rank. All have the same log, so with one
-/// threshold a majority would be busy with snapshots at once. Coprime ones seldom coincide.
+/// The members' thresholds relative to each other, by rank. All members have the same log, so with
+/// one threshold a majority would be busy with snapshots at once. Coprime thresholds seldom
+/// coincide.
 const SHARES: [u64; 5] = [13, 11, 9, 8, 7];
 
 /// The bounds of the log between two snapshots.
@@ -32,7 +33,8 @@ struct Trigger {
 
 impl Trigger {
     fn new(min_bytes: u64, limits: &Limits) -> Self {
-        // The log is in memory too, where it has the budget of a pair's unacknowledged commands.
+        // The log is also kept in memory, where it gets the budget that a pair has for
+        // unacknowledged commands.
         let budget = limits.unacked_bytes();
         Self {
             min_bytes,
@@ -84,8 +86,9 @@ fn threshold_of(member: &Shared, trigger: Trigger) -> u64 {
 
 /// Returns how many bytes of the log the last snapshot does not include.
 ///
-/// Some entries before the snapshot stay, for members that lag behind a little, so the whole size
-/// says too little. What the size was earlier is lost when the member restarts.
+/// Some entries before the snapshot stay, for members that lag behind a little, so the total size
+/// of the log is not the answer. Its size at the last snapshot is forgotten when the member
+/// restarts.
 fn bytes_after_snapshot(progress: &Progress) -> u64 {
     let after = entries_up_to(progress.last).saturating_sub(entries_up_to(progress.snapshot));
     bytes(progress, after)

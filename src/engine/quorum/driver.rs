@@ -198,7 +198,8 @@ impl Driver {
             FromLog::Committed(entries) => {
                 for (term, entry) in entries {
                     self.step(Input::Committed { term, entry })?;
-                    // A member that catches up would collect the grants of its whole backlog.
+                    // The history is drained after each entry, so that a member that catches up
+                    // does not accumulate the ended grants of its whole backlog.
                     if !self.core.is_leading() {
                         self.history.attend(|it| self.core.keep_history(it));
                     }

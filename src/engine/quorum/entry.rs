@@ -107,7 +107,8 @@ impl Entry {
             Some(version) => postcard::to_stdvec(&(REQUIRES, version, self)),
             None => postcard::to_stdvec(self),
         };
-        // Older releases read no further than the end of the entry.
+        // The notes of breaks follow the entry, where older releases ignore them: those releases
+        // stop reading at the end of the entry.
         let bytes = match BreakNotes::of(commands) {
             Some(notes) => bytes.and_then(|bytes| postcard::to_extend(&notes, bytes)),
             None => bytes,
@@ -170,7 +171,7 @@ mod tests {
         let bytes = noted.encode();
         assert_eq!(Entry::decode(&bytes), Ok(noted));
         assert_eq!(Entry::required_version(&bytes), None);
-        // This is how releases up to 0.3.0 decode an entry.
+        // Releases up to 0.3.0 decode an entry with a plain `from_bytes`.
         assert_eq!(postcard::from_bytes(&bytes), Ok(entry(None)));
     }
 }

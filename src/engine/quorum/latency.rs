@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Enough that two outliers do not count, and few enough to follow a change within seconds.
+/// The number of samples: enough that two outliers do not count, and few enough to follow a change
+/// within seconds.
 const SAMPLES: usize = 5;
 
 /// The last few measurements.

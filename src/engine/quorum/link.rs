@@ -23,8 +23,8 @@ use crate::rpc::{Batcher, DialError, Purpose, dial_for_relay, without_deadline};
 use crate::transport::{Addr, Network, Stream};
 use crate::types::{ClusterId, MemberId};
 
-/// The least room for requests on a connection. Only a leader sends many of its own, and it relays
-/// none.
+/// The minimum capacity of a connection, in requests. Only a leader sends many requests of its own,
+/// and a leader relays none.
 const CONSENSUS_REQUESTS: usize = 256;
 
 pub(super) type Client = ConsensusClient<Batcher<ConsensusRequest>>;
@@ -108,7 +108,7 @@ impl Links {
         })
     }
 
-    /// Waits until the host of some member refuses a dial. For one waiter.
+    /// Waits until the host of some member refuses a dial. Only one task may wait.
     pub(super) async fn refused(&self) {
         self.refused.notified().await;
     }
@@ -145,7 +145,7 @@ impl Link {
         Ok(self.batcher().await?.into())
     }
 
-    /// The same for relayed requests.
+    /// Returns the connection's batcher, for relayed requests. Waits for a dial that is under way.
     pub(super) async fn batcher(&self) -> Result<Batcher<ConsensusRequest>, Disconnected> {
         let mut state = self.0.peer.state.subscribe();
         loop {
@@ -244,7 +244,8 @@ impl Peer {
                 }
                 Err(error) => {
                     tracing::debug!("cannot connect to member {}: {error}", self.id);
-                    // These errors persist, and each attempt costs both sides a handshake.
+                    // Rejections and TLS errors persist, and each attempt costs both sides a
+                    // handshake. So the backoff may grow longer.
                     if matches!(error, DialError::Rejected(_) | DialError::Tls(_)) {
                         longest_pause = self.config.timeouts.election;
                     }

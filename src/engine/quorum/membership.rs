@@ -59,7 +59,8 @@ impl Shared {
             let answer = if self.is_active_member(&raft_state) {
                 Some(Ok(()))
             } else if raft_state.membership.members.is_empty() {
-                // The leader will soon send the log, if this member trusts it.
+                // This member has no log yet. The leader will soon send the log, provided that this
+                // member trusts the leader.
                 self.learn_members().await;
                 None
             } else {
@@ -168,7 +169,8 @@ impl Shared {
     async fn ask_at(&self, address: &Addr) -> Option<Result<(), Refused>> {
         let connecting = administration::connect(&self.network, address);
         let client = timeout(self.timeouts.reach, connecting).await.ok()?.ok()?;
-        // The leader first looks for a copy of this member at its old address.
+        // The timeout is doubled, because the leader first looks for a copy of this member at its
+        // old address.
         let located = client.locate(without_deadline(), self.me, self.address.clone());
         timeout(2 * self.timeouts.reach, located).await.ok()?.ok()
     }

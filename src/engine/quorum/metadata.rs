@@ -26,7 +26,7 @@ use crate::types::{ClusterId, MemberId};
 
 /// The cluster that a member belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename = "Belonging")] // as in tests/formats.txt
+#[serde(rename = "Belonging")] // `tests/formats.txt` records the type by this name.
 pub(super) struct ClusterIdentity {
     pub(super) cluster: ClusterId,
     /// The bootstrap configuration, if this is an initial member. All initial members store the
@@ -120,7 +120,8 @@ impl Metadata {
 #[derive(Debug)]
 pub(super) struct MetadataStore {
     dir: DataDir,
-    /// Locked during a write, and so only where a thread may block.
+    /// The stored metadata. The lock is held during a write, so take it only where a thread may
+    /// block.
     stored: Mutex<Metadata>,
     /// `seen` changes before it is stored, `required` after.
     known: watch::Sender<KnownVersions>,
@@ -159,7 +160,7 @@ impl MetadataStore {
 
     /// Waits until [`Self::check_version`] fails.
     pub(super) async fn excluded(&self, member: MemberId) {
-        // Its sender is in `self`.
+        // The wait cannot fail, because `self` owns the sender.
         let _ = self.subscribe().wait_for(|it| it.excludes(member)).await;
     }
 
@@ -179,7 +180,7 @@ impl MetadataStore {
         Ok(())
     }
 
-    /// The same for a snapshot, by one of its encoded chunks.
+    /// Calls `require` with the version that an encoded chunk of a snapshot requires.
     pub(super) async fn require_for(self: &Arc<Self>, chunk: &[u8]) -> io::Result<()> {
         let chunk: Chunk = postcard::from_bytes(chunk).map_err(io::Error::other)?;
         self.require(chunk.required_version()).await
@@ -193,7 +194,7 @@ impl MetadataStore {
             if let Err(error) = self.store_versions(|it| it.seen = seen).await {
                 return error;
             }
-            // Its sender is in `self`.
+            // The wait cannot fail, because `self` owns the sender.
             let _ = known.changed().await;
         }
     }

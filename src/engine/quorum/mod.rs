@@ -231,7 +231,7 @@ impl QuorumHandle {
                 Ok(joined) => joined,
                 Err(error) => return EngineFailure(error.to_string()),
             };
-            // Nothing else sets it.
+            // `set` cannot fail, because only this task sets `consensus`.
             let _ = consensus.set(joined.clone());
             let compacting = compact(&joined, &shared, (log_bytes, kept_entries), &config.limits);
             tokio::select! {
@@ -293,7 +293,8 @@ impl QuorumHandle {
             .keys()
             .filter_map(|member| self.0.addresses.of(*member))
             .collect();
-        // Member ids are random, so their order would look arbitrary.
+        // The list is sorted by address, because member ids are random and their order would look
+        // arbitrary.
         servers.sort_by_cached_key(ToString::to_string);
         if servers.is_empty() {
             vec![self.0.address.clone()]
@@ -309,7 +310,8 @@ impl QuorumHandle {
         shared.membership_loaded().await;
         match purpose {
             Purpose::Member { to, cluster, .. } if to != shared.me => {
-                // The first such cluster is enough to prevent a bootstrap.
+                // `set` keeps only the first cluster that expects another member here, which is
+                // enough to prevent a bootstrap.
                 let _ = shared.expected_in.set(cluster);
                 Some(Rejection::OtherMember)
             }
@@ -354,7 +356,7 @@ async fn cluster_of(mut identity: watch::Receiver<Option<ClusterIdentity>>) -> C
         .and_then(|identity| Some(identity.as_ref()?.cluster));
     match cluster {
         Some(cluster) => cluster,
-        // The server is stopping.
+        // The sender of the identity is gone, so the server is stopping.
         None => std::future::pending().await,
     }
 }

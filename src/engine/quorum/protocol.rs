@@ -95,8 +95,8 @@ pub(super) struct Candidacy {
 }
 
 impl Candidacy {
-    /// A pre-vote for this term is a probe: it changes nothing, and every release replies to it.
-    /// A member "grants" it only to its leader, to say that it cannot connect to it.
+    /// A pre-vote for this term is a probe: it changes nothing, and every release replies to it. A
+    /// member "grants" it only to its leader, to report that it cannot connect to that leader.
     pub(super) const PROBE: Term = Term(0);
 
     pub(super) const fn new(term: Term, candidate: MemberId, last: Option<Position>) -> Self {
@@ -186,7 +186,8 @@ mod tests {
     use crate::machine::Chunk;
     use crate::service::{LockServiceRequest, LockServiceResponse, ServerStatus, formats};
 
-    /// Those of all services, and what members store. Other modules do not see them all.
+    /// The messages of all services, and the types that members store. No other module sees them
+    /// all.
     type Everything = (
         (LockServiceRequest, LockServiceResponse, ServerStatus),
         (ReplicationRequest, ReplicationResponse),

@@ -78,7 +78,8 @@ pub(super) async fn serve(
         () = quorum.0.while_trusted(|| quorum.0.may_administer(dialer)) => closing.cancel(),
         () = &mut serving => return,
     }
-    // Whoever removes a member with that member's certificate still gets the reply.
+    // Calls in progress get time to finish, so that a caller who removes a member with that
+    // member's certificate still gets the reply.
     let _ = timeout(quorum.0.timeouts.reach, serving).await;
 }
 
@@ -385,7 +386,7 @@ impl Administration for Administrator {
     async fn begin(self, _: Context) -> Result<(), Refused> {
         let identity = self.0.identity.borrow().clone();
         let Some(bootstrap) = identity.ok_or(Refused::NoCluster)?.bootstrap else {
-            return Ok(()); // this member joined an existing cluster
+            return Ok(()); // This member joined an existing cluster, so it initializes nothing.
         };
         // Consensus starts a moment after the cluster identity is stored.
         let consensus = self.0.consensus.wait().await;
@@ -420,7 +421,8 @@ impl Administration for Administrator {
         if self.raft_state().membership.votes(member) {
             return Ok(member);
         }
-        // Catching up can take minutes, in which a member may have to be removed.
+        // The permit is released while the learner catches up. That can take minutes, during which
+        // a member may have to be removed.
         drop(permit);
         let stalled = |what| Refused::Unreachable {
             address: address.clone(),
@@ -472,12 +474,14 @@ impl Administration for Administrator {
         if !self.raft_state().membership.votes(member) {
             return Err(Refused::Unknown(member));
         }
-        // A failed transfer costs an election.
+        // A failed transfer costs an election, so the target must respond before the transfer
+        // begins.
         let deadline = Instant::now() + self.0.timeouts.contact;
         let is_silent = |it: &MemberInfo| it.member == member && !it.answers;
         while let Some(MemberInfo { address, .. }) = consensus.members().into_iter().find(is_silent)
         {
-            // A new leader has not heard from every member yet.
+            // The target gets until the deadline, because a new leader has not heard from every
+            // member yet.
             if Instant::now() >= deadline {
                 let why = "it does not respond, and did not take over".to_owned();
                 return self
@@ -492,7 +496,8 @@ impl Administration for Administrator {
     async fn locate(self, _: Context, member: MemberId, address: Addr) -> Result<(), Refused> {
         let consensus = self.leading()?;
         let _permit = self.0.changing.acquire().await;
-        // A deposed leader may not know a new member, and would report it as removed.
+        // Leadership is confirmed first, because a deposed leader may not know a new member, and
+        // would report it as removed.
         if !consensus.confirm(self.raft_state().term).await {
             return Err(Refused::NotLeader { leader: None });
         }
@@ -506,7 +511,8 @@ impl Administration for Administrator {
                     administration::find(network, member, &address, deadline),
                     administration::find(network, member, known, deadline),
                 );
-                // A server that has several addresses advertises the same one at each.
+                // A server that has several addresses advertises the same address at each. So a
+                // server at the old address that advertises a different address is a copy.
                 if old.is_ok_and(|it| it.address != address) {
                     let address = known.clone();
                     return Err(Refused::Copied { member, address });

@@ -26,7 +26,8 @@ impl QuorumHandle {
             return refuse_all(&batch, self.leaderless_refusal());
         };
         let mut raft_state = self.0.raft_state.clone();
-        // A hanging leader accepts the connection, and never completes the handshake.
+        // The wait for the connection ends if the leader is replaced, because a hung leader accepts
+        // the connection but never completes the handshake.
         let Some(Ok(batcher)) = until_replaced(&mut raft_state, leader, link.batcher()).await
         else {
             return refuse_all(&batch, Refusal::NotReady);

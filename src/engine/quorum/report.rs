@@ -51,7 +51,8 @@ impl Shared {
         let is_unused = timeout(NO_CLUSTER_HINT_DELAY, identity.wait_for(Option::is_some))
             .await
             .is_err();
-        // A bootstrap logs what blocks it, which would block `lockc members init` too.
+        // A bootstrapping member needs no hint: it logs what blocks the bootstrap, and the same
+        // problem would block `lockc members init`.
         if is_unused && !self.bootstraps {
             tracing::info!(
                 "member {} belongs to no cluster yet: initialize one with `lockc members init`, \
@@ -86,7 +87,8 @@ impl Shared {
             sleep(self.timeouts.probe.min(MAX_CHECK_INTERVAL)).await;
             let diagnosis = self.diagnose();
             self.report_outage(diagnosis.role.as_ref().err(), &mut own);
-            // A removed member is refused by all others, which is no fault of theirs.
+            // A removed member reports no problems of its peers: they all refuse it, and are right
+            // to.
             if diagnosis.role != Err(Outage::Removed) {
                 report_peers(&diagnosis.peers, &mut peers);
             }
@@ -102,7 +104,7 @@ impl Shared {
             }
             return;
         };
-        // `report_raft_state` and `report_timing` log these.
+        // `report_raft_state` logs a missing cluster, and `report_timing` logs a stalled disk.
         if matches!(outage, Outage::NoCluster | Outage::Stalled) {
             return;
         }

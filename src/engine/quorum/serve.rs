@@ -175,7 +175,8 @@ impl super::protocol::Consensus for MemberRpc {
         let consensus = self.consensus(part.leader)?;
         let leader = part.leader;
         let meta = part.snapshot.clone();
-        // Unconstrained, so that each part queues when it is first polled: in the order of arrival.
+        // The wait is exempt from Tokio's cooperative budget, so that each part joins the
+        // semaphore's queue when it is first polled, which is in the order of arrival.
         let _permit = unconstrained(self.installing.acquire()).await;
         match self.write_part(part).await {
             Ok(Some(Written::Part(incoming))) => {
@@ -200,7 +201,8 @@ impl super::protocol::Consensus for MemberRpc {
     }
 
     async fn relay_batch(self, _: Context, requests: Vec<Request>) -> Detailed<Answers> {
-        // The caller has applied the access policy, which only a current member is trusted to do.
+        // The relaying server has applied the access policy, and only a current member is trusted
+        // to do so.
         if !self.quorum.0.lists(self.from) {
             return Detailed(vec![Err(Refusal::NotReady); requests.len()]);
         }

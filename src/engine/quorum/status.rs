@@ -47,7 +47,8 @@ impl QuorumHandle {
         let diagnosis = self.0.diagnose();
         let is_leaderless = matches!(diagnosis.role, Err(Outage::NoLeader(_)));
         let role = diagnosis.role.unwrap_or(RoleName::Starting);
-        // A leader vouches for all members: clients and alerts that know only some rely on that.
+        // A leader reports `in_sync` only if all members are in sync. Clients and alerts that know
+        // only some of the members rely on that.
         let in_sync = if role == RoleName::Leader {
             let are_in_sync = diagnosis.peers.iter().all(|it| it.problem.is_none());
             are_in_sync && state.in_sync && !raft_state.membership.is_changing()

@@ -30,8 +30,8 @@ pub(crate) struct Storage {
 /// The configuration of snapshots.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Compaction {
-    /// The size of the log by which a snapshot of a small state replaces it, in bytes. As much may
-    /// stay before the snapshot.
+    /// The size of the log at which a snapshot of a small state is due, in bytes. Up to as many
+    /// bytes of log may be kept before the snapshot.
     pub(super) log_bytes: u64,
     /// The most entries to keep after a snapshot, for members that lag behind a little.
     pub(super) kept_entries: u64,
@@ -40,10 +40,10 @@ pub(super) struct Compaction {
 impl Default for Compaction {
     fn default() -> Self {
         Self {
-            // 64 MiB: a minute of the heaviest load, or a quarter of an hour at 1,000 calls a
-            // second. It takes a second to read.
+            // 64 MiB of log hold a minute of the heaviest load, or a quarter of an hour at 1,000
+            // calls a second, and take a second to read.
             log_bytes: 64 << 20,
-            // Each is a batch of commands, some KiB under load.
+            // Each entry is a batch of commands, and has a few KiB under load.
             kept_entries: 4_096,
         }
     }
@@ -161,7 +161,7 @@ impl MemberDir {
 }
 
 impl From<disk::DiskId> for MemberId {
-    /// A member is its disk: one that has lost it is another member.
+    /// Derives the member id from the disk id, so a server that has lost its disk is a new member.
     fn from(disk: disk::DiskId) -> Self {
         Self((disk.0 >> 32) as u32)
     }

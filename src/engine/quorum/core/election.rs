@@ -135,7 +135,8 @@ impl ElectionTimer {
 
     fn timeout(&self) -> Duration {
         match self.phase {
-            // Just long enough for the links to connect, without which there is no ranking.
+            // A starting member waits just long enough for its links to connect, because it cannot
+            // rank the candidates without them.
             Phase::Starting => self.timeouts.election / 2,
             Phase::Following { .. } => self.timeouts.election,
             Phase::Electing { backoff } => self.timeouts.election * backoff,

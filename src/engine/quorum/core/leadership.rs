@@ -72,7 +72,7 @@ struct Caller<T> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Proposed<T> {
     round: Round,
-    /// One for each command.
+    /// One caller for each command.
     callers: Vec<Caller<T>>,
     /// The commands of which the leader must be told if Raft rejects the batch.
     awaited: Vec<Command>,
@@ -132,8 +132,8 @@ impl<T> Leadership<T> {
             quotas: &settings.quotas,
             oldest: settings.oldest,
         };
-        // The round is fixed on arrival, also for a poll that is held: the lease is renewed now, so
-        // a confirmation from now on is enough.
+        // A request is assigned its `ReadIndex` round on arrival, even a poll that will be held.
+        // The lease is renewed on arrival, so any later confirmation of the leader is enough.
         let covered_by = self.reads.next();
         match self.leader.plan(context, &request) {
             Plan::Propose(command) => {
@@ -281,8 +281,8 @@ impl<T> Leadership<T> {
         machine: &Machine,
         effects: &mut Vec<Effect<T>>,
     ) {
-        // Each batch costs every member a sync, so a small batch waits for more commands while more
-        // are in flight (group commit).
+        // Each batch costs every member a disk sync. So the planned commands wait for more to
+        // arrive while they are fewer than the commands in flight (group commit).
         if !self.planned.is_empty() && self.planned.len() >= self.in_flight() {
             if time < machine.clock() {
                 self.set_clock_back(time);
@@ -373,14 +373,16 @@ impl<T> Leadership<T> {
             effects.extend(to.map(|to| Effect::Reply(Reply { to, result })));
             for (to, retry) in self.retries.end(call) {
                 if let Some(CallKey::Open { .. }) = call {
-                    // The clerk would close a second session. If it misses the first, it retries.
+                    // The retry is refused, because it would open a second session, which the clerk
+                    // would only close. A clerk that misses the first answer retries again.
                     effects.push(refusal(to, Refusal::NotReady));
                 } else {
                     retried.push((to, retry));
                 }
             }
         }
-        // Only now, as a retry arrived after the commands that were sent with its first attempt.
+        // Retries are planned only after the whole batch is applied, because each retry arrived
+        // after the commands that were sent with its first attempt.
         for (to, retry) in retried {
             self.plan(now, machine, settings, to, retry, effects);
         }

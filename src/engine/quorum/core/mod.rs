@@ -153,7 +153,7 @@ pub(super) struct Core<T> {
     role: Role<T>,
     /// How many members have an unknown version, because no link has reached them yet.
     unseen_members: usize,
-    /// When [`FIRST_CONTACT`] ends for the newest of them.
+    /// When [`FIRST_CONTACT`] ends for the newest member of unknown version.
     first_contact_until: Now,
 }
 
@@ -282,8 +282,8 @@ impl<T> Core<T> {
                 self.last_term = term;
                 self.consider_leading(now, effects);
             }
-            // Raft's verdicts can arrive after a new election, and rounds restart at 0 in each
-            // term. So those of another term must be ignored.
+            // Rejections and confirmations can arrive after a new election, and rounds restart at 0
+            // in each term. So a result from another term must be ignored.
             Input::Rejected { term, round } => match &mut self.role {
                 Role::Elected {
                     term: current,
@@ -419,8 +419,8 @@ impl<T> Core<T> {
                     Role::Leading(leadership) if leadership.term() == term => {
                         leadership.apply(now, machine, settings, &batch, effects);
                     }
-                    // A follower, or a deposed leader that applies its successor's entries: no
-                    // caller waits here.
+                    // No caller waits for this batch here: this member is a follower, or a deposed
+                    // leader that applies its successor's entries.
                     _ => batch.commands.iter().for_each(|command| {
                         set_clock(machine, batch.time, command);
                         machine.apply(command, ISSUER);

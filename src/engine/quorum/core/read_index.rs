@@ -83,7 +83,7 @@ impl<T> ReadIndexQueue<T> {
     /// Releases the replies that `round` covers, now that a majority has acknowledged it.
     pub(super) fn release(&mut self, round: Round, effects: &mut Vec<Effect<T>>) {
         debug_assert!(round < self.next, "an acknowledged round has begun");
-        // A heartbeat can be acknowledged after a later batch.
+        // Rounds can be acknowledged out of order: a heartbeat may complete after a later batch.
         self.acknowledged = self.acknowledged.max(Some(round));
         let later = self.waiting.split_off(&round.next());
         let covered = std::mem::replace(&mut self.waiting, later);

@@ -45,7 +45,8 @@ impl CallKey {
         {
             return Some(Self::Entry(*session, xxh3_64(name.as_str().as_bytes())));
         }
-        // Calls that a gateway has numbered can share a number, and rely on their order in the log.
+        // Calls that a gateway has numbered are never treated as retries: different calls can share
+        // a number, and rely on their order in the log.
         let id = request.call_id().filter(|id| !id.client.is_stateless())?;
         Some(Self::Numbered(id.session, id.seq, id.client))
     }

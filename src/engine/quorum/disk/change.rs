@@ -13,7 +13,7 @@ pub(crate) struct LogPosition {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LogEntry {
     pub(crate) at: LogPosition,
-    /// Opaque, and up to some 64 KiB.
+    /// The opaque body, of up to about 64 KiB.
     pub(crate) body: Bytes,
 }
 
@@ -105,7 +105,7 @@ fn put_bytes(buffer: &mut Vec<u8>, bytes: &[u8]) {
     buffer.put_slice(bytes);
 }
 
-/// Copies, so that one entry does not keep a whole segment in memory.
+/// Copies the bytes, so that one entry does not keep a whole segment in memory.
 fn take_bytes(from: &mut &[u8]) -> Option<Bytes> {
     let length = usize::try_from(from.try_get_u64_le().ok()?).ok()?;
     let (bytes, rest) = from.split_at_checked(length)?;
@@ -126,7 +126,7 @@ pub(crate) struct Recovered {
     pub(crate) vote: Option<Bytes>,
     /// The last entry that was purged.
     pub(crate) purged: Option<LogPosition>,
-    /// All entries after it.
+    /// All entries after the purged ones.
     pub(crate) entries: Vec<LogEntry>,
 }
 

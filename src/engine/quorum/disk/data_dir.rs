@@ -53,7 +53,8 @@ impl DataDir {
     /// wrote it, or it has files that are not of a server.
     pub(crate) fn open(path: &Path) -> Result<(Self, Identity), DiskError> {
         make(path)?;
-        // First whose directory it is: nobody should close another program's to other users.
+        // The contents are checked first, so that the permissions of another program's directory
+        // are never changed.
         let is_new = identity(path)?.is_none();
         if must_restrict(path)? {
             fs::set_permissions(path, Permissions::from_mode(0o700))
@@ -89,8 +90,8 @@ impl DataDir {
         Ok((Self { disk, id }, identity))
     }
 
-    /// Records to which cluster the disk belongs. Durable when it returns; a crash before leaves
-    /// what was there.
+    /// Records to which cluster the disk belongs. Durable when it returns; an earlier crash leaves
+    /// the previous record.
     ///
     /// The log must have been opened before: a disk that belongs to a cluster and has no log is
     /// refused.
@@ -102,7 +103,7 @@ impl DataDir {
         identity.write_as(format, &*self.disk)
     }
 
-    /// The files in it.
+    /// The files in the directory.
     pub(crate) fn disk(&self) -> Arc<dyn Disk> {
         self.disk.clone()
     }
@@ -116,7 +117,8 @@ fn make(path: &Path) -> Result<(), DiskError> {
     let missing: Vec<_> = path.ancestors().take_while(is_missing).collect();
     let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
     made.map_err(DiskError::io("create", path))?;
-    // Without this, a crash could remove the directory, with all that was synced inside.
+    // Unless the parent of each new directory is synced, a crash could remove the directory, with
+    // everything that was synced inside it.
     for made in missing {
         let parent = made.parent().filter(|parent| *parent != Path::new(""));
         sync_directory(parent.unwrap_or_else(|| Path::new(".")))?;
@@ -138,7 +140,7 @@ fn must_restrict(path: &Path) -> Result<bool, DiskError> {
     Ok(is_open)
 }
 
-/// None if the directory is new.
+/// Reads the identity of a directory; `None` if the directory is new.
 fn identity(path: &Path) -> Result<Option<Identity>, DiskError> {
     let read = || Identity::read(&SystemDisk::new(path, None));
     (!check_names(path)?).then(read).transpose()
@@ -172,7 +174,8 @@ fn lock(directory: &Path) -> Result<File, DiskError> {
     let mut file = options.open(&path).map_err(DiskError::io("open", &path))?;
     match file.try_lock() {
         Ok(()) => {
-            // Only the message below reads it, so a full disk does not matter.
+            // The process id is read only for the `InUse` error, so a failed write, as on a full
+            // disk, does not matter.
             let _ = file
                 .set_len(0)
                 .and_then(|()| write!(file, "{}", process::id()));

@@ -9,7 +9,8 @@
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// The bytes of a header: length, checksum of the body, checksum of both and the place.
+/// The size of a header. Its fields are the body's length, the body's checksum, and a checksum of
+/// those two and the frame's offset.
 pub(super) const HEADER_BYTES: usize = 24;
 
 /// Frames begin at multiples of this, so that a search for headers tries fewer places.
@@ -125,7 +126,7 @@ impl<'a> Frames<'a> {
     pub(super) fn is_followed(&self) -> bool {
         let mut written = self.file;
         while let Some(rest) = written.strip_suffix(&[0; 4_096]) {
-            written = rest; // most of a new segment, so it must be quick
+            written = rest; // A new segment is mostly zeros, so they are skipped by the page.
         }
         let mut offsets = (self.offset..written.len() as u64).step_by(8).skip(1);
         offsets.any(|offset| self.header(offset).is_some())

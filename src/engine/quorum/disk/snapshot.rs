@@ -31,7 +31,7 @@ pub(crate) struct SnapshotStore(Arc<Store>);
 #[derive(Debug)]
 struct Store {
     disk: Arc<dyn Disk>,
-    /// Never locked during a write: a slow disk must not hold up who reads.
+    /// The state is never locked during a write, because a slow disk must not block readers.
     state: Mutex<State>,
     /// Locked while a snapshot becomes the current one.
     finishing: Mutex<()>,
@@ -60,7 +60,7 @@ impl SnapshotStore {
     pub(crate) fn open(disk: Arc<dyn Disk>) -> Result<Self, DiskError> {
         let all = disk.list()?;
         let named = |start| all.iter().filter(move |name| name.starts_with(start));
-        let newest = named(FINISHED).max().cloned(); // the order of names is that of positions
+        let newest = named(FINISHED).max().cloned(); // The names sort by log position.
         let older = named(FINISHED).filter(|name| Some(*name) != newest.as_ref());
         for name in older.chain(named(UNFINISHED)) {
             disk.remove(name)?;
@@ -120,7 +120,7 @@ impl SnapshotStore {
 pub(crate) struct SnapshotWriter {
     store: Arc<Store>,
     file: Arc<dyn DiskFile>,
-    /// None once it is renamed.
+    /// The temporary name of the file; `None` once the file is renamed.
     name: Option<String>,
     at: LogPosition,
     header: Bytes,
@@ -185,7 +185,7 @@ impl SnapshotWriter {
 impl Drop for SnapshotWriter {
     fn drop(&mut self) {
         if let Some(name) = &self.name {
-            // The next start removes it if this fails.
+            // If the removal fails, the server removes the file when it next starts.
             let _ = self.store.disk.remove(name);
         }
     }
@@ -229,28 +229,28 @@ impl SnapshotFile {
         })))
     }
 
-    /// Where it is.
+    /// The disk that holds the snapshot.
     pub(crate) fn disk(&self) -> &Arc<dyn Disk> {
         &self.0.disk
     }
 
-    /// The last entry that it contains.
+    /// The last entry that the snapshot contains.
     pub(crate) fn at(&self) -> LogPosition {
         self.0.at
     }
 
-    /// Its size.
+    /// The size of the file, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.0.bytes
     }
 
-    /// How long ago it was written, by the wall clock.
+    /// How long ago the snapshot was written, by the wall clock.
     pub(crate) fn age(&self) -> Option<Duration> {
         let age = self.0.written?.elapsed();
-        Some(age.unwrap_or_default()) // zero if the clock was set back
+        Some(age.unwrap_or_default()) // The age is zero if the clock was set back.
     }
 
-    /// The header that it was begun with.
+    /// The header that the snapshot was begun with.
     pub(crate) fn header(&self) -> &Bytes {
         &self.0.header
     }
@@ -267,7 +267,7 @@ const INCOMPLETE: &str = "a part of the snapshot is not whole";
 #[derive(Debug)]
 struct Chunks {
     file: Arc<dyn DiskFile>,
-    /// None at the end.
+    /// The offset of the next frame; `None` at the end.
     offset: Option<u64>,
 }
 

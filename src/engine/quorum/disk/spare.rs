@@ -19,7 +19,7 @@ const SYNC_BYTES: u64 = 256 * 1024;
 /// blocks for each small write and sync of the log.
 const PAGE: &[u8] = &[0; 4096];
 
-/// How long a drop waits for the thread. 5 s: longer than a disk takes that works.
+/// How long a drop waits for the thread. 5 s: longer than a working disk takes.
 const FILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Makes files of zeros in a directory, one ahead.
@@ -28,7 +28,7 @@ pub(super) struct Spare {
     path: PathBuf,
     /// The lock of the directory: nobody else may use it while the thread writes.
     lock: Option<Arc<File>>,
-    /// Gives the size of the next file when it is made, and nothing if that failed.
+    /// Receives the size of the next file once it is filled, and nothing if filling failed.
     next: Mutex<Option<Receiver<u64>>>,
 }
 
@@ -57,7 +57,8 @@ impl Spare {
         let fill = move || {
             let filled = fill(&path, size);
             drop(lock);
-            // If it failed, or there is no thread, the next call makes the file itself.
+            // If filling the file fails, or the thread cannot be started, the next call of `make`
+            // fills the file itself.
             filled.map(|()| made.send(size))
         };
         let thread = thread::Builder::new().name("spare".to_owned()).spawn(fill);
@@ -77,7 +78,7 @@ impl Drop for Spare {
 fn fill(path: &Path, size: u64) -> io::Result<()> {
     let filled = write_zeros(path, size);
     if filled.is_err() {
-        // On a full disk, the little room is for others.
+        // The partial file is removed, so that a full disk keeps its little space for other files.
         let _ = fs::remove_file(path);
     }
     filled

@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use super::spare::Spare;
 use super::{Disk, DiskError, DiskFile};
 
-/// The name of a segment of the log before it has one.
+/// The name of the preallocated file that becomes the next segment of the log.
 const SPARE: &str = "log.spare";
 
 /// A directory of the operating system.

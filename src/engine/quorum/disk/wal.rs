@@ -235,7 +235,7 @@ impl Wal {
             self.segment_bytes,
             &body,
         )?;
-        // From now on, a missing next segment is noticed.
+        // The `Continued` mark lets recovery notice if the next segment is missing.
         last.mark(Mark::Continued, self.id)?;
         last.file.sync()?;
         self.current = next;
@@ -249,7 +249,7 @@ impl Wal {
         needed.map_or(last, |segment| segment.number)
     }
 
-    /// Removes one at a time, so that a crash never leaves a gap.
+    /// Removes the obsolete segments one at a time, so that a crash never leaves a gap.
     fn remove_segments(&mut self) -> Result<(), DiskError> {
         while let Some(segment) = self.closed.pop_front_if(|first| first.number < self.oldest) {
             self.disk.remove(&segment_name(segment.number))?;

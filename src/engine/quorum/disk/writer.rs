@@ -133,7 +133,7 @@ impl Drop for LogThread {
         let mut queue = self.shared.queue();
         queue.is_closed = true;
         self.shared.changed.notify_all();
-        // A `done` may drop it.
+        // A `done` callback may drop this handle on the log thread, which must not wait for itself.
         if thread::current().id() != self.thread {
             let changed = &self.shared.changed;
             let ended = changed.wait_timeout_while(queue, self.stop_timeout, |q| !q.has_ended);
@@ -154,7 +154,7 @@ struct Shared {
 #[derive(Default)]
 struct Queue {
     changes: Vec<Change>,
-    /// One for each change.
+    /// One callback for each change.
     done: Vec<Done>,
     is_closed: bool,
     has_ended: bool,
@@ -205,7 +205,7 @@ impl Shared {
 
 fn run(wal: Wal, shared: &Shared, durations: &Histogram) {
     let _end = End(shared);
-    let mut wal = wal; // dropped before the end is announced
+    let mut wal = wal; // Rebinding drops the log before `_end` announces that the thread ended.
     while let Some((changes, done)) = shared.next() {
         let begun = Instant::now();
         let written = wal.write(&changes);
@@ -222,7 +222,7 @@ fn run(wal: Wal, shared: &Shared, durations: &Histogram) {
         } else {
             wal.tidy_before_write()
         };
-        // An error is kept for the next changes, and for `failed`.
+        // `judge` stores an error, so that later changes and `failed` report it.
         let _ = shared.judge(&tidied);
         shared.bytes.store(wal.bytes(), Ordering::Relaxed);
     }

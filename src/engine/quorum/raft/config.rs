@@ -14,8 +14,8 @@ pub(super) fn config(timeouts: Timeouts, kept_entries: u64) -> Result<Arc<Config
         cluster_name: "lockservice".to_owned(),
         // openraft abandons a heartbeat after `heartbeat_interval`, and a vote after
         // `election_timeout_min`, so a short interval would also be a short deadline. Our modules
-        // `heartbeat` and `election` trigger both, and these values only limit the wait for a
-        // reply.
+        // `heartbeat` and `election` trigger the heartbeats and elections instead, and these values
+        // only limit the wait for a reply.
         enable_heartbeat: false,
         enable_elect: false,
         heartbeat_interval: 8 * election,
@@ -24,10 +24,10 @@ pub(super) fn config(timeouts: Timeouts, kept_entries: u64) -> Result<Arc<Config
         // A leader may crash before its own disk has an entry that the others acknowledged. If it
         // were restored as leader of the same term, it would give that index to another entry.
         enable_leader_restore: Some(false),
-        // The engine writes snapshots by the size of the log.
+        // The engine triggers snapshots itself, by the size of the log in bytes.
         snapshot_policy: SnapshotPolicy::Never,
-        // It also purges the log. openraft's own purge may fall short of one that is still pending,
-        // which breaks an assertion there.
+        // The engine also purges the log itself. A purge by openraft may end at a lower index than
+        // a purge that is still pending, which fails an assertion in openraft.
         max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: kept_entries,
         backoff: "10ms 20ms ..200ms".to_owned(),

@@ -96,9 +96,10 @@ impl Consensus {
         self.check_disk()?;
         let _hold = self.elections.hold();
         let mut request = VoteRequest::new(candidacy.vote.into(), candidacy.last.map(Into::into));
-        // The pre-votes have protected the leader. openraft's lease is far too long for that.
-        // In openraft 0.10.2, what replaces this flag must equal the voter's own vote. Otherwise a
-        // failover waits for that lease, about ten election timeouts.
+        // The flag bypasses openraft's leader lease. Pre-votes already protect a live leader, and
+        // that lease is far too long for the purpose. In openraft 0.10.2, the field that replaces
+        // this flag must equal the voter's own vote. Otherwise a failover waits for the lease,
+        // about ten election timeouts.
         request.leadership_transfer = true;
         let response = self.raft.vote(request).await.map_err(|_| Unanswered)?;
         self.elections.note_election(candidacy.vote.term);
@@ -129,10 +130,12 @@ impl Consensus {
 
     /// Stands for election whenever the timer and the pre-votes say so.
     pub(super) async fn campaign(&self) -> Result<Infallible, Stopped> {
-        // The member with the longest log may have missed some terms.
+        // Pre-votes use the highest term seen in any ballot, because the member with the longest
+        // log may have missed some terms.
         let mut highest = Term(0);
         loop {
-            // Random, for members that cannot rank each other because they are not connected.
+            // The pause is random, to avoid split votes between members that cannot rank each other
+            // because they are not connected.
             let pause = self.timeouts.heartbeat.mul_f64(0.5 + fastrand::f64() / 2.0);
             let _ = timeout(pause, self.links.refused()).await;
             let Some(membership) = self.electorate() else {
@@ -158,7 +161,8 @@ impl Consensus {
 
     fn vote_and_last(&self) -> (Vote, Option<Position>) {
         let metrics = self.raft.server_metrics().borrow_watched().clone();
-        // A leader that has restarted may still have its elected vote on disk.
+        // A leader that has restarted may still have a committed vote on disk, so the vote counts
+        // as elected only while there is a current leader.
         let vote = Vote {
             is_elected: metrics.vote.committed && metrics.current_leader.is_some(),
             ..metrics.vote.into()
@@ -173,7 +177,8 @@ impl Consensus {
             return None;
         }
         let metrics = self.raft.server_metrics().borrow_watched().clone();
-        // Until its removal is committed, a member may be the only one with the whole log.
+        // A removed member may still stand until its removal is committed, because it may be the
+        // only member with the whole log.
         let [effective, committed] = [
             metrics.membership_config,
             metrics.committed_membership_config,
@@ -187,7 +192,8 @@ impl Consensus {
         self.is_majority(|id| ballots.get(&id).is_some_and(|it| it.is_granted))
     }
 
-    /// The ranking needs the replies of all that can be reached, except that of the lost leader.
+    /// Asks the reachable voters for pre-votes. Ranking the candidates needs all their replies,
+    /// except that of the lost leader.
     async fn pre_votes(
         &self,
         membership: &Membership,
@@ -252,8 +258,8 @@ impl Consensus {
     }
 }
 
-/// Counts the members with a longer log, or with the same and a lower id. One that still takes
-/// itself for the leader will not stand.
+/// Counts the members with a longer log, or with the same and a lower id. A member that still
+/// considers itself the leader will not stand, and is not counted.
 fn candidates_ahead(own: Candidacy, ballots: &BTreeMap<MemberId, Ballot>) -> u32 {
     let ahead = ballots.iter().map(|(id, ballot)| {
         let leads = ballot.vote.is_elected && ballot.vote.candidate == *id;

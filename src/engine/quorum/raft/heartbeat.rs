@@ -25,7 +25,7 @@ use crate::rpc::without_deadline;
 use crate::transport::Addr;
 use crate::types::{MemberId, Term};
 
-/// What this member knows when it asks.
+/// This member's current vote and membership, as read from openraft.
 pub(super) struct Own {
     pub(super) vote: Vote,
     membership: Membership,
@@ -57,7 +57,8 @@ impl Consensus {
             return Some("the disk has stalled");
         }
         let is_one_way = |id| self.links.health(id).is_some_and(|it| it.is_one_way);
-        // Fewer could not elect a successor, which cannot ask this member for its vote.
+        // The members that cannot connect must be a majority by themselves. Fewer could not elect a
+        // successor, because the successor cannot ask this member for its vote.
         self.is_quorum(|id| is_one_way(id) && self.links.reaches(id))
             .then_some("a majority cannot connect to this member; check firewalls and --advertise")
     }
@@ -71,7 +72,7 @@ impl Consensus {
         (metrics.state == ServerState::Leader && !has_handed_over).then_some(Term(term))
     }
 
-    /// Whether its disk works, and it reaches a majority.
+    /// Whether this member's disk works, and the member reaches a majority.
     pub(super) fn can_lead(&self) -> bool {
         !self.is_stalled() && self.reaches_majority()
     }

@@ -29,10 +29,11 @@ pub(super) struct LogStore {
 #[derive(Default)]
 struct Kept {
     vote: Option<RaftVote>,
-    /// The same, or a later one that is being written.
+    /// The stored vote, or a later vote that is being written.
     latest_vote: Option<Vote>,
     purged: Option<RaftLogId>,
-    /// Without a gap; after a purge, from the next entry on.
+    /// The entries, without a gap. After a purge, they begin with the first entry that was not
+    /// purged.
     entries: VecDeque<RaftEntry>,
 }
 
@@ -144,10 +145,11 @@ impl RaftLogStorage<Types> for LogStore {
     async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
         let new = Vote::from(*vote);
         let old = self.kept().latest_vote.replace(new);
-        // Raft needs the term and the candidate on disk, but not that the candidate has won. That
-        // would cost a failover two more syncs: one at the leader, and then one at its voters.
-        // The skip is safe because no member leads again after a restart without an election
-        // (`enable_leader_restore`), and none votes twice in a term (`leader_id_std`).
+        // Raft needs the term and the candidate on disk, but not the fact that the candidate has
+        // won. Writing that fact would cost a failover two more syncs: one at the leader, and then
+        // one at its voters. Skipping the write is safe because no member leads again after a
+        // restart without an election (`enable_leader_restore`), and none votes twice in a term
+        // (`leader_id_std`).
         if old.is_none_or(|old| (old.term, old.candidate) != (new.term, new.candidate)) {
             let encoded = postcard::to_stdvec(&new).map_err(io::Error::other)?;
             self.write(Change::Vote(encoded.into())).await?;
@@ -197,8 +199,8 @@ impl RaftLogStorage<Types> for LogStore {
             kept.entries.drain(..end);
             kept.purged = kept.purged.max(Some(through));
         }
-        // Consensus does nothing else until this returns, so it does not wait for the disk. If the
-        // purge is lost in a crash, the snapshot still covers these entries.
+        // openraft does nothing else until `purge` returns, so `purge` does not wait for the disk.
+        // If the purge is lost in a crash, the snapshot still covers these entries.
         let through = Position::from(through).into();
         self.disk.submit(Change::Purge(through), Box::new(drop));
         Ok(())

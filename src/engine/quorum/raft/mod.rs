@@ -173,7 +173,7 @@ impl Consensus {
         }
     }
 
-    /// Also keeps a connection to every member open.
+    /// Publishes each change of the Raft state, and keeps a connection to every member open.
     async fn publish(&self, raft_state: &watch::Sender<RaftState>) -> Stopped {
         let mut metrics = self.raft.server_metrics();
         let mut _open: Vec<Link>;
@@ -272,7 +272,7 @@ impl Consensus {
     pub(super) async fn initialize(&self, membership: Membership) -> Result<(), ChangeError> {
         use ChangeError::Other;
         match self.raft.initialize(membership.members).await {
-            // It was done before.
+            // `NotAllowed` means that this member is already initialized.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => Err(Other(error.to_string())),
         }
@@ -294,7 +294,8 @@ impl Consensus {
 
     /// Leaves joint consensus.
     pub(super) async fn complete_change(&self) -> Result<(), ChangeError> {
-        // The last configuration, without a further change.
+        // An empty change proposes the new configuration of the joint pair, and changes nothing
+        // else.
         let change = ChangeMembers::AddVoterIds([].into());
         let changed = self.raft.change_membership(change, false).await;
         changed.map(drop).map_err(change_error)
@@ -333,7 +334,8 @@ impl Consensus {
     /// The members, as this leader sees them. Nobody leads if no majority has answered it lately.
     pub(super) fn members(&self) -> Vec<MemberInfo> {
         let is_followed = self.progress().is_followed();
-        // Without a majority, a leader sends nothing but probes.
+        // A leader that reaches no majority sends nothing but probes, so a reply to a probe then
+        // counts as an answer.
         let only_probes = !self.reaches_majority();
         let answers = |id| self.is_followed_by(id) || only_probes && self.links.reaches(id);
         let membership = raft_state_of(&self.raft.server_metrics().borrow_watched()).membership;
@@ -384,7 +386,8 @@ impl Consensus {
         let Vote {
             term, candidate, ..
         } = request.leader;
-        // openraft would reply only when the earlier entries are on disk.
+        // A `ReadIndex` heartbeat is answered here, because openraft would reply only once the
+        // earlier entries are on disk.
         if request.only_confirms() && self.log.follows(request.leader) {
             self.elections.note_leader(term, candidate);
             return Ok(Appended::Done);

@@ -99,7 +99,7 @@ impl Member {
 
 impl NetBackoff<Types> for Member {
     fn backoff(&self) -> Option<Backoff> {
-        None // as configured
+        None // openraft then uses the `backoff` of its configuration.
     }
 }
 
@@ -115,14 +115,15 @@ impl NetStreamAppend<Types> for Member {
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
         async {
-            // openraft pauses after a failure before it gives the next request, not before it opens
-            // the next stream. So fail only for a request, or it spins while a member is down.
+            // After a failure, openraft backs off before it yields the next request, but not before
+            // it opens the next stream. So the stream must not fail before it has a request, or
+            // openraft would spin while a member is down.
             let Some(first) = requests.next().await else {
                 return Ok(empty().boxed());
             };
             let client = self.link.client().await.map_err(unreachable)?;
-            // Without an entry, a request only says what is committed. The next one says it again,
-            // and if none follows, the next heartbeat does.
+            // Later requests without entries are dropped, because they carry only the commit index.
+            // The next request repeats that index, and if none follows, the next heartbeat does.
             let has_entries = |request: &AppendEntriesRequest<Types>| !request.entries.is_empty();
             let requests = requests.filter(move |request| ready(has_entries(request)));
             let requests = iter([first]).chain(requests);
@@ -131,12 +132,12 @@ impl NetStreamAppend<Types> for Member {
             let link = &self.link;
             let append = move |request: AppendEntriesRequest<Types>| {
                 let leader = request.vote.into();
-                // Each must be sent when it is polled first, even if this task has done so much
-                // that Tokio wants it to pause. Otherwise a later one overtakes it.
+                // Each request must be sent when it is first polled, even if this task has used up
+                // Tokio's cooperative budget. Otherwise a later request overtakes it.
                 let appending = unconstrained(append(client.clone(), request, link));
                 appending.map(move |answered| (leader, answered))
             };
-            // They are sent in order, and the receiver processes them in order.
+            // The pipelined requests are sent in order, and the receiver processes them in order.
             let answers = requests.map(append).buffered(PIPELINE);
             let answers = answers.map(move |(leader, answered)| {
                 let answer = accepted(answered?, leader, acknowledged, id)?;
@@ -299,7 +300,7 @@ impl NetSnapshot<Types> for Member {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        // A connection of its own, so that the snapshot delays no heartbeat.
+        // The snapshot gets a connection of its own, so that it delays no heartbeat.
         let link = self.links.separate(self.id, &self.address);
         let sent = snapshot::send(
             link,

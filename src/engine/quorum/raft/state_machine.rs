@@ -89,7 +89,7 @@ impl RaftStateMachine<Types> for StateMachine {
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         let (to, frozen) = oneshot::channel();
-        // If the driver is gone, building fails.
+        // The error can be ignored: if the driver is gone, `build_snapshot` fails.
         let _ = self.tell(FromLog::Freeze { to }).await;
         Builder {
             frozen: Some(frozen),

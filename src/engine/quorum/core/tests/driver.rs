@@ -45,7 +45,8 @@ fn the_first_leader_proposes_its_genesis() {
 #[test]
 fn the_leaders_clock_is_replicated_before_a_grant_also_if_it_is_set_back() {
     let mut world = World::begun_by(A);
-    // The leader's clock, whether the call is a grant; the resulting clock, and the ops it takes.
+    // Each step has the leader's wall clock, whether the call is a grant, the expected clock of the
+    // machine, and the expected number of ops.
     let steps = [
         (100, false, 0, 1),
         (100, true, 100, 2),
@@ -114,7 +115,8 @@ fn an_unseen_member_is_reported_as_outdated_only_after_four_seconds() {
     world.core(A).set_oldest(Some(oldest));
     let not_ready = Refusal::NotReady;
     let outdated = server.into();
-    // The milliseconds that pass, the unseen members after that, and the refusal.
+    // Each step has the milliseconds that pass, the number of unseen members after that, and the
+    // expected refusal.
     let steps = [
         (0, 2, not_ready),
         (3_999, 2, not_ready),

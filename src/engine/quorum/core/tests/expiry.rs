@@ -163,7 +163,8 @@ fn a_handover_waits_until_a_majority_has_the_remaining_time_of_each_retention() 
     world.depose(A);
     world.elect(B);
     world.settle();
-    // The rejection has restarted the first step.
+    // The rejected checkpoint restarted the retention at its full 10 leases, and one lease has
+    // passed since.
     assert_ends_after(&mut world, 9 * LEASE);
 }
 

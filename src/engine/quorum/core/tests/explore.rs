@@ -131,7 +131,7 @@ impl State {
             asked: BTreeMap::new(),
             answers: BTreeMap::new(),
         };
-        // The cluster has begun, and a client has a session.
+        // The exploration starts with an initialized cluster, in which a client has a session.
         state.take(Event::Elect(A, 0));
         state.commit_and_apply();
         state.commit_and_apply();
@@ -389,7 +389,8 @@ impl State {
     }
 }
 
-/// The members know who it is, so the state has that too.
+/// Returns the client's id with an identity, as members attach it, so that the state has identities
+/// too.
 fn client() -> ClientId {
     ClientId::from_u128(1).seen_as(Some("app"))
 }

@@ -217,7 +217,8 @@ fn a_poll_is_answered_by_a_grant_only_if_the_leader_is_confirmed_after_it_came()
         world.answer(waiter),
         Some(Ok(Answer::Acquired(Acquired::Queued)))
     );
-    // The release is proposed before the poll comes: it proves nothing about the time since.
+    // The release is proposed before the poll arrives, so its commit does not prove that A still
+    // led when the poll arrived.
     let release = world.release(A, 1);
     let poll = world.poll(A, session);
     world.settle_log();
@@ -282,7 +283,7 @@ fn a_lease_ends_although_consensus_first_takes_no_proposal() {
 fn an_expiry_of_a_replaced_leader_drops_no_session_that_lives() {
     let mut world = holding_x();
     world.elect(B);
-    // A does not know it yet, and its proposals reach nobody.
+    // A does not know yet that B was elected, and A's proposals reach nobody.
     world.pass_at(A, LEASE * 2);
     world.commit();
     world.settle();

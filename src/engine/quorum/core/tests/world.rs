@@ -129,7 +129,7 @@ impl World {
                 }
                 Effect::Propose { term, round, entry } => {
                     self.members[member].proposed = Some((term, round));
-                    // Consensus takes it from the leader of the term alone.
+                    // Raft accepts a proposal only from the leader of the current term.
                     if self.leader == Some(member) && self.term == term {
                         self.tail.push((term, entry));
                     }
@@ -170,8 +170,7 @@ impl World {
         self.replicated = self.tail.len();
     }
 
-    /// What the others have counts, if an entry of the leader's own term is among it; every member
-    /// applies it.
+    /// Replicates and commits all that the leader has appended. Every member applies the entries.
     pub(super) fn commit(&mut self) {
         self.replicate();
         self.replicated = 0;
@@ -215,7 +214,7 @@ impl World {
         self.members[member].asked.len()
     }
 
-    /// A majority answers a member, by what is true now.
+    /// Answers the oldest `ReadIndex` heartbeat of a member, according to who leads at this moment.
     pub(super) fn confirm(&mut self, member: usize) {
         let (term, round) = self.members[member].asked.remove(0);
         let is_leader = self.leader == Some(member) && self.term == term;
@@ -228,7 +227,7 @@ impl World {
         self.flush(member);
     }
 
-    /// Consensus did not take what a member proposed last.
+    /// Makes Raft reject the last proposal of a member.
     pub(super) fn reject_last(&mut self, member: usize) {
         let (term, round) = self.members[member].proposed.take().expect("a proposal");
         self.tail.pop();
@@ -236,7 +235,7 @@ impl World {
         self.flush(member);
     }
 
-    /// Lets time pass, and wakes who wants to be woken.
+    /// Lets time pass, and wakes each member whose timer is due.
     pub(super) fn pass(&mut self, time: Duration) {
         for member in 0..self.members.len() {
             self.wake_until(member, self.now + time);
@@ -271,7 +270,7 @@ impl World {
         self.now = self.now.saturating_add(time);
     }
 
-    /// The same, and then wakes them.
+    /// Lets time pass while no member runs, and then wakes the members.
     pub(super) fn pause(&mut self, time: Duration) {
         self.stop_for(time);
         for member in 0..self.members.len() {

@@ -12,28 +12,29 @@ use std::time::Duration;
 pub(crate) use self::writer::SimulatedWriter;
 use super::{Disk, DiskError, DiskFile, DiskId, Identity};
 
-/// What is written or lost as a whole. Real ones are larger; with small ones a write is torn in
-/// more ways.
+/// The size of a block, which is written or lost as a whole. Real blocks are larger; with small
+/// blocks a write can be torn in more ways.
 pub const BLOCK: usize = 32;
 
 /// What happens to an operation that changes the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// It fails, and those after it do not. Half of a write is there. What a failed sync was to
-    /// make durable is taken for durable, and is not.
+    /// The operation fails, and later operations succeed. A failed write stores half of its bytes.
+    /// After a failed sync, the blocks count as clean although they are not durable.
     Fails,
     /// From now on there is no space for new or longer files.
     Full,
 }
 
-/// Which changes of names that were not synced outlive a power cut.
+/// Which unsynced changes of file names survive a power failure.
 #[derive(Debug, Clone, Copy)]
 pub enum Names {
     /// None.
     Lost,
     /// All.
     Kept,
-    /// That of the last name by the alphabet: a file system may keep any of them.
+    /// Only the change of the alphabetically last name survives: a file system may keep any of the
+    /// changes.
     LastKept,
 }
 
@@ -49,14 +50,14 @@ pub struct SimulatedDisk {
     stall: Arc<(Mutex<Stall>, Condvar)>,
     /// The longest that a write to the log takes in a simulation, in milliseconds.
     delay: Arc<AtomicU64>,
-    /// What each of them takes in addition, in milliseconds.
+    /// The additional time that each write to the log takes, in milliseconds.
     sync_time: Arc<AtomicU64>,
 }
 
 #[derive(Debug, Default)]
 struct Stall {
     is_wanted: bool,
-    /// How many syncs wait for its end.
+    /// How many syncs wait for the stall to end.
     waiting: usize,
 }
 
@@ -169,7 +170,7 @@ impl SimulatedDisk {
         self.files.lock().expect("no test panicked with it")
     }
 
-    /// A disk with the same content, which goes its own way from now on.
+    /// Returns an independent copy of the disk.
     #[must_use]
     pub fn copy(&self) -> Self {
         Self {
@@ -191,7 +192,7 @@ impl SimulatedDisk {
         self.files().fault = Some((operation, fault));
     }
 
-    /// Lets syncs of files wait from now on, or no longer.
+    /// Starts or ends a stall, during which syncs of files block.
     pub fn stall(&self, is_wanted: bool) {
         let stall = self.stall.0.lock();
         stall.unwrap_or_else(PoisonError::into_inner).is_wanted = is_wanted;
@@ -261,7 +262,7 @@ impl SimulatedDisk {
         self.files().names.keys().cloned().collect()
     }
 
-    /// Changes a file behind the back of everybody.
+    /// Changes a file directly, bypassing the server and any injected fault.
     pub fn tamper(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
         let mut files = self.files();
         let node = files.names[name];
@@ -275,7 +276,7 @@ impl SimulatedDisk {
         self.files().fault = None;
     }
 
-    /// Removes a file behind the back of everybody.
+    /// Removes a file directly, bypassing the server and any injected fault.
     pub fn forget(&self, name: &str) {
         self.files().names.remove(name);
     }

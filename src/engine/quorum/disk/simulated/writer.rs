@@ -29,7 +29,7 @@ struct Shared {
 struct State {
     wal: Wal,
     changes: Vec<Change>,
-    /// One for each change.
+    /// One callback for each change.
     done: Vec<Done>,
     is_writing: bool,
     busy_since: Option<Instant>,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::super::simulated::SimulatedDisk;
 use super::super::{Change, DiskError, DiskId, Identity, LogEntry, LogPosition, Recovered, Wal};
 
-/// Small, so that a short history fills several.
+/// The size of a segment: small, so that a short history fills several segments.
 pub(super) const SEGMENT_BYTES: u64 = 512;
 
 pub(super) fn open(disk: &SimulatedDisk) -> Result<(Wal, Recovered), DiskError> {
@@ -31,7 +31,7 @@ pub(super) fn entry(term: u64, index: u64, length: usize) -> LogEntry {
     }
 }
 
-/// What a change does, told as simply as possible.
+/// Applies a change to the model of the log, as simply as possible.
 pub(super) fn apply(state: &mut Recovered, change: &Change) {
     match change {
         Change::Append(entries) => state.entries.extend_from_slice(entries),
@@ -101,7 +101,7 @@ pub(super) fn write_all(disk: &SimulatedDisk, writes: &[Vec<Change>]) -> usize {
             assert_eq!(disk.operations(), operations, "a failed log is left alone");
             return number;
         }
-        // What fails here fails the next write.
+        // A failure of `tidy` also fails the next write, which is checked above.
         let _ = wal.tidy();
     }
     writes.len()

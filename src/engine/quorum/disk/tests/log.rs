@@ -26,7 +26,7 @@ fn with_each_failure(fault: Fault, mut check: impl FnMut(&SimulatedDisk, usize, 
     }
 }
 
-/// Opens the log. What it says must be possible, and stay true without power.
+/// Opens the log. Its contents must be among `possible`, and must survive a power failure.
 fn check(disk: &SimulatedDisk, possible: &[Recovered]) -> Recovered {
     disk.repair();
     let (_, recovered) = open(disk).expect("no damage");
@@ -151,7 +151,8 @@ fn an_entry_larger_than_a_segment_has_one_of_its_own() {
     assert_eq!(recovered.entries, entries);
 }
 
-/// Or anybody who names a lock could keep servers from starting.
+/// If an entry could imitate a frame, any client that names a lock could keep servers from
+/// starting.
 #[test]
 fn an_entry_that_looks_like_a_frame_is_not_taken_for_one() {
     for padding in 0..8 {

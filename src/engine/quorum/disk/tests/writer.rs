@@ -50,7 +50,8 @@ fn changes_are_done_in_order_and_those_of_one_sync_share_the_next() {
     disk.stall(false);
     assert!(rest.iter().eq((1..4).map(|index| (index, true))));
     drop(writer);
-    // The sync of the first; a write, a sync and a mark for all others.
+    // The four operations are the sync of the first change, and then one write, one sync and one
+    // mark for all other changes.
     assert_eq!(disk.operations() - before, 4);
 }
 
@@ -79,7 +80,7 @@ fn the_last_handle_can_be_dropped_by_the_thread_itself() {
     };
     writer.submit(append(0), Box::new(drops));
     disk.until_stalled();
-    // It is not the last one, so this does not wait.
+    // `writer` is not the last handle, so dropping it does not wait for the thread.
     drop(writer);
     disk.stall(false);
     assert_eq!(done.recv(), Ok(()));

@@ -71,7 +71,7 @@ pub(super) fn recover(disk: &dyn Disk, id: DiskId) -> Result<Option<Log>, DiskEr
 }
 
 /// Writes the last frame again, because it may not be durable: the last run can have ended before
-/// its sync, or because that failed. The kernel may then take the data for written, so a sync is
+/// its sync, or because the sync failed. The kernel may then treat the pages as clean, so a sync is
 /// not enough.
 fn write_again(file: &dyn DiskFile, from: u64, to: u64) -> Result<(), DiskError> {
     let frame = read_range(file, from, to)?;

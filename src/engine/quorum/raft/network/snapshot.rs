@@ -30,7 +30,8 @@ pub(super) async fn send(
     meta: SnapshotMeta,
     file: SnapshotFile,
 ) -> Result<Vote, RaftError> {
-    // Release 0.1.0 rejects a part that arrives while it writes the previous one.
+    // The second attempt sends one part at a time, because release 0.1.0 rejects a part that
+    // arrives while it writes the previous one.
     for window in [WINDOW, 1] {
         if let Some(vote) = send_parts(&link, leader, &meta, file.clone(), window).await? {
             return Ok(vote);
@@ -64,7 +65,8 @@ async fn send_parts(
             Some((part, (number + 1, next, chunks)))
         },
     );
-    // Unconstrained, so that each is sent when it is first polled, and none overtakes another.
+    // The calls are exempt from Tokio's cooperative budget, so that each part is sent when it is
+    // first polled, and no part overtakes another.
     let replies = parts.map(|part| {
         unconstrained(async move {
             let reply = client

@@ -25,7 +25,7 @@ use crate::machine::Machine;
 use crate::transport::Addr;
 use crate::types::{MemberId, Term};
 
-/// Short, so that the log has several.
+/// The size of a segment: small, so that the log has several segments.
 const SEGMENT_BYTES: u64 = 512;
 
 impl From<u64> for MemberId {
@@ -87,7 +87,7 @@ fn log_on(disk: SimulatedDisk) -> LogStore {
     LogStore::new(recovered, Arc::new(writer), versions).expect("a new log")
 }
 
-/// Takes what a driver takes. No test looks at the locks.
+/// Consumes the messages that a driver would receive. No test looks at the locks.
 async fn drive(mut entries: mpsc::Receiver<FromLog>) {
     let mut machine = Machine::default();
     while let Some(message) = entries.recv().await {
@@ -168,7 +168,8 @@ fn the_settings_of_openraft_allow_to_skip_the_second_write_of_a_vote() {
         "a restarted leader must be elected again"
     );
     // openraft grants a vote that is at least the stored one. Its default type of leader id orders
-    // the candidates of one term, so that each can replace a lower one.
+    // the candidates of one term, so that a vote for a higher candidate can replace a vote for a
+    // lower one.
     let stored = RaftVote::from(vote(1, 1, false));
     let rival = RaftVote::from(vote(1, 2, false));
     assert_eq!(rival.partial_cmp(&stored), None, "one vote in a term");
