@@ -20,7 +20,7 @@ impl Budget {
         self.take_up_to(1, limit)
     }
 
-    /// Takes as many of `wanted` permits as are left. None if that is zero.
+    /// Takes as many of `wanted` permits as are left. Returns `None` if that is zero.
     pub(super) fn take_up_to(&self, wanted: usize, limit: usize) -> Option<Permit> {
         let mut count = 0;
         let add = |taken: usize| {
@@ -36,7 +36,7 @@ impl Budget {
         })
     }
 
-    /// How many are taken.
+    /// The number of permits that are taken.
     pub(crate) fn taken(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }

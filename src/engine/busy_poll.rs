@@ -11,10 +11,11 @@ use tokio::task::yield_now;
 
 /// Keeps the runtime from parking for `window`. A driver awaits this beside its inboxes.
 pub(super) async fn busy_poll(window: Duration) -> Infallible {
-    // The system's clock, because a paused Tokio clock stands still while a task is ready.
+    // The window is timed by the system's clock, because a paused Tokio clock stands still while a
+    // task is ready.
     let begun = (!window.is_zero()).then(Instant::now);
     while begun.is_some_and(|begun| begun.elapsed() < window) {
-        // The runtime polls its sockets before it returns here.
+        // The runtime polls its sockets before it resumes a task that has yielded.
         yield_now().await;
         std::thread::yield_now();
     }

@@ -7,30 +7,32 @@ use crate::transport::Addr;
 
 /// A server or an administrator that has connected.
 pub(crate) struct Dialer {
-    /// Whether the access policy makes it an administrator, or there is no policy.
+    /// Whether the access policy makes the dialer an administrator, or there is no policy.
     pub(crate) is_admin: bool,
     pub(crate) hosts: Hosts,
 }
 
 /// The hosts whose servers a dialer may speak for.
 pub(crate) enum Hosts {
-    /// It is a client.
+    /// No host: the dialer is a client.
     None,
-    /// Those that its server certificate is valid for.
+    /// The hosts that the dialer's server certificate is valid for.
     #[cfg(feature = "tls")]
     Certified(Box<dyn Fn(&Addr) -> bool + Send + Sync>),
-    /// It runs as the same user on this machine, or this server authenticates nobody.
+    /// Any host: the dialer runs as the same user on this machine, or this server authenticates
+    /// nobody.
     All,
 }
 
 impl Dialer {
-    /// Whether it is a server that could make itself a member, because it is an administrator too.
+    /// Whether the dialer is a server that could make itself a member, because it is an
+    /// administrator too.
     #[cfg(feature = "quorum")]
     pub(crate) const fn is_admin_server(&self) -> bool {
         self.is_admin && !matches!(self.hosts, Hosts::None)
     }
 
-    /// Whether it may speak for a server at one of `addresses`.
+    /// Whether the dialer may speak for a server at one of `addresses`.
     #[cfg_attr(
         not(feature = "tls"),
         expect(

@@ -1,4 +1,4 @@
-//! Has a driver's machine keep its history, and passes the ended grants on to the log.
+//! Makes a driver's machine record its history, and passes the ended grants to the history log.
 
 use std::sync::Arc;
 

@@ -154,7 +154,7 @@ impl Engine {
         &self.requests().admission.overload
     }
 
-    /// Submits a client's request before it returns; the future waits until the answer is safe.
+    /// Submits a client's request immediately; the returned future waits until the answer is safe.
     ///
     /// # Cancel safety
     ///
@@ -177,7 +177,8 @@ impl Engine {
         return self.requests().submit(Via::Client, batch, trace);
         #[cfg(feature = "quorum")]
         match self {
-            // Boxed, so that each waiting request at a leader stays small.
+            // The relay future is boxed, so that it does not enlarge the future of each request
+            // that waits at a leader.
             Self::Quorum(quorum) if !quorum.leads() => {
                 Either::Left(quorum.relay(batch, trace).boxed())
             }
@@ -195,7 +196,7 @@ impl Engine {
         self.requests().set_quotas(quotas).await;
     }
 
-    /// What the clients of each of these identities have. Nothing while the server is starting.
+    /// The usage of each of these identities. Empty while the server is starting.
     pub(crate) async fn usage(&self, identities: Vec<IdentityHash>) -> Vec<Usage> {
         self.requests().usage(identities).await
     }
@@ -305,7 +306,7 @@ impl Engine {
         stopping: &CancellationToken,
     ) {
         match self {
-            // A pair has only one kind of peer.
+            // A pair has only one kind of peer, so it needs neither the purpose nor the dialer.
             Self::Pair(pair) => {
                 let _ = (purpose, dialer);
                 pair.serve_peer(number, stream, stopping).await;

@@ -21,12 +21,14 @@ const LATE: Duration = Duration::from_millis(150);
 const TURNS_PER_RENEWAL: usize = 2;
 
 /// For how long after a late turn sessions are refused. 3 s: with the default lease, all holders
-/// have renewed on time by then. They do so in bursts, and a lull is no room for newcomers.
+/// have renewed on time by then. Holders renew in bursts, so a lull does not show that there is
+/// room for new sessions.
 const HOLD_OFF: Duration = Duration::from_secs(3);
 
-/// After [`HOLD_OFF`], this many sessions times the square of the seconds since are admitted: 1,000
-/// within 5 s, and 36,000 within 30 s. A newcomer costs far more than a renewal. If all that
-/// wait were admitted at once, holders would queue behind them for seconds.
+/// After [`HOLD_OFF`], the number of admitted sessions is at most this factor times the square of
+/// the elapsed seconds: 1,000 within 5 s, and 36,000 within 30 s. A new session costs far more than
+/// a renewal. If all waiting clients were admitted at once, holders would queue behind them for
+/// seconds.
 const SLOW_START: f64 = 40.0;
 
 /// Decides whether a server is overloaded, and which new sessions it admits then.
@@ -55,10 +57,12 @@ impl OverloadControl {
         }
     }
 
-    /// Judges a slice of so many `turns`, for the last of which a client had to `wait`.
+    /// Checks for overload after a slice of `turns` turns. `wait` is how long a client waited for
+    /// the last turn.
     pub(crate) fn end_slice(&self, turns: usize, wait: Duration) {
         let renewals = self.renewals.swap(0, Ordering::Relaxed);
-        // A wait that newcomers cause passes by itself, and sooner if they are admitted.
+        // Only a slice of mostly renewals shows overload. A wait that new sessions cause ends by
+        // itself, and ends sooner if they are admitted.
         let is_mostly_renewals = renewals * TURNS_PER_RENEWAL >= turns / 2;
         if is_mostly_renewals && wait > LATE {
             self.hold_off();
@@ -74,7 +78,7 @@ impl OverloadControl {
         });
         let is_new = last.is_none_or(|last| last.from <= now);
         if is_new && let Some(skipped) = self.warnings.pass("overloaded") {
-            // The engine's own target would put the warning into the audit log.
+            // With this module's default `tracing` target, the warning would go into the audit log.
             tracing::warn!(
                 target: "lockservice::server",
                 "overloaded: renewals wait over {LATE:?} for the processor, so new sessions are \

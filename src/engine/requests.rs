@@ -42,7 +42,8 @@ struct Replies {
     answers: Mutex<Answers>,
     to: Option<oneshot::Sender<Answers>>,
     trace: RequestTrace,
-    /// Kept here, because the engine still has a request that its client has given up.
+    /// The permits are kept here, because the engine still holds a request after its client has
+    /// given up.
     _permits: Permits,
 }
 
@@ -52,7 +53,7 @@ impl Drop for Replies {
             .answers
             .get_mut()
             .unwrap_or_else(PoisonError::into_inner);
-        // The client may have gone.
+        // Sending fails if the client has stopped waiting, which does no harm.
         let _ = self.to.take().map(|to| to.send(take(answers)));
     }
 }
@@ -133,7 +134,7 @@ impl FromClient {
     }
 }
 
-/// Asks what the clients of some identities have.
+/// Asks for the usage of some identities.
 #[derive(Debug)]
 pub(super) struct UsageQuery {
     identities: Vec<IdentityHash>,
@@ -185,7 +186,8 @@ impl Requests {
         let sent = send_at_once(&self.driver, message);
         async move {
             sent.await;
-            // The driver has stopped before it took the batch.
+            // The sender is dropped without an answer only if the driver stopped before it took the
+            // batch, so no request was executed.
             let unexecuted = |_| vec![Err(Refusal::NotReady); count];
             answers.await.unwrap_or_else(unexecuted)
         }
@@ -211,7 +213,7 @@ impl Requests {
         let _ = self.driver.send(FromClient::Quotas(quotas)).await;
     }
 
-    /// What the clients of each of these identities have. Nothing if the server has no state.
+    /// The usage of each of these identities. Empty if the server has no state.
     pub(super) async fn usage(&self, identities: Vec<IdentityHash>) -> Vec<Usage> {
         let (to, usage) = oneshot::channel();
         let query = UsageQuery { identities, to };
@@ -246,7 +248,8 @@ mod tests {
         }
     }
 
-    /// Otherwise they could fill a backup's relay, which keeps them until the primary answers.
+    /// If abandoned watches did not count, they could fill a backup's relay, which keeps them until
+    /// the primary answers.
     #[test]
     fn abandoned_watches_count_until_the_engine_drops_them() {
         let (requests, mut inbox) = Requests::new(&limits(1));

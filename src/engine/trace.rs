@@ -23,7 +23,7 @@ struct Followed {
     /// What this server does for the request, if traces are recorded.
     span: Span,
     begun: Instant,
-    /// When the engine's task took it from its queue.
+    /// When the engine's task took the request from its queue.
     taken: OnceLock<Instant>,
     is_relayed: AtomicBool,
 }
@@ -31,9 +31,9 @@ struct Followed {
 /// Where the time of a request has gone.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Spent {
-    /// Before the engine's task began with it.
+    /// How long the request waited before the engine's task took it.
     pub(crate) queued: Duration,
-    /// Whether another server executed it.
+    /// Whether another server executed the request.
     pub(crate) is_relayed: bool,
     /// The trace that the client has begun.
     pub(crate) trace: Option<TraceId>,
@@ -69,7 +69,8 @@ impl RequestTrace {
         request: Request,
     ) -> Result<Result<Answer, Refusal>, Failure> {
         let request = request.relayed_in(to.version());
-        // That server would close the connection, which also carries the requests of others.
+        // A request that is too new for the other server is refused here. That server would close
+        // the connection, which also carries other clients' requests.
         if request.since() > to.version() {
             return Ok(Err(server.into()));
         }

@@ -1,9 +1,9 @@
 //! Takes the dead clients of the HTTP gateway out of their queues.
 //!
-//! Such a session must last for its whole lease, as its client may rely on that between two
+//! A gateway session must last for its whole lease, as its client may rely on that between two
 //! requests. So unlike [a clerk's](super::sessions), it does not expire when it has waited in
-//! silence for [`WAITER_LEASE`]. The leader releases its entries in its place, also those that were
-//! granted meanwhile. A client that is alive queues again with its next request.
+//! silence for [`WAITER_LEASE`]. The leader releases the session's entries on its behalf, including
+//! those that were granted meanwhile. A client that is alive queues again with its next request.
 //!
 //! The client may return while such a release is in flight. It is then
 //! [not told of a grant](super::entries).

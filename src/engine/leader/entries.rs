@@ -70,7 +70,7 @@ impl<T> Leader<T> {
         Ok(self.plan_within_quotas(context, &change.as_call(id, acquired)))
     }
 
-    /// Renews a session, and reads its entry for a lock. Refuses while that is being released.
+    /// Renews a session, and reads its entry for a lock. Refuses while the entry is being released.
     pub(super) fn find_entry(
         &mut self,
         context: PlanContext<'_>,
@@ -89,7 +89,7 @@ impl<T> Leader<T> {
         }
     }
 
-    /// Renews a session, and reads its entries. One that is being released counts as a waiter.
+    /// Renews a session, and reads its entries. An entry that is being released counts as a waiter.
     pub(super) fn holdings(
         &mut self,
         context: PlanContext<'_>,
@@ -119,7 +119,8 @@ impl<T> Leader<T> {
         if !client.is_stateless() {
             return Err(Refusal::UnknownSession);
         }
-        // Quotas apply to the identity of the caller, which the session may not know.
+        // The id carries the caller's `ClientId`, because quotas apply to the caller's identity,
+        // which the session may not know.
         let id = self.in_flight.next_id(session, info);
         Ok(CallId { client, ..id })
     }

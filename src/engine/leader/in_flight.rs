@@ -39,7 +39,8 @@ impl CallsInFlight {
         }
     }
 
-    /// The id for the next call of a session. Once it is applied, no call with a lower number is.
+    /// The id for the next call of a session. Once that call is applied, no call with a lower
+    /// number can be applied.
     pub(super) fn next_id(&self, session: SessionId, info: SessionInfo) -> CallId {
         let in_flight = self.of(session).filter_map(Command::call_id);
         let successors = in_flight.map(|id| Seq(id.seq.0.saturating_add(1)));
@@ -76,7 +77,8 @@ impl CallsInFlight {
     /// Whether a call in flight may remove the entry that the call `entry` has made.
     pub(super) fn releases(&self, session: SessionId, entry: Seq) -> bool {
         self.of(session).any(|call| match call {
-            // A release that names its own number is a fence, and removes nothing.
+            // A release that names its own call number removes nothing. The gateway sends such a
+            // release as a fence, only to use up that number.
             Command::Release { id, acquired } => *acquired == entry && id.seq != entry,
             _ => false,
         })

@@ -12,11 +12,11 @@ use crate::types::{ClusterId, OpNumber, View};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Journal {
-    /// The view in which it began. Later views of the same leader continue that history.
+    /// The view in which the journal began. Later views of the same leader continue that history.
     history: (ClusterId, View),
-    /// A hash of its scope.
+    /// A hash of the journal's scope.
     scope: u64,
-    /// It has every update from here on.
+    /// The journal has every update from this position on.
     start: Position,
     records: VecDeque<(Position, Arc<Update>)>,
 }
@@ -48,7 +48,7 @@ impl Journal {
         }
     }
 
-    /// Answers a request with what there is now.
+    /// Answers a request with the updates that are available, without waiting.
     pub(super) fn read(&self, machine: &Machine, request: &WatchRequest) -> Updates {
         let history = self.history;
         let end = end(machine);
@@ -84,8 +84,9 @@ impl Journal {
         if (from.history, from.scope) != (self.history, self.scope) || from.next > end(machine) {
             return false;
         }
-        // An observer that lags skips to the present if that is less to read. One that does not
-        // wait is completing a state, and must not be sent back for ever.
+        // A lagging observer of a lock's holders starts a new scan if that is less to read than the
+        // updates it has missed. A request that does not wait (`hold` is zero) never skips: its
+        // client is completing a state, and must not be made to start over forever.
         let skips = match &request.scope {
             Scope::Holders(name) if !request.hold.is_zero() => {
                 self.since(from.next).len() > machine.holders_of(name)
@@ -96,8 +97,8 @@ impl Journal {
         from.scan.is_some() || (from.next >= self.start && !skips)
     }
 
-    /// Where a page ends that begins at `from`; `None` if the rest fits. It ends between two
-    /// commands, unless one fills it.
+    /// The end of the page that begins at `from`; `None` if all remaining updates fit. A page ends
+    /// between two commands, unless a single command fills it.
     fn page_end(&self, from: Position) -> Option<Position> {
         let (first, _) = self.since(from).next()?;
         let mut bytes = 0;

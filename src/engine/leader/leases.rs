@@ -43,7 +43,8 @@ struct LeaseTimer {
 
 impl Leases {
     pub(super) fn assert_invariants(&self) {
-        // A lease that begins again leaves its old deadline behind, so there may be more.
+        // Restarting a lease leaves its old deadline in the queue, so there may be more deadlines
+        // than sessions.
         assert!(
             self.deadlines.len() >= self.sessions.len(),
             "a lease without a deadline would never expire"

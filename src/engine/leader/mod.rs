@@ -66,7 +66,7 @@ use crate::types::{Lease, Seq, ServerId, SessionId, View};
 pub(crate) struct Leader<T> {
     last_seen: LastSeen,
     leases: Leases,
-    /// When the gateway's waiters count as dead: see `abandoned.rs`.
+    /// The timers after which the gateway's silent waiters count as dead: see `abandoned.rs`.
     waits: Leases,
     in_flight: CallsInFlight,
     retentions: Retentions,
@@ -175,7 +175,8 @@ impl<T> Leader<T> {
             Command::CloseSession { session, .. } => self.forget(*session),
             Command::Expire { session, .. } => match machine.session(*session) {
                 None => self.forget(*session),
-                // A call of its client was applied first, so the session lives on.
+                // A call from the session's client was applied before the `Expire`, so the session
+                // stays open and its timer restarts.
                 Some(_) => self.begin(now, machine, *session),
             },
             Command::Retain { id, acquired, .. } => {
@@ -189,14 +190,16 @@ impl<T> Leader<T> {
             {
                 return Err(self.refuse_break(now, machine, name, *token));
             }
-            // Nothing is left to time.
+            // The broken lock has no retention left, so its retention timer is not needed.
             Command::Break { token, .. } if machine.retention(*token).is_none() => {
                 self.retentions.end(*token);
             }
             Command::Acquire { id, .. } | Command::AcquireWith { id, .. } => {
                 if id.client.is_stateless() {
-                    // The session may have become a waiter or a holder, and a slow disk is not its
-                    // silence. An `Expire` in flight has no effect after this call.
+                    // The acquire may have made the session a waiter or a holder, and time spent
+                    // waiting for a slow disk must not count as the client's silence. A failed
+                    // renewal is ignored, because an `Expire` in flight has no effect after this
+                    // call.
                     let _ = self.note_seen(now, machine, id.client, id.session);
                 } else if !self.adjust_lease(now, machine, id) {
                     return Err(Refusal::Interrupted);
@@ -204,7 +207,8 @@ impl<T> Leader<T> {
             }
             Command::Release { id, .. } => {
                 self.adjust_lease(now, machine, id);
-                // The session may have given up its last lock, or fenced its first acquire.
+                // The session may count as a waiter from here on: it may have released its last
+                // lock, or this release may be the fence that follows its first acquire.
                 if id.client.is_stateless() {
                     self.begin_wait(now, machine, id.session);
                 }
@@ -239,7 +243,8 @@ impl<T> Leader<T> {
             let session = *session;
             Some(Command::Expire { session, seen })
         }));
-        // These calls must follow `Expire`, which has no effect on a session that has called since.
+        // The releases below must follow the `Expire` commands. A release counts as a call of its
+        // session, and `Expire` has no effect if the session has made a call since it was planned.
         if let Some((_, session)) = self.unacknowledged.take() {
             commands.extend(self.acknowledge_broken(machine, session));
         }

@@ -326,7 +326,8 @@ impl<T> Leader<T> {
         growth: u64,
         command: impl FnOnce() -> Command,
     ) -> Plan {
-        // If the session has expired, the order of this call and the `Expire` command decides.
+        // A failed renewal is ignored. If the session has expired, the order of this call and the
+        // `Expire` command in the log decides whether the session survives.
         let _ = self.note_seen(context.now, context.machine, id.client, id.session);
         match context.machine.find_duplicate(id) {
             DuplicateLookup::Done(done) => Plan::Duplicate(Answer::Call(done)),
@@ -348,7 +349,8 @@ impl<T> Leader<T> {
             Ok(lease) => lease,
             Err(refusal) => return Plan::Read(Err(refusal)),
         };
-        // If the session has expired, the poll waits for the outcome of the `Expire` command.
+        // A failed renewal is ignored. If the session has expired, the poll waits for the outcome
+        // of the `Expire` command.
         let _ = self.note_seen(now, machine, request.client, request.session);
         let notifications = notifications(machine, view, request);
         let Notifications {

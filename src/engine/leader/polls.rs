@@ -21,7 +21,7 @@ pub(crate) struct PollRequest {
     pub(crate) session: SessionId,
     pub(crate) since: Revision,
     pub(crate) view: View,
-    /// Whether its session renews by keepalives. Otherwise the next poll must renew it in time.
+    /// Whether the session renews by keepalives. Otherwise the next poll must renew it in time.
     pub(crate) is_long: bool,
 }
 

@@ -15,7 +15,7 @@ use crate::types::IdentityHash;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct QuotaTable(BTreeMap<IdentityHash, Quotas>);
 
-/// What all clients of an identity have.
+/// The combined usage of all clients of an identity.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Usage {
     /// Their open sessions.
@@ -68,7 +68,8 @@ impl QuotaTable {
                 let identity = id.client.identity()?;
                 let quota = self.0.get(&identity)?.locks?;
                 let used = machine.locks_of(identity);
-                // Each lock within the quota can be that of a job, which needs one record.
+                // The reserve is as large as the quota, because each lock within the quota may
+                // belong to a job, and each job needs one record.
                 let has_reserve = used < 2 * u64::from(quota.get());
                 let has_room = !is_used_up(&quota, used) || (has_reserve && is_record());
                 (!has_room).then_some(Quota::Locks(quota))

@@ -76,7 +76,8 @@ impl<T> Leader<T> {
             Ok(Watched::Hold(hold)) => return Plan::Hold(hold),
             Err(refusal) => return Plan::Read(Err(refusal)),
         };
-        // Those of a scan: the journal shares its updates, which describe the past.
+        // `Arc::get_mut` selects the updates of a scan, which get the current remaining time.
+        // Updates from the journal are shared and describe the past, so they stay as they are.
         for update in updates.page.iter_mut().filter_map(Arc::get_mut) {
             if let EntryState::Owned(entry) = &mut update.state {
                 self.update_retention(context.now, &mut entry.0);

@@ -26,13 +26,13 @@ use crate::machine::{Command, Machine};
 use crate::service::{Acquired, CallId};
 use crate::types::{Lifetime, Retention, Seq, Token};
 
-/// The shortest interval between two such commands of a retention.
+/// The shortest interval between two commands that replicate a retention's remaining time.
 const SHORTEST_STEP: Duration = Duration::from_secs(1);
 
-/// The longest one. 50 s: with the time to commit, a failover adds less than a minute.
+/// The longest such interval. 50 s: with the time to commit, a failover adds less than a minute.
 const LONGEST_STEP: Duration = Duration::from_secs(50);
 
-/// The longest one for a record. An hour: records end even if no leader lasts a day.
+/// The longest such interval for a record. An hour: records end even if no leader lasts a day.
 const LONGEST_RECORD_STEP: Duration = Duration::from_hours(1);
 
 /// The retentions that this leader knows.
@@ -40,9 +40,11 @@ const LONGEST_RECORD_STEP: Duration = Duration::from_hours(1);
 pub(super) struct Retentions {
     timers: BTreeMap<Token, RetentionTimer>,
     deadlines: Deadlines<Token>,
-    /// The `Retain` commands in flight, the oldest first: each call, and the one that acquired.
+    /// The `Retain` commands in flight, the oldest first: the id of each call, and the number of
+    /// the call that acquired its lock.
     in_flight: VecDeque<(CallId, Seq)>,
-    /// No timer is due before this. After a failover, all long retentions have the same steps.
+    /// No timer fires before this time. The pause spreads the load after a failover, when all long
+    /// retentions come due together.
     paused_until: Now,
 }
 
@@ -114,7 +116,7 @@ impl Retentions {
         self.in_flight.push_back((id, acquired));
     }
 
-    /// Notes that it is applied, with any outcome, or never will be.
+    /// Notes that a `Retain` command is applied, with any outcome, or never will be.
     pub(super) fn settled(&mut self, id: CallId, acquired: Seq) {
         if let Some(place) = self.in_flight.iter().position(|it| *it == (id, acquired)) {
             self.in_flight.remove(place);
@@ -161,7 +163,8 @@ impl Retentions {
         commands
     }
 
-    /// Returns the commands that replicate the remaining time of all that have not ended.
+    /// Returns the commands that replicate the remaining time of all retentions that have not
+    /// ended.
     pub(super) fn checkpoint(&self, now: Now, machine: &Machine) -> Vec<Command> {
         let changing = self.changing(machine);
         let timers = self.timers.iter();

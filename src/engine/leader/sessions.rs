@@ -113,7 +113,7 @@ pub(super) fn lease_of(
     lease.ok_or(Refusal::NoLease)
 }
 
-/// A session, if it is that of `client`.
+/// Returns a session, if it belongs to `client`.
 pub(super) fn owned_by(
     machine: &Machine,
     client: ClientId,
@@ -136,8 +136,8 @@ pub(super) fn current_lease(
     info.lease.map(Lease::duration)
 }
 
-/// The lease by which a session's next poll must have renewed it, if it sends no keepalives. That
-/// is a waiter's, as it may become one while the poll is held.
+/// The lease within which a session that sends no keepalives must renew by its next poll. The short
+/// lease of a waiter applies, because the session may become a waiter while the poll is held.
 pub(super) fn lease_for_polls(machine: &Machine, session: SessionId, lease: Lease) -> Lease {
     let is_brief = |info| waits_briefly(info) || waits_briefly_at_gateway(info);
     let brief = Lease::new(WAITER_LEASE).ok();

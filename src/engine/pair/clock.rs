@@ -25,7 +25,8 @@ impl Clock {
         }
     }
 
-    /// Notices whether the machine was suspended. Once for many messages: it costs two readings.
+    /// Notices whether the machine was suspended. Call this once for many messages, because it
+    /// reads two clocks.
     pub(super) fn notice_suspension(&mut self) {
         self.suspended = suspended().saturating_sub(self.suspended_before);
     }
@@ -34,7 +35,7 @@ impl Clock {
         Now(self.started.elapsed() + self.suspended)
     }
 
-    /// When a timer has to go off that is due at `moment`.
+    /// Converts `moment` to the deadline of a Tokio timer.
     pub(super) fn timer(&self, moment: Now) -> Instant {
         self.started + moment.0.saturating_sub(self.suspended)
     }

@@ -189,7 +189,7 @@ impl<T> Core<T> {
                 primary.clock = self.clock;
                 return primary.execute(now, &self.settings, self.next_frame, pending, effects);
             }
-            // A request is relayed only once, or it could circle between the servers.
+            // A request is relayed at most once, so that it cannot circle between the servers.
             Role::Backup(_) if via == Via::Client => {
                 if self.relays.len() < self.settings.limits.relays() {
                     return self.relays.relay(to, request, false, effects);
@@ -266,7 +266,8 @@ impl<T> Core<T> {
                     ReplicationMode::Standalone { .. } => (RoleName::Standalone, None),
                     ReplicationMode::Replicated { queue, .. } => (RoleName::Primary, Some(queue)),
                 };
-                // Under load the backup always lags, so progress counts, not an empty queue.
+                // Under load the backup always lags. So the backup counts as in sync while it makes
+                // progress, even if the queue is never empty.
                 let keeps_up = |queue: &ReplicationQueue| {
                     queue.is_followed()
                         && !primary.black_hole.is_stalled()

@@ -114,7 +114,8 @@ impl Driver {
                 let _ = timeout(LINGER, self.receive(timer.as_mut(), poll_window)).await;
                 self.take_what_is_ready();
             }
-            // Under load there is always a message, so the timer never wins.
+            // Under load a message is always ready, so the timer never wins the `select!` in
+            // `receive`. The deadline must be checked here too.
             if self.now() >= self.core.next_wake() {
                 self.wake().await;
             }
@@ -125,8 +126,8 @@ impl Driver {
             self.reporter
                 .tell_waiting(state, obstacle, &self.peer, peer_timeout);
             self.reporter.tell_alone(&self.peer);
-            // Nearly every message delays the wake a little. Reset the timer only if it is too
-            // late, or much too early.
+            // Nearly every message postpones the next wake a little. So the timer is reset only if
+            // it has fired, or would fire too late or much too early.
             let wake_at = self.wake_at();
             let set_to = timer.deadline();
             if timer.is_elapsed() || wake_at < set_to || wake_at > set_to + slack {
@@ -289,7 +290,8 @@ impl Driver {
 
     fn flush(&mut self) {
         let now = self.now();
-        // First, because a server that retires in the flush drops its state.
+        // The history is collected before the flush, because a server that retires in the flush
+        // drops its state.
         self.history.attend(|it| self.core.keep_history(it));
         self.core.flush(now, &mut self.effects);
         self.announce_cluster();
@@ -399,7 +401,7 @@ impl Driver {
         let peer = self.peer.clone();
         let time_limit = self.core.peer_timeout();
         tokio::spawn(timeout(time_limit, async move {
-            // A lost announcement does no harm: the next probe discovers the same.
+            // A lost announcement does no harm: the next probe discovers the higher view too.
             let connection = peer.connect("a view announcement", 1).await.ok()?;
             let client = ReplicationClient::from(connection.client);
             tokio::select! {
@@ -417,7 +419,8 @@ impl Driver {
         if relays.is_some_and(|relays| relays.send(relay, request, trace.clone())) {
             return;
         }
-        // There is no connection, or it has broken and reports its requests as failed.
+        // A new relay connection is needed: there is none, or the old one has broken. A broken
+        // connection reports its own requests as failed.
         self.small_relays |= self.relays.as_ref().is_some_and(RelayQueue::timed_out);
         let relays = RelayQueue::spawn(
             self.peer.clone().in_small_segments(self.small_relays),

@@ -45,7 +45,8 @@ pub(super) struct Connection {
 
 impl Peer {
     pub(super) fn new(config: &PairConfig) -> Self {
-        // Often enough that a probe survives the loss of several first packets.
+        // Dials are repeated often enough for a probe to survive the loss of several initial
+        // packets.
         let redial = config.timing.peer_timeout / 8;
         let listed = config.servers.address(config.me.peer());
         Self {

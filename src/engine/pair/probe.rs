@@ -63,8 +63,8 @@ pub(super) async fn ask(peer: &Peer, request: ProbeRequest) -> ProbeResult {
     loop {
         if peer.locate().now_or_never() != Some(true) {
             if let Some(time_limit) = request.time_limit() {
-                // Well before the time limit, because the time must start again once an address is
-                // known.
+                // The wait for the resolver ends well before the probe's time limit. The core then
+                // repeats the probe, so the peer's timeout starts again once an address is known.
                 let _ = timeout(time_limit / 4, peer.locate()).await;
                 return ProbeResult::Broken;
             }
@@ -128,7 +128,7 @@ const fn obstacle(rejection: Rejection) -> Option<Obstacle> {
         Rejection::SameServer => Some(Obstacle::SameServer),
         Rejection::Itself => Some(Obstacle::Itself),
         Rejection::Plaintext | Rejection::NotThatServer => Some(Obstacle::Tls),
-        // What other servers are told.
+        // The peer never rejects this server for these reasons, so another server has answered.
         Rejection::OtherMember | Rejection::OtherCluster | Rejection::OtherKind => {
             Some(Obstacle::OtherServers)
         }

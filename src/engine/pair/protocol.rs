@@ -37,7 +37,7 @@ relays!(ReplicationRequest, ReplicationResponse);
 
 /// A server's description of itself: the request and the answer of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename = "Introduction")] // The name in `tests/formats.txt`.
+#[serde(rename = "Introduction")] // `tests/formats.txt` records the type by this name.
 pub struct PeerInfo {
     /// The server's role, view and op number.
     pub state: PeerState,
@@ -100,23 +100,23 @@ impl fmt::Display for Dropped {
 /// A server's role, view and op number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum PeerState {
-    /// It has no view and no state.
+    /// The server has no view and no state.
     Starting,
-    /// It is the primary of `view`.
+    /// The server is the primary of `view`.
     Primary {
         /// Its view.
         view: View,
         /// The last op it applied.
         op: OpNumber,
     },
-    /// It is the backup of `view`.
+    /// The server is the backup of `view`.
     Backup {
         /// Its view.
         view: View,
         /// The last op it applied.
         op: OpNumber,
     },
-    /// It was asked to stop, and has given up its role and state.
+    /// The server was asked to stop, and has given up its role and state.
     Retired {
         /// The view that it was in, if any.
         view: Option<View>,
@@ -221,7 +221,7 @@ pub enum FrameAnswer {
     Closed,
     /// The stream is closed: the two servers have different `peer_timeout`s.
     PeerTimeout {
-        /// The receiver's.
+        /// The receiver's `peer_timeout`.
         theirs: Duration,
     },
 }

@@ -124,7 +124,9 @@ impl Relaying {
                         self.last_seen = Instant::now();
                         inbox.send(FromPeer::Relayed { relay, result }).await;
                     }
-                    // All at once: the connection is polled in between, and writes what it has.
+                    // All queued requests are taken at once, so that they share a write: the
+                    // connection is polled between two turns of this loop, and writes whatever it
+                    // has by then.
                     1.. = queue.recv_many(&mut arrived, capacity) => {
                         for (relay, request, trace) in arrived.drain(..) {
                             let batcher = batcher.clone();
@@ -168,7 +170,7 @@ mod tests {
     use crate::transport::{MemoryNetwork, Network as _, Servers};
     use crate::types::ServerId;
 
-    /// That server would close the connection, on which there are also the requests of others.
+    /// The older server would close the connection, which also carries other clients' requests.
     #[tokio::test]
     async fn a_request_is_not_relayed_to_a_server_that_cannot_read_it() {
         for version in [11, 12, 13, 14] {

@@ -55,7 +55,7 @@ impl Reporter {
         }
     }
 
-    /// Warns while the server is alone. The event of the backup's return ends that in the log.
+    /// Warns while the server is alone. The backup's return is logged as an event of its own.
     pub(super) fn tell_alone(&mut self, peer: &Peer) {
         if let Some(age) = self.alone.as_mut().and_then(|it| it.lasts(Instant::now())) {
             tracing::warn!(
@@ -103,7 +103,8 @@ impl Reporter {
         {
             let other = started_as(peer.me.peer());
             let address = &peer.address;
-            // The peer is running, so suggesting --alone would cause a split brain.
+            // A server is running at the peer's address, so this message does not suggest
+            // `--alone`, which would cause a split brain.
             if let Some(obstacle) = obstacle {
                 return tracing::info!(
                     "not serving: cannot pair with the `{other}` at {address}: {obstacle}"

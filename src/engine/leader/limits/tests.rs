@@ -82,7 +82,7 @@ fn locks_are_refused_before_memory_is_short_and_clients_after_that() {
         names.len()
     );
     assert!(machine.footprint() <= limits.lock_bytes());
-    // Calls that take no memory still work, and clients can connect to free something.
+    // Calls that take no memory still work, and clients can still connect to release locks.
     assert_eq!(lacking_for_lock(machine, &limits, 0), None);
     for client in 2..50 {
         assert_eq!(lacking_for_client(machine, &limits), None, "{client}");

@@ -272,7 +272,7 @@ fn another_identity_can_neither_use_nor_renew_a_session() {
             }
             match engine.plan(at(9), &request) {
                 Plan::Read(Err(Refusal::UnknownSession)) => {}
-                // It is closed for this client.
+                // `CloseSession` from another client reports success, but closes nothing.
                 Plan::Read(Ok(Answer::Done)) => assert!(engine.machine.session(session).is_some()),
                 other => panic!("{request:?}: {other:?}"),
             }

@@ -1,4 +1,4 @@
-//! The reads that need no right to look.
+//! The reads that need no read access.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! The records of jobs: retained locks that may outlast a day, and that rest.
+//! The records of jobs: retained locks that may outlast a day, and whose remaining time is seldom
+//! replicated.
 
 use super::*;
 use crate::service::{AcquireAttributes, Outdated, PeerVersion};

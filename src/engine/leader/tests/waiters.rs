@@ -188,7 +188,8 @@ fn a_new_leader_gives_a_waiter_the_short_lease_and_a_holder_the_whole() {
     }
 }
 
-/// The client would rely on an hour, while `Expire` is on its way.
+/// If the retry reported the grant, the client would rely on a lease of an hour while `Expire` is
+/// in flight.
 #[test]
 fn a_retry_does_not_report_the_grant_of_an_expired_waiter() {
     let mut waiter = Waiter::new();

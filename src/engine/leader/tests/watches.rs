@@ -261,7 +261,8 @@ proptest! {
                     world.engine.apply(at(0), &command).expect("a retention ends");
                     states.push(world.truth());
                 },
-                // A watcher may take a scan that a failover overtook, which is no single state.
+                // A watcher may accept a scan that spans a failover, and such a scan matches no
+                // single state. So a watcher sees a failover only while its request is held.
                 13 if is_observer || world.is_held => world.fail_over(),
                 14 => drop(world.answer()),
                 _ if world.read().is_some() => {
@@ -289,7 +290,7 @@ fn a_thousand_holders_are_observed_exactly_although_they_change_faster_than_page
     let mut states = Vec::new();
     let mut seen = 0;
     while seen < 3 {
-        // A state may take a scan and a replay, of up to 40 pages each.
+        // Reaching one state may take a scan and a replay, of up to 40 pages each.
         assert!(states.len() < (seen + 1) * 80 * 60, "the observer starves");
         for _ in 0..30 {
             world.release(calls.remove(0));
@@ -414,7 +415,8 @@ fn waiting_requests_have_a_64th_of_the_memory_and_end_with_the_leadership() {
         let mut world = World::new(Scope::Prefix { prefix, visible });
         world.engine.limits.memory = Some(memory);
         world.read().expect("a state");
-        // The scope takes one place, and one stays free for a new scope.
+        // The scope itself costs as much as one waiting request, and the same amount stays free for
+        // a new scope.
         let room = budget / each - 2;
         assert_eq!((0..=room).find(|_| world.send().is_some()), Some(room));
         let Engine {

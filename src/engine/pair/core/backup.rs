@@ -81,7 +81,7 @@ impl MinimumStream {
         self.last_closed = self.last_closed.max(current).max(Some(stream));
     }
 
-    /// Whether `stream` is newer than all that were opened or closed.
+    /// Whether `stream` is newer than all streams that were opened or closed.
     pub(super) fn admits(&self, stream: InStream) -> bool {
         Some(stream) > self.last_closed
     }
@@ -123,7 +123,8 @@ impl<T> Core<T> {
         frame: Frame,
         effects: &mut Vec<Effect<T>>,
     ) -> FrameAnswer {
-        // [M7] This fences a replaced primary: without acknowledgements it answers no client.
+        // [M7] Rejecting frames from a lower view fences a replaced primary, which cannot answer
+        // any client without acknowledgements.
         let theirs = frame.view();
         if let Some(view) = self.peer_state().view()
             && theirs < view
@@ -175,7 +176,8 @@ impl<T> Core<T> {
                 FrameAnswer::Closed
             }
             Err(FrameError::Diverged { op, theirs, ours }) => {
-                // A state that differs must never take over. A sync will replace it.
+                // A backup whose state has diverged must never take over. The backup drops its
+                // state, and a sync will replace it.
                 let reason = StepDownReason::Diverged { op, theirs, ours };
                 self.step_down(now, reason, effects);
                 FrameAnswer::Closed
@@ -422,7 +424,8 @@ fn apply_batch(
     let op = machine.op();
     let ours = machine.digest();
     match digest {
-        // If this server is already past the batch, the digests are of different ops.
+        // If this server has already applied ops beyond the batch, the two digests describe
+        // different ops and cannot be compared.
         Some(theirs) if known <= commands.len() && theirs != ours => {
             Err(FrameError::Diverged { op, theirs, ours })
         }

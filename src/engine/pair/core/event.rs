@@ -11,17 +11,17 @@ use crate::types::{Digest, OpNumber, View};
 /// Why the peer counts as dead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum FailureCause {
-    /// Nobody listens at its address.
+    /// Nobody listens at the peer's address.
     Refused,
-    /// It is starting, so it has lost its state.
+    /// The peer is starting, so it has lost its state.
     Restarted,
-    /// It did not answer a probe for a whole `peer_timeout`.
+    /// The peer did not answer a probe for a whole `peer_timeout`.
     Silent,
-    /// Its op number does not fit this server's log.
+    /// The peer's op number does not fit this server's log.
     Diverged,
-    /// It was asked to stop, and has given up its role.
+    /// The peer was asked to stop, and has given up its role.
     Retired,
-    /// It acknowledged nothing, and has stepped down on request.
+    /// The peer acknowledged nothing, and has stepped down on request.
     Dismissed,
 }
 
@@ -45,7 +45,7 @@ pub(crate) enum StepDownReason {
     HigherView(View),
     /// This server was paused, so the peer may have taken over, and the peer is dead.
     Unconfirmed(FailureCause),
-    /// The primary asked it to, because this server acknowledged nothing.
+    /// The primary asked this server to step down, because it acknowledged nothing.
     Dismissed,
     /// This server's state differs from the primary's.
     Diverged {
@@ -136,7 +136,7 @@ pub(crate) enum Event {
 /// Why this server probes its peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Suspicion {
-    /// Its connection ended.
+    /// The connection of the replication stream ended.
     StreamClosed,
     /// The connection of a relayed request failed.
     RelayFailed,

@@ -18,7 +18,8 @@ impl<T> Core<T> {
     /// due.
     pub(super) fn send_ready_frames(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
         self.forward(now, effects);
-        // The last chunk of a snapshot may just have been acknowledged.
+        // The peer may be ready to join, because the last chunk of its snapshot may just have been
+        // acknowledged.
         if self.consider_join(now, effects) {
             self.checkpoint(now);
             self.forward(now, effects);

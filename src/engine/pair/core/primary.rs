@@ -98,7 +98,8 @@ impl<T> Primary<T> {
                 self.answer_notified_polls(effects);
                 self.answer_woken_watches(effects);
             }
-            // A retry. The backup may still lack the first attempt's command, so this waits too.
+            // The request is a retry. The backup may still lack the first attempt's command, so the
+            // recorded answer also waits for the acknowledgement.
             Plan::Duplicate(answer) => self.answer(None, pending, Ok(answer), effects),
             Plan::Read(result) => {
                 if let Err(Refusal::Overloaded(resource)) = result {

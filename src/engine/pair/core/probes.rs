@@ -49,8 +49,8 @@ impl<T> Core<T> {
         prober: PeerInfo,
         effects: &mut Vec<Effect<T>>,
     ) {
-        // [M10] A retired server neither forms a pair nor syncs its peer, so its probe may be late
-        // and needs no probe in return.
+        // [M10] A retired peer neither forms a pair nor syncs this server. So its probe does no
+        // harm if it arrives late, and needs no probe in return.
         if matches!(prober.state, PeerState::Retired { .. }) {
             return self.probed_by_retired(effects);
         }
@@ -65,8 +65,9 @@ impl<T> Core<T> {
         // unexpected, this server probes in turn.
         match &mut self.role {
             Role::Starting(starting) => {
-                // [M3] A peer that hears `Starting` may form a pair with this server, or sync it.
-                // Nothing that was sent earlier may interfere.
+                // [M3] A peer that gets the answer `Starting` may form a pair with this server, or
+                // sync it. Frames that the peer sent earlier must not interfere, so all older
+                // streams are rejected from here on.
                 let current = starting.drop_transfer();
                 self.minimum_stream.raise(stream, current);
                 effects.extend(current.map(Effect::CloseInStream));
@@ -115,7 +116,7 @@ impl<T> Core<T> {
         match result {
             // [M2] A probe whose connection breaks proves nothing.
             ProbeResult::Broken => self.repeat_probe(now, effects),
-            // Neither does an answer from another server.
+            // An answer from the wrong server proves nothing about the peer either.
             ProbeResult::Obstructed(obstacle) => {
                 self.note_obstacle(Some(obstacle), effects);
                 self.repeat_probe(now, effects);
@@ -229,7 +230,8 @@ impl<T> Core<T> {
         {
             return self.form(now, peer.highest, effects);
         }
-        // The server that has the state discovers this one by its own probe, and dials.
+        // This server only has to wait: a peer that has a state, or that forms the pair, finds this
+        // server by its own probe and opens the stream.
         self.detector.back_off(now);
     }
 
@@ -243,9 +245,10 @@ impl<T> Core<T> {
                 let ReplicationMode::Replicated { queue, .. } = &mut primary.mode else {
                     return;
                 };
-                // [M9] The op in a probe's answer counts as an acknowledgement: the frame's own
-                // may be lost with the stream, and no other call may come. A newer acknowledgement
-                // may have arrived already.
+                // [M9] The op in a probe's answer counts as an acknowledgement, because the frame's
+                // acknowledgement may have been lost with the stream, and no later call may come to
+                // cause another. The op may also be older than an acknowledgement that has already
+                // arrived.
                 let has_advanced = op > queue.acked();
                 if has_advanced && !queue.advance_acked(op, now) {
                     return self.peer_is_dead(now, FailureCause::Diverged, effects);
@@ -275,7 +278,7 @@ impl<T> Core<T> {
     }
 }
 
-// What the servers exchange in a probe, and whether they are compatible.
+// These methods build what the servers exchange in a probe, and check that the two are compatible.
 impl<T> Core<T> {
     /// Returns what this server reports about itself in a probe, or in the answer to a probe.
     pub(super) fn peer_info(&self) -> PeerInfo {

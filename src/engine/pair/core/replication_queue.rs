@@ -226,7 +226,8 @@ impl ReplicationQueue {
         }
         self.acked = op;
         if let Some(stream) = &mut self.stream {
-            // `op` may have come on an older stream, while this one was opening.
+            // The acknowledged op may be ahead of `sent`: the receiver may have got the commands on
+            // an older stream, while the current stream was opening.
             stream.sent = stream.sent.max(op);
         }
         true
@@ -255,7 +256,8 @@ impl ReplicationQueue {
         } else {
             return Acked::Stale;
         }
-        // A heartbeat can overtake a batch, and a snapshot has a lower op than what follows it.
+        // An op below `acked` is no error: a heartbeat can overtake a batch, and a snapshot has a
+        // lower op than the commands that follow it.
         if op > self.acked && !self.advance_acked(op, now) {
             return Acked::Impossible;
         }
@@ -379,7 +381,7 @@ impl ReplicationQueue {
         peer_timeout: Duration,
         names: &mut impl Names,
     ) {
-        // Only the status depends on it.
+        // `behind_since` affects only the status, so exploration ignores it.
         names.forget(&mut self.behind_since);
         let Some(stream) = &mut self.stream else {
             return;

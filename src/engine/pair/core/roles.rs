@@ -350,12 +350,14 @@ impl<T> Core<T> {
             }
             Role::Retired(_) => {}
         }
-        // The clients of these polls must renew their sessions at the peer.
+        // The relayed polls are refused, because their clients must renew their sessions at the
+        // peer.
         let polls = self.relays.take_polls();
         effects.extend(polls.map(not_ready));
         self.detector.restart(now);
         effects.push(Effect::Event(Event::Retired { view }));
-        // Two servers that retire together would each wait for a probe from the other.
+        // Without this probe, two servers that retire together would each wait for a probe from the
+        // other.
         if !may_end {
             self.probe(now, effects);
         }

@@ -27,8 +27,8 @@ impl<T> Core<T> {
                 queue.restart_payload_timer(now);
             }
         }
-        // [M1] A verdict counts only if this server ran throughout. The answer to the old probe may
-        // lie unread, and does not count either.
+        // [M1] A probe counts only if this server ran throughout it. The answer to the probe in
+        // progress may lie unread and be stale, so a new probe replaces that probe.
         if self.detector.is_probing() {
             self.probe(now, effects);
         }
@@ -88,7 +88,8 @@ impl<T> Core<T> {
                 }
             }
             Role::Backup(_) => self.monitor_peer(now, effects),
-            // A peer that has not probed by now does not wait for this server.
+            // A peer that has not probed for a whole `peer_timeout` is not waiting for this server,
+            // so the process may exit.
             Role::Retired(retired) => retired.may_end |= self.detector.stream_is_silent(now),
         }
     }

@@ -170,7 +170,7 @@ fn both_servers_report_once_what_is_lost_when_a_partition_heals() {
     assert_eq!(notified(B, by_the_loser), []);
 }
 
-/// It has a state again, which equals the other server's.
+/// The server has a state again, which equals the other server's.
 #[test]
 fn a_loss_is_not_reported_again_when_a_server_gives_up_a_later_state() {
     let mut world = World::new().whole();
@@ -190,7 +190,7 @@ fn a_loss_is_not_reported_again_when_a_server_gives_up_a_later_state() {
     assert_eq!(world.core(A).peer_info().dropped, None);
 }
 
-/// This is no partition, because only one of them answered.
+/// A pause is not a partition, because only one of the servers answered clients.
 #[test]
 fn a_paused_server_has_dropped_nothing_when_it_steps_down() {
     let mut world = World::new().whole();

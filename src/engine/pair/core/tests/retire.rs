@@ -178,7 +178,7 @@ fn a_server_without_a_peer_has_handed_over_at_once() {
     assert!(has_handed_over(&world, A));
 }
 
-/// Until then it has the only state.
+/// Until the peer has joined, the primary has the only copy of the state.
 #[test]
 fn a_primary_that_syncs_its_peer_stops_when_the_peer_has_joined() {
     let mut world = World::new().whole();
@@ -223,7 +223,7 @@ fn a_backup_whose_primary_hangs_stops_within_a_peer_timeout() {
     assert!(has_handed_over(&world, B));
 }
 
-/// The view that retired shows a paused server that nobody continued without it.
+/// The view from which the peer retired shows a paused server that nobody continued without it.
 #[test]
 fn an_unconfirmed_server_continues_when_its_peer_has_retired_from_the_same_view() {
     for (sleeper, retires) in [(A, B), (B, A)] {
@@ -260,7 +260,7 @@ fn a_server_does_not_continue_from_a_lower_view_than_its_retired_peer() {
     assert_eq!(world.role(A), RoleName::Starting);
 }
 
-/// Its probe can cross with the last message of a peer that never joined it.
+/// The primary's probe can cross with the last message of a peer that never joined it.
 #[test]
 fn a_primary_whose_peer_retired_before_it_joined_continues_alone() {
     let mut world = World::new().whole();

@@ -417,7 +417,7 @@ fn no_poll_waits_at_a_server_that_is_asked_to_stop() {
         world.run_to_rest();
         let gone = if ends == A { direct } else { relayed };
         assert_eq!(world.reply_to(gone), Some(Err(Refusal::NotReady)));
-        // Nor does it wait at the other server, which has another view.
+        // The poll at the other server is answered too, because that server has a new view.
         notifications(world.reply_to(if ends == A { relayed } else { direct }));
     }
 }
@@ -481,7 +481,7 @@ fn the_time_costs_at_most_one_command_a_second_and_unowned_calls_none() {
     world.tell_time(A, 102);
     assert_eq!(ops(&mut world, unowned.unlock("other")), 1);
     assert_eq!(ops(&mut world, unowned.close_session()), 1);
-    // The time also follows a clock that is set back.
+    // The recorded time also follows a wall clock that is set back.
     world.tell_time(A, 7);
     assert_eq!(ops(&mut world, alice.release(0)), 2);
 }

@@ -89,8 +89,8 @@ fn m2_a_probe_whose_connection_breaks_proves_nothing() {
     );
 }
 
-/// A forms view 1 and executes X, but B has not read the forming. A halts, restarts and forms view
-/// 1 again.
+/// A forms view 1 and executes X, but B has not read the frame that forms the pair. A halts,
+/// restarts and forms view 1 again.
 #[test]
 fn m3_a_server_that_answered_starting_reads_no_older_stream() {
     let mut world = World::new();
@@ -113,8 +113,8 @@ fn m3_a_server_that_answered_starting_reads_no_older_stream() {
     world.take(|envelope| envelope.to == B && matches!(envelope.message, Message::Closed { .. }));
 
     world.start(A);
-    // A probes B, which answers `Starting`, and A forms again. Only now does B read the first
-    // forming.
+    // A probes B, which answers `Starting`, and A forms the pair again. Only then does B read the
+    // stream that A opened to form the first pair.
     world.run_to_rest_but(old_stream);
     assert_eq!(world.role(A), RoleName::Primary);
     let second = world.take(old_stream);

@@ -339,7 +339,7 @@ impl World {
             Effect::CloseInStream(stream) => {
                 let conn = self.conns.iter().position(|conn| conn.accepted == stream);
                 if let Some(conn) = conn {
-                    // Nothing on it is read any more.
+                    // The server reads no further frames from a connection that it has closed.
                     self.wire.retain(|envelope| match envelope.message {
                         Message::Frame { conn: on, .. } => on != conn || envelope.to != me,
                         _ => true,

@@ -17,7 +17,7 @@ fn a_backup_relays_up_to_its_limit_and_never_relays_a_relayed_request() {
     let circling = effects_of(&world, B, Input::Request { to, via, request });
     assert_eq!(replies(&circling), [Err(Refusal::NotReady)]);
 
-    // As many as a call, two watches, a poll, a keepalive and six releases.
+    // These limits allow 11 relays: one call, two watches, a poll, a keepalive and six releases.
     let relayed @ [opened, refused, ..] = [(); 11].map(|()| world.ask(B, open_request()));
     assert_eq!(relayed.map(|it| world.reply_to(it)), [const { None }; 11]);
     let over = world.ask(B, open_request());

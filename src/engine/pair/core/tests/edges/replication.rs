@@ -73,7 +73,7 @@ fn fill(core: &mut Core<Caller>, commands: usize) {
     };
     let time = primary.machine.clock();
     for _ in 0..commands {
-        // Takes the op number, and uses none of the machine's limits.
+        // A `Clock` command takes an op number without counting against the machine's limits.
         primary.machine.apply(&Command::Clock { time }, A);
         queue.push(open(), Now::default());
     }
@@ -183,7 +183,7 @@ fn calls_during_a_snapshot_transfer_are_sent_before_the_join() {
             other => panic!("not opened: {other:?}"),
         }
     };
-    // More commands than fit into one frame, but few enough for a join.
+    // The calls make more commands than fit into one frame, but few enough to allow a join.
     for lock in 0..MAX_BATCH_COMMANDS - 1 {
         world.ask(B, client.lock(&format!("{lock}")));
     }

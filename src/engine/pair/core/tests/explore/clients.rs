@@ -154,7 +154,8 @@ pub(super) fn slot_of(clients: &mut [Client], of: Attempt) -> &mut Slot {
     &mut clients[usize::from(of.client)].slots[usize::from(of.step)][of.at.index()]
 }
 
-/// The servers know who it is, so the state has that too.
+/// Returns a client's id with an identity, as servers attach it, so that the state has identities
+/// too.
 fn id_of(client: u8) -> ClientId {
     ClientId::from_u128(u128::from(client) + 1).seen_as(Some("app"))
 }

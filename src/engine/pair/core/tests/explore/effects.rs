@@ -167,7 +167,7 @@ impl World {
     pub(super) fn relay(&mut self, me: ServerId, caller: Caller, request: &Rc<Request>) {
         let who = match caller {
             Caller::Client(who) => who,
-            // Nobody notices the loss of a late copy.
+            // A late copy is dropped instead of relayed, because no client waits for its answer.
             Caller::Relay(_) | Caller::Nobody => return,
         };
         if self.is_halted(me.peer()) {

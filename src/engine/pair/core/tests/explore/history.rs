@@ -381,7 +381,8 @@ impl Order {
                 let is_break = matches!(step, Step::Break(..));
                 let entry = entry.filter(|_| held || !is_break);
                 let bit = first.map_or(0, |first| 1 << first);
-                // A released lock is held no more, but can be broken.
+                // A lock that is released but still retained does not count as held, but can be
+                // broken.
                 let entry = entry.filter(|_| table.left & bit == 0 || is_break);
                 let is_kept = table.retained & bit != 0 && !is_break;
                 match entry {

@@ -74,7 +74,7 @@ fn every_state_of_the_requested_scopes_is_safe() {
     const USUAL: &str = "forming halt end reset stop-primary stop-backup close-session owned-halt \
                          owned-lease queue permits shared shared-comer broken retained crosswise";
     let names = std::env::var("EXPLORE").unwrap_or_else(|_| USUAL.to_owned());
-    // The other engine has a scope of that name.
+    // The scope named `quorum` belongs to the exploration of the Raft engine.
     let scopes = names.split_whitespace().filter(|name| *name != "quorum");
     scopes.for_each(explore);
 }

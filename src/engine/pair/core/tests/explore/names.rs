@@ -103,7 +103,7 @@ impl InUse {
     pub(super) fn rename(&self, core: &mut Servant, now: Now) {
         show(core, &mut Rename { names: self, now });
         if !core.has_stream() {
-            // Without a stream its silence has no meaning.
+            // Without a stream, the time of the last message on the stream is irrelevant.
             core.detector.note_seen_on_stream(NOW);
         }
     }

@@ -77,7 +77,7 @@ impl Conn {
 
     /// The server that dialed closes it; its messages can still be read.
     pub(super) fn close_by_dialer(&mut self) {
-        // Its messages may arrive late, or never.
+        // The dialer's messages may still arrive late, or never.
         self.forth.stuck = false;
         self.forth.ended = true;
         self.back.abandon();

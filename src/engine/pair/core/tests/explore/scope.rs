@@ -139,7 +139,7 @@ const NO_FAILURE: Scope = Scope {
 };
 
 pub(super) const SCOPES: &[Scope] = &[
-    // Small scopes, for every `cargo test`.
+    // These scopes are small. `cargo test` runs `hole`, and `.ci/run exhaustive` runs the others.
     Scope {
         name: "forming",
         views: 5,
@@ -197,7 +197,8 @@ pub(super) const SCOPES: &[Scope] = &[
         asked: &[A],
         ..QUIET
     },
-    // Owned locks, for every `cargo test`.
+    // These small scopes have owned locks. `cargo test` runs `owned-two`, and `.ci/run exhaustive`
+    // runs the others.
     Scope {
         name: "owned-halt",
         views: 5,
@@ -263,7 +264,7 @@ pub(super) const SCOPES: &[Scope] = &[
         clients: LEAST_PERMITS,
         ..NO_FAILURE
     },
-    // Large packets are lost between the servers.
+    // In these scopes, large packets are lost between the servers.
     Scope {
         name: "hole-halt",
         budget: Budget {
@@ -293,7 +294,7 @@ pub(super) const SCOPES: &[Scope] = &[
         asked: &[A],
         ..QUIET
     },
-    // A server is asked to stop.
+    // In these scopes, a server is asked to stop.
     Scope {
         name: "end-owned",
         views: 5,
@@ -338,7 +339,7 @@ pub(super) const SCOPES: &[Scope] = &[
         ending: &[B],
         ..QUIET
     },
-    // One client holds a lock, and two wait for it.
+    // In these scopes, one client holds a lock, and two wait for it.
     Scope {
         name: "queue-halt",
         clients: QUEUE,
@@ -392,7 +393,7 @@ pub(super) const SCOPES: &[Scope] = &[
         clients: QUEUE_BEHIND_A_SILENT_ONE,
         ..A_STOPS
     },
-    // Shared locks and permits.
+    // These scopes have shared locks and permits.
     Scope {
         name: "shared-halt",
         clients: SHARED,
@@ -454,7 +455,7 @@ pub(super) const SCOPES: &[Scope] = &[
         clients: LEAST_PERMITS,
         ..A_HALTS
     },
-    // Broken locks.
+    // In these scopes, a client breaks a lock.
     Scope {
         name: "broken-halt",
         clients: BROKEN,
@@ -489,7 +490,7 @@ pub(super) const SCOPES: &[Scope] = &[
         ],
         ..A_HALTS
     },
-    // Two locks, acquired crosswise.
+    // In these scopes, two clients acquire two locks in opposite orders.
     Scope {
         name: "crosswise-halt",
         clients: CROSSWISE,
@@ -530,7 +531,7 @@ pub(super) const SCOPES: &[Scope] = &[
         before: 3,
         ..A_STOPS
     },
-    // Retained locks.
+    // These scopes have retained locks.
     Scope {
         name: "retained",
         clients: RETAINED_AND_RELEASED,
@@ -551,7 +552,7 @@ pub(super) const SCOPES: &[Scope] = &[
         clients: RETAINED_AND_BROKEN,
         ..A_HALTS
     },
-    // Larger scopes with owned locks.
+    // These scopes have owned locks, and are larger.
     Scope {
         name: "owned-begin",
         views: 1,
@@ -632,7 +633,7 @@ pub(super) const SCOPES: &[Scope] = &[
         asked: &[B],
         ..QUIET
     },
-    // Scopes that refute the mutants.
+    // These scopes detect the bugs that the mutants plant.
     Scope {
         name: "stop-open",
         budget: stops(1),
@@ -661,7 +662,7 @@ pub(super) const SCOPES: &[Scope] = &[
         clients: &[&[Open]],
         ..QUIET
     },
-    // Large scopes.
+    // The remaining scopes are large.
     Scope {
         name: "stop",
         budget: stops(1),
