@@ -43,11 +43,11 @@ pub async fn connect(network: &Arc<dyn Network>, address: &Addr) -> Result<Clien
     let stream = dial(&**network, address, Purpose::Administration).await?;
     let transport = client_transport(stream, MAX_FRAME_BYTES);
     let NewClient { client, dispatch } = tarpc::client::new(Config::default(), transport);
-    tokio::spawn(dispatch); // until the client is dropped
+    tokio::spawn(dispatch); // The task runs until the client is dropped.
     Ok(Checked::new(client).into())
 }
 
-/// Connects to the server at `address`, and asks what it is.
+/// Connects to the server at `address`, and asks for its description.
 pub(crate) async fn describe(
     network: &Arc<dyn Network>,
     address: &Addr,

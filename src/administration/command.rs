@@ -137,7 +137,8 @@ impl Command {
         let leader = self.search.leader(self.deadline).await?;
         let transfer = async |client: &Client| client.transfer(without_deadline(), member).await;
         match self.repeat(leader, transfer, |_| false).await {
-            // A transfer is not in the log: it ends with the term of the leader that began it.
+            // A refusal is final even after an unanswered attempt: a transfer is not in the log,
+            // and ends with the term of the leader that began it.
             refused @ Err(CommandError::Refused(_)) => refused,
             transferred => transferred.map_err(|error| self.in_doubt(error)),
         }
@@ -189,7 +190,8 @@ impl Command {
                 Ok(Err(Refused::InProgress)) => Refused::InProgress.into(),
                 Ok(Err(refused)) => return Err(refused.into()),
             };
-            // Too late for another reply: an attempt would only make the outcome unknown.
+            // So close to the deadline, no reply would arrive in time. Another attempt would only
+            // make the outcome unknown.
             if Instant::now() + 2 * PAUSE >= self.deadline {
                 return Err(last);
             }

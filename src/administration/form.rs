@@ -207,7 +207,8 @@ impl Survey {
     /// it is permanent, so all servers must fit it before any stores it.
     fn bootstrap_config(&self) -> Result<BootstrapConfig, FormError> {
         let stored = self.descriptions().find_map(|it| it.bootstrap.clone());
-        // The initial members of a cluster can all have been replaced.
+        // If all initial members of a cluster have been replaced, no server has a bootstrap
+        // configuration. The id of the cluster that all servers belong to is then reused.
         let clusters = self.descriptions().map(|it| it.cluster);
         let common = clusters
             .reduce(|one, other| one.filter(|_| one == other))

@@ -45,7 +45,7 @@ pub trait Administration {
     /// Updates the address of a member. A member calls this when it hears from no leader.
     async fn locate(member: MemberId, address: Addr) -> Result<(), Refused>;
     /// Returns the members in this server's log, even without a leader. Release 0.1.0 closes the
-    /// connection instead, so call it on one of its own.
+    /// connection instead, so call this method on a separate connection.
     async fn roster() -> Roster;
 }
 
@@ -83,7 +83,7 @@ pub struct Description {
 
 /// The initial configuration of a cluster, which all its initial members store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename = "Founding")] // as in tests/formats.txt
+#[serde(rename = "Founding")] // tests/formats.txt records the type under this name.
 pub struct BootstrapConfig {
     /// The cluster id.
     pub cluster: ClusterId,

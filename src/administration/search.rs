@@ -155,7 +155,8 @@ impl Search {
                     other,
                 });
             } else if cluster != *expected {
-                // An advertised address may mean another machine here.
+                // The user did not list this server. From this host, an advertised address may lead
+                // to another machine, so the mismatch is no error.
                 return Ok(None);
             }
         }
@@ -193,8 +194,9 @@ impl Search {
         }
     }
 
-    /// Whether waiting cannot help. One server does not decide that: a new one may be listed in
-    /// place of the member that it replaces, and knows neither the cluster nor its members.
+    /// Whether further attempts are pointless. One server alone does not decide that: a new server
+    /// may be listed in place of the member that it replaces, and knows neither the cluster nor its
+    /// members.
     fn is_hopeless(&self) -> bool {
         let is_closed = |it: &Candidate| matches!(it.miss, Some(Miss::Unreachable(_)));
         self.servers.iter().all(Candidate::is_new)

@@ -75,7 +75,8 @@ impl<T> Future for Receiver<T> {
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
         if let Some(abandoned) = &self.abandoned {
-            // First, because the task looks for closed channels.
+            // The channel is closed before the notification, because the connection's task finds
+            // abandoned requests by their closed channels.
             self.from.close();
             abandoned.notify();
         }
@@ -171,7 +172,8 @@ impl<E: Envelope> Batcher<E> {
     /// Sends a request as a message of its own.
     pub(crate) async fn ask_alone(&self, request: Request, context: Context) -> Reply {
         let fits = request.fits();
-        // A method names the span in a trace, but only a batch returns all about a queue entry.
+        // A request is best sent as its own method, which names its span in a trace. But only the
+        // response to a batch has the weights and values of queue entries.
         let has_entries = matches!(
             request,
             Request::Show { .. } | Request::List { .. } | Request::FindEntry { .. }
@@ -220,7 +222,7 @@ pub(crate) fn send_at_once<T: Send>(
     queue: &mpsc::Sender<T>,
     message: T,
 ) -> impl Future<Output = Option<()>> {
-    // Boxed, so that the future of every call stays small.
+    // The future that waits for room is boxed, so that the future of every call stays small.
     OptionFuture::from(match queue.try_send(message) {
         Err(TrySendError::Full(message)) => Some(queue.send(message).map(drop).boxed()),
         Ok(()) | Err(TrySendError::Closed(_)) => None,
@@ -240,7 +242,7 @@ fn client_span(context: &mut Context, message: &impl RequestName) -> Span {
         rpc.deadline = %humantime::format_rfc3339(SystemTime::now() + (deadline - Instant::now())),
     );
     if !span.is_disabled() {
-        // This fails unless traces are recorded.
+        // The conversion fails unless traces are recorded. The context then stays unchanged.
         context.trace_context = trace::Context::try_from(&span).unwrap_or(context.trace_context);
         span.record("rpc.trace_id", field::display(context.trace_id()));
     }

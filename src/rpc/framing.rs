@@ -165,7 +165,8 @@ impl<In: Incoming, Out> Messages for Transport<In, Out> {
         if self.backpressure == Backpressure::On {
             return Poll::Pending;
         }
-        // One read can bring hundreds of messages.
+        // One read can bring hundreds of messages, so each message counts against the task's
+        // cooperative budget in Tokio.
         let turn = ready!(poll_proceed(cx));
         let next = ready!(self.frames.poll_next_unpin(cx));
         self.make_room();

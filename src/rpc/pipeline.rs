@@ -103,7 +103,8 @@ impl<Req: Serialize + Kind, Resp: DeserializeOwned + Kind, T> Pipeline<Req, Resp
         cx: &mut task::Context<'_>,
     ) -> Poll<io::Result<Option<(T, Result<Resp, RpcError>)>>> {
         while let Some(response) = ready!(self.transport.poll_next_unpin(cx)?) {
-            // The response to a cancelled request may have been on its way.
+            // An unknown id is ignored, because the server may have responded before it received
+            // the cancellation of a request.
             if let Some((kind, waiter)) = self.in_flight.remove(&response.request_id) {
                 let response = response.message.map_err(RpcError::Server);
                 let response = response.and_then(|it| check_kind(kind, it));

@@ -67,8 +67,8 @@ impl RunId {
 pub enum Purpose {
     /// It carries [`LockService`](crate::service::LockService).
     Client,
-    /// The same for an operator, for whom a server reserves some connections. A server before
-    /// version 14 takes it for any client.
+    /// Like `Client`, but the dialer is an operator, for whom a server reserves some connections. A
+    /// server before version 14 treats an operator as an ordinary client.
     Operator,
     /// It carries the service between the engines of two servers.
     Peer {
@@ -196,8 +196,8 @@ pub async fn dial(
     Ok(stream)
 }
 
-/// The same for a server that relays requests there. Returns the version of the connection too, as
-/// the client may speak a newer one.
+/// Like `dial`, for a server that relays requests to `addr`. Also returns the protocol version of
+/// the connection, because the client may speak a newer version.
 ///
 /// # Errors
 ///
@@ -215,7 +215,8 @@ pub async fn dial_for_relay(
     Ok((stream, version))
 }
 
-/// The same, but returns the version of the connection too, and the server's cluster if it has one.
+/// Like `dial`, but also returns the protocol version of the connection, and the server's cluster
+/// if it has one.
 ///
 /// # Errors
 ///
@@ -279,7 +280,7 @@ async fn introduce(
         .map_err(DialError::Broken)?;
     let version = match read_version(stream).await {
         Ok(version) => version,
-        // In TLS 1.3, the dialer learns only now that its certificate is refused.
+        // In TLS 1.3, the dialer learns only at its first read that its certificate was rejected.
         Err(GreetError::Tls(error)) => return Err(DialError::Tls(error)),
         Err(GreetError::Broken(error)) => return Err(DialError::Broken(error)),
         Err(_) => return Err(DialError::NotALockServer),
@@ -348,7 +349,8 @@ pub async fn greet(stream: &mut Stream) -> Result<(Purpose, u16), GreetError> {
     };
     let Some(version) = ours.newest_common(theirs) else {
         let why = Rejection::Version { theirs: ours }.to_bytes();
-        // The dialer may close the connection as soon as it has read the version.
+        // A write error is ignored, because the dialer may close the connection as soon as it has
+        // read the version.
         let _ = farewell(stream, &[magic_and_version(ours.newest), why].concat()).await;
         return Err(GreetError::Version { theirs });
     };
@@ -455,7 +457,8 @@ pub async fn welcome(stream: &mut Stream, cluster: Option<ClusterId>) -> io::Res
 /// Safe: the dialer may see a broken connection instead of the reason.
 pub async fn reject(stream: &mut Stream, why: Rejection) -> io::Result<()> {
     if why == Rejection::Busy {
-        // It has no room to linger. The dialer waits for the verdict, so nothing is unread.
+        // A full server cannot afford to keep the connection open. Closing at once causes no reset:
+        // the dialer waits for the verdict, so the socket has no unread bytes.
         return send(stream, &why.to_bytes()).await;
     }
     farewell(stream, &why.to_bytes()).await

@@ -80,7 +80,8 @@ where
     S::Resp: Serialize,
     ClientMessage<S::Req>: Incoming,
 {
-    // Not an async function, which would hold the transport twice, for each of many connections.
+    // An `async fn` would store the transport twice in its future, for each of many connections. So
+    // the connection is built outside the `async` block.
     let mut connection = Connection {
         transport,
         pending,
@@ -96,7 +97,8 @@ where
     async move {
         let mut stopping = pin!(stopping.cancelled());
         let mut is_stopping = false;
-        // Boxed, because an empty `FuturesUnordered` already takes the memory of one future.
+        // Each handler is boxed, because even an empty `FuturesUnordered` allocates the memory of
+        // one future.
         let start = move |request: Request<_>, cost, cancelled| {
             let id = request.id;
             let handler = handler::execute(serve.clone(), request, cancelled);
@@ -133,7 +135,8 @@ struct Connection<Req, Resp, Handler> {
     most: usize,
     idle: Idle,
     handlers: FuturesUnordered<Handler>,
-    /// Until the answer to a large request is written: the large ones that wait for that.
+    /// The large requests that wait until the answer to the current large request is written;
+    /// `None` if no large request is in progress.
     large: Option<VecDeque<Handler>>,
     /// What the transport has not taken yet.
     answered: VecDeque<Answered<Resp>>,
@@ -177,7 +180,8 @@ where
         if is_done || (is_stopping && self.pending.are_all_held()) {
             return Poll::Ready(Ok(()));
         }
-        // A client that has closed its side has probably died, and its poll may be held for long.
+        // A half-closed connection counts as idle even with requests in flight: its client has
+        // probably died, and the server may hold that client's poll for a long time.
         let is_idle = self.has_ended || self.handlers.is_empty();
         if is_idle && pin!(self.idle.is_over()).poll(cx).is_ready() {
             tracing::debug!("closing a connection that was idle for too long");
@@ -193,7 +197,8 @@ where
     ) {
         let id = request.id;
         let cost = (self.cost)(&request.message);
-        // One response answers both.
+        // A request that repeats the id of a request in flight is dropped: one response answers
+        // both.
         if self.in_flight.contains_key(&id) {
             return;
         }
@@ -221,7 +226,8 @@ where
     /// Polls the handlers, and passes their responses to the transport while it has room.
     fn write(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         loop {
-            // Also without room: a client that does not read must not keep permits of the engine.
+            // The handlers are polled even if the transport has no room, so that a client that does
+            // not read cannot hold on to permits of the engine.
             while let Poll::Ready(Some(answered)) = self.handlers.poll_next_unpin(cx) {
                 if !self.has_ended {
                     self.idle.note();

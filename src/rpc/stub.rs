@@ -81,10 +81,12 @@ impl From<RpcError> for Failure {
     }
 }
 
-/// The context of a call whose caller decides what is late. tarpc wants a deadline.
+/// Returns the context for a call whose caller applies its own timeout. tarpc requires a deadline,
+/// so the context has a distant one.
 #[must_use]
 pub fn without_deadline() -> Context {
-    // Looking the trace up is costly, and the sender of a message does that anyway.
+    // The context has no trace: looking up the current trace is costly, and the code that sends the
+    // message looks it up anyway.
     static UNTRACED: LazyLock<Context> = LazyLock::new(|| {
         let mut context = tarpc::context::current();
         context.trace_context = tarpc::trace::Context::default();

@@ -15,8 +15,9 @@ use crate::transport::{Listener, Stream};
 /// The pause after a connection could not be accepted, in which others may free file descriptors.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// How many connections are accepted between two slices of clients. With one, a busy leader is slow
-/// to accept, and newcomers settle at followers, which then relay all their renewals.
+/// How many connections are accepted between two of the scheduler's slices. If it were one, a busy
+/// leader would be slow to accept, and new clients would settle at followers, which would then
+/// relay all their renewals.
 const BATCH: usize = 16;
 
 /// Accepts connections, and owns their tasks.
@@ -57,7 +58,8 @@ impl Acceptor {
                     Ok((stream, who)) => {
                         self.admit(stream, who);
                         in_a_row += 1;
-                        // A connection that ends for this one must free its descriptor.
+                        // At the connection limit, `admit` closes the oldest pending handshake.
+                        // Yielding lets the task of that connection free its file descriptor.
                         if in_a_row == BATCH || self.is_full() {
                             in_a_row = 0;
                             yield_now().await;
@@ -83,8 +85,8 @@ impl Acceptor {
     }
 
     fn admit(&mut self, stream: Stream, who: String) {
-        // Numbered in the order of arrival, so that a connection never replaces the stream of a
-        // newer one.
+        // Connections are numbered in the order of arrival, so that an older connection never
+        // replaces the stream of a newer one.
         let number = self.next_number;
         self.next_number = number.next();
         if self.is_full() && !self.greetings.end_oldest() {

@@ -42,7 +42,7 @@ impl Access {
         }
     }
 
-    /// Replaces the policy. Returns whether the new one says something else.
+    /// Replaces the policy. Returns whether the new policy differs from the old one.
     ///
     /// The connections of clients that may do more or less than before are closed, and their next
     /// ones have the new rights. New quotas close none, as holders may need them to renew.
@@ -67,7 +67,7 @@ impl Access {
         loop {
             let quotas = policy.borrow_and_update().quotas();
             engine.set_quotas(quotas).await;
-            // Its sender is in `self`.
+            // `changed` cannot fail, because `self` owns the sender of the channel.
             let _ = policy.changed().await;
         }
     }
@@ -77,7 +77,7 @@ impl Access {
         let policy = self.policy.borrow().clone();
         let identities = policy.identities();
         let hashes = identities.keys().map(|name| IdentityHash::of(name));
-        // Empty while this server has no state.
+        // The engine returns an empty list while this server has no state.
         let used = engine.usage(hashes.collect()).await;
         let used = used.into_iter().chain(repeat(Usage::default()));
         let tenants = self.tenants.lock().unwrap_or_else(PoisonError::into_inner);
@@ -95,7 +95,7 @@ impl Access {
         identities.into_iter().zip(used).map(usage).collect()
     }
 
-    /// Finds out who a client is.
+    /// Identifies a client by its credentials.
     pub(super) fn caller(&self, credentials: Vec<Credential>) -> Caller {
         let identity = self.policy.borrow().identify(&credentials);
         let name = identity.as_ref().map(|it| it.name.clone());
@@ -135,7 +135,8 @@ pub(super) struct Caller {
     pub(super) identity: Option<Arc<Identity>>,
     /// All clients of its identity.
     pub(super) tenant: Arc<Tenant>,
-    /// Whether its requests are steps of one that the quota of calls has counted.
+    /// Whether its requests are steps of a gateway request that has already been counted against
+    /// the quota of calls.
     pub(super) is_prepaid: bool,
 }
 
@@ -162,7 +163,7 @@ impl Caller {
         Some(&self.identity.as_ref()?.name)
     }
 
-    /// What it has proven about itself, as text.
+    /// The client's credentials, as text.
     pub(super) fn credentials(&self) -> String {
         let credentials: Vec<_> = self.credentials.iter().map(ToString::to_string).collect();
         credentials.join(", ")
@@ -185,7 +186,7 @@ impl Caller {
             identity.as_deref().map(Identity::rights)
                 != self.identity.as_deref().map(Identity::rights)
         };
-        // Its sender is in `self`.
+        // `wait_for` cannot fail, because `self` keeps the sender of the channel alive.
         let _ = policy.wait_for(is_other).await;
     }
 }

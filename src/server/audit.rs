@@ -9,8 +9,8 @@ use crate::types::{ClientAddress, LockName, Token};
 /// The target of these events.
 pub const AUDIT: &str = "lockservice::audit";
 
-/// The beginnings of the targets of all events that belong into an audit log: these, and what the
-/// engines report, such as changes of roles, and broken locks with their holders.
+/// The target prefixes of all events that belong in an audit log: the events of this module, and
+/// those of the engines, such as role changes, and broken locks with their holders.
 pub const AUDITED: [&str; 2] = [AUDIT, "lockservice::engine"];
 
 /// Logs that a request was denied. What repeats is counted, and logged once a minute.

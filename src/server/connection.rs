@@ -29,7 +29,8 @@ pub(super) async fn serve(
 ) {
     let begun = Instant::now();
     let preface_timeout = shared.timing.preface_timeout;
-    // The peer may still send requests after this server has handed over.
+    // The peer may still send requests after this server has handed over. So a connection that
+    // arrives after the handover gets a token that is never cancelled.
     let stopping = if shared.stopping.is_cancelled() {
         CancellationToken::new()
     } else {
@@ -77,7 +78,7 @@ pub(super) async fn serve(
                 Err(why) => turn_away(&shared, &mut stream, &who, why).await,
             }
         }
-        // Boxed, so that the task of each client stays small.
+        // The future is boxed, so that it does not enlarge the task of every client connection.
         purpose => {
             Box::pin(serve_peer(
                 &shared, purpose, version, number, stream, &who, &stopping,
@@ -107,7 +108,8 @@ async fn serve_peer(
     let _counted = shared.servers.take(usize::MAX);
     tokio::select! {
         biased;
-        // Replication outlives a certificate, so that its expiry is no outage.
+        // Only an administrator is disconnected here. A replication connection outlives its
+        // certificate, so that an expired certificate causes no outage.
         why = ends, if purpose == Purpose::Administration => {
             tracing::info!("closed the connection of an administrator: {why}");
         }
@@ -125,7 +127,8 @@ fn permit(
     caller: Option<&Caller>,
 ) -> Result<Permits, Rejection> {
     let reserved = || {
-        // A container's health check has only the server's certificate, which no policy lists.
+        // The server's own certificate may use a reserved connection too: a container's health
+        // check has no other certificate, and no access policy lists that one.
         let is_own = || {
             shared
                 .trust
@@ -149,7 +152,7 @@ fn permit(
 /// Logs why a connection with a bad preface was refused.
 pub(super) fn log_refusal(shared: &Shared, who: &str, why: &GreetError) {
     let kind = match why {
-        // A check whether the port is open ends like this.
+        // A TCP health check, which connects and closes at once, ends with this error.
         GreetError::Broken(_) => {
             return tracing::debug!(%who, "refused a connection: {why}");
         }
@@ -185,13 +188,15 @@ pub(super) fn log_rejection(shared: &Shared, caller: Option<&Caller>, who: &str,
         Rejection::Plaintext => "tls",
         _ => "other",
     });
-    // Its text is for the dialer, and the pair reports the cause.
+    // A version mismatch is not logged here: the rejection's text is worded for the dialer, and the
+    // pair engine reports the cause itself.
     if matches!(why, Rejection::Version { .. }) {
         return;
     }
     let identity = caller.and_then(Caller::name);
     let warnings = match caller {
-        // What others are refused does not hide it.
+        // Each identity has its own log throttle, so that rejections of other clients do not
+        // suppress its warnings.
         Some(caller) if identity.is_some() => &caller.tenant.denials,
         _ => &*shared.warnings,
     };
@@ -226,8 +231,9 @@ async fn serve_client(
     let transport = server_transport(stream, MAX_REQUEST_BYTES).writing_up_to(MAX_FRAME_BYTES);
     let pending = shared.admission.connection();
     let idle = Idle::new(shared.timing.session_time_to_live);
-    // Clients rely on the cluster id in the preface, so their connections end when it changes. A
-    // server without a cluster answers no call, and may join the same cluster again.
+    // Clients rely on the cluster id in the preface, so their connections end when the server joins
+    // another cluster. Leaving a cluster ends no connection: a server without a cluster answers no
+    // call, and may join the same cluster again.
     let is_another = |now: &Option<ClusterId>| now.is_some() && *now != announced;
     tokio::select! {
         biased;

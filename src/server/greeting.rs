@@ -1,18 +1,19 @@
 //! Connections that have not sent their preface yet.
 //!
-//! Each may be the peer's, so a new one is never refused: the oldest one makes room. So connections
-//! that send nothing keep neither the peer nor clients out for long.
+//! Any of them may be the peer's, so a new connection is never refused: the oldest one is closed to
+//! make room. Connections that send nothing thus keep neither the peer nor clients out for long.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 use tokio_util::sync::CancellationToken;
 
-/// These connections, the oldest first.
+/// The pending handshakes, the oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Greetings(VecDeque<Weak<CancellationToken>>);
 
-/// Such a connection, until this is dropped. It closes when this is cancelled.
+/// A handshake, which is pending until this token is dropped. Cancelling the token closes the
+/// connection.
 pub(super) type Greeting = Arc<CancellationToken>;
 
 impl Greetings {
@@ -26,7 +27,7 @@ impl Greetings {
         greeting
     }
 
-    /// Closes the oldest one. Returns false if there is none.
+    /// Closes the connection of the oldest pending handshake. Returns false if there is none.
     pub(super) fn end_oldest(&mut self) -> bool {
         while let Some(oldest) = self.0.pop_front() {
             if let Some(greeting) = oldest.upgrade() {

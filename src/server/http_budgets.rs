@@ -1,7 +1,7 @@
 //! What clients that speak HTTP may use of a server.
 //!
-//! A request occupies its connection, so those that wait must not have them all. Renewals and
-//! releases take turns with other short requests on the rest.
+//! A request occupies its connection, so waiting requests must not take all connections. Renewals
+//! and releases share the remaining connections with other short requests.
 
 use std::sync::OnceLock;
 
@@ -17,7 +17,8 @@ pub(super) struct HttpBudgets {
 }
 
 impl HttpBudgets {
-    /// How many requests may wait: all but a quarter of the connections, and at least one less.
+    /// How many requests may wait. 25 % of the connections, rounded up, are kept for other
+    /// requests.
     pub(super) fn max_waits(&self) -> usize {
         let all = self.max_connections.get().copied().unwrap_or(usize::MAX);
         all - all.div_ceil(4)

@@ -34,7 +34,7 @@ pub struct MemberOptions {
     pub limits: Limits,
     /// The network. Default: [`SystemNetwork`].
     pub network: Arc<dyn Network>,
-    /// What it demands of those who connect. Default: nothing.
+    /// How connections are authenticated and authorized. Default: not at all.
     pub trust: Trust,
 }
 

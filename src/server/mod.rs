@@ -93,7 +93,7 @@ pub struct ServerConfig {
     pub limits: Limits,
     /// The network. Default: [`SystemNetwork`].
     pub network: Arc<dyn Network>,
-    /// What it demands of those who connect. Default: nothing.
+    /// How connections are authenticated and authorized. Default: not at all.
     pub trust: Trust,
 }
 
@@ -136,7 +136,7 @@ impl ServerConfig {
         self.listen.as_ref().unwrap_or_else(own)
     }
 
-    /// The network with what the server demands of connections, by which it reaches its peer.
+    /// Returns the network by which the server reaches its peer, with TLS if that is configured.
     #[must_use]
     pub fn trusted_network(&self) -> Arc<dyn Network> {
         let other = self.servers.address(self.me.peer());
@@ -288,7 +288,7 @@ impl Server {
         self.observer.clone()
     }
 
-    /// Lets clients in that speak another protocol.
+    /// Returns the gateway for clients that speak another protocol.
     #[cfg(feature = "tls")]
     #[doc(hidden)]
     #[must_use]
@@ -359,7 +359,8 @@ impl Server {
         tracing::info!("stopping: handing over, and answering what is in flight");
         let stop = async {
             handing_over.send_replace(true);
-            // Without a leader no session can be closed, and the rest needs its time too.
+            // The gateway gets only half of the timeout to close its sessions: without a leader no
+            // session can be closed, and the handover and the drain need time too.
             let closed = timeout(stop_timeout / 2, handing_over.closed());
             acceptor.accept_until(async { _ = closed.await }).await;
             acceptor.accept_until(engine.hand_over()).await;
@@ -406,10 +407,10 @@ struct Shared {
     slow_requests: Warnings,
     /// The connections of clients.
     clients: Budget,
-    /// Where they come from.
+    /// The hosts that the clients' connections come from.
     client_hosts: ClientHosts,
-    /// Those of operators beyond the limit of clients.
+    /// The connections of operators beyond the limit of clients.
     operators: Budget,
-    /// Those of other servers, and of administrators. They have no limit.
+    /// The connections of other servers and of administrators, which have no limit.
     servers: Budget,
 }

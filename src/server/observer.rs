@@ -1,7 +1,8 @@
 //! Observes a server from its own process, for monitoring.
 //!
 //! An observer needs no connection, session or permission. So it works when those are used up, and
-//! is in no count. It may live on another runtime; the server answers on its own.
+//! no metric counts it. An observer may run on another runtime; the server answers on the server's
+//! runtime.
 
 use std::sync::{Arc, Weak};
 
@@ -52,7 +53,7 @@ impl Observer {
     /// Notes that the server runs, on this runtime.
     pub(super) fn begin(&self, shared: &Arc<Shared>) {
         let running = (Handle::current(), Arc::downgrade(shared));
-        // A server runs once.
+        // `set` cannot fail, because a server runs only once.
         let _ = self.0.running.set(running);
     }
 
@@ -206,7 +207,7 @@ impl Observer {
         Some((runtime, shared.upgrade()?))
     }
 
-    /// Asks on the runtime of the server, which owns all its connections.
+    /// Runs `question` on the runtime of the server, which owns all the server's connections.
     async fn ask<T, F>(&self, question: impl FnOnce(Arc<Shared>) -> F) -> Option<T>
     where
         T: Send + 'static,

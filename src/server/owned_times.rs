@@ -17,7 +17,8 @@ const MAX_TIMED: usize = 1_000;
 #[derive(Debug, Default)]
 pub(super) struct OwnedTimes(Mutex<OfSession>);
 
-/// Those of the client's newest session. When it acquires a lock, the earlier ones are lost.
+/// The timers of the client's newest session. When another session acquires a lock, the timers of
+/// the earlier session are discarded.
 #[derive(Debug, Default)]
 struct OfSession {
     session: Option<SessionId>,
@@ -30,7 +31,7 @@ enum Since {
     Holds(Instant),
 }
 
-/// A request that may begin or end a time.
+/// A request that may start or stop the timer of a wait or a hold.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OwnedRequest {
     session: SessionId,

@@ -16,7 +16,7 @@ use crate::engine::QuotaTable;
 use crate::service::{Denial, Request, Right};
 use crate::types::{AccessTokenHash, Digest, IdentityHash, LockName, LockPattern, LockPatterns};
 
-/// The number that the system shows for every user without a number of its own, as in containers.
+/// The overflow uid, which the system reports for every unmapped user, as in containers.
 const NOBODY: u32 = 65_534;
 
 /// How a client proves who it is.
@@ -24,9 +24,9 @@ const NOBODY: u32 = 65_534;
 pub enum Credential {
     /// A DNS name or a URI in its certificate.
     Name(String),
-    /// The number of its user, for a client on this machine.
+    /// The uid of a client on this machine.
     User(u32),
-    /// An access token that it shows, by its hash.
+    /// The hash of the access token that the client presents.
     AccessToken(AccessTokenHash),
 }
 
@@ -53,7 +53,7 @@ impl fmt::Display for Credential {
     }
 }
 
-/// A client, or several that may do the same.
+/// A named client, or several clients with the same rights.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Identity {
     /// What it is called.
@@ -153,7 +153,7 @@ pub enum PolicyError {
         /// The other one.
         other: String,
     },
-    /// A user number stands for many users.
+    /// An identity has the overflow uid, which stands for many users.
     #[error(
         "uid {NOBODY} of `{identity}` is not allowed: the system reports it for every unmapped user"
     )]

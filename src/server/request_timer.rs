@@ -19,14 +19,14 @@ pub(super) struct RequestTimer<'a> {
 
 /// What to log if a request is slow.
 struct Slow {
-    /// From how long on it is.
+    /// The duration from which a request counts as slow.
     limit: Duration,
     lock: Option<LockName>,
     trace: RequestTrace,
 }
 
 impl<'a> RequestTimer<'a> {
-    /// Begins to time a request, if anybody wants to know.
+    /// Starts to time a request, if request metrics or the log of slow requests are enabled.
     pub(super) fn begin(
         shared: &'a Shared,
         request: &Request,
@@ -41,7 +41,7 @@ impl<'a> RequestTimer<'a> {
             lock: request.right().map(|(_, name)| name.clone()),
             trace: trace.clone(),
         });
-        // Boxed, so that a request that is not timed stays small.
+        // The timer is boxed, so that a request that is not timed stays small.
         Some(Box::new(Self {
             timer: requests.begin(request),
             slow,

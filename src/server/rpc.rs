@@ -26,7 +26,7 @@ pub(super) struct ClientHandler {
     shared: Arc<Shared>,
     /// The client's address.
     address: ClientAddress,
-    /// Who it is; none if everybody may do everything.
+    /// The client's identity; `None` without an access policy.
     caller: Option<Arc<Caller>>,
     owned_times: Arc<OwnedTimes>,
 }
@@ -52,7 +52,8 @@ impl ClientHandler {
         };
         caller.check(request).inspect_err(|refusal| {
             self.shared.metrics.count_denial(*refusal);
-            // An exceeded quota is logged with the answer, as the leader enforces some.
+            // An exceeded quota is logged later, with the answer, because only the leader can
+            // enforce some quotas.
             if let Refusal::Denied(denial) = refusal {
                 let lock = request.right().map(|(_, name)| name);
                 audit::denied(caller, &self.address, lock, *denial);
@@ -91,7 +92,8 @@ impl ClientHandler {
 
     /// Adds the caller's identity to a request, and its address where listings or logs show it.
     fn attach_caller(&self, request: &mut Request) {
-        // Only a policy sets this: the leader keeps a journal for each different one.
+        // Only an access policy may set `visible`, never the client itself, because the leader
+        // keeps a journal for each distinct set of patterns.
         if self.caller.is_none()
             && let Some(visible) = request.visible_mut()
         {
@@ -130,6 +132,7 @@ impl RequestHandler for ClientHandler {
         let mut timers = Vec::new();
         let mut breaks = Vec::new();
         let admit = |(index, mut request): (usize, Request)| {
+            // A batch may have only a limited number of requests, each with a small answer.
             // Otherwise the answers might not fit into a frame.
             if index >= MAX_BATCH_REQUESTS || !(is_alone || request.class() == Class::Small) {
                 return Err(Refusal::Overloaded(Resource::Calls));
@@ -161,7 +164,8 @@ impl RequestHandler for ClientHandler {
 
     async fn status(&self) -> Box<ServerStatus> {
         let access = self.caller.as_deref().map(Caller::status);
-        // Boxed, because the handler of each held poll is as large as the largest one.
+        // The future is boxed, because every handler, including that of each held poll, takes as
+        // much memory as the largest handler.
         self.shared.status(access).map(Box::new).boxed().await
     }
 }

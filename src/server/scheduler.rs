@@ -23,7 +23,7 @@ const SLICE: usize = 128;
 pub(super) struct Scheduler {
     turns: Semaphore,
     exhausted: Notify,
-    /// How long the last client has waited, while the queue lasts.
+    /// How long the last client waited for its turn; zero once the queue has drained.
     wait: Mutex<Duration>,
 }
 
@@ -44,7 +44,8 @@ impl Scheduler {
                 self.exhausted.notified().await;
             }
             self.turns.add_permits(SLICE);
-            // With less than a slice in the queue, the last wait is past, or not due to clients.
+            // If turns are left over, fewer clients than one slice were queued. The last recorded
+            // wait is then out of date, or was not caused by clients.
             if self.turns.available_permits() > 0 {
                 *self.wait() = Duration::ZERO;
             }

@@ -12,7 +12,7 @@ use crate::rpc::Rejection;
 use crate::service::{Priority, Quota, Request};
 use crate::throttle::Warnings;
 
-/// How many calls may come at once: those of a second.
+/// The burst that the rate limit allows: the calls of one second.
 const BURST: Duration = Duration::from_secs(1);
 
 /// All clients of one identity at this server. Its counts outlast a change of the quotas.
@@ -20,12 +20,13 @@ const BURST: Duration = Duration::from_secs(1);
 pub(super) struct Tenant {
     /// The connections of clerks.
     connections: Budget,
-    /// HTTP requests in progress. These keep no clerk out, which may need to connect to renew.
+    /// HTTP requests in progress. They never cause a clerk to be refused, because a clerk may need
+    /// to connect to renew its lease.
     requests: Budget,
     /// HTTP connections between two requests. The next request may be another identity's, or come
     /// on another connection, so these cause no refusal.
     idle: Budget,
-    /// Throttles the log of what they are denied.
+    /// Throttles the log of this identity's denials.
     pub(super) denials: Warnings,
     calls: Mutex<Rate>,
 }
@@ -49,7 +50,7 @@ impl Tenant {
         take(&self.idle, quotas, used).ok()
     }
 
-    /// How many connections they have.
+    /// How many connections the identity has.
     pub(super) fn connected(&self) -> usize {
         self.connections.taken() + self.requests.taken() + self.idle.taken()
     }
@@ -69,7 +70,8 @@ impl Tenant {
     }
 }
 
-/// Takes a permit of `budget`, within what those that come first have left of the quota.
+/// Takes a permit of `budget`, within the quota of connections. `used` is the part of the quota
+/// that budgets with a higher priority have taken.
 fn take(budget: &Budget, quotas: Quotas, used: usize) -> Result<Permit, Rejection> {
     let quota = quotas.connections.map_or(u32::MAX, NonZeroU32::get);
     let permit = budget.take((quota as usize).saturating_sub(used));

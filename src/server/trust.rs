@@ -23,7 +23,7 @@ use crate::transport::{Addr, BoxFuture, Network, Security, Stream};
 #[cfg(feature = "tls")]
 use crate::transport::{Detour, Tls, names_of};
 
-/// What a server demands of those who connect.
+/// How a server authenticates and authorizes its connections.
 #[derive(Debug, Clone, Default)]
 pub struct Trust {
     /// Its certificates, and the CAs that it trusts. Default: no TLS.
@@ -37,8 +37,8 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// Returns a network whose connections can be judged. `detour`: where to connect to another
-    /// server, and its own address.
+    /// Wraps `network` in TLS, if that is configured. `detour` is the address by which another
+    /// server is dialed, such as a proxy's, and that server's own address.
     pub(super) fn over(
         &self,
         network: Arc<dyn Network>,
@@ -50,7 +50,8 @@ impl Trust {
                 via: via.clone(),
                 to: to.clone(),
             });
-            // Without a policy, nobody knows whose token it is.
+            // Access tokens are accepted only with an access policy, because only the policy maps a
+            // token to an identity.
             let tls = match &self.access {
                 Some(_) => &tls.accepting_tokens(),
                 None => tls,
@@ -67,12 +68,12 @@ impl Trust {
         self.tls.as_ref()?.valid_for()
     }
 
-    /// Finds out who a client is. None if everybody may do everything.
+    /// Identifies the client of `stream`. Returns `None` without an access policy.
     pub(super) fn caller(&self, stream: &Stream) -> Option<Caller> {
         self.caller_by(stream.security())
     }
 
-    /// The same by what it has shown.
+    /// Like `caller`, from the credentials in `security`.
     pub(super) fn caller_by(&self, security: Option<&Security>) -> Option<Caller> {
         let access = self.access.as_ref()?;
         Some(access.caller(credentials(security)))
@@ -85,8 +86,8 @@ impl Trust {
         is_required && matches!(security, Some(Security::Plaintext))
     }
 
-    /// Returns what decides whether the dialer has proven that it is an administrator. Ask once
-    /// something was read from the stream.
+    /// Returns a function that tells whether the dialer is authenticated as an administrator. Call
+    /// that function only after something was read from the stream.
     ///
     /// Without an access policy, every certificate is one of an administrator.
     #[cfg(feature = "tls")]
@@ -100,7 +101,7 @@ impl Trust {
         }
     }
 
-    /// Waits until a client that was let in would not be any more, or may do more or less. Returns
+    /// Waits until an admitted client's certificate becomes invalid, or its rights change. Returns
     /// the reason.
     pub(super) fn ends(
         &self,
@@ -128,8 +129,8 @@ impl Trust {
         changes
     }
 
-    /// Why a connection is not good enough for its purpose, if it is not. The engine decides which
-    /// servers and administrators it admits.
+    /// Returns the rejection of a connection that is not secure enough for its purpose. The engine
+    /// decides which servers and administrators it admits.
     pub(super) fn refuse(&self, stream: &Stream, purpose: &Purpose) -> Option<Rejection> {
         #[cfg(feature = "tls")]
         if self.is_too_open(stream.security()) {
@@ -139,7 +140,7 @@ impl Trust {
             .filter(|_| matches!(purpose, Purpose::Client | Purpose::Operator))
     }
 
-    /// Why an access token is not enough, if it is not.
+    /// Returns the rejection of a dialer whose access token is not accepted.
     fn refuse_token(&self, stream: &Stream) -> Option<Rejection> {
         #[cfg(feature = "tls")]
         if let Some(Security::AccessToken(_)) = stream.security()
@@ -151,7 +152,7 @@ impl Trust {
         None
     }
 
-    /// What a server or an administrator has proven about itself.
+    /// The authenticated properties of a server or an administrator that dials.
     pub(super) fn dialer(&self, stream: &Stream) -> Dialer {
         Dialer {
             is_admin: self.caller(stream).is_none_or(|caller| caller.is_admin()),
@@ -174,7 +175,8 @@ impl Trust {
                 Hosts::Certified(Box::new(move |address| Tls::is_for_host(&chain, address)))
             }
             Some(security) if security.is_tls() => Hosts::None,
-            // The servers of one machine run as the same user.
+            // Servers on the same machine run as the same user, so that user is trusted as a
+            // server.
             Some(Security::Local { uid }) if *uid == geteuid().as_raw() => Hosts::All,
             _ if self.access.is_none() => Hosts::All,
             _ => Hosts::None,
@@ -182,7 +184,7 @@ impl Trust {
     }
 }
 
-/// What the dialer has proven about itself.
+/// The credentials that the dialer has authenticated with.
 fn credentials(security: Option<&Security>) -> Vec<Credential> {
     match security {
         Some(Security::Local { uid }) => vec![Credential::User(*uid)],

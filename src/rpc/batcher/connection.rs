@@ -118,7 +118,8 @@ pub(super) async fn run<E: Envelope<Response: DeserializeOwned> + Serialize>(
     };
     let ended = poll_fn(|cx| connection.poll(cx)).await;
     connection.queue.close();
-    // A server that stops sends its last answers together with the end of the stream.
+    // A stopping server sends its last answers together with the end of the stream, so some answers
+    // may not have reached their callers yet.
     connection.reply(connection.answered.len());
     if ended? == End::NoClient {
         connection.pipeline.cancel(|_| true)?;
@@ -174,13 +175,15 @@ impl<E: Envelope<Response: DeserializeOwned> + Serialize> Connection<E> {
                 None => return Poll::Ready(Ok(End::ClosedByServer)),
             }
         }
-        // Tokio may run this task right after the first caller, before others that are ready.
+        // Tokio may run this task right after the first caller, before other callers that are
+        // ready. The task yields once before it makes batches, so that their requests can join.
         if self.has_yielded || self.small.is_empty() {
             self.make_batches();
             self.write(cx)?;
         }
-        // Only some, so that their callers' next requests leave before the other callers run.
-        // Otherwise all calls move as one, and each side waits while the other one works.
+        // Only a quarter of the replies is handed out in each poll, so that the next requests of
+        // those callers are sent before the other callers run. Otherwise all calls would move in
+        // lockstep, and the client and the server would each wait while the other works.
         self.reply(self.answered.len().div_ceil(4));
         self.has_yielded = !self.small.is_empty() || !self.answered.is_empty();
         if self.has_yielded {
@@ -195,7 +198,7 @@ impl<E: Envelope<Response: DeserializeOwned> + Serialize> Connection<E> {
         let least = if messages + self.small.len() < self.max_in_flight {
             messages / SWEEP_RATIO
         } else {
-            1 // the room is needed
+            1 // At the limit of messages in flight, even one abandoned message is worth a sweep.
         };
         if self.abandoned.take(least.max(1), cx) {
             self.unsent.retain(|(.., callers)| !callers.have_gone());

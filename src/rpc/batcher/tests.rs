@@ -99,7 +99,7 @@ async fn small_requests_share_a_batch_that_no_other_request_delays() {
     assert_eq!(batch, requests);
     link.answer(id, answers.iter().cloned().map(Ok).collect())
         .await;
-    // As a server does that stops.
+    // A stopping server also closes the connection right after its last answers.
     drop(link.server);
     for (call, answer) in calls.into_iter().zip(answers) {
         assert_eq!(call.await.expect("no panic"), Ok(Ok(answer)));
@@ -173,7 +173,7 @@ async fn messages_beyond_the_limit_wait_for_a_response_or_a_cancellation() {
     calls[2].abort();
     calls[1].abort();
     assert_eq!(link.cancelled().await, id);
-    // A response that crosses the cancellation reaches nobody else.
+    // A response that was sent before the cancellation arrived must reach no other caller.
     link.respond(id, LockServiceResponse::Lock(Ok(false))).await;
     let (id, last) = link.message().await;
     assert!(matches!(last, LockServiceRequest::Lock { name, .. } if name == "last"));
@@ -212,7 +212,7 @@ async fn a_message_is_cancelled_at_its_deadline() {
     assert_eq!(link.cancelled().await, id);
 }
 
-/// Otherwise a server would hold the poll of a clerk that is gone.
+/// Without the cancellation, a server would keep holding the poll of a clerk that is gone.
 #[tokio::test]
 async fn the_last_client_cancels_what_is_in_flight_and_closes_the_connection() {
     let mut link = Link::new(BATCHES_SINCE);

@@ -98,7 +98,7 @@ async fn a_server_does_not_read_while_its_client_does_not() {
     assert!(far.next().now_or_never().is_none());
     let mut taken = 0;
     let read = poll_fn(|cx| {
-        // tarpc does the same: it reads, and then writes.
+        // The test polls in the same order as tarpc does: it reads, and then writes.
         let read = far.poll_next_unpin(cx);
         let _ = far.poll_flush_unpin(cx);
         while near.poll_next_unpin(cx).is_ready() {

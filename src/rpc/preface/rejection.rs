@@ -39,7 +39,7 @@ pub enum Rejection {
          `backup`"
     )]
     SameServer,
-    /// It is the process that dials.
+    /// The server connected to itself.
     #[error("the server connected to itself")]
     Itself,
     /// It is not the member that was dialled.

@@ -47,7 +47,7 @@ fn continue_trace(request: &mut Request<impl RequestName>) -> Span {
         let id = context.span_id.into();
         let flags = context.sampling_decision.into();
         let client = SpanContext::new(trace, id, flags, true, TraceState::NONE);
-        // Both fail unless traces are recorded.
+        // Setting the parent and converting the span both fail unless traces are recorded.
         let _ = span.set_parent(opentelemetry::Context::new().with_remote_span_context(client));
         *context = trace::Context::try_from(&span).unwrap_or(*context);
     }

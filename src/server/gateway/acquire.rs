@@ -47,14 +47,14 @@ pub(super) struct Acquisition<'a> {
 }
 
 enum Waiting {
-    /// It is a try.
+    /// The request is a try, and never queues.
     Unwanted,
-    /// It queues, and returns at once.
+    /// The request queues, and returns at once.
     Deferred,
     Permitted {
         _permit: Permit,
     },
-    /// Too many wait. It still gets a lock that is free.
+    /// Too many requests wait already. This request still gets the lock if it is free.
     Refused,
 }
 
@@ -260,8 +260,9 @@ impl<'a> Acquisition<'a> {
         Grant { token, is_repeated }
     }
 
-    /// Returns the lock if it keeps out a request that does not wait. So a client that polls a held
-    /// lock writes nothing. `has_called`: a call has had no effect already.
+    /// Returns the lock's state if the request does not wait and the lock has no room for it. With
+    /// this read, a client that polls a held lock causes no write. `has_called` says that an
+    /// earlier acquire call of this request has had no effect.
     pub(super) async fn obstacle(
         &self,
         has_called: bool,
@@ -274,7 +275,8 @@ impl<'a> Acquisition<'a> {
         if !is_full && lock.may_omit_holders() {
             is_full = match self.client.all_holders(self.name).await {
                 Ok(holders) => !self.fits(&holders),
-                // An older leader, or one without room for a scan: the call has to tell.
+                // The leader is too old for a scan, or has no room for one. Only the acquire call
+                // can then tell whether the lock is full.
                 Err(_) => has_called,
             };
         }
@@ -289,7 +291,7 @@ impl<'a> Acquisition<'a> {
         }
     }
 
-    /// Why the request ends without `lock`.
+    /// Returns the error of a request that did not get `lock`.
     pub(super) fn failure(&self, lock: Box<LockInfo>) -> GatewayError {
         if matches!(self.waiting, Waiting::Refused) {
             return self.crowded();
@@ -314,7 +316,8 @@ impl<'a> Acquisition<'a> {
         )
     }
 
-    /// What the access policy and the metrics see. It is never sent, so it needs no session.
+    /// Returns the request that the access policy and the metrics see. That request is never sent,
+    /// so it needs no session.
     fn as_a_whole(&self) -> Request {
         self.as_call(CallId {
             client: ClientId::from_u128(0),

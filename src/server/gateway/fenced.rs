@@ -26,7 +26,8 @@ impl GatewaySession<'_> {
     ) -> Result<Acquired, Refusal> {
         let mut last_reply = None;
         loop {
-            // The lock is read first, because another request of the session may be what fills it.
+            // The lock is read before the session's entry. If another request of this session has
+            // filled the lock, the second read then finds that request's entry.
             let obstacle = acquisition.obstacle(last_reply.is_some()).await?;
             let found = self.find(acquisition.name).await?.answer;
             if let Some(entry) = found.entry {
@@ -38,8 +39,9 @@ impl GatewaySession<'_> {
             if obstacle.is_some() {
                 return Ok(Acquired::Held);
             }
-            // Concurrent requests send the same call. The fence makes the machine forget its reply,
-            // so that only one of them takes the entry for its own.
+            // Concurrent requests of the session send the same call number. The fence makes the
+            // machine forget the call's outcome, so that only one request concludes that it has
+            // made the entry.
             let call = found.next_call;
             let steps = vec![
                 acquisition.as_call(self.call_id(call)),
@@ -81,7 +83,7 @@ impl GatewaySession<'_> {
 
     /// Emulates [`Request::Grants`].
     pub(super) async fn fenced_grants(&self, from: Seq) -> Result<Holdings, Refusal> {
-        // The read of any lock has the number of the next call.
+        // The lock name is arbitrary: a read of any lock returns the session's next call number.
         let found = self.find(&LockName::new("-")?).await?.answer;
         let id = self.call_id(found.next_call);
         call(self, fence(id)).await?;

@@ -1,4 +1,4 @@
-//! Lets clients in that speak another protocol, such as HTTP.
+//! Serves clients that speak another protocol, such as HTTP.
 //!
 //! They are clients like all others, with the same access policy, quotas, limits and audit log. But
 //! behind a proxy, each request on a connection may come from somebody else. So who the client is,
@@ -78,8 +78,8 @@ impl Gateway {
         self.0.started().await;
     }
 
-    /// Says how many connections its listener takes, which limits the requests that wait. Only the
-    /// first call counts.
+    /// Sets the connection limit of the gateway's listener, from which the limit of waiting
+    /// requests is derived. Only the first call counts.
     pub fn set_max_connections(&self, limit: usize) {
         let _ = self.0.http().max_connections.set(limit);
     }
@@ -106,8 +106,8 @@ impl GatewayConnection {
         log_refusal(&self.shared, &self.who, &error.into());
     }
 
-    /// Finds out who sends a request, once it was read from the stream. A token that it shows says
-    /// more than the connection, which may be that of a proxy.
+    /// Identifies the sender of a request, once the request was read from the stream. An access
+    /// token takes precedence over the credentials of the connection, which may be a proxy's.
     ///
     /// # Errors
     ///
@@ -125,7 +125,7 @@ impl GatewayConnection {
         })
     }
 
-    /// The same for a renewal or a release, which the quota of connections does not refuse.
+    /// Like `client`, for a renewal or a release, which the quota of connections does not refuse.
     ///
     /// # Errors
     ///
@@ -230,7 +230,7 @@ impl GatewayClient {
         self.budgets.waits.take(self.budgets.max_waits())
     }
 
-    /// Counts that a request got no such permit.
+    /// Counts and audits a request that got no permit to wait, and returns its error.
     fn refuse_to_wait(&self, request: &Request) -> GatewayError {
         let why = Refusal::Overloaded(Resource::Connections);
         self.handler.note_refusal(request, why);
@@ -238,7 +238,7 @@ impl GatewayClient {
         GatewayError::TooManyWaits { limit }
     }
 
-    /// Waits until the client must prove again who it is. Returns the reason.
+    /// Waits until the client must authenticate again. Returns the reason.
     ///
     /// # Cancel safety
     ///
@@ -318,13 +318,13 @@ impl GatewayClient {
         }
     }
 
-    /// Asks on the runtime of the server, which owns all its connections.
+    /// Runs `question` on the runtime of the server, which owns all the server's connections.
     async fn ask<T: Send + 'static>(
         &self,
         question: impl Future<Output = Result<T, Refusal>> + Send + 'static,
     ) -> Result<T, Refusal> {
         let answer = AbortOnDropHandle::new(self.runtime.spawn(question));
-        // Its runtime ends with the server.
+        // The task is cancelled if the server stops, because the runtime ends with the server.
         answer.await.unwrap_or(Err(Refusal::Interrupted))
     }
 }

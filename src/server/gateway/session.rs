@@ -17,8 +17,8 @@ use crate::service::{
 };
 use crate::types::{ClientId, LockName, LockValue, Seq, Token};
 
-/// The pause after a poll that has brought nothing. A session has one poll at a time, so requests
-/// that wait for several of its locks end each other's.
+/// The pause after a poll that returned no change. A session has one poll at a time, so requests
+/// that wait for different locks of one session keep ending each other's polls.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The session of a client, for one request. Any of its futures may be dropped, and any request
@@ -35,7 +35,7 @@ pub enum GatewayError {
     /// The server refused a step. Earlier ones may have had an effect.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The wait is over. Has the lock, if the client may see it.
+    /// The wait has timed out. Contains the lock's state, if the client may see it.
     #[error("the lock is held by others")]
     Held(Option<Box<LockInfo>>),
     /// The queue entry of the session has ended meanwhile.
@@ -128,18 +128,21 @@ impl<'a> GatewaySession<'a> {
     /// [`GatewayError::NotHeld`] or [`GatewayError::Refused`].
     pub async fn release(&self, name: &LockName, token: Option<Token>) -> Result<(), GatewayError> {
         let mut found = self.find(name).await?.answer;
-        // A retry may overtake this request, and the client may then acquire the lock again.
+        // A retry may overtake this request, and the client may then acquire the lock again. That
+        // later entry must not be released, so only entries up to this call number count.
         let newest = found.next_call;
         let is_meant = |entry: &SessionEntry| {
             entry.acquired <= newest && (token.is_none() || token == entry.token)
         };
         if found.entry.is_none() && token.is_none() {
-            // During an upgrade, this sends a fence, which settles an `Acquire` that is on its way.
+            // During a rolling upgrade, `grants` sends a fence. After the fence, an `Acquire` that
+            // was in flight has been executed, or never will be.
             self.grants(newest).await?;
             found = self.find(name).await?.answer;
         }
         let entry = found.entry.filter(is_meant).ok_or(GatewayError::NotHeld)?;
-        // The read decides the response, as a pair may execute a request again after a failover.
+        // The response depends on the read above and not on the result of the change, because a
+        // pair may execute the request again after a failover.
         self.change(name, &found, entry.acquired, EntryChange::Release)
             .await?;
         Ok(())
@@ -178,7 +181,8 @@ impl<'a> GatewaySession<'a> {
         self.fenced_grants(from).await
     }
 
-    /// Whether the leader releases its entries while it waits in silence, before its lease ends.
+    /// Whether the session's lease may be longer than `WAITER_LEASE`. The leader then releases the
+    /// entries of a silent waiter before the lease ends.
     pub(super) fn has_long_lease(&self) -> bool {
         let lease = self.secret.client.lease();
         lease.is_none_or(|it| it.duration() > WAITER_LEASE)
@@ -212,7 +216,7 @@ impl<'a> GatewaySession<'a> {
             change: change.clone(),
         };
         match self.ask_leader(request).await {
-            // At an older leader, a withdrawal can lose its number to another call.
+            // An older leader refuses a withdrawal if another call has used its sequence number.
             Some(Err(Refusal::GivenUp)) => Ok(false),
             Some(answer) => answer?.try_into(),
             None => {
@@ -255,7 +259,8 @@ impl<'a> GatewaySession<'a> {
             since: found.answer.through,
             view: found.view,
         };
-        // An older leader holds a poll for a quarter of any lease, which would look like silence.
+        // An older leader holds a poll for a quarter of the lease, however long the lease is. The
+        // wait ends sooner, because the session would look silent for that long.
         let ends = min(deadline, Instant::now() + WAITER_LEASE / 3);
         let Ok(answer) = timeout_at(ends, self.client.step(poll)).await else {
             return Ok(());

@@ -57,7 +57,8 @@ impl GatewayClient {
             _ = handing_over.changed() => Err(Refusal::NotReady.into()),
             acquired = acquisition.run(&session) => acquired,
         };
-        // Closed before the response, so that the client's next request has room for a session.
+        // After a failure, the session is closed before the response is sent, so that the client's
+        // next request has room for a new session.
         if acquired.is_ok() || session.close().await.is_ok() {
             let _ = keep.send(());
         }
@@ -65,8 +66,8 @@ impl GatewayClient {
     }
 }
 
-/// Opens a session, and closes it unless it is kept. A task of its own, which outlives the request.
-/// `_handing_over` delays the server's handover until then.
+/// Opens a session, and closes it unless the request keeps it. Runs as a separate task, which
+/// outlives the request. `_handing_over` delays the server's handover until the task ends.
 async fn own_session(
     handler: ClientHandler,
     terms: SessionTerms,
@@ -85,6 +86,6 @@ async fn own_session(
             sleep(RETRY_DELAY_MAX).await;
         }
     };
-    // For as long as a clerk would try, which outlasts a failover.
+    // The retries last as long as those of a clerk's call, which is longer than a failover.
     let _ = timeout(CALL_TIMEOUT, closing).await;
 }

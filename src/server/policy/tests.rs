@@ -21,7 +21,8 @@ fn expected(method: &str) -> Option<Right> {
         "Lock" | "Unlock" | "Acquire" | "IsHeld" => Some(Right::Lock),
         "BreakLock" => Some(Right::Break),
         "Show" | "Observe" => Some(Right::Look),
-        // A listing has only what the client may look at. The others are about its own session.
+        // A listing is filtered to the locks that the client may see. The other requests concern no
+        // lock outside the client's own session.
         "List" | "OpenSession" | "Release" | "Retain" | "Poll" | "Holdings" | "FindEntry"
         | "KeepAlive" | "CloseSession" | "SetValue" | "HeldName" | "CheckRecords" => None,
         other => panic!("who may send `{other}`?"),
