@@ -173,7 +173,7 @@ impl ClientTable {
     }
 }
 
-/// Session numbers are op numbers, which are spread evenly.
+/// Uses the session id as the slot: session ids are op numbers, which are spread evenly.
 const fn slot(number: SessionId) -> Slot {
     Slot(number.0)
 }

@@ -124,7 +124,7 @@ pub(super) fn of_terms(number: SessionId, terms: &SessionTerms) -> EntryHash {
 fn push_terms(bytes: &mut Vec<u8>, terms: &SessionTerms) {
     let inside = terms.inside.map_or(0, |session| session.0);
     bytes.extend(inside.to_le_bytes());
-    // No byte of UTF-8 is 0xff, so it ends a text.
+    // The byte 0xff never occurs in UTF-8, so it can terminate the name.
     let name = terms.name.as_ref().map_or("", SessionName::as_str);
     bytes.extend(name.bytes().chain([0xff]));
     let address = terms.address.as_ref().map(ClientAddress::as_str);
@@ -193,7 +193,7 @@ pub(super) fn of_queue_entry(lock: EntryHash, ticket: Ticket, entry: &QueueEntry
     bytes[61..65].copy_from_slice(&identity.unwrap_or_default());
     let weight = entry.request.weight.get();
     bytes[65..].copy_from_slice(&weight.to_le_bytes());
-    // Releases without weights must compute the same hash.
+    // A weight of 1 is left out, so that releases without weights compute the same hash.
     let length = if weight == 1 { 65 } else { 69 };
     EntryHash::new(Kind::QueueEntry, &bytes[..length])
 }

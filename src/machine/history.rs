@@ -44,8 +44,9 @@ const MAX_BYTES: u64 = 1 << 30;
 /// How many grants a page visits at most, so that a read delays calls by less than a millisecond.
 const MAX_VISITED: usize = 8_192;
 
-/// How many recent grants are counted and removed together at most. One at a time, each would wait
-/// for memory that the calls in between have displaced from the processor's cache.
+/// The maximum number of recent grants that are counted and removed together. Handled one at a
+/// time, each grant would miss the processor's cache, because the calls in between evict the
+/// tables.
 const MAX_BATCH: usize = 1_024;
 
 /// The memory of an entry of [`Grants::queued`] in a tree that is half full, in bytes.
@@ -56,7 +57,7 @@ const WAITER_BYTES: usize = 48;
 pub struct HistorySettings {
     /// The memory for it, in bytes.
     pub bytes: u64,
-    /// The grants that later commands end are handed out for a log; `None` without a log.
+    /// Grants that end after this op are handed out for the grant log; `None` without a log.
     pub logs_after: Option<OpNumber>,
 }
 
@@ -234,7 +235,8 @@ impl Grants {
     fn new(settings: HistorySettings, now: UnixTime) -> Self {
         let sixteenth = usize::try_from(settings.bytes.min(MAX_BYTES) / 16).unwrap_or(0);
         let recent = Queue::new(5 * sixteenth);
-        // These two tables take less than the last sixteenth.
+        // The three queues and `queued` take 15 sixteenths of the memory. The census and the
+        // horizons together take less than the last sixteenth.
         let census = Census::new(recent.max_len());
         let horizons = Horizons::new(sixteenth / 4, now);
         Self {
@@ -261,7 +263,8 @@ impl Grants {
     fn skip_to(&mut self, op: OpNumber, clock: UnixTime) {
         self.queued.clear();
         self.queued_after = op;
-        // The clock is set before each grant, so without a time no grant was missed.
+        // The machine's clock is set before each grant. If the clock was never set, the skipped
+        // commands granted nothing.
         if clock != UnixTime(0) {
             self.horizons.missed_all_until(clock);
             self.unlogged.has_gap |= self.is_logged(op);
@@ -303,7 +306,8 @@ impl Grants {
         }
     }
 
-    /// Moves on or forgets the oldest recent grants: a sixteenth of them, or as many as it takes.
+    /// Moves the oldest recent grants to another queue, or forgets them: a sixteenth of the recent
+    /// grants, up to `MAX_BATCH`, and more if the queue is still too large.
     fn make_room(&mut self) {
         for row in self.recent.newest_mut(std::mem::take(&mut self.uncounted)) {
             self.census.add(&mut row.keys);
@@ -327,11 +331,12 @@ impl Grants {
         }
     }
 
-    /// `clock` is the machine's.
+    /// Returns a page of the history. `clock` is the machine's clock.
     fn page(&self, request: &HistoryRequest, clock: UnixTime) -> HistoryPage {
         let HistoryRequest { scope, most, .. } = request;
         let horizon = self.horizons.complete_since(revealed_prefix(scope));
-        // A clock that was ahead can leave a horizon in the future, where no grant is missing.
+        // A wall clock that was ahead can leave a horizon in the future. No future grant can be
+        // missing, so the horizon is capped at the next second.
         let next_second = UnixTime(self.now.max(clock).0.saturating_add(1));
         let mut page = HistoryPage {
             grants: Vec::new(),
@@ -340,13 +345,13 @@ impl Grants {
         };
         let mut bytes = 0;
         for (visited, (row, name)) in (1..).zip(self.newest_first(request.before)) {
-            // The prefix spares most rows the allocation of their name.
+            // Comparing the prefix first avoids allocating a `LockName` for most rows.
             if name.starts_with(scope.prefix().as_bytes())
                 && let Some(name) = LockName::new(String::from_utf8_lossy(&name))
                     .ok()
                     .filter(|name| scope.includes(name))
             {
-                // A row takes more memory than bytes on the wire.
+                // The memory of a row is an upper bound of its size on the wire.
                 bytes += size_of::<Row>() + name.as_str().len() + row.text_bytes as usize;
                 page.grants.push(row.grant(name));
             }
@@ -375,8 +380,9 @@ impl Grants {
     }
 }
 
-/// The prefix whose horizon a reader is told. One who may not see all locks gets the horizon of all
-/// names, or it could guess the names of busy locks by the horizons of their prefixes.
+/// The prefix whose horizon a reader is told. A reader that may not see all locks gets the horizon
+/// of all names. Otherwise it could guess the names of busy locks from the horizons of their
+/// prefixes.
 fn revealed_prefix(scope: &Scope) -> &str {
     match scope {
         Scope::Holders(_) | Scope::Prefix { visible: None, .. } => scope.prefix(),

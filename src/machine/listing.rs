@@ -26,7 +26,8 @@ impl Machine {
         Self::truncated(self.info(name, self.locks.entry(name), MAX_ENTRIES_SHOWN))
     }
 
-    /// The same without weights and values, so that as many entries fit as in older releases.
+    /// Like `show`, but without weights and values, so that as many entries fit as in older
+    /// releases.
     #[must_use]
     pub fn show_without_attributes(&self, name: &LockName) -> LockInfo {
         let mut lock = self.info(name, self.locks.entry(name), MAX_ENTRIES_SHOWN);
@@ -137,7 +138,8 @@ impl Machine {
 
     fn around(&self, session: SessionId, terms: &SessionTerms) -> Vec<SessionId> {
         let outer = |session: SessionId, terms: &SessionTerms| {
-            // An inner session was opened after its outer one, so there is no cycle.
+            // An inner session is opened after its outer session, and so has a higher id. Following
+            // only lower ids rules out a cycle.
             let outer = terms.inside.filter(|outer| *outer < session)?;
             self.terms(outer).map(|terms| (outer, terms))
         };

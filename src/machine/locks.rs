@@ -47,9 +47,9 @@ pub(super) struct Locks {
     entries: u64,
     /// The number of waiters.
     waiters: u64,
-    /// Their size in memory, by [`footprint`].
+    /// The memory that the locks take, by [`footprint`].
     bytes: u64,
-    /// By holders and waiters.
+    /// The number of locks that each identity holds or waits for.
     used: Usage,
     sum: Sum,
 }
@@ -316,7 +316,7 @@ impl Locks {
         self.waiters
     }
 
-    /// Their size in memory, in bytes.
+    /// The memory that the locks take, in bytes.
     pub(super) const fn bytes(&self) -> u64 {
         self.bytes
     }

@@ -119,7 +119,8 @@ impl Outcomes {
     }
 
     fn are_in_the_window(&self) -> bool {
-        // The last possible call has no successor, and is never executed.
+        // A call with the highest sequence number is never executed, because that number has no
+        // successor.
         self.find(Seq(u64::MAX)).is_none()
             && self.next_seq().0 - self.first_incomplete.0 <= CALL_WINDOW
     }

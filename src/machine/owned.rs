@@ -31,7 +31,7 @@ pub(super) struct AcquireRequest {
     pub(super) mode: LockMode,
     /// Whose quota it counts against.
     pub(super) identity: Option<IdentityHash>,
-    /// A chunk of a snapshot carries it separately.
+    /// The weight of the request. A chunk of a snapshot carries the weight separately.
     #[serde(skip, default = "default_weight")]
     pub(super) weight: NonZeroU32,
 }
@@ -247,7 +247,7 @@ impl Owned {
         }
         let request = self.queue.remove(&ticket)?;
         if self.queue.is_empty() {
-            // An empty map would keep its last node allocated.
+            // An emptied `BTreeMap` keeps its last node allocated, and a new map has no node.
             self.queue = BTreeMap::new();
         }
         Some(QueueEntry {
@@ -281,7 +281,8 @@ impl Owned {
         if self.queue.is_empty() {
             return Vec::new();
         }
-        // All holders are notified at once, so the others are the newest.
+        // All current holders are notified together, so the holders that have not been notified are
+        // the newest ones.
         let newest_first = self.holders.iter().rev();
         newest_first
             .take_while(|holder| holder.grant.contended.is_none())

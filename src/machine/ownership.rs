@@ -62,7 +62,7 @@ impl Machine {
         self.sessions.insert(id.session, id.seq, entry, grant);
         let Some(Grant { token, .. }) = grant else {
             self.record_waiter();
-            // This grants nothing, but notifies the holders that others wait.
+            // No waiter can be granted the lock here, but the holders must learn that others wait.
             self.grant_and_notify(name, step);
             return Outcome::Acquired(Acquired::Queued);
         };
@@ -94,8 +94,8 @@ impl Machine {
             was_held = self.leave(&entry, owner, GrantEnd::Released, step);
             self.grant_and_notify(&entry.name, step);
         } else {
-            // The call that acquires may still arrive. Its client has given it up, so it must not
-            // acquire.
+            // The acquire call may still arrive. Its client has given it up, so storing an outcome
+            // for that call keeps it from acquiring the lock.
             let first = CallId {
                 seq: acquired,
                 ..*id
@@ -463,7 +463,8 @@ impl Machine {
                 .entries(OpNumber(0))
                 .map(|(_, entry)| entry)
                 .filter(|entry| entry.request.session == session)
-                // A retained lock keeps an entry that its session has released.
+                // A retained lock keeps its queue entry after the session has released it. Such an
+                // entry is not in the session's index.
                 .filter(|entry| self.sessions.find(session, entry.request.seq).is_some())
                 .min_by_key(|entry| entry.request.seq);
         }

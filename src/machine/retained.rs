@@ -10,7 +10,7 @@ use super::owned::{Owner, RetainedLock};
 use super::shards::{Slot as At, Table, Walk};
 use crate::types::{Retention, Token};
 
-/// The same as for the lock table.
+/// The number of shards, as in the lock table.
 const SHARDS: usize = if cfg!(test) { 4 } else { 1024 };
 
 /// All retained locks, by token.
@@ -85,7 +85,7 @@ impl Retained {
     }
 }
 
-/// Tokens increase, so they are spread evenly.
+/// Uses the token as the slot: tokens increase, so they are spread evenly.
 const fn at(token: Token) -> At {
     At(token.0)
 }

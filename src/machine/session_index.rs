@@ -9,7 +9,7 @@ use super::shards::{Slot as At, Table};
 use crate::service::Revision;
 use crate::types::{LockName, Seq, SessionId};
 
-/// The same as for the client table.
+/// The number of shards, as in the client table.
 const SHARDS: usize = if cfg!(test) { 4 } else { 1024 };
 
 /// The queue entries of all sessions.
@@ -106,7 +106,8 @@ impl SessionIndex {
     /// Whether a session has queue entries, and none of them is granted.
     pub(super) fn only_waits(&self, session: SessionId) -> bool {
         let entry = self.table.get(at(session), &session);
-        // Each grant keeps one notification.
+        // Each granted entry has exactly one notification, so a session without notifications holds
+        // no lock.
         entry.is_some_and(|entry| entry.notifications.is_empty())
     }
 
@@ -145,7 +146,7 @@ impl SessionIndex {
     }
 }
 
-/// Session numbers are op numbers, which are spread evenly.
+/// Uses the session id as the slot: session ids are op numbers, which are spread evenly.
 const fn at(session: SessionId) -> At {
     At(session.0)
 }

@@ -7,7 +7,7 @@ use super::shards::{Slot, Table};
 use crate::service::AcquireAttributes;
 use crate::types::{LockValue, Seq, SessionId};
 
-/// The same as for the lock table.
+/// The number of shards, as in the lock table.
 const SHARDS: usize = if cfg!(test) { 4 } else { 1024 };
 
 /// All values, by the calls that made their queue entries.
@@ -67,7 +67,8 @@ impl Values {
     }
 }
 
-/// Both numbers increase, so their sums are spread evenly.
+/// Derives the slot from the session id and the sequence number. Both increase, so their sums are
+/// spread evenly.
 const fn slot(request: &AcquireRequest) -> Slot {
     Slot(request.session.0.wrapping_add(request.seq.0))
 }

@@ -9,7 +9,7 @@ use crate::types::LockValue;
 
 /// The weight and the value of an acquisition.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename = "Claim")] // as in the recorded formats of releases
+#[serde(rename = "Claim")] // The recorded formats of releases have the type under this name.
 pub struct AcquireAttributes {
     /// How many permits the acquisition takes.
     pub weight: NonZeroU32,

@@ -56,7 +56,7 @@ macro_rules! relays {
 
             fn single(request: $crate::service::Request) -> Self {
                 use $crate::service::Request::{Show, ShowReleased};
-                // The reverse of `Request::unbatched`.
+                // The receiver's `Request::unbatched` reverses this conversion.
                 let request = match request {
                     ShowReleased { name } => Show { name },
                     request => request,

@@ -50,7 +50,7 @@ impl<H: RequestHandler> Dispatch<H> {
         context: Context,
         request: Request,
     ) -> impl Future<Output = Result<T, Refusal>> + Send {
-        // Not an async function, which would hold the request twice.
+        // `ask` is not an `async fn`, because the future would then store the request twice.
         self.0
             .handle(context.trace_context, request)
             .map(|answer| answer?.try_into())
@@ -259,7 +259,7 @@ impl From<Request> for LockServiceRequest {
                 acquired,
                 retention,
             },
-            // The server that accepted the connection knows the address.
+            // The address is not sent: the server that accepted the connection fills it in.
             Request::Break {
                 id,
                 name,
@@ -275,7 +275,7 @@ impl From<Request> for LockServiceRequest {
             Request::Show { name } | Request::ShowReleased { name } => Self::Show {
                 name: name.as_str().to_owned(),
             },
-            // That server also knows what the client may see.
+            // `visible` is not sent: the client's server fills it in from its access policy.
             Request::List {
                 prefix,
                 from,
@@ -312,7 +312,8 @@ impl From<Request> for LockServiceRequest {
             },
             Request::KeepAlive { client, session } => Self::KeepAlive { client, session },
             Request::CloseSession { client, session } => Self::CloseSession { client, session },
-            // Later requests have no method of their own.
+            // Requests of later protocol versions have no method of their own, and travel as a
+            // batch of one.
             request => Self::Batch {
                 requests: vec![request],
             },

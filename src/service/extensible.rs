@@ -5,7 +5,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// More than any release adds to one type.
+/// An upper bound of the bytes that later releases add to one type.
 const MOST_NEW_BYTES: usize = 1_024;
 
 /// A value that older and newer releases can read, although releases append fields to its type.
@@ -53,7 +53,7 @@ mod tests {
         reason: String,
     }
 
-    /// The value after another one, and before the next.
+    /// Encodes `value` between two other values, and decodes it as a `U`.
     fn carried<T: Serialize, U: DeserializeOwned>(value: T) -> U {
         let message = (7, Extensible(Box::new(value)), 8);
         let bytes = postcard::to_stdvec(&message).expect("it can be written");

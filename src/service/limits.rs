@@ -30,7 +30,7 @@ pub struct LimitUsage {
     pub calls: u64,
 }
 
-/// The limits of two servers that do not have the same.
+/// The limits of two servers, where they differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DifferentLimits {
     /// Of the server that reports this.

@@ -51,7 +51,8 @@ pub struct PeerStatus {
 }
 
 /// A server's view of itself and its peer.
-// A new field goes to the end, also one that only members have: see `Extensible`.
+// A new field must be added at the end of this struct, even if only members of a cluster report it:
+// see `Extensible`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ServerStatus {

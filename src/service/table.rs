@@ -115,7 +115,7 @@ table! {
         13     "watch"          Call      Large  Updates        watch.scope.right();
     Self::Watch(watch) => watch.scope.sender(),
         13     "watch"          Watch     Held   Updates        watch.scope.right();
-    // A try would tell the same, so the right to lock is enough.
+    // A try-acquire would reveal the same, so `IsHeld` needs only the right to lock.
     Self::IsHeld { name } => Anyone,
         14     "is_held"        Call      Small  Call           Some((Right::Lock, name));
     Self::HeldName { client, .. } => Client(client),

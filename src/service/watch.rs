@@ -156,10 +156,10 @@ impl Update {
     }
 }
 
-/// What has a ticket.
+/// The state of the entry that a ticket names.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum EntryState {
-    /// Nothing.
+    /// The entry does not exist.
     Absent,
     /// An unowned lock that is held.
     Unowned,

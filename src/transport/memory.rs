@@ -65,7 +65,8 @@ impl MemoryNetwork {
         }))
     }
 
-    /// Each entry is inserted or removed in one step, so a poisoned lock holds sound data.
+    /// Locks the table of listeners. Each entry is inserted or removed in one step, so the data
+    /// behind a poisoned mutex is still consistent.
     fn names(&self) -> MutexGuard<'_, HashMap<String, mpsc::Sender<DuplexStream>>> {
         self.listeners
             .lock()

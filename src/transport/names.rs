@@ -53,7 +53,8 @@ impl Names {
 
     /// Returns the entry of a host name. It is new if the name was never dialed, or long ago.
     pub(super) fn name(&self, host: &str, port: u16) -> Arc<Name> {
-        // Each entry is inserted or removed in one step, so a poisoned lock holds sound data.
+        // Each entry is inserted or removed in one step, so the data behind a poisoned mutex is
+        // still consistent.
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         let mut known = names.iter();
         if let Some(name) = known.find(|name| name.host == host && name.port == port) {
@@ -152,7 +153,8 @@ impl Name {
                         };
                     }
                 }
-                // The look-up may have been dropped with the runtime of another task.
+                // The look-up may have run on another runtime that has since been dropped. It is
+                // then started again.
                 name.begin();
                 let _ = states.changed().await;
             }

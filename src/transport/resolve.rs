@@ -44,8 +44,8 @@ impl Resolve for SystemResolver {
     }
 }
 
-/// Runs `look_up` on one of the `threads`. It cannot be interrupted, and a runtime would wait for
-/// it in its blocking pool.
+/// Runs `look_up` on a detached thread, limited by `threads`. A look-up cannot be interrupted, so
+/// in Tokio's blocking pool it would delay the shutdown of the runtime.
 async fn detached<T: Send + 'static>(
     threads: &'static Semaphore,
     look_up: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -55,7 +55,7 @@ async fn detached<T: Send + 'static>(
     let thread = thread::Builder::new().name("lock-resolver".to_owned());
     thread.spawn(move || {
         let _permit = permit;
-        // The caller may have gone.
+        // The send fails if the caller has stopped waiting.
         let _ = reply.send(look_up());
     })?;
     found.await.map_err(io::Error::other)?

@@ -43,9 +43,9 @@ pub(crate) enum Security {
     Tls {
         /// The dialer has proven that it has the first of these certificates.
         chain: Arc<[CertificateDer<'static>]>,
-        /// Where to check them again.
+        /// The runtime on which the certificates are verified again.
         helper: Handle,
-        /// What to check them against.
+        /// The configuration that the certificates are verified against.
         tls: super::Tls,
     },
     /// TLS, and the dialer speaks HTTP and has no certificate.
@@ -107,7 +107,7 @@ impl Stream {
         self.security.as_ref()?.get()
     }
 
-    /// The same, for one who asks later.
+    /// Like `security`, but returns the shared cell, for a caller that reads it later.
     #[cfg(feature = "tls")]
     pub(crate) fn shared_security(&self) -> Option<Arc<OnceLock<Security>>> {
         self.security.clone()

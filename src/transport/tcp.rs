@@ -177,7 +177,8 @@ pub(super) async fn listen(names: &Names, host_port: &str) -> io::Result<Listene
     };
     for _ in 1..PORTS_TRIED {
         match bind_all(host_port, &addrs) {
-            // A port that is free at one address may be in use at the next.
+            // The port that the kernel chose for one address may be in use at the next address, so
+            // another port is tried.
             Err(error) if port == 0 && error.kind() == io::ErrorKind::AddrInUse => {}
             bound => return bound.map(Listener::new),
         }
@@ -242,7 +243,8 @@ fn bind(addr: SocketAddr) -> io::Result<TcpListener> {
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
     if addr.ip() == Ipv6Addr::UNSPECIFIED {
-        // Whether `[::]` includes IPv4 is a setting of the system. OpenBSD refuses to change it.
+        // Whether `[::]` also accepts IPv4 depends on a system setting, so it is set explicitly.
+        // The error is ignored, because OpenBSD refuses to change the option.
         let _ = SockRef::from(&socket).set_only_v6(false);
     }
     socket.set_reuseaddr(platform::NEEDS_REUSEADDR)?;

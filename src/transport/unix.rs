@@ -25,7 +25,7 @@ use super::{Accept, Addr, Listener, Stream};
 pub(super) async fn connect(path: &Path) -> io::Result<Stream> {
     match UnixStream::connect(path).await {
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && is_bound(path)? => {
-            // What Linux reports for a full backlog.
+            // The server is alive, so its backlog must be full. Linux reports that as `EAGAIN`.
             Err(Errno::AGAIN.into())
         }
         connected => connected.map(Stream::new),
@@ -174,7 +174,7 @@ mod tests {
         let error = listen(&path).await.expect_err("in use");
         assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
         drop(socket);
-        // Another test may have forked, and its child holds the socket until it executes.
+        // Another test may have forked, and its child keeps the socket open until it calls `exec`.
         let is_dead = async || kind().await == io::ErrorKind::ConnectionRefused;
         wait_until("it is refused", Duration::from_mins(1), is_dead).await;
     }

@@ -5,11 +5,11 @@ use std::str::FromStr;
 
 use serde::Serialize;
 
-/// The SHA-256 hash of an access token. It does not tell the token, so it may be shown.
+/// The SHA-256 hash of an access token. The hash does not reveal the token, so it may be shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct AccessTokenHash(pub [u8; 32]);
 
-/// A text is not the SHA-256 hash of anything.
+/// A string is not a valid SHA-256 hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a SHA-256 hash must have 64 hexadecimal digits")]
 pub struct AccessTokenHashError;

@@ -27,7 +27,7 @@ impl Lifetime {
 
     /// What follows the name of a job in the name of a key's record.
     pub const KEY_INFIX: &str = "/.once/";
-    /// The same for a period.
+    /// What follows the name of a job in the name of a period's record.
     pub const PERIOD_INFIX: &str = "/.once-per/";
 
     /// None unless `time` is whole seconds, from a second to [`Self::LONGEST`].

@@ -16,7 +16,7 @@ pub struct LockPattern {
     is_prefix: bool,
 }
 
-/// Why a text is no [`LockPattern`].
+/// Why a string is not a valid [`LockPattern`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PatternError {

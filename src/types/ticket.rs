@@ -23,7 +23,8 @@ pub struct Ticket {
     pub(crate) session: SessionId,
 }
 
-/// A text is not a [`Ticket`]. The error does not repeat it, as it may be most of one.
+/// A string is not a valid [`Ticket`]. The error does not quote the string, which may contain most
+/// of a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 #[error("a ticket must be 33 to 48 hexadecimal digits in lower case, exactly as it was issued")]
 #[non_exhaustive]
@@ -62,7 +63,8 @@ impl FromStr for Ticket {
                 session: SessionId(u64::from_str_radix(session, 16).ok()?),
             })
         };
-        // Each ticket has one text, without signs and capital letters.
+        // Only the canonical text is accepted. `from_str_radix` also takes a sign and capital
+        // letters.
         let ticket = parse().filter(|it| it.to_string() == text);
         ticket.ok_or(ParseTicketError)
     }

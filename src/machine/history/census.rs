@@ -7,14 +7,16 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::types::LockName;
 
-/// From how many recent grants on a lock is busy. So many of its last grants count as rare when it
-/// comes to rest.
+/// The number of recent grants from which a lock counts as busy. When a busy lock falls idle, this
+/// many of its last grants count as rare.
 const BUSY_LOCK: u32 = 16;
 
-/// From how many recent grants on a family is busy, not counting those of its busy locks.
+/// The number of recent grants from which a family counts as busy, not counting the grants of its
+/// busy locks.
 const BUSY_FAMILY: usize = 64;
 
-/// From this length on, a word of hexadecimal digits is an id, as git's short hashes are.
+/// The minimum length at which a word of hexadecimal digits counts as an id, like git's short
+/// hashes.
 const MIN_HEX_ID: usize = 7;
 
 /// Up to this length, a word may have a digit in the middle, as `k8s` does, and is still no id.
@@ -33,7 +35,7 @@ pub(super) enum Frequency {
 pub(super) struct Keys {
     lock: [u32; 2],
     pub(super) family: u32,
-    /// A busy lock does not count, so that it does not make its family busy.
+    /// False for a grant of a busy lock, so that one lock does not make its whole family busy.
     counts_for_family: bool,
 }
 
@@ -86,7 +88,8 @@ impl Census {
         *family -= u32::from(keys.counts_for_family);
         if later[0].min(later[1]) >= BUSY_LOCK {
             Frequency::BusyLock
-        // With little memory and long names, there are fewer than `BUSY_FAMILY` grants in all.
+        // The threshold is lowered for a small queue: with little memory and long names, all recent
+        // grants together are fewer than `BUSY_FAMILY`.
         } else if *family as usize >= BUSY_FAMILY.min(remaining * 3 / 4) {
             Frequency::BusyFamily
         } else {

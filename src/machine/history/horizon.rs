@@ -27,7 +27,7 @@ struct Forgotten {
 impl Horizons {
     /// Creates a table of at most `bytes`, but one entry at least.
     pub(super) fn new(bytes: usize, now: UnixTime) -> Self {
-        // Each read visits all entries.
+        // The number of entries is capped, because each read of the history visits all of them.
         let entries = (bytes / size_of::<Option<Forgotten>>()).clamp(1, 1_024);
         Self {
             start: now,
@@ -42,7 +42,8 @@ impl Horizons {
         self.has_gap = true;
     }
 
-    /// Notes a grant of that time. A member that replays its whole log sees some before its start.
+    /// Notes a grant that was seen at `time`. A member that replays its whole log sees grants from
+    /// before its own start.
     pub(super) fn saw(&mut self, time: UnixTime) {
         if !self.has_gap {
             self.start = self.start.min(time);

@@ -16,7 +16,8 @@ pub(super) struct Queue {
     /// How many bytes have left `names`, modulo 2^32.
     removed_bytes: u32,
     text_bytes: usize,
-    /// The limit of the rows, of the names, and of half of the other texts.
+    /// A quarter of the queue's memory, in bytes. The rows and the names may each take one quarter,
+    /// and the other texts two.
     quarter: usize,
 }
 
@@ -28,7 +29,8 @@ struct Span {
 }
 
 impl Queue {
-    /// Reserves `bytes`, and room for the one row by which it can be too large.
+    /// Creates a queue of `bytes`, with room for one more row: a push may exceed the limit until
+    /// the next pop.
     pub(super) fn new(bytes: usize) -> Self {
         let quarter = bytes / 4;
         Self {

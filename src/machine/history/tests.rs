@@ -342,7 +342,7 @@ fn waits_beyond_their_memory_are_unknown_and_not_zero() {
 #[test]
 fn the_log_gets_each_new_grant_once_whatever_its_date() {
     let mut world = World::new(0);
-    // Opening, acquiring and releasing are three commands.
+    // The first run below takes three commands (open, acquire, release), which the log skips.
     let after = Some(OpNumber(world.machine.op().0 + 3));
     world.keep(0, after);
     world.run(["replayed"]);

@@ -307,7 +307,8 @@ fn sessions_with_the_longest_numbers_are_cut_to_fit() {
     let mut machine = Machine::new(OpNumber(u64::MAX / 4));
     for client in 0..1_000 {
         let (client, session_id) = longest_session(&mut machine, client);
-        // The last call of a word, so that the highest bits are set.
+        // This sequence number takes the last slot of a word of outcomes, so the word's highest
+        // bits are set.
         let seq = Seq(u64::MAX - 32);
         let id = CallId {
             client,

@@ -54,7 +54,8 @@ proptest! {
         let shown = |machine: &Machine, name: &LockName| {
             let mut lock = machine.show(name);
             for entry in &mut lock.entries {
-                // These change with other sessions, and with time.
+                // These two fields change without a report: `inside` with other sessions, and
+                // `retained_for` with time.
                 entry.inside.clear();
                 entry.retained_for = entry.retained_for.and(Some(Duration::ZERO));
             }

@@ -213,7 +213,7 @@ impl<'de> Deserializer<'de> for &mut Tracer {
         let tracer = &mut *self;
         let value = visitor.visit_enum(Variant { tracer, index })?;
         self.last.insert_str(0, variants[index]);
-        // Each `Result` contains other types.
+        // `Result` is not recorded under its name, because each use has other type parameters.
         if name != "Result" {
             self.note(name, index);
         }

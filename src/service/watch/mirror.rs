@@ -99,8 +99,9 @@ impl Mirror {
         }
         let is_behind = self.scan.as_ref().is_some_and(|(_, end)| next < *end);
         if is_scanning || is_behind || next.index > 0 {
-            // The journal may overflow during every scan of many busy locks. Such a scan is still
-            // as good as a listing, which is enough for a watch, but not for an observer.
+            // With many busy locks, the journal may overflow during every scan, so that no scan
+            // ever becomes consistent. A finished scan is still as accurate as a listing. That is
+            // enough for a watch of a prefix, but not for an observer of one lock's holders.
             let (table, _) = overtaken.filter(|_| matches!(self.scope, Scope::Prefix { .. }))?;
             return Some(self.replace(table, scope_before));
         }

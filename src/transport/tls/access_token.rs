@@ -16,7 +16,7 @@ use crate::user_file::{FileKind, MIN_SECRET_BYTES, decode};
 /// The byte before a token. No preface begins with it.
 const TOKEN: u8 = 1;
 
-/// A secret text by which servers know a client. It shows itself to nobody.
+/// A secret string that authenticates a client. `Debug` does not print it.
 #[derive(Clone)]
 pub struct AccessToken(Box<str>);
 
@@ -47,13 +47,13 @@ impl AccessToken {
         Ok(Self(text.into()))
     }
 
-    /// What a server knows of it.
+    /// The hash of the token, which is all that a server stores.
     #[must_use]
     pub fn hash(&self) -> AccessTokenHash {
         hash(self.0.as_bytes())
     }
 
-    /// What a server knows of a token that a client has shown, whether it is one or not.
+    /// Hashes the string that a client has presented, whether or not it is a valid token.
     #[cfg(feature = "server")]
     pub(crate) fn hash_of(token: &str) -> AccessTokenHash {
         hash(token.as_bytes())
@@ -80,7 +80,7 @@ impl AccessToken {
         Ok(hash(&token))
     }
 
-    /// Shows it to a server.
+    /// Sends the token to a server.
     pub(super) async fn send(&self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
         let length = u8::try_from(self.0.len()).expect("it was checked");
         let bytes = [&[TOKEN, length], self.0.as_bytes()].concat();
@@ -120,7 +120,7 @@ mod tests {
         let mut sent = Vec::new();
         token.send(&mut sent).await.expect("memory");
         let received = AccessToken::receive(&mut &sent[..]).await.expect("a token");
-        // `printf 0123456789abcdef | sha256sum`
+        // The expected hash is the output of `printf 0123456789abcdef | sha256sum`.
         let expected = "9f9f5111f7b27a781f1f1ddde5ebc2dd2b796bfc7365c9c28b548e564176929f";
         assert_eq!(received.to_string(), expected);
         assert_eq!(received, token.hash());

@@ -33,7 +33,7 @@ pub struct TlsFiles {
 }
 
 impl TlsFiles {
-    /// Names the files that everybody needs.
+    /// Creates the set of files that both clients and servers need.
     pub fn new(cert: impl Into<PathBuf>, key: impl Into<PathBuf>, ca: impl Into<PathBuf>) -> Self {
         Self {
             cert: cert.into(),
@@ -74,7 +74,7 @@ pub enum TlsError {
     },
 }
 
-/// How the problem of a certificate begins whose validity has not begun.
+/// The start of the error text for a certificate that is not valid yet.
 pub(super) const NOT_VALID_YET: &str = "is not valid before";
 
 impl TlsError {

@@ -36,7 +36,8 @@ const MAX_AHEAD: usize = 256;
 #[derive(Debug)]
 pub(super) struct Handshakes {
     runtime: Option<Runtime>,
-    /// An empty task for each recent connection, which ends when the thread has come that far.
+    /// An empty task for each recent connection. The task ends when the thread has caught up with
+    /// that connection.
     markers: VecDeque<JoinHandle<()>>,
 }
 
@@ -70,13 +71,13 @@ impl Handshakes {
 impl Drop for Handshakes {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
-            // To wait for its thread is not allowed in async code.
+            // A plain drop would wait for the runtime's thread, which Tokio forbids in async code.
             runtime.shutdown_background();
         }
     }
 }
 
-/// Accepts connections of both kinds.
+/// Accepts both TLS and plaintext connections.
 pub(super) struct Incoming {
     listener: Listener,
     tls: Tls,
@@ -112,7 +113,7 @@ impl Accept for Incoming {
     }
 }
 
-/// Finds out what the dialer means, and shakes hands if that is TLS.
+/// Tells TLS from plaintext by the first byte, and does the handshake if it is TLS.
 async fn open(
     mut stream: Stream,
     tls: Tls,
@@ -121,7 +122,8 @@ async fn open(
 ) -> io::Result<Stream> {
     let mut byte = [0];
     let first = (stream.read(&mut byte).await? > 0).then_some(byte[0]);
-    // The protocol that follows needs that byte too.
+    // The first byte belongs to the TLS handshake or the preface, so the next read returns it
+    // again.
     let mut unread = first;
     let stream = with_read_hook(stream, move |stream, cx, buf| {
         let Some(byte) = unread.take_if(|_| buf.remaining() > 0) else {
@@ -130,7 +132,7 @@ async fn open(
         buf.put_slice(&[byte]);
         Poll::Ready(Ok(()))
     });
-    // Nothing else sets it.
+    // Only this function sets `security`, so `set` cannot fail.
     if first != Some(HANDSHAKE) {
         let _ = security.set(Security::Plaintext);
         return Ok(Stream::new(stream));
@@ -158,7 +160,8 @@ async fn open(
         }
     };
     let chain: Option<Arc<[_]>> = stream.get_ref().1.peer_certificates().map(Arc::from);
-    // HTTP checks the certificate for each request, so that it can respond with the reason.
+    // An HTTP connection is not rechecked here. The HTTP server checks the certificate for each
+    // request, so that it can respond with the reason for a rejection.
     let rechecked = chain.clone().filter(|_| !tls.is_http);
     let _ = security.set(match chain {
         Some(chain) => Security::Tls { chain, helper, tls },
@@ -184,7 +187,8 @@ impl Accepted {
             stream
         } else {
             let opened = ready!(self.opening.poll_unpin(cx));
-            // The finished future is large, and must not be polled by a flush after a failure.
+            // The finished future is replaced: it is large, and a flush after a failed handshake
+            // must not poll it again.
             let kind = opened
                 .as_ref()
                 .map_or_else(io::Error::kind, |_| io::ErrorKind::Other);

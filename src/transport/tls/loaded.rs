@@ -20,14 +20,14 @@ use super::revocation::Revoked;
 use super::verifier::Authorities;
 use crate::user_file::FileKind;
 
-/// The protocol that both sides must name. A server of another kind does not know it.
+/// The ALPN protocol that both sides must name. Other kinds of server do not know it.
 const ALPN: &[u8] = b"lockservice";
 
-/// What there is to read.
+/// The files to load.
 #[derive(Debug)]
 pub(super) enum Source {
     Certificate(TlsFiles),
-    /// Of a client without a certificate.
+    /// The files of a client without a certificate.
     AccessToken {
         token: PathBuf,
         ca: PathBuf,
@@ -44,7 +44,7 @@ impl Source {
     }
 }
 
-/// What the files say.
+/// The configurations that were built from the files.
 #[derive(Debug)]
 pub(super) struct Loaded {
     /// For connections to servers.
@@ -53,22 +53,22 @@ pub(super) struct Loaded {
     pub(super) token: Option<AccessToken>,
     /// What a server needs. None without a certificate.
     pub(super) server: Option<ServerSide>,
-    /// Of all files.
+    /// The digest of all files.
     pub(super) digest: u64,
 }
 
-/// How a server accepts and judges connections.
+/// How a server accepts and verifies connections.
 #[derive(Debug)]
 pub(super) struct ServerSide {
     /// For clients with a certificate.
     pub(super) strict: Arc<ServerConfig>,
-    /// For those that may have an access token instead.
+    /// For clients that may have an access token instead of a certificate.
     pub(super) lenient: Arc<ServerConfig>,
-    /// Judges the certificates of clients.
+    /// Verifies the certificates of clients.
     clients: Authorities,
     /// The CAs of servers.
     peers: Arc<RootCertStore>,
-    /// The own certificate, and those between it and its CA.
+    /// This server's certificate, followed by its intermediate certificates.
     pub(super) chain: Vec<CertificateDer<'static>>,
     /// When the first certificate of that chain expires, including its CA.
     expires: Option<SystemTime>,
@@ -76,7 +76,7 @@ pub(super) struct ServerSide {
 }
 
 impl Loaded {
-    /// `current`: what it is to replace.
+    /// Loads the files. On a reload, `current` is the configuration that the result replaces.
     pub(super) fn read(source: &Source, current: Option<&Self>) -> Result<Self, TlsError> {
         match source {
             Source::Certificate(files) => Self::with_certificate(files, current),
@@ -144,7 +144,8 @@ fn authorities(
     let provider = Arc::new(provider());
     let mut peers = RootCertStore::empty();
     let mut cas = reader.cas(files.peer_ca.as_ref().unwrap_or(&files.ca), &mut peers)?;
-    // A server that dials is a client too.
+    // The CAs of the servers are trusted for clients too, because a server that dials another is a
+    // TLS client.
     let mut clients = peers.clone();
     if files.peer_ca.is_some() {
         cas.extend(reader.cas(&files.ca, &mut clients)?);
@@ -181,7 +182,8 @@ fn server(
         .with_client_cert_verifier(clients.client_verifier(accepts_tokens))
         .with_cert_resolver(key);
     server.alpn_protocols = vec![ALPN.to_vec()];
-    // A session that is resumed would keep a certificate that is not valid any more.
+    // Session resumption is off, because a resumed session would keep a certificate that is not
+    // valid any more.
     server.session_storage = Arc::new(NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
     Arc::new(server)
@@ -196,8 +198,9 @@ pub(super) fn for_http(server: &ServerConfig) -> Arc<ServerConfig> {
 
 /// Begins the configuration of a client that trusts these CAs.
 fn client(servers: &Authorities) -> ConfigBuilder<ClientConfig, WantsClientCert> {
-    // A server picks P-384 whenever it is offered, which in ring takes longer than all the rest of
-    // the handshake. A fleet that reconnects cannot afford that.
+    // The client does not offer P-384. A server picks that group whenever it is offered, and in
+    // ring it takes longer than all the rest of the handshake, which is too slow when a whole fleet
+    // reconnects.
     let provider = CryptoProvider {
         kx_groups: vec![ring::kx_group::X25519, ring::kx_group::SECP256R1],
         ..provider()
@@ -205,7 +208,7 @@ fn client(servers: &Authorities) -> ConfigBuilder<ClientConfig, WantsClientCert>
     ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&[&TLS13])
         .expect("ring has cipher suites for TLS 1.3")
-        .dangerous() // it runs the standard verifier first
+        .dangerous() // The custom verifier runs the standard verifier first.
         .with_custom_certificate_verifier(servers.server_verifier())
 }
 

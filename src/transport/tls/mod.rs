@@ -60,20 +60,20 @@ pub struct Tls {
     looked_at: Arc<Mutex<Instant>>,
 }
 
-/// How often a client looks at its files, at most. 1 s: one after the other is replaced, and a look
-/// takes less than a millisecond.
+/// The minimum interval at which a client reloads its files. 1 s: the files are replaced one after
+/// the other, and a reload takes less than a millisecond.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Which connections of a server are encrypted. In this order, a running cluster changes to TLS
-/// without a stop.
+/// Which connections of a server are encrypted. Going through the modes in this order moves a
+/// running cluster to TLS without downtime.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TlsMode {
-    /// It accepts both kinds, and dials other servers without TLS.
+    /// The server accepts TLS and plaintext, and dials other servers without TLS.
     Allow,
-    /// It accepts both kinds, and dials other servers with TLS.
+    /// The server accepts TLS and plaintext, and dials other servers with TLS.
     Prefer,
-    /// All.
+    /// The server accepts only TLS, and dials other servers with TLS.
     #[default]
     Require,
 }
@@ -163,7 +163,8 @@ impl Tls {
         })
     }
 
-    /// The same for a server. `detour`: how another server is reached, if not at its own address.
+    /// Like `over`, for a server. `detour` says how another server is reached, if not at its own
+    /// address.
     #[cfg(feature = "server")]
     pub(crate) fn over_for_server(
         &self,
@@ -235,7 +236,7 @@ impl Tls {
         }
     }
 
-    /// The same for a server that speaks HTTP.
+    /// Returns this configuration for a listener that speaks HTTP.
     #[cfg(feature = "server")]
     #[doc(hidden)]
     #[must_use]
@@ -264,8 +265,8 @@ impl Tls {
     }
 
     /// Waits until a client with these certificates is no longer accepted: they have expired or
-    /// were revoked, or their CA is no longer trusted. `helper`: where to find that out, as it
-    /// takes long for many clients.
+    /// were revoked, or their CA is no longer trusted. The verification runs on the `helper`
+    /// runtime, because it takes long for many clients.
     #[cfg(feature = "server")]
     pub(crate) async fn distrusts(&self, chain: Arc<[CertificateDer<'static>]>, helper: Handle) {
         let mut loaded = self.loaded.subscribe();
@@ -273,9 +274,10 @@ impl Tls {
             let now = loaded.borrow_and_update().clone();
             let chain = chain.clone();
             let judged = helper.spawn(async move { now.server.as_ref()?.accepts_for(&chain) });
-            // It fails only when the server ends.
+            // The task fails only when the server stops, which shuts the helper runtime down.
             let Ok(Some(left)) = judged.await else { return };
-            // It returns at once when the time is over.
+            // The wait ends at a reload, or at once when the certificates expire. The loop then
+            // verifies them again.
             let _ = timeout(left, loaded.changed()).await;
         }
     }
@@ -284,7 +286,8 @@ impl Tls {
         self.loaded.borrow().clone()
     }
 
-    /// `addr`: of the server that is expected at the other end.
+    /// Does the TLS handshake as a client, if the connection needs TLS. `addr` is the address of
+    /// the server that is expected at the other end.
     async fn encrypt(&self, addr: &Addr, stream: Stream) -> io::Result<Stream> {
         let Some(name) = name_of(addr).filter(|_| self.mode != TlsMode::Allow) else {
             return Ok(stream);

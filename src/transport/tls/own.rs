@@ -27,7 +27,8 @@ pub(super) fn certified_key(
     let leaf = EndEntityCert::try_from(&chain[0]).map_err(|error| refuse(defect(&error)))?;
     let now = UnixTime::now();
     let usage = KeyUsage::client_auth();
-    // webpki checks the leaf itself before it looks for an issuer.
+    // No CA is needed to find defects of the leaf certificate: webpki checks the leaf before it
+    // looks for an issuer.
     let verified = leaf.verify_for_usage(&[], &[], &[], now, usage, None, None);
     if let Err(error @ Error::CaUsedAsEndEntity) = verified {
         return Err(refuse(defect(&error)));
@@ -84,8 +85,9 @@ pub(super) fn verify(
         cas.verify(&chain[0], &chain[1..], KeyUsage::client_auth(), now)
     };
     let mut verified = verify(peers, chain);
-    // Each server may have a CA of its own, and list only the others' for its peers. But a reload
-    // must not replace a certificate of the peers' CA by one of the clients'.
+    // The clients' CAs are tried next, because each server may have a CA of its own, and list only
+    // the CAs of the other servers as peer CAs. But a reload must not replace a certificate from a
+    // peer CA by a certificate from a client CA.
     if verified.is_err() && in_use.is_none_or(|in_use| verify(peers, in_use).is_err()) {
         verified = verify(clients, chain);
         if verified.is_ok() && in_use.is_none() {
@@ -95,7 +97,8 @@ pub(super) fn verify(
     }
     match verified {
         Ok(expiry) => Ok(Some(expiry.whole)),
-        // Refusing this reload would not make the chain valid, and would hold back new CRLs.
+        // The chain in use has expired or was revoked. Refusing the reload would not make the chain
+        // valid, and would keep new CRLs from taking effect.
         Err(Error::CertExpired { .. } | Error::CertRevoked) if in_use == Some(chain) => {
             Ok(Some(SystemTime::UNIX_EPOCH))
         }

@@ -72,7 +72,7 @@ impl Item for CertificateRevocationListDer<'static> {
 
 /// Returns the items of one type, at least one.
 pub(super) fn items<T: Item>(bytes: &[u8]) -> Result<Vec<T>, FormatError> {
-    // Comments between sections may have any 8-bit encoding.
+    // The conversion is lossy, because comments between PEM sections may have any 8-bit encoding.
     let text = String::from_utf8_lossy(bytes);
     let items = if text.contains(BEGIN) {
         from_pem(text.trim_end_matches('\0'))?
@@ -93,7 +93,7 @@ fn from_der<T: Item>(bytes: &[u8]) -> Result<Vec<T>, FormatError> {
         return Err(FormatError::Missing(T::NAME));
     }
     let items = sequences().map(|sequence| match sequence.contents {
-        // These begin with the integer 3, and with an object identifier.
+        // A PKCS#12 file begins with the integer 3, and a PKCS#7 file with an object identifier.
         [2, 1, 3, ..] => Err(FormatError::Pkcs12),
         [6, ..] => Err(FormatError::Pkcs7("DER")),
         _ => T::try_from(sequence.encoded.to_vec()).map_err(|_| FormatError::Missing(T::NAME)),
@@ -105,7 +105,7 @@ fn from_pem<T: Item>(text: &str) -> Result<Vec<T>, FormatError> {
     if text.contains('\0') {
         return Err(FormatError::Mixed);
     }
-    // A section that is commented out must stay so.
+    // Comment lines are removed first, so that a section that is commented out is not decoded.
     let is_blank = |it: char| it.is_whitespace() || it == '\u{feff}';
     let is_comment = |line: &&str| line.trim_start_matches(is_blank).starts_with('#');
     let lines = text.split_inclusive(['\n', '\r']);

@@ -50,7 +50,8 @@ pub(super) fn until_revoked(
 
 /// The certificate that the client of an accepted connection has presented, if any.
 ///
-/// It verifies on the caller's thread, which suits the HTTP listeners: they have their own.
+/// The certificate is verified on the caller's thread. That suits the HTTP listeners, which have a
+/// thread of their own.
 #[derive(Debug)]
 pub struct ClientCertificate {
     security: Option<Arc<OnceLock<Security>>>,
@@ -59,7 +60,7 @@ pub struct ClientCertificate {
 }
 
 impl ClientCertificate {
-    /// Returns that of `stream`, whose handshake may be yet to come.
+    /// Returns the client certificate of `stream`, whose handshake may not have happened yet.
     #[must_use]
     pub fn of(stream: &Stream) -> Self {
         Self {

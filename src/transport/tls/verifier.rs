@@ -19,7 +19,7 @@ use webpki::{EndEntityCert, KeyUsage, VerifiedPath, spki_for_anchor};
 use super::revocation::Revoked;
 use super::x509::Certificate;
 
-/// The most CA certificates above each other. Cross-signed ones form cycles.
+/// The maximum depth of a chain of CA certificates. Cross-signed certificates form cycles.
 const MAX_DEPTH: usize = 8;
 
 /// The CAs that are trusted for one purpose, and what they have revoked.
@@ -36,9 +36,10 @@ pub(super) struct Authorities {
 /// When the first certificate of a chain expires.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Expiry {
-    /// Without those of the CA file, whose dates webpki ignores.
+    /// The earliest expiry without the certificates of the CA file, whose dates webpki ignores.
     pub(super) presented: SystemTime,
-    /// With them. Other clients, such as curl, check their dates too.
+    /// The earliest expiry including the certificates of the CA file. Other clients, such as curl,
+    /// check their dates too.
     pub(super) whole: SystemTime,
 }
 
@@ -91,13 +92,15 @@ impl Authorities {
             .collect::<Option<Vec<_>>>()
             .ok_or(webpki::Error::BadDer)?;
 
-        // webpki stops at the first certificate of the CA file, which may be an intermediate.
+        // webpki ends the path at the first certificate that is in the CA file. That certificate
+        // may be an intermediate, so the path is continued up to the root here.
         let key = spki_for_anchor(path.anchor());
         let anchor = self.newest(|ca| ca.subject == *path.anchor().subject && ca.key == key);
         let trusted = successors(anchor, |ca| self.issuer_of(ca)).take(MAX_DEPTH);
         let whole: Vec<_> = presented.iter().chain(trusted).collect();
 
-        // A root is withdrawn by removing it. Its serial number may be that of a leaf too.
+        // The root is not checked against the CRLs, because a leaf may have the same serial number.
+        // An operator withdraws a root by removing it from the CA file.
         let below_root = match &whole[..] {
             [below @ .., root] if root.issuer == root.subject => below,
             all => all,
@@ -123,7 +126,8 @@ impl Authorities {
         })
     }
 
-    /// A CA that was renewed with the same key may be in the file twice.
+    /// Returns the matching CA that expires last. A CA that was renewed with the same key may be in
+    /// the file twice.
     fn newest(&self, fits: impl Fn(&&Certificate) -> bool) -> Option<&Certificate> {
         self.cas.iter().filter(fits).max_by_key(|ca| ca.not_after)
     }

@@ -79,7 +79,7 @@ impl Certificate {
         let (Some([body, algorithm, signature]), Ok(key)) = (signed_parts(der), key) else {
             return false;
         };
-        // A bit string begins with the number of its unused bits.
+        // A DER bit string begins with the number of its unused bits, which is 0 for a signature.
         let [0, signature @ ..] = signature.contents else {
             return false;
         };

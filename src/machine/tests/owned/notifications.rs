@@ -141,7 +141,8 @@ fn notifications_that_are_cut_off_continue_where_they_stopped() {
     );
 }
 
-/// So two servers that act for one session at once, and remember nothing, acquire a lock once.
+/// This rule lets two stateless servers act for one session at once, and still acquire a lock only
+/// once.
 #[test]
 fn a_call_with_the_next_number_is_executed_only_if_no_other_was_since() {
     let (mut machine, alice, _) = two();
