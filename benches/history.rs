@@ -11,12 +11,12 @@ use lockservice::machine::{Command, HistorySettings, Machine};
 use lockservice::service::{AcquireOptions, CallId, LockMode, SessionTerms};
 use lockservice::types::{ClientId, Lease, LockName, Seq, ServerId, SessionId, UnixTime};
 
-/// Grants are made in so many steps, and the memory is read after each.
+/// The number of steps in which the grants are made. The memory is read after each step.
 const STEPS: u64 = 10;
 
 fn main() {
     let grants = std::env::args().find_map(|it| it.parse().ok());
-    // Only `cargo bench` passes this. Any other run just checks that the bench works.
+    // Only `cargo bench` passes `--bench`. Any other run just checks that the bench works.
     let is_measured = std::env::args().any(|it| it == "--bench");
     let grants = grants.unwrap_or(if is_measured { 10_000_000 } else { 10_000 });
     for bytes in [0, Limits::default().history] {

@@ -122,7 +122,7 @@ fn calls(c: &mut Criterion) {
     group.finish();
 }
 
-/// The same with owned locks.
+/// Like `calls`, with owned locks.
 fn owned_calls(c: &mut Criterion) {
     let mut group = c.benchmark_group("acquire+release");
     for locks in TABLES {

@@ -73,7 +73,7 @@ impl Transport {
         match self {
             Self::Memory => Addr::Memory(name.to_owned()),
             Self::Unix => Addr::Unix(directory.path().join(name)),
-            // The port is free again when this guard is dropped; the server binds it at once.
+            // Dropping the `Reserved` frees the port again, but the server binds it at once.
             Self::Tcp => Reserved::tcp().expect("a free port").addr().clone(),
         }
     }

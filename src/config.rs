@@ -198,15 +198,16 @@ pub const OVERLOAD_REDIAL_DELAY: Duration = Duration::from_secs(8);
 /// is left for it. 500 ms: about one attempt for each election timeout.
 pub const HOLDER_RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The same for a session that waits for a lock. 100 ms: the next leader may have granted it.
+/// The longest pause before a session that waits for a lock repeats a failed request. 100 ms: the
+/// next leader may have granted the lock.
 pub const WAITER_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The longest time for which a clerk leaves a spare connection unused.
 /// 4 min: by default, a server closes a connection that is idle for ten.
 pub const SPARE_PROBE_INTERVAL: Duration = Duration::from_mins(4);
 
-/// How often in that time a clerk dials a spare that it has lost. Four: it is back within a minute,
-/// and 10,000 clerks dial a server that is down some 200 times a second.
+/// How often a clerk redials a lost spare connection within `SPARE_PROBE_INTERVAL`. Four: the spare
+/// is back within a minute, and 10,000 clerks dial a server that is down some 200 times a second.
 pub const SPARE_REDIALS: u32 = 4;
 
 /// How many calls a clerk has in flight; others wait. 512: enough for full batches, and the rest of
@@ -247,8 +248,8 @@ pub const RENEWALS_IN_LEASE: u32 = 4;
 /// to the requests of an idle holder with the default lease.
 pub const LONG_POLL_HOLD: Duration = Duration::from_mins(1);
 
-/// How much of a lease is left, in percent, when a holder stops sparing slow or full servers. 37:
-/// time for a failover, before `lockc run` stops its command at 25.
+/// How much of a lease is left, in percent, when a holder stops backing off from slow or full
+/// servers. 37: time for a failover, before `lockc run` stops its command at 25.
 pub const LEASE_LEFT_TO_HURRY: u32 = 37;
 
 /// How often a session that waits for a lock checks that its server still reaches a leader. 2 s:
@@ -280,8 +281,8 @@ pub const MAX_REMEMBERED_LOCKS: usize = 1_024;
 /// runs. 47: a clerk waits for a slow server until half is left, less [`LEASE_MARGIN`].
 pub const LEASE_LEFT_TO_CHECK: u32 = 47;
 
-/// How much is left when that thread renews it, because the runtime has not responded. 40: 4 s of
-/// the default lease are enough to dial twice.
+/// How much of a lease is left, in percent, when the standby thread renews it, because the clerk's
+/// runtime has not responded. 40: 4 s of the default lease are enough to dial twice.
 pub const LEASE_LEFT_TO_STANDBY: u32 = 40;
 
 /// How long at most a call depends on its caller's polls, before a task polls it too. 10 ms: few

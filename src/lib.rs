@@ -139,7 +139,7 @@ pub mod testkit;
 pub mod transport;
 pub mod types;
 
-// Not public API: the programs and tests of this repository use these.
+// The modules below are not public API. The programs and tests of this repository use them.
 #[cfg(feature = "quorum")]
 #[doc(hidden)]
 pub mod administration;

@@ -52,7 +52,8 @@ impl Clock {
                 clock_gettime(id).try_into().unwrap_or_default()
             }
             target_os = "macos" => {
-                // Not `CLOCK_MONOTONIC`: NTP adjusts its rate, which would look like a suspend.
+                // `CLOCK_MONOTONIC` is unsuitable: NTP adjusts its rate, and the resulting drift
+                // would look like a suspend.
                 let id = nix::time::ClockId::from_raw(match self {
                     Self::Awake => nix::libc::CLOCK_UPTIME_RAW,
                     Self::Boot => nix::libc::CLOCK_MONOTONIC_RAW,
@@ -82,7 +83,7 @@ pub(crate) fn interface_index(name: &str) -> io::Result<u32> {
 /// Lowers the maximum segment size of a socket. Only servers need it.
 pub(crate) fn limit_segments(socket: &SockRef<'_>, bytes: u32) -> io::Result<()> {
     cfg_select! {
-        // macOS refuses to raise it.
+        // macOS refuses to raise the maximum segment size above its current value.
         unix => { socket.set_tcp_mss(bytes.min(socket.tcp_mss()?)) }
         _ => {
             let _ = (socket, bytes);

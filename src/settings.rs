@@ -12,7 +12,7 @@ use std::time::Duration;
 pub use self::credentials::{Credentials, CredentialsError, FileSetting, tls_files};
 use crate::transport::{Addr, AddrError, Servers};
 
-/// Why a text is no duration for a setting.
+/// Why a string is not a valid duration for a setting.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum DurationError {
     /// It is neither a number nor one with units.
@@ -57,7 +57,7 @@ pub fn span(text: &str) -> Result<Duration, DurationError> {
     }
 }
 
-/// A text is no value of a switch.
+/// A string is not a valid value of a switch.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected `true` or `false`, `yes` or `no`, `on` or `off`, `1` or `0`")]
 pub struct SwitchError;
@@ -75,7 +75,7 @@ pub fn switch(text: &str) -> Result<bool, SwitchError> {
     }
 }
 
-/// Why a text is no address for a setting.
+/// Why a string is not a valid address for a setting.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
     /// It is no address at all.

@@ -1,15 +1,17 @@
 //! How long the machine was suspended.
 //!
-//! Tokio's clock measures spans: tests pause it, and simulations turn it. Linux and macOS stop it
-//! while a machine is suspended. Other machines go on meanwhile, and leases end there. So what
-//! measures a lease, or the silence of a peer, adds this to that clock.
+//! Durations are measured by Tokio's clock, which tests pause and simulations advance. Linux and
+//! macOS stop that clock while a machine is suspended. Other machines keep running meanwhile, and
+//! leases expire there. So code that measures a lease, or the silence of a peer, adds the suspended
+//! time to Tokio's clock.
 
 use std::sync::LazyLock;
 use std::time::Duration;
 
 use crate::platform::Clock;
 
-/// More than two clocks can differ because each rounds its ticks to nanoseconds.
+/// An upper bound of the difference between two clocks that comes from rounding their ticks to
+/// nanoseconds.
 const ROUNDING: Duration = Duration::from_micros(1);
 
 /// How long the machine was suspended since this was first called.
@@ -23,8 +25,8 @@ pub(crate) fn suspended() -> Duration {
 }
 
 fn measured() -> Duration {
-    // The clock that stops is read first here, and last below. So a pause between two readings is
-    // never taken for a suspension.
+    // `Clock::Awake` is read first for the baseline, and last for the current value. A pause
+    // between two readings thus only lowers the result, and is never taken for a suspension.
     static BEFORE: LazyLock<Duration> = LazyLock::new(|| {
         let awake = Clock::Awake.read();
         Clock::Boot.read().saturating_sub(awake) + ROUNDING

@@ -99,7 +99,7 @@ mod tests {
             " (and 59 more since this was last logged)"
         );
         assert_eq!(throttle.pass(after(61)), None);
-        // The first one after a pause has the count of those before the pause.
+        // The first warning after a quiet period reports the warnings skipped before that period.
         assert_eq!(throttle.pass(after(1_000)), Some(Skipped(1)));
         let logged = throttle.pass(after(2_000)).expect("a minute has passed");
         assert_eq!(logged.to_string(), "");

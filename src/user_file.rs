@@ -126,7 +126,8 @@ pub(crate) enum EncodingError {
 
 /// Decodes text, without its byte order marks. `cat` leaves one where each file began.
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
-    // Every format here begins with an ASCII character, which reveals UTF-16 without a mark.
+    // Every supported file format begins with an ASCII character, so a zero byte beside that
+    // character reveals UTF-16 even without a byte order mark.
     let text = match bytes {
         [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16(bytes, u16::from_le_bytes)?,
         [0xfe, 0xff, ..] | [0, ..] => utf16(bytes, u16::from_be_bytes)?,

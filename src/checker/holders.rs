@@ -111,7 +111,7 @@ impl<H> Holders<H> {
         self.granted_with_weight(name, granted, 1, has, is_lost)
     }
 
-    /// The same for a holder that counts `weight` times.
+    /// Like `granted`, for a holder that counts `weight` times.
     ///
     /// # Errors
     ///

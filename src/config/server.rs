@@ -67,8 +67,8 @@ pub struct Timing {
     /// server has a core to itself. Too low: the thread parks just before the next message arrives.
     /// Meant for a runtime with one thread.
     pub busy_poll: Duration,
-    /// From how long on a request is logged as slow; `None` to log none. Waiting for a lock does
-    /// not count. Default `None`.
+    /// The duration from which a request is logged as slow; `None` to log none. Waiting for a lock
+    /// does not count. Default `None`.
     pub slow_request: Option<Duration>,
     /// How long the leader of a cluster may be silent before the others elect a new one. The other
     /// timeouts of consensus are derived from it. It is clamped to [`Self::ELECTION_TIMEOUTS`].
@@ -248,7 +248,8 @@ impl Default for Limits {
     }
 }
 
-/// Eight: a few people, a health check and the status pages of the other servers at a time.
+/// The number of connections that are reserved for operators. Eight: a few people, a health check
+/// and the status pages of the other servers at a time.
 const RESERVED_CONNECTIONS: usize = 8;
 
 /// How many unanswered requests a connection may always have. Four: a poll, a keepalive, and calls.

@@ -1,4 +1,4 @@
-//! Counts durations by their length.
+//! A histogram of durations.
 
 use std::time::Duration;
 

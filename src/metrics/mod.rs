@@ -15,7 +15,7 @@ pub(crate) use self::requests::Timer;
 pub use self::requests::{MethodMetrics, RequestMetrics};
 use crate::service::{Denial, EndedGrant, Refusal, Right};
 
-/// Something that is counted.
+/// An atomic counter.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -36,14 +36,14 @@ impl Counter {
 pub struct Counters(Vec<(&'static str, Counter)>);
 
 impl Counters {
-    /// Begins with none of each value.
+    /// Creates a counter at zero for each of `values`.
     #[must_use]
     pub fn new(values: &[&'static str]) -> Self {
         let counters = values.iter().map(|value| (*value, Counter::default()));
         Self(counters.collect())
     }
 
-    /// Counts one of `value`, which must be known.
+    /// Increments the counter of `value`, which must be one of the known values.
     pub fn add(&self, value: &'static str) {
         let found = self.0.iter().find(|(known, _)| *known == value);
         debug_assert!(found.is_some(), "`{value}` is not a value of the label");

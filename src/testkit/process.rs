@@ -24,7 +24,8 @@ const SHOWN_LINES: usize = 60;
 pub struct Process {
     name: String,
     child: Child,
-    /// Open, as its directory may be gone before a failed test shows it.
+    /// The log file is kept open, because its directory may be deleted before a failed test prints
+    /// the log.
     log: File,
 }
 
@@ -93,7 +94,7 @@ impl Process {
     #[doc(alias = "pause")]
     pub fn stop(&self) {
         self.signal(Signal::STOP);
-        // An error means that it has ended, so it does not run either.
+        // `waitid` fails only if the process has ended, and then it does not run either.
         let _ = waitid(WaitId::Pid(self.pid()), WaitIdOptions::STOPPED);
     }
 
@@ -152,7 +153,7 @@ impl Process {
     }
 
     fn signal(&self, signal: Signal) {
-        // An error means that it has ended, which the test notices if it matters.
+        // An error means that the process has ended, which the test notices if it matters.
         let _ = kill_process(self.pid(), signal);
     }
 
@@ -172,7 +173,7 @@ impl Drop for Process {
         if std::thread::panicking() {
             self.show_log();
         }
-        // It may have ended already.
+        // Errors are ignored, because the process may have ended already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -48,7 +48,7 @@ impl Task {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let thread = std::thread::Builder::new().name(name).spawn(move || {
             runtime.block_on(live(received, serve(stop)));
-            // This closes the sockets of all its tasks.
+            // Dropping the runtime closes the sockets of all its tasks.
             drop(runtime);
         })?;
         Ok(Self {
@@ -63,7 +63,7 @@ impl Task {
     pub(super) fn kill(&mut self) {
         match self.paused.take() {
             Some(next) => drop(next.send(Next::Die)),
-            // An error means that it has ended, here and below.
+            // Here and in the methods below, a failed send means that the server has ended.
             None => drop(self.commands.try_send(Command::Kill)),
         }
         self.join();

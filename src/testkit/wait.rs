@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
 
-/// The pause after a time of waiting. It grows, because a condition often calls the servers.
+/// Returns the pause between two checks. The pause grows with the time `waited`, because a
+/// condition often calls the servers.
 fn pause(waited: Duration) -> Duration {
     (waited / 4).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
 }
@@ -53,7 +54,7 @@ where
     }
 }
 
-/// Panics with an explanation if Tokio's clock is paused, which Tokio has no function to tell.
+/// Panics with an explanation if Tokio's clock is paused. Tokio has no function that reports this.
 pub(super) fn expect_running_clock() {
     let by_tokio = tokio::time::Instant::now();
     let by_system = Instant::now();

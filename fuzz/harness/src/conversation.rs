@@ -73,7 +73,7 @@ async fn converse(conversation: Conversation) {
             .listen(fixture.servers.address(ServerId::B))
             .await;
         let answering = async {
-            // When no answers are left, nobody listens there.
+            // When the false server has no answers left, it stops listening at B's address.
             answer(listener.expect("the address is free"), &known, answers).await;
             pending::<()>().await;
         };
@@ -166,8 +166,8 @@ impl Fixture {
         let addr = self.servers.address(ServerId::A);
         let id = ClientId::from_u128(1);
         loop {
-            // A server that joins a cluster closes the connections of clients that it had told of
-            // none.
+            // The loop retries, because a server that joins a cluster closes the client connections
+            // whose preface named no cluster.
             let stream = dial(&*self.network, addr, Purpose::Client).await;
             let transport = client_transport(stream.expect("a welcome"), 64 * 1024);
             let config = tarpc::client::Config::default();
@@ -202,7 +202,7 @@ impl Fixture {
             },
         };
         let dialled = dial(&*self.network, self.servers.address(to), purpose);
-        // A false server answers one connection at a time.
+        // The dial needs a timeout, because a false server answers one connection at a time.
         timeout(Duration::from_secs(1), dialled).await.ok()?.ok()
     }
 
@@ -215,7 +215,7 @@ impl Fixture {
                     break clerk;
                 }
             };
-            // The clerk may have believed a false server, and have its session.
+            // The clerk may have opened its session at a false server, so its first calls may fail.
             while clerk.lock("honest").await.is_err() {}
             assert!(clerk.unlock("honest").await.is_ok_and(|released| released));
             clerk.close().await;

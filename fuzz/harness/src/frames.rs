@@ -68,7 +68,7 @@ where
     let (mut far, near) = duplex(piece);
     let mut transport = read(Stream::new(near));
     let write = async {
-        // The reader may stop early.
+        // The write fails if the reader stops early, which is no bug.
         let _ = far.write_all(bytes).await;
         drop(far);
     };

@@ -6,7 +6,8 @@ use lockservice::server::Credential;
 use lockservice::service::Right;
 use lockservice_programs::access::{PolicyFile, PolicyFileError};
 
-/// A policy allows the same by its file and by the server, and a mistake is on a line of the text.
+/// Checks that the rules in a policy file and the server's policy grant the same rights, and that a
+/// parse error names a line of the text.
 pub fn policy(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else {
         return;

@@ -109,7 +109,7 @@ async fn talk(stream: DuplexStream, data: &[u8]) -> Vec<u8> {
     let (mut from, mut to) = tokio::io::split(stream);
     let mut told = Vec::new();
     let say = async {
-        // The other side may stop reading early.
+        // The write fails if the other side stops reading early, which is no bug.
         let _ = to.write_all(data).await;
         let _ = to.shutdown().await;
     };

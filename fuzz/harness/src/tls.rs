@@ -33,8 +33,8 @@ static SERVER: LazyLock<Mutex<Server>> = LazyLock::new(|| {
     })
 });
 
-/// A server without TLS accepts the same, except what begins a handshake. A token is as long as it
-/// says.
+/// Checks that a TLS server accepts the same prefaces as a server without TLS, unless the input
+/// begins a handshake. Also checks that an access token consumes exactly its stated length.
 pub fn tls_server(data: &[u8]) {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().build().expect("a runtime");
@@ -65,7 +65,7 @@ pub fn tls_server(data: &[u8]) {
     });
 }
 
-/// A connection on which the input arrives.
+/// Returns a connection on which the input arrives.
 fn says(data: &[u8]) -> Stream {
     Stream::new(tokio::io::join(io::Cursor::new(data.to_vec()), Vec::new()))
 }
@@ -74,7 +74,7 @@ async fn is_greeted(mut stream: Stream) -> bool {
     greet(&mut stream).await.is_ok()
 }
 
-/// A certificate that it has signed itself.
+/// Returns a TLS configuration with a self-signed certificate.
 fn tls() -> Tls {
     let dir = tempfile::tempdir().expect("a directory");
     let file = |name: &str, text: String| {

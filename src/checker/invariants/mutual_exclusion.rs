@@ -42,7 +42,8 @@ fn granted(operation: &Operation) -> Option<Moment> {
     operation.answered().filter(|_| granted)
 }
 
-/// The grants in the order of their answers. Each is paired with the last-called grant up to it.
+/// The grants in the order of their answers. Each answer's moment is paired with the grant that was
+/// called last among those answered up to that moment.
 struct Grants<'a>(Vec<(Moment, &'a Operation)>);
 
 impl<'a> Grants<'a> {
@@ -68,8 +69,8 @@ impl<'a> Grants<'a> {
     }
 }
 
-/// The possible unlocks in the order of their calls. Each is paired with the latest end up to it,
-/// or `None` for never.
+/// The possible unlocks in the order of their calls. Each call's moment is paired with the latest
+/// answer to any unlock called up to that moment, or `None` if one was never answered.
 struct Releases(Vec<(Moment, Option<Moment>)>);
 
 impl Releases {

@@ -98,7 +98,8 @@ fn an_answer_of_false_is_evidence_too() {
         "c2 lock 4..5 false",
         "c3 lock 7..8 true",
     ]);
-    // The two `false` need a free, a held, and again a free lock, during one lock and no unlock.
+    // The three `false` answers need the lock to be free, then held, then free again. But only one
+    // `lock` succeeds meanwhile, and no `unlock`.
     bad(
         &[
             "c1 lock 0..9 true",
@@ -121,7 +122,7 @@ fn a_call_without_an_answer_may_explain_one_later_answer_or_none() {
         "c2 lock 3..4 false",
         "c2 lock 5..6 true",
     ]);
-    // It happens at most once, and not before its start.
+    // An unanswered call takes effect at most once, and not before it was sent.
     bad(
         &[
             "c1 lock 0..1 true",
@@ -157,10 +158,11 @@ fn each_lock_is_checked_by_itself() {
 
 #[test]
 fn planted_bugs_of_a_pair_are_caught() {
-    // Without sessions: the reply to c1's lock was lost, and the next primary executed it again.
+    // The bug: there are no sessions. The reply to c1's `lock` was lost, and the next primary
+    // executed the call again.
     bad(&["c1 lock 0..5 false", "c2 lock 6..7 false"], 0);
-    // Forwards out of order: the backup applied the unlock first, so the lock is held after a
-    // failover.
+    // The bug: commands are forwarded out of order. The backup applied the `unlock` first, so the
+    // lock is held after a failover.
     bad(
         &[
             "c1 lock 0..3 true",
@@ -169,7 +171,8 @@ fn planted_bugs_of_a_pair_are_caught() {
         ],
         2,
     );
-    // A stale answer of a server that was paused: it lacks c1's unlock at the new primary.
+    // The bug: a server that was paused answers from stale state, which lacks c1's `unlock` at the
+    // new primary.
     bad(
         &[
             "c1 lock 0..1 true",
@@ -180,7 +183,8 @@ fn planted_bugs_of_a_pair_are_caught() {
         ],
         4,
     );
-    // A reply before the backup had the command: the next primary lacks c1's lock.
+    // The bug: the primary replied before its backup had the command, so the next primary lacks
+    // c1's `lock`.
     bad(
         &[
             "c1 lock 0..1 true",
@@ -222,7 +226,8 @@ fn long_histories_of_many_clients_are_checked_quickly() {
         let start = Instant::now();
         check(&operations.iter().cloned().collect()).expect("the lock is correct");
 
-        // Locked again and again, until no lost unlock is left to explain it.
+        // The lock is granted again and again, until no unanswered `unlock` is left that could
+        // explain a grant.
         let stolen = (0..2_000).map(|n| Operation {
             client: clients,
             verb: Verb::Lock,
@@ -272,7 +277,7 @@ fn any_calls() -> impl Strategy<Value = Vec<Operation>> {
                 client: u32::try_from(index).expect("a few"),
                 verb: if lock { Verb::Lock } else { Verb::Unlock },
                 name: "x".parse().expect("a name"),
-                // All moments are different.
+                // Adding the index makes all moments distinct.
                 called: moment(start * 32 + index as u64),
                 outcome: if fate == 0 {
                     Outcome::Unknown

@@ -91,7 +91,7 @@ impl Cluster {
         let network: Arc<dyn Network> = Arc::new(SystemNetwork::default());
         wait_until("the servers form a cluster", SOON, async || {
             let formed = administration::form(&network, cluster.servers.addresses()).await;
-            formed.is_ok() // not while one of them is still starting
+            formed.is_ok() // Forming fails while a server is still starting.
         })
         .await;
         cluster.wait_whole().await;

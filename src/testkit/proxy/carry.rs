@@ -191,7 +191,7 @@ impl Pump {
         if let Ok(faults) = faults.wait_for(|faults| !faults.of(direction).held).await {
             return *faults.of(direction);
         }
-        // The proxy is gone, and this connection will be dropped too.
+        // The proxy has been dropped, and its task is about to drop this connection too.
         std::future::pending().await
     }
 

@@ -19,7 +19,7 @@ impl Listener {
         match addr {
             Addr::Tcp(host_port) => TcpListener::bind(host_port).await.map(Self::Tcp),
             Addr::Unix(path) => {
-                // The file of a closed listener remains, and would block the next one.
+                // The socket file of a closed listener remains, and would make `bind` fail.
                 let _ = std::fs::remove_file(path);
                 UnixListener::bind(path).map(Self::Unix)
             }
@@ -114,7 +114,7 @@ impl Socket {
 impl Drop for Socket {
     fn drop(&mut self) {
         if let (true, Stream::Tcp(stream)) = (self.abrupt, &self.stream) {
-            // This only fails if the connection is already closed.
+            // Setting the linger time fails only if the connection is already closed.
             let _ = stream.set_zero_linger();
         }
     }

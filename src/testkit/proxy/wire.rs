@@ -109,7 +109,7 @@ impl Wire {
                 Some(end) = self.connections.next() => self.ended(end),
                 client = accept(&self.reach) => self.connect(client),
                 () = comes_back(&self.reach, &self.upstream) => {
-                    // If the port is taken meanwhile, the next check tries again.
+                    // If another process has taken the port meanwhile, the next check tries again.
                     let _ = self.listen().await;
                 }
             }
@@ -151,7 +151,7 @@ impl Wire {
     }
 
     fn connect(&mut self, client: io::Result<Socket>) {
-        // Ignore a client that left before it was accepted.
+        // `accept` fails for a client that left before it was accepted, which is harmless.
         if let Ok(client) = client {
             let carried = carry(client, self.upstream.clone(), self.gauge.clone());
             self.connections.push(Box::pin(carried));
