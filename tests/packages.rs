@@ -94,7 +94,8 @@ fn the_demo_compiles_only_a_pair_and_the_tests_reuse_its_dependencies() {
     let of_tests = tree(&["--edges=normal,build,dev", format]);
     let rebuilt = of_demo.difference(&of_tests);
     let rebuilt: Vec<_> = rebuilt.filter_map(|it| it.split(' ').next()).collect();
-    // The other features of these two are what the demo saves.
+    // Only these two crates are built twice, because the demo saves time by omitting their other
+    // features.
     assert_eq!(
         rebuilt,
         ["lockservice", "tracing_subscriber"],
@@ -102,7 +103,7 @@ fn the_demo_compiles_only_a_pair_and_the_tests_reuse_its_dependencies() {
     );
 }
 
-/// Returns the crates that `package` is built of without features.
+/// Returns the crates that `package` is built from when no feature is enabled.
 fn crates_of(package: &str) -> BTreeSet<String> {
     let lines = tree(&["--edges", "normal", "--format", "{p}", "--package", package]);
     let names = lines.iter().filter_map(|line| line.split(' ').next());

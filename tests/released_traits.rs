@@ -113,7 +113,7 @@ fn every_released_trait_is_implemented_here() {
     let traits = released.filter_map(|line| line.strip_prefix("pub trait "));
     let paths = traits.filter_map(|rest| rest.split([' ', '<']).next());
     let names = paths.filter_map(|path| path.trim_end_matches(':').rsplit("::").next());
-    // Its blanket implementation leaves no room for one by a user.
+    // `IntoLockName` has a blanket implementation, which leaves no room for a user's own.
     let names: Vec<_> = names.filter(|name| *name != "IntoLockName").collect();
     assert!(names.contains(&"Network"), "{names:?}");
     for name in names {

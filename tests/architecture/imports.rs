@@ -42,10 +42,10 @@ fn a_circle_is_found_and_a_module_may_use_its_submodule() {
     assert_eq!(circle(nested), [""; 0]);
 }
 
-/// Returns the files that are in a circle or import from one, with their imports.
+/// Returns the files that are in an import cycle or import from one, with their imports.
 fn circles(files: &BTreeMap<Module, Vec<String>>) -> BTreeMap<Module, BTreeSet<Module>> {
     let mut imports = imports(files);
-    // A file that imports nothing left is in no circle.
+    // A file that imports none of the remaining files is not in a cycle.
     while let Some(free) = free(&imports) {
         imports.remove(&free);
     }

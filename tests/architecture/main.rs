@@ -96,7 +96,7 @@ fn forbid(places: &[&str], words: &[&str], why: &str) {
         }
         checked += 1;
         for (number, line) in &source.lines {
-            // It names the feature, not the engine.
+            // This attribute names the Cargo feature `quorum`, not the engine's module.
             if line.trim() == r#"#[cfg(feature = "quorum")]"# {
                 continue;
             }
@@ -137,7 +137,7 @@ fn each_step_of_the_life_of_a_call_names_a_function_in_its_file() {
                 assert_ne!(index, 0, "expected `Type::function`: {row}");
                 continue;
             };
-            // Only the step's own function comes with a file.
+            // The table gives the file of only the first function in a row.
             let mut places = sources.iter().filter(|it| index > 0 || it.path == file);
             assert!(
                 places.any(|source| defines(source, owner, function)),
@@ -363,7 +363,7 @@ fn arrows_between_modules_point_one_way() {
         };
         for (number, line) in &source.lines {
             let used = line.split(library).skip(1).map(first_word);
-            // Like `std`, it is below every module.
+            // Every module may use `platform`, as it may use `std`.
             let used = used.filter(|used| *used != "platform");
             for used in used.filter(|used| used != module && !allowed.contains(used)) {
                 writeln!(found, "    {path}:{number}: `{module}` uses `{used}`")
@@ -553,7 +553,7 @@ fn nothing_is_written_to_stderr_in_place() {
     assert_eq!(
         writers,
         [
-            // These ask whether it is a terminal, and how wide.
+            // The first three files only ask whether stderr is a terminal, and about that terminal.
             "programs/src/lockc/progress.rs",
             "programs/src/lockc/waiting.rs",
             "programs/src/lockd/logs.rs",
@@ -570,7 +570,7 @@ fn a_server_reads_the_wall_clock_when_it_starts_and_to_say_what_time_it_is() {
         let mut lines = source.lines.iter();
         lines.any(|(_, line)| has_word(line, "SystemTime::now"))
     });
-    // They tell people the time.
+    // These files show times to people. `lockc run` also derives a job's period from the clock.
     let told = [
         "programs/src/lockc/",
         "programs/src/lockd/admin/",
@@ -582,13 +582,13 @@ fn a_server_reads_the_wall_clock_when_it_starts_and_to_say_what_time_it_is() {
     assert_eq!(
         readers,
         [
-            // A job's period is by its caller's clock.
+            // The caller's wall clock determines a job's period.
             "src/clerk/hold/once/mod.rs",
             "src/engine/pair/driver.rs",
             "src/engine/pair/mod.rs",
             "src/engine/quorum/driver.rs",
             "src/engine/quorum/reconfiguration.rs",
-            // Certificates expire by it.
+            // Certificates expire by the wall clock.
             "src/transport/tls/loaded.rs",
         ],
         "a clock that is put forward or back must not touch what a running server decides"

@@ -53,7 +53,7 @@ async fn a_guard_is_lost_at_its_limit_and_only_its_lock_is_freed_after_the_margi
         .expect("free");
     let granted = Instant::now();
     assert_eq!(guard.safe_until(), (granted + LIMIT).into_std());
-    // The notification of a waiter repeats the grant, and must not restart the time.
+    // The notification about a new waiter repeats the grant, and must not restart the time limit.
     sleep(LIMIT / 2).await;
     let next = tokio::spawn(rival.request("x").timeout(LEASE).acquire());
     assert_eq!(guard.lost().await, LossReason::HeldTooLong);

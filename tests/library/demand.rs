@@ -87,14 +87,14 @@ async fn requests_for_one_name_share_a_round_trip() {
     let begun = Instant::now();
     let readers = join_all((0..100).map(|_| clerk.request("y").shared().acquire())).await;
     assert!(readers.iter().all(Result::is_ok));
-    // The first one opens the session.
+    // The first request also opens the session, which takes another round trip.
     assert!(begun.elapsed() < ROUND_TRIP * 3, "{:?}", begun.elapsed());
 }
 
 /// Callers that take a lock again and again, and give each request up after a time.
 #[derive(Debug, Clone, Copy)]
 struct Load {
-    /// Otherwise each request has a name of its own.
+    /// Whether all requests are for one name. Otherwise each request has a name of its own.
     is_one_name: bool,
     time_limit: Duration,
 }
@@ -107,7 +107,8 @@ impl Load {
             } else {
                 clerk.request(format!("{caller}/{round}"))
             };
-            // Half of the callers drop their requests, so the clerk does not know their limit.
+            // Half of the callers time out by dropping their requests, so the clerk does not know
+            // their time limit.
             let acquired = if caller.is_multiple_of(2) {
                 timeout(self.time_limit, request.acquire()).await
             } else {
@@ -141,13 +142,14 @@ impl Load {
         completed.load(Relaxed)
     }
 
-    /// Checks the promise for sixty times a `few` callers, and that the rate returns afterwards.
+    /// Checks that sixty times as many callers as `few` still get half the rate, and that the rate
+    /// recovers afterwards.
     async fn assert_steady(self, few: u32) {
         let (_server, _held, clerk) = contended().await;
         let before = self.completed(&clerk, few).await;
         let during = self.completed(&clerk, 60 * few).await;
         let after = self.completed(&clerk, few).await;
-        println!("completed: {before}, {during}, {after}"); // shown if the test fails
+        println!("completed: {before}, {during}, {after}"); // A failing test shows this line.
         assert!(before > few);
         assert!(during >= before / 2);
         assert!(after >= before * 9 / 10);

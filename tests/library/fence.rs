@@ -74,7 +74,7 @@ fn stay_inside_a_write() {
     let gate = FileGate::new("gate");
     let written = gate.write(Token::new(7), || {
         println!("{INSIDE}");
-        // It never ends: the test holds the other end.
+        // The read never ends, because the test keeps the other end of the pipe open.
         io::stdin().read_to_end(&mut Vec::new())
     });
     panic!("it was to be killed: {written:?}");

@@ -139,7 +139,7 @@ impl Named {
         let network = directory.network();
         let builder = Clerk::builder(self.servers.clone()).network(network.clone());
         let clerk = builder.connect().await.expect("the pair answers");
-        // It dials one server, and resolves the name of the other one as well.
+        // The clerk dials one server, and resolves the name of the other one as well.
         wait_until("both were looked up", SOON, async || {
             ["a.test", "b.test"]
                 .iter()

@@ -26,7 +26,7 @@ async fn a_leader_that_is_cut_off_answers_nobody_while_the_others_go_on() {
     })
     .await;
     assert_eq!(clerk.unlock("a").await, Ok(true));
-    // Whoever reaches the old leader alone gets no answer, neither an old one nor a new one.
+    // A client that reaches only the old leader gets no answer, neither a stale nor a current one.
     let alone = Servers::of([cluster.servers().address(old).clone()]).expect("a list");
     let cut_off = Clerk::builder(alone)
         .discovery(false)
@@ -39,7 +39,7 @@ async fn a_leader_that_is_cut_off_answers_nobody_while_the_others_go_on() {
     assert_eq!(clerk.lock("a").await, Ok(true));
 }
 
-/// Also the test of the test kit's faults.
+/// This test also covers the test kit's faults.
 #[tokio::test]
 async fn a_client_is_served_through_each_fault_of_the_leader_and_its_connections() {
     const FAULTS: [&str; 6] = [
@@ -64,7 +64,7 @@ async fn a_client_is_served_through_each_fault_of_the_leader_and_its_connections
             "reset" => cluster.reset(leader, other),
             _ => cluster.lose_large_packets(leader, other, 500),
         }
-        // Together, these are a large packet.
+        // Together, these calls make a large packet.
         let names = (0..64).map(|number| format!("{fault} {number:0100}"));
         let locked = join_all(names.map(|name| clerk.lock(name))).await;
         assert!(
@@ -95,7 +95,7 @@ async fn every_answer_is_right_while_servers_are_cut_off_killed_and_stopped() {
     let clients = clerks.into_iter().zip(0..).map(async |(clerk, number)| {
         let clerk = recorder.client(number, clerk);
         for call in number as usize.. {
-            // An answer may be missing; the checker knows that such a call may have happened.
+            // A call may fail without an answer. The checker allows that such a call took effect.
             let _ = clerk.lock(LOCKS[call % LOCKS.len()]).await;
             let _ = clerk.unlock(LOCKS[call % LOCKS.len()]).await;
             if is_over.load(Ordering::Relaxed) {

@@ -106,7 +106,7 @@ async fn thousands_of_calls_on_several_threads_follow_from_one_order() {
         clerks.push(recorder.client(number, pair.clerk().await));
     }
 
-    // First on a whole pair: afterwards both servers have the same state.
+    // The first round runs on a whole pair, and leaves both servers with the same state.
     work(&clerks, &Arc::default()).join_all().await;
     let servers = pair.at_rest().await;
     assert_eq!(servers.len(), 2);
@@ -116,7 +116,8 @@ async fn thousands_of_calls_on_several_threads_follow_from_one_order() {
     };
     invariants::check_all(&recorder.history(), &end).unwrap_or_else(|wrong| panic!("{wrong}"));
 
-    // Then with the primary killed halfway: the backup has everything that it answered.
+    // In the second round, the primary is killed halfway. The backup must have every operation that
+    // the primary answered.
     let over = Arc::<AtomicUsize>::default();
     let working = work(&clerks, &over);
     wait_until("half of the calls", TIMEOUT, async || {

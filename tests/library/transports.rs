@@ -161,7 +161,7 @@ fn frame(body: &[u8]) -> Vec<u8> {
 /// Reads until the other end closes or resets the connection.
 async fn read_to_end(stream: &mut Stream) -> Vec<u8> {
     let mut all = Vec::new();
-    // A reset also ends the connection.
+    // An error is ignored, because a reset also ends the connection.
     let _ = stream.read_to_end(&mut all).await;
     all
 }

@@ -16,14 +16,15 @@ crate::shapes! {
     a_blocking_job_is_recorded_although_its_caller_and_its_runtime_have_gone,
 }
 
-/// The drop wakes the task that releases, and no other worker steals that from a blocked one.
+/// Dropping the guard wakes the task that releases locks, and no other worker steals that task from
+/// the blocked worker.
 fn a_task_that_drops_its_guard_and_then_computes_frees_the_lock(program: &Program) {
     program.runtime().block_on(async {
         let clerk = program.clerk().await;
         let program = program.clone();
         let task = tokio::spawn(async move {
             let guard = clerk.acquire(program.job()).await.expect("it is free");
-            // The clerk's tasks go idle.
+            // The sleep lets the clerk's tasks go idle.
             sleep(A_WHILE / 10).await;
             drop(guard);
             program.wait_until_free();
@@ -57,7 +58,7 @@ fn a_request_for_any_passes_its_other_grants_on_while_the_runtime_is_blocked(pro
 }
 
 fn a_blocking_job_is_recorded_although_its_caller_and_its_runtime_have_gone(program: &Program) {
-    // Outside the program's prefix, as the record stays.
+    // The name is outside the program's prefix, because the job's record outlives the program.
     let name = format!("jobs/{}", program.job());
     program.runtime().block_on(async {
         let (begun, has_begun) = channel();

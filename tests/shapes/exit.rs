@@ -54,7 +54,7 @@ fn a_guard_that_outlives_its_runtime_is_held_and_then_released(program: &Program
 static CLERK: OnceLock<Clerk> = OnceLock::new();
 
 fn a_static_clerk_releases_dropped_guards_at_exit(program: &Program) {
-    // The session's task ends with the first runtime, and the process with the second.
+    // The session's task ends with the first runtime, and the process exits after the second.
     for _ in 0..2 {
         program.runtime().block_on(async {
             let clerk = CLERK.get_or_init(|| program.builder().connect_lazily().expect("valid"));

@@ -116,13 +116,14 @@ fn main() -> ExitCode {
                     let checked = check(&test, engines.servers(engine));
                     engines.runtime.block_on(checked)
                 });
-                // Without `--ignored`, the flavours of a shape share the two engines.
+                // Without `--ignored`, one flavour of each shape runs on the pair, and the other on
+                // the cluster.
                 trials.push(trial.with_ignored_flag((row + column) % 2 != turn));
             }
         }
     }
     let mut arguments = Arguments::from_args();
-    // Most programs wait most of the time.
+    // Many tests run at once, because most programs mostly wait.
     arguments.test_threads.get_or_insert(12);
     libtest_mimic::run(&arguments, trials).exit_code()
 }

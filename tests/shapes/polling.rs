@@ -194,7 +194,7 @@ fn a_guard_that_is_dropped_between_calls_of_block_on_is_released(program: &Progr
         );
         program.wait_until_free();
     }
-    // The last handle closes the session.
+    // Dropping the clerk's last handle closes the session.
     let guard = runtime.block_on(clerk.acquire(program.job()));
     drop((clerk, guard.expect("it is free")));
     program.wait_until_free();

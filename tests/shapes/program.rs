@@ -115,7 +115,8 @@ impl Program {
             let acquired = rival.request(lock).timeout(time).acquire().await;
             acquired.map(drop)
         });
-        // On a busy machine, the time may pass before the rival's request has a reply.
+        // Any error passes, because on a busy machine the rival's request may time out without a
+        // reply.
         assert!(acquired.is_err(), "a rival has the lock during the work");
     }
 

@@ -72,7 +72,8 @@ impl AsyncWrite for Counting<Stream> {
         mut buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.0).poll_write(cx, buf));
-        // Turmoil takes a write whole. The preface begins with no valid length.
+        // Turmoil accepts each write in full. The preface is not counted, because it does not begin
+        // with a valid frame length.
         while let Some((length, body)) = buf.split_first_chunk()
             && let Some(rest) = body.get(u32::from_be_bytes(*length) as usize..)
         {

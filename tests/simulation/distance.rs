@@ -50,7 +50,7 @@ fn scenario(conditions: Conditions, script: impl AsyncFn(Cluster) -> Result + Co
             context.wait_whole().await?;
             let clerk = clerk(&context).await?;
             clerk.lock("held").await?;
-            // Some of the timers are periodic.
+            // Some timers are periodic, so the seed varies the phase at which the script starts.
             pass(Rng::new(seed).millis(500..1_000)).await;
             let leader = liveness::leader(&context).await.ok_or("nobody leads")?;
             let followers = context.servers().ids().filter(|id| *id != leader).collect();
@@ -224,7 +224,8 @@ fn renewals_do_not_wait_for_the_syncs_of_other_calls() {
     });
 }
 
-/// The candidate's vote, the voter's, the new leader's first entry, and the call.
+/// The four syncs are for the candidate's vote, the voter's vote, the new leader's first entry, and
+/// the call.
 #[test]
 fn a_failover_takes_four_syncs_and_ends_no_job() {
     scenario(Conditions::new(0, 150), async |cluster| {
@@ -233,12 +234,12 @@ fn a_failover_takes_four_syncs_and_ends_no_job() {
         pass(LEASE / 5).await;
         cluster.set_sync_time(SECOND);
         cluster.context.act(HostAction::Kill(cluster.leader));
-        // With a quarter left, `lockc run` stops its command.
+        // `lockc run` stops its command when 25 % of the lease is left.
         keeps_lease(&guard, LEASE / 4, cluster.serves_within(SECOND * 49 / 10)).await
     });
 }
 
-/// Checks that `least` of the lease is left throughout `work`.
+/// Checks that at least `least` of the lease is left throughout `work`.
 async fn keeps_lease(
     guard: &LockGuard,
     least: Duration,
@@ -371,7 +372,7 @@ fn a_snapshot_takes_far_fewer_round_trips_than_it_has_chunks() {
             }
             Ok(())
         };
-        // Half of them are for two new connections.
+        // Half of the 20 round trips are for opening two new connections.
         within(20 * conditions.round_trip, "the snapshot", catches_up).await
     });
 }

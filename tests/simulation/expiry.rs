@@ -94,10 +94,11 @@ impl Expiry {
         self.sightings.borrow_mut().extend(sightings);
     }
 
-    /// Checks all inspections, which are of `period`.
+    /// Checks all inspections, which were made during `period`.
     pub(crate) fn check(&self, period: Period) -> Result<(), String> {
         let sessions = self.sessions.borrow();
-        // No session can retain a lock again that it has released.
+        // A session cannot retain a lock again after releasing it, so a retention has begun by the
+        // first time that its grant is seen as released.
         let mut released = BTreeMap::<Option<Token>, Duration>::new();
         for seen in self.sightings.borrow().iter() {
             let Some(session) = sessions.get(&seen.entry.session) else {

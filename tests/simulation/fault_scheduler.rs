@@ -213,7 +213,7 @@ async fn hold_link(context: &Context, rng: &mut Rng) -> turmoil::Result {
         turmoil::release("a", "b");
         context.log(format_args!("it is released"));
     }
-    // Two stalls in a row would be a partition.
+    // Without this pause, two stalls in a row would amount to a partition.
     pass(2 * context.peer_timeout()).await;
     Ok(())
 }
@@ -238,7 +238,8 @@ async fn vary_network(context: Context, plan: FaultPlan, mut rng: Rng) {
         pass(rng.millis(5..400)).await;
         let server = context.any_server(&mut rng);
         match rng.within(0..10) {
-            // Distant servers need a second to connect, and would never be connected.
+            // Distant servers are rarely reset: they need a second to connect, and would otherwise
+            // never be connected.
             0 | 1 if context.faults().has_distance() && !rng.one_in(20) => {}
             0 => context.act(HostAction::ResetPeer(server)),
             1 => {
@@ -278,7 +279,7 @@ pub(crate) async fn cut(context: &Context, here: &str, rng: &mut Rng) {
 
 pub(crate) fn mend(context: &Context, client: &str, server: ServerId) {
     context.faults().mend(client, server);
-    // A machine that has vanished is cut off from everybody.
+    // A machine that has vanished stays cut off from all hosts.
     if !context.faults().is_silent(client, host(server)) {
         turmoil::repair(client, host(server));
     }

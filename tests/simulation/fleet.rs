@@ -81,9 +81,9 @@ fn a_holder_with_one_address_also_dials_the_other_members() {
 fn the_default_lease_outlasts_a_failover_between_regions() {
     let limit = Cost {
         dials: 5,
-        // The jitter differs between runs, and about one in five takes 24.
+        // The jitter differs between runs, and about one run in five takes 24 messages.
         messages: 26,
-        // With a quarter left, `lockc run` stops its command.
+        // `lockc run` stops its command when 25 % of the lease is left.
         lease_used: Duration::from_millis(7_500),
     };
     for addresses in [3, 1] {
@@ -91,7 +91,7 @@ fn the_default_lease_outlasts_a_failover_between_regions() {
     }
 }
 
-/// Runs each fault of the leader, under holders that are given this many `addresses`.
+/// Runs each fault of the leader, with holders that are given `addresses` server addresses.
 fn fails_over(engine: Engine, addresses: usize, limit: Cost) {
     for (seed, fault) in super::seeds(0..1).flat_map(|seed| FAULTS.map(|fault| (seed, fault))) {
         on_engine(engine, seed, async move |context, _| {

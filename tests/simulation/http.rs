@@ -122,7 +122,7 @@ impl Client<'_> {
             }
         }
         let close = async move |client| Ok(GatewaySession::new(&client, secret).close().await?);
-        // Otherwise its lease ends it.
+        // If the close fails, the session ends when its lease expires.
         let _ = self.send(close).await;
         Ok(())
     }

@@ -276,7 +276,7 @@ impl LockModel {
         Ok(held)
     }
 
-    /// Records a grant to an HTTP client, which relies on it `until` then.
+    /// Records a grant to an HTTP client, which relies on the grant up to the time `until`.
     pub(crate) fn granted_over_http(
         &self,
         name: &LockName,
@@ -293,7 +293,7 @@ impl LockModel {
         let grant = holders::Granted {
             token,
             most: mode.most_holders(),
-            // An abandoned request may have acquired it long ago.
+            // An abandoned request may have acquired the lock long ago.
             asked_after: None,
         };
         let mut holders = self.holders.borrow_mut();

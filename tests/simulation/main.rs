@@ -92,7 +92,7 @@ fn real(seed: u64) -> RunSpec {
             clients: usize::try_from(rng.within(1..4)).expect("it is small"),
             servers: ServerFaults::Repaired,
             network_varies: true,
-            // A KiB each, so that a snapshot takes several frames.
+            // Each ballast lock has about 1 KiB, so that a snapshot takes several frames.
             ballast: rng.pick(&[0, 0, 0, 50, 120]),
             owners: owners(&mut rng),
         },
@@ -106,7 +106,7 @@ fn real(seed: u64) -> RunSpec {
         },
         peer_timeout: Duration::from_millis(peer_timeout),
         tick: Duration::from_millis(rng.pick(&[1, 2, 3])),
-        // A probe takes five messages one after the other, and must not take a `peer_timeout`.
+        // A probe takes five messages in sequence, and must finish within `peer_timeout`.
         latency: rng.within(1..peer_timeout / 12),
     }
 }
@@ -133,7 +133,8 @@ fn cluster_in(conditions: Conditions, events: &'static [Event], seed: u64) -> Ru
             network_varies: true,
             ballast: rng.pick(&[0, 0, 0, 50, 120]),
             owners: Owners {
-                // An election takes more than a second.
+                // The leases are longer than with a pair, because an election takes more than a
+                // second.
                 lease: rng.millis(500..2_500) + 10 * conditions.commit_time(),
                 ..owners(&mut rng)
             },
@@ -161,8 +162,8 @@ fn owners(rng: &mut Rng) -> Owners {
     Owners {
         count: usize::try_from(rng.within(2..6)).expect("it is small"),
         locks: rng.within(1..3),
-        // A guard subtracts a part of the lease, which must exceed two ticks: the clocks of two
-        // hosts differ by so much.
+        // A guard subtracts a safety margin from the lease. The margin must exceed two ticks,
+        // because the clocks of two hosts differ by that much.
         lease: rng.millis(400..900),
         hold: rng.within(5..100),
         pause: rng.within(2..60),

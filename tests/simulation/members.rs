@@ -242,7 +242,8 @@ impl Episode {
             }
             Event::AskedToStop => {
                 self.context.act(HostAction::Terminate(server));
-                // Another fault may have started it again, or paused it.
+                // The wait has a timeout, because another fault may have restarted or paused the
+                // server.
                 let ended = self
                     .context
                     .wait("its end", || !self.context.is_running(server));
@@ -265,7 +266,7 @@ impl Episode {
             Event::Promoted => {
                 let id = self.members.slots.borrow()[server.index()].id;
                 let transfer = async |client: Client| client.transfer(without_deadline(), id).await;
-                // Another member may be about to lead.
+                // The transfer may fail, because another member may be about to lead.
                 let _ = timeout(ANSWER_TIMEOUT, ask_leader(&self.context, transfer)).await;
             }
             Event::Replaced => self.replace().await?,
@@ -276,7 +277,7 @@ impl Episode {
                 self.miss_the_leader(hang, wake).await?;
             }
             Event::LeaderCutOff => {
-                // Sometimes the client still reaches it.
+                // Sometimes the client still reaches the isolated leader.
                 let client = (!self.rng.one_in(3)).then_some("scheduler");
                 let cut = |leader| self.isolate(leader, client);
                 let join = |leader| self.rejoin(leader, client);
@@ -301,12 +302,12 @@ impl Episode {
         self.context.act(HostAction::Start(self.server));
     }
 
-    /// Some of what was not synced is lost, with the machine.
+    /// Cuts the power of a machine, which loses some of the writes that were not synced.
     async fn lose_power(&mut self, server: ServerId) {
         loop {
             self.context.act(HostAction::Vanish(server));
             pass(Duration::from_millis(5)).await;
-            // Another fault may have started it again.
+            // Another fault may have restarted the server.
             if !self.context.is_running(server) {
                 break;
             }
@@ -437,7 +438,7 @@ impl Episode {
             }
             mend(&self.context, here, other);
             mend(&self.context, host(other), me);
-            // What was lost is not sent again here, so a connection that lost something is dead.
+            // Turmoil does not retransmit, so a connection that has lost a message must be reset.
             self.context.act(HostAction::ResetPeer(other));
         }
         self.context.act(HostAction::ResetPeer(me));

@@ -119,8 +119,8 @@ impl Faults {
     }
 }
 
-/// Dials from `me`. Turmoil refuses a connection whose first message is lost. Here it hangs, as on
-/// a real network, where only a running host refuses.
+/// Dials from `me`. Turmoil refuses a connection whose first message is lost. This function hangs
+/// instead, as on a real network, where only a running host refuses.
 pub(crate) async fn dial(
     me: &str,
     addr: &str,
@@ -139,7 +139,8 @@ pub(crate) async fn dial(
     if connected.is_err() && faults.is_silent(me, host) {
         return pending().await;
     }
-    // Turmoil charges only the way there. This adds the way back, and two round trips for TLS.
+    // Turmoil delays a connection only by the way there. The pause adds the way back, and two round
+    // trips for TLS.
     let round_trip = faults.round_trip(me, host);
     if !round_trip.is_zero() {
         let handshake = if connected.is_ok() { 2 } else { 0 };

@@ -91,7 +91,8 @@ impl Audience {
             if step == last || (step != last + 1 && !may_skip) {
                 return Err(format!("the watcher saw step {step} after {last}").into());
             }
-            // A free lock does not tell how many acquisitions the gap hid.
+            // The end of a grant does not show how many acquisitions the gap hid, so the next event
+            // may skip steps too.
             may_skip &= step.is_multiple_of(3);
             self.advance("watcher", &self.watched, step)?;
         }

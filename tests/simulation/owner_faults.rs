@@ -27,7 +27,8 @@ pub(crate) async fn inject(context: Context, owners: Owners, mut rng: Rng) {
                 pass(rng.millis(10..2 * owners.lease_millis())).await;
             }
             _ => {
-                // Otherwise its connections are closed, as when a process ends.
+                // Unless the host is isolated first, the crash closes its connections, as when a
+                // process exits.
                 if rng.one_in(2) {
                     isolate(&context, &owner);
                 }

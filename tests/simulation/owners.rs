@@ -60,7 +60,8 @@ impl Owners {
         if self.retains == 0 {
             return self.lease;
         }
-        // A failover adds a quarter of what is left; a half is for several.
+        // A failover adds 25 % of the remaining retention. Adding 50 % allows for several
+        // failovers.
         self.lease * RETAINED_LEASES * 3 / 2
     }
 
@@ -200,7 +201,7 @@ impl Owner {
                     .await
                     .map(|it| it.acquired().into_iter().collect()),
             ),
-            // In so short a time, perhaps no server answers or accepts more calls.
+            // Within so short a timeout, no server may answer or have room for more calls.
             6 => match request.timeout(hedge_delay).acquire().await {
                 Err(AcquireError::TimedOut { .. } | AcquireError::Unavailable(_)) => None,
                 acquired => Some(acquired.map(|guard| vec![guard])),
@@ -213,7 +214,7 @@ impl Owner {
                 let all = self.clerk.acquire_all(self.owners.names());
                 Some(all.await.map(|guards| guards.into_iter().collect()))
             }
-            // It is dropped.
+            // This request is cancelled by dropping its future.
             _ => match timeout(hedge_delay, request.acquire()).await {
                 Err(_) => None,
                 Ok(acquired) => Some(acquired.map(|guard| vec![guard])),
@@ -265,7 +266,7 @@ impl Owner {
         let breaks = self.clerk.break_lock(&name, token, "simulated");
         match timeout(hedge_delay, breaks).await {
             Ok(Ok(was_held)) => model.broke(asked, was_held.is_broken()),
-            // The effect is unknown.
+            // The break may or may not have taken effect.
             Err(_) | Ok(Err(CallError::SessionLost)) => Ok(()),
             Ok(Err(error)) => {
                 let number = self.number;

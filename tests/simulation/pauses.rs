@@ -45,7 +45,8 @@ impl Timing {
             };
         };
         let commit = members.conditions().commit_time();
-        // After a pause, a leader may miss a distant majority, and restart the leases that end.
+        // After a pause, a leader may be out of contact with a distant majority, and then restarts
+        // the leases that expire.
         let restart = plan.owners.lease * 2 * u32::from(!commit.is_zero());
         Self {
             pauses: 300..600,
@@ -76,7 +77,7 @@ pub(crate) async fn inject(context: &Context, plan: &FaultPlan, mut rng: Rng) ->
     while now() < period.since + LEASES * owners.lease {
         pass(rng.millis(timing.pauses.end..2 * timing.pauses.end)).await;
         let length = rng.millis(timing.pauses.clone());
-        // A host acts up to two steps of the simulation later.
+        // A host executes an action up to two simulation steps later.
         let counted = length + timing.tick + Duration::from_millis(20);
         context.expiry().paused(counted);
         context.act(HostAction::Stop(leader));
@@ -120,14 +121,15 @@ async fn inspect(context: Context) {
     }
 }
 
-/// Retains locks again at about the time when their sessions end, by a close or by the lease. A
-/// clerk does so only if its threads race or a request is delayed, so this uses the protocol.
+/// Retains locks again at about the time when their sessions end, by a close or by lease expiry. A
+/// clerk does so only if its threads race or a request is delayed, so this function sends the
+/// requests itself.
 async fn retain_late(context: Context, owners: Owners, mut rng: Rng) {
     if owners.retains == 0 {
         return;
     }
     loop {
-        // Any request may be refused.
+        // The servers may refuse any of the requests.
         let _ = retain_late_once(&context, &owners, &mut rng).await;
         pass(rng.millis(10..owners.lease_millis() / 4)).await;
     }

@@ -28,7 +28,7 @@ impl Process {
     {
         let mut builder = Builder::new_current_thread();
         builder.enable_time().start_paused(true);
-        // Otherwise the tasks that wait for one `watch` channel wake up in an order of their own.
+        // Without a seed, the tasks that wait on one `watch` channel would wake in a random order.
         #[cfg(tokio_unstable)]
         builder.rng_seed(tokio::runtime::RngSeed::from_bytes(
             &fastrand::u64(..).to_le_bytes(),

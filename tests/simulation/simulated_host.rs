@@ -278,7 +278,7 @@ struct Incoming {
 impl Accept for Incoming {
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Stream, String)>> {
         let (socket, from) = ready!(self.queue.poll_recv(cx)).ok_or_else(gone)?;
-        // So the servers know who the clients are.
+        // The stream carries a user id, so that the servers can identify their clients.
         let stream = Stream::of_user(socket, geteuid().as_raw());
         Poll::Ready(Ok((stream, from)))
     }

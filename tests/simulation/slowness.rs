@@ -57,7 +57,7 @@ fn recovers(engine: Engine, kinds: &'static [Slowness]) {
         on_engine(engine, seed, async move |context, members| {
             let (clerk, counts) = counted_clerk(context, context.servers()).await?;
             let measure = async || work(context, &clerk, &counts).await;
-            // For the spare connections.
+            // The pause lets the clerk open its spare connections.
             pass(Duration::from_millis(100)).await;
             assert_eq!(measure().await?.0, NORMAL);
             for &kind in kinds {

@@ -56,7 +56,8 @@ impl LostReply {
         let impatient_call = self.lose(&mut locks[1], &impatient, &fixture).await;
         let gone = Instant::now() + DEAF;
 
-        // Existing connections to the primary lead nowhere now, and it accepts no new ones.
+        // At this point, existing connections to the leader get no replies, and the leader accepts
+        // no new connections.
         let late = fixture.client().await;
         bystand_until(gone, [&early, &late], &mut locks).await;
         assert_eq!(impatient_call.await.expect("no panic"), self.answer);
