@@ -195,8 +195,8 @@ async fn zsh() {
     completes(&fixture, "zsh -f -i", setup).await;
 }
 
-/// The package completes the arguments as it does without `lockc run`: by a list, or by a function
-/// that is told the command's own words.
+/// The bash-completion package completes the command's arguments as it does without `lockc run`:
+/// from a word list, or by a function that sees only the command's own words.
 async fn bash_completion() {
     let fixture = Fixture::new().await;
     let mut shell = Shell::start(fixture.command("script"), "bash --norc --noprofile -i").await;
@@ -209,7 +209,7 @@ async fn bash_completion() {
     ] {
         shell.runs(setup).await;
     }
-    // The package leaves the blank before the command in `COMP_LINE`.
+    // The bash-completion package leaves the space before the command in `COMP_LINE`.
     for (typed, expected) in [
         ("lockc run jobs/ni\t-- nightlyjob --fu\t", "--full"),
         ("lockc run jobs:tables nightlyjob --qu\t", "--quick"),

@@ -49,7 +49,7 @@ impl Control<'_> {
             let begun = Instant::now();
             let late = format!("expected {what} within {bound:?}");
             let result = timeout(bound + TOLERANCE, step).await.map_err(|_| &late)?;
-            // A timeout lets a step pass that is ready when both are overdue.
+            // `timeout` returns the result of a step that is ready, even after the deadline.
             ensure!(begun.elapsed() <= bound + TOLERANCE, "{late}");
             result
         })
@@ -73,7 +73,7 @@ impl Control<'_> {
             verdict = step => verdict,
             failed = probing => failed,
         };
-        // The probe that is in progress counts too.
+        // A probe that is still in progress also counts toward the slowest time.
         let slowest = slowest.max(due.elapsed());
         match verdict {
             Err(failed) if slowest > PROMPT => {

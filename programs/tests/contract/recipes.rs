@@ -44,7 +44,8 @@ pub(crate) fn ways() -> Vec<Way> {
     ];
     let pipeline = block("A lock across the steps of a pipeline");
     let pipeline = replace(pipeline, "--lease 30m", "--lease $CONTRACT_LEASE");
-    // The shells differ in their traps. The other recipes are one command each.
+    // The pipeline runs in two shells, because they handle traps differently. The other recipes are
+    // one command each, so one shell is enough.
     let mut ways = vec![
         way("pipeline-bash", &["bash"], &pipeline, &[]).variant(Layer::Holding),
         way("pipeline-dash", &["dash"], &pipeline, &[]).variant(Layer::Holding),

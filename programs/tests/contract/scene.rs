@@ -157,7 +157,7 @@ impl Scene<'_> {
         let is_held = async || {
             self.driver.tell(Order::Acquire(None));
             match self.driver.report().await? {
-                // A short timeout on a busy machine.
+                // A short timeout can expire on a busy machine, so the driver tries again.
                 Report::Unavailable(_) => self.break_all().await.map(|()| false),
                 report => self.confirm(&report).await.map(|()| true),
             }
@@ -178,7 +178,8 @@ impl Scene<'_> {
         self.driver.tell(Order::Acquire(limit));
         let is_queued = async || {
             match self.driver.try_report() {
-                // A short limit or timeout on a busy machine.
+                // A short wait limit or call timeout can expire on a busy machine, so the driver
+                // tries again.
                 Some(Report::Busy) if limit.is_some() => self.driver.tell(Order::Acquire(limit)),
                 Some(Report::Unavailable(_)) => self.driver.tell(Order::Acquire(limit)),
                 Some(report) => return Err(format!("expected it to wait, found `{report}`").into()),

@@ -165,7 +165,8 @@ impl Site {
             processes: Vec::new(),
             rpc: ports()?,
             http: ports()?,
-            // In memory if possible: a sync on a busy disk can stall a cluster for a lease.
+            // The data is kept in memory if possible, because a sync on a busy disk can stall a
+            // cluster for a whole lease.
             dir: tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?,
         };
         if fault == Fault::Policy {
@@ -184,8 +185,9 @@ impl Site {
     fn command_line(&self, engine: Engine, server: usize, cells: usize) -> String {
         let dir = self.dir.path().display();
         let servers = list(&self.rpc());
-        // A busy machine must not cause a failover of its own, least of all in a pair, which would
-        // split. A cluster keeps its default, as each failed election takes longer than the last.
+        // Long timeouts keep a busy machine from causing a failover, which in a pair would be a
+        // split brain. A cluster whose leader is to fail keeps the default election timeout,
+        // because each failed election takes longer than the last.
         let silence = match (self.fault, engine) {
             (Fault::LeaderHung | Fault::LeaderKilled, Engine::Cluster) => 1,
             (Fault::LeaderHung, Engine::Pair) => 2,
@@ -202,7 +204,7 @@ impl Site {
         let options = match self.fault {
             // A cell has up to three sessions.
             Fault::SessionLimit => format!(" --max-clients={}", 3 * cells + 8),
-            // A cell has up to two connections, and HTTP gets a quarter of all.
+            // A cell has up to two connections, and HTTP may use only 25 % of the limit.
             Fault::ConnectionLimit => format!(" --max-connections={}", 8 * cells + 16),
             Fault::Policy => format!(
                 " --tls-cert={dir}/tls/127.0.0.1.pem --tls-key={dir}/tls/127.0.0.1-key.pem \
@@ -285,11 +287,11 @@ impl Site {
     async fn create_policy(&self) -> Verdict {
         let mut policy = "[role.all]\n'*' = ['lock', 'look', 'break']\n".to_owned();
         self.lockc("cert init tls").await?;
-        // So that there is a list to name at the start.
+        // A first revocation creates the CRL file, which `--tls-crl` needs when a server starts.
         self.lockc("cert revoke tls client").await?;
         for name in IDENTITIES {
             self.lockc(&format!("cert client tls {name}")).await?;
-            // Revoking a certificate removes its files.
+            // The files are copied, because revoking a certificate removes them.
             for file in [format!("{name}.pem"), format!("{name}-key.pem")] {
                 fs::copy(self.path().join("tls").join(&file), self.path().join(file))?;
             }

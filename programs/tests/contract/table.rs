@@ -131,7 +131,7 @@ fn missing_program(way: &Way) -> Option<String> {
 fn allow_all_descriptors() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let current = maximum;
-    // If that is refused, cells fail with an error that names the limit.
+    // If the limit cannot be raised, cells fail with an error that names the limit.
     let _ = setrlimit(Resource::Nofile, Rlimit { current, maximum });
 }
 
@@ -146,7 +146,7 @@ async fn play_all<'a>(cells: Vec<Cell<'a>>, is_last_round: bool) -> Vec<Cell<'a>
     }
     let start = groups.iter();
     let start = start.map(|(&(fault, engine), cells)| Servers::start(engine, fault, cells.len()));
-    // The last cell of a group stops its servers.
+    // The cells of a group share their servers, which stop when the last cell is dropped.
     let started = join_all(start).await.into_iter().map(Rc::new);
     let starting = Semaphore::new(STARTING);
     let mut cells: Vec<_> = (groups.into_values().zip(started))

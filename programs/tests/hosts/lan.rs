@@ -179,12 +179,14 @@ impl Lan {
                 "ip",
                 &["-n", &switch, "link", "set", &port, "master", "sw0", "up"],
             );
-            // One packet for each segment, as on a wire: filters see their true lengths.
+            // Each TCP segment is a packet of its own, as on a wire, so that filters see the true
+            // packet lengths.
             run(
                 "ip",
                 &["-n", &ns, "link", "set", "eth0", "gso_max_segs", "1"],
             );
-            // No subnet: glibc would sort the addresses of a name by their distance within it.
+            // The address has no subnet prefix. With one, glibc would sort the addresses of a name
+            // by their distance within the subnet.
             run("ip", &["-n", &ns, "addr", "add", host.ip(), "dev", "eth0"]);
             run("ip", &["-n", &ns, "link", "set", "eth0", "up"]);
             run(

@@ -45,7 +45,7 @@ pub(crate) fn packets() {
     });
 }
 
-/// The clients reach the backup alone, which relays their calls.
+/// The clients reach only the backup, which relays their calls.
 pub(crate) fn relayed() {
     let mut lan = Lan::new();
     lan.start_pair(&[]);
@@ -57,7 +57,8 @@ pub(crate) fn relayed() {
     );
     lan.filter(Host::A, &at_a);
     lan.filter(Host::B, &format!("ip saddr {} {large}", Host::A.ip()));
-    // Each call fills a large packet by itself, as the number of calls in a packet varies.
+    // Long names make each call a large packet by itself, because the number of calls that share a
+    // packet varies.
     let names = names()
         .into_iter()
         .map(|name| format!("{}{name}", "n".repeat(700)));

@@ -101,7 +101,7 @@ fn main() -> ExitCode {
         })
     });
     let mut arguments = Arguments::from_args();
-    // They wait most of the time, the longest for twenty seconds.
+    // All scenarios run at once, because they mostly wait, the longest for 20 s.
     arguments.test_threads.get_or_insert(SCENARIOS.len());
     libtest_mimic::run(&arguments, trials.into()).exit_code()
 }

@@ -31,7 +31,7 @@ pub(crate) fn hanging_resolver() {
         lan.ask_silent_name_server(host, 30);
         lan.set_names(host, "");
     }
-    // Resets open connections. A new one breaks after its handshake.
+    // The rule resets open connections, and resets a new connection after its TCP handshake.
     let reset = "ip saddr 10.77.0.2 tcp flags & syn == 0 counter reject with tcp reset";
     lan.filter(Host::A, reset);
     lan.wait_filtered(Host::A, 1);
@@ -56,7 +56,8 @@ pub(crate) fn unknown_peer() {
     lan.wait_whole();
     lan.filter(Host::B, "ip saddr 10.77.0.1 drop");
     lan.wait_alone(ServerId::A);
-    // A whole look-up begins and fails meanwhile: two seconds, and the peer timeout is one.
+    // During this wait, a whole DNS lookup begins and fails. The lookup takes 2 s, and the peer
+    // timeout is 1 s.
     lan.wait_filtered(Host::C, lan.filtered(Host::C) + 6);
     let status = lan.status(ServerId::B).expect("it answers");
     assert_eq!(status.role, RoleName::Backup, "{status:?}");
@@ -64,7 +65,7 @@ pub(crate) fn unknown_peer() {
     lan.wait_whole();
 }
 
-/// Dialling the silent ones one after the other takes longer than a call may.
+/// Dialling the silent addresses one after the other would take longer than the call timeout.
 pub(crate) fn silent_first_addresses() {
     let mut lan = Lan::new();
     let silent = ["94", "95", "96", "97", "98", "99"].map(|last| format!("10.77.0.{last}"));

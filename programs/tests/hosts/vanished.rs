@@ -39,7 +39,8 @@ pub(crate) fn clients() {
 /// The port of the proxy on [`Host::C`].
 const PROXY: &str = "10.77.0.3:6100";
 
-/// The proxy's kernel still answers for them, so only their silence shows that they are gone.
+/// The proxy's kernel keeps the connections of vanished clients alive, so only the silence of those
+/// clients shows that they are gone.
 pub(crate) fn behind_a_proxy() {
     let mut lan = Lan::new();
     lan.start_pair(&["--session-ttl", "2s"]);
@@ -59,7 +60,7 @@ pub(crate) fn behind_a_proxy() {
             let clerks = join_all((0..CLERKS).map(async |_| {
                 let clerk = Clerk::builder(servers.clone())
                     .timeout(LONG)
-                    .hedge_delay(LONG) // or a slow proxy sends them to the backup
+                    .hedge_delay(LONG) // On a slow proxy, a hedge would go to the backup.
                     .connect()
                     .await;
                 clerk.expect("the pair answers")

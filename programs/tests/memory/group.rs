@@ -34,7 +34,7 @@ impl Group {
 
     fn make(&self, file: &str, bytes: u64) -> io::Result<()> {
         fs::create_dir(&self.0)?;
-        // Without swap, where the kernel has these settings.
+        // The group gets no swap. A kernel may lack either setting, so errors are ignored.
         for (file, text) in [("memory.swappiness", "0"), ("memory.swap.max", "0")] {
             let _ = fs::write(self.0.join(file), text);
         }

@@ -33,7 +33,7 @@ pub(crate) async fn a_client_that_locks_for_ever_is_refused_and_costs_no_server(
     let guards = join_all((0..8).map(|task| acquire(&greedy, task))).await;
     fixture.assert_alive();
 
-    // Other clients are still served, also new ones.
+    // The servers still serve other clients, including new ones.
     let released = owned.release().await;
     assert!(released.is_ok(), "{released:?}");
     let unlocked = fixture.clerk().await.unlock("plain").await;
@@ -42,7 +42,7 @@ pub(crate) async fn a_client_that_locks_for_ever_is_refused_and_costs_no_server(
     for server in fixture.reports(STATUS_TIMEOUT).await {
         let status = server.status.expect("it answers");
         assert_eq!(status.memory_limit, Some(MEMORY), "{status:?}");
-        // Clients may take a little more than locks.
+        // `state_limit` is the limit for locks, 7/8 of the total. Sessions may use the rest.
         let limit = status.state_limit.expect("there is one") / 7 * 8;
         assert!(status.state_bytes <= limit + 8, "{status:?}");
     }

@@ -86,7 +86,7 @@ impl Recorder {
         if let Some(caller) = self.callers.borrow_mut().remove(&attempt.request.id) {
             attempt.finished = Some(at);
             attempt.outcome = Some(outcome.clone());
-            // An error means that the caller has stopped waiting.
+            // The send fails if the caller has stopped waiting.
             let _ = caller.send(outcome);
         }
     }
@@ -203,7 +203,7 @@ impl Group {
         let (stdin, mut lines) = mpsc::channel::<String>(BACKLOG);
         spawn_local(async move {
             while let Some(line) = lines.recv().await {
-                // An error means that the driver has exited, which `ensure_running` reports.
+                // The write fails if the driver has exited, which `ensure_running` reports.
                 let _ = pipe.write_all(line.as_bytes()).await;
             }
         });

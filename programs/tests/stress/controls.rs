@@ -91,7 +91,7 @@ pub(crate) async fn leftovers(stage: &Stage) -> Vec<String> {
         .drivers
         .iter()
         .map(|it| it.client.language.idle_sessions());
-    // The test's own clerk has one too.
+    // The test's own clerk has a session too.
     let allowed = idle.sum::<u64>() + 1;
     let reports = stage.clerk.status().await.into_iter();
     let sessions = reports.filter_map(|it| Some(it.status.ok()?.clients)).max();

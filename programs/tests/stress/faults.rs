@@ -74,7 +74,7 @@ async fn fail_servers(stage: &Stage, mut rng: Rng) -> Verdict {
     use ServerFault::{AllDown, HandOver, Hang, Kill};
     let mut planned_ms = 0;
     loop {
-        // Some seeds leave the servers alone, so that nothing exempts their clients.
+        // Some seeds cause no server fault, so that no fault exempts the clients from a check.
         let calm_ms = rng.u64(..ONSET_MS + 2_000) / if planned_ms == 0 { 1 } else { 4 };
         if planned_ms + calm_ms > ONSET_MS {
             return Ok(());
@@ -135,8 +135,8 @@ fn record_effects(stage: &Stage, from: Time, fault: ServerFault) {
         stage.record(from, Effect::StateLost);
     }
     if fault == ServerFault::Hang && stage.nginx.is_some() {
-        // A clerk that reaches only a load balancer loses 2 s whenever that routes it to the hung
-        // server, and nothing bounds how often it does.
+        // A clerk that reaches only a load balancer loses 2 s each time it is routed to the hung
+        // server, and nothing bounds how often that happens.
         let confined = stage.subjects().iter().filter(|it| !it.proxies.is_empty());
         for driver in confined.filter(|it| it.client.language != Language::Node) {
             stage.record(from, Effect::Disconnected(driver.client));
@@ -154,7 +154,7 @@ async fn slow_syncs(stage: &Stage, mut rng: Rng) -> Verdict {
         stage.servers.hold_syncs(true)?;
         pause(2_000).await;
         stage.servers.hold_syncs(false)?;
-        // A sync that waits looks at the file every 10 ms.
+        // A blocked sync polls the fault file every 10 ms, so this pause lets the sync finish.
         pause(30).await;
     }
     stage.record(from, Effect::Degraded);
@@ -162,7 +162,8 @@ async fn slow_syncs(stage: &Stage, mut rng: Rng) -> Verdict {
     Ok(())
 }
 
-/// Clients of two languages have a burst. They take turns, as one burst can fill a processor.
+/// Runs a burst on clients of two languages. The clients take turns, because one burst can saturate
+/// a processor.
 async fn bursts(stage: &Stage, mut rng: Rng) -> Verdict {
     let twins = stage.subjects().chunks(2);
     let mut drivers: Vec<_> = twins.map(|it| &it[rng.usize(..2)]).collect();
@@ -233,7 +234,8 @@ async fn break_a_lock(stage: &Stage, mut rng: Rng) -> Verdict {
         return Ok(());
     };
     let from = stage.now();
-    // After an error the outcome is unknown, and the judge needs a time at which the grant is gone.
+    // The break is retried until it succeeds: after an error the outcome is unknown, and the judge
+    // needs a time at which the grant is certainly gone.
     until("a break", async || {
         let broken = stage
             .clerk

@@ -47,7 +47,8 @@ async fn mix(stage: &Stage, driver: &Driver, mut rng: Rng) {
 
 fn draw(stage: &Stage, driver: &Driver, rng: &mut Rng) -> Request {
     let way = draw_way(driver, rng, |_| true);
-    // A paused holder stops all who want its lock, so each client has names of its own too.
+    // A paused holder blocks every client that wants its lock, so each client also uses names of
+    // its own.
     let group = if way.is_job() {
         "job".to_owned()
     } else if rng.bool() {
@@ -78,7 +79,7 @@ fn draw(stage: &Stage, driver: &Driver, rng: &mut Rng) -> Request {
             &[None, Some(0), Some(20), Some(300), Some(2_000), Some(4_000)],
             rng,
         ),
-        // So a cancellation meets the wait, the work and the release.
+        // With this range, a cancellation can hit the wait, the work or the release.
         cancel_ms: (one_in(4, rng) && way.can_cancel()).then_some(rng.u64(..2 * work_ms + 30)),
         at_most_ms: is_limited.then_some(rng.u64(1..2 * work_ms + 30)),
         work_ms,

@@ -45,7 +45,7 @@ impl Nginx {
 
 fn configuration(program: &Path, servers: &Servers, ports: &Ports) -> String {
     let mut lines = Vec::new();
-    // Debian has this module in a package of its own.
+    // Debian ships the stream module in a separate package, so nginx has to load it.
     let module = program.with_file_name("../lib/nginx/modules/ngx_stream_module.so");
     if module.exists() {
         lines.push(format!("load_module \"{}\";", module.display()));
@@ -68,7 +68,8 @@ fn configuration(program: &Path, servers: &Servers, ports: &Ports) -> String {
 }
 
 fn route(name: &str, listen: &Addr, servers: &[Addr], action: &str) -> String {
-    // By default nginx avoids a server for 10 s after a failure, an outage that no control sees.
+    // By default, nginx avoids a server for 10 s after a failure. The controls would not see that
+    // outage, so `max_fails=0` turns it off.
     let servers = servers.iter().map(|it| format!("server {it} max_fails=0;"));
     let servers = servers.collect::<Vec<_>>().join(" ");
     format!("upstream {name} {{ {servers} }} server {{ listen {listen}; {action} }}")

@@ -88,7 +88,7 @@ async fn compare(stage: &Stage, what: String, round: impl AsyncFn(u64) -> (usize
         .push(Comparison { what, rounds });
 }
 
-/// Returns how much the callers complete on a lock for which two others take turns too.
+/// Returns how many requests the callers complete on a lock for which two others also compete.
 async fn contend(
     stage: &Stage,
     driver: &Driver,
@@ -99,7 +99,8 @@ async fn contend(
 ) -> usize {
     let name = stage.fresh_name("rate");
     let request = Request {
-        // A single caller is the baseline, which must get its turns on a slow machine too.
+        // A single caller is the baseline. It has no time limit, so that it gets the lock on a slow
+        // machine too.
         wait_ms: (callers > 1).then_some(WAIT_MS),
         ..Request::new(way, &name, 20)
     };
@@ -139,7 +140,7 @@ async fn repeat(driver: &Driver, request: &Request, delay_ms: u64, completed: &C
         match driver.call(request.clone()).await {
             Outcome::Done => completed.set(completed.get() + 1),
             Outcome::Busy => {}
-            // An error may come at once, and must not make this a busy loop.
+            // An error may come at once, so the pause prevents a busy loop.
             _ => pause(100).await,
         }
     }

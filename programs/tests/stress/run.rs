@@ -27,10 +27,10 @@ pub(crate) async fn run(
     dir: &Path,
 ) -> Verdict<(History, Vec<String>)> {
     let stage = Stage::start(engine, seed, settings, dir).await?;
-    // The engines draw differently, so that a few seeds cover more.
+    // Each engine gets different random numbers from a seed, so that a few seeds cover more cases.
     let rng = Rng::with_seed(seed.wrapping_mul(2) + engine as u64);
-    // Two seeds on both engines have all four crowds. Every fourth seed skips a turn, so that a
-    // crowd does not always meet the same choice of TLS and nginx.
+    // Two seeds on both engines cover all four kinds of crowd. Every fourth seed skips a kind, so
+    // that a kind does not always meet the same choice of TLS and nginx.
     let turn = usize::try_from(seed.wrapping_add(seed / 4))? + 2 * engine as usize;
     tokio::select! {
         biased;
@@ -50,7 +50,7 @@ async fn conduct(stage: &Stage, turn: usize, mut rng: Rng) -> Verdict {
         result = phases(stage, turn, rng) => result?,
     }
     stage.end_all_work()?;
-    // If the wait is in vain, the judge reports what has remained.
+    // If the wait times out, the judge reports the leftovers.
     let _ = until("empty servers", async || {
         let is_idle = stage.recorder.is_idle();
         let leftovers = controls::leftovers(stage).await;
@@ -96,11 +96,12 @@ async fn await_drivers(stage: &Stage) {
     join_all(stage.drivers.iter().map(|it| load::settle(it, request()))).await;
 }
 
-/// Tries a crowd on the kind of queue whose `turn` it is, as several crowds would fill the machine.
+/// Runs a crowd of callers on the one kind of queue that `turn` selects, because several crowds
+/// would saturate the machine.
 async fn crowd(stage: &Stage, turn: usize, mut rng: Rng) {
     let mut kinds = Vec::new();
     for twins @ [driver, _] in stage.subjects().as_chunks().0 {
-        // Each `lockc` is a client of its own, and has one caller.
+        // Each `lockc` is a client of its own with one caller, so it cannot have a crowd.
         if driver.client.language != Language::Lockc {
             kinds.push((
                 twins,

@@ -84,7 +84,8 @@ fn draw(
 }
 
 fn run_seed(engine: Engine, seed: u64, settings: &Settings) -> Ruling {
-    // In memory if possible: a sync on a busy disk can stall a cluster for a lease.
+    // The data is kept in memory if possible, because a sync on a busy disk can stall a cluster for
+    // a whole lease.
     let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
     let dir = dir.expect("a temporary directory");
     let (ruling, mut text) =

@@ -124,7 +124,8 @@ impl Servers {
         words.extend(role.split(' ').map(Into::into));
         words.push(format!("--servers={}", list("", &self.ports.rpc)));
         words.push(format!("--http={}", self.ports.http[server]));
-        // A killed client's session without a lease must end within the run.
+        // If a killed client had a session without a lease, that session must expire within the
+        // run.
         words.push("--session-ttl=15s".to_owned());
         if self.has_tls {
             let files = ["cert=tls/127.0.0.1", "key=tls/127.0.0.1-key", "ca=tls/ca"];

@@ -16,5 +16,5 @@ mod locks;
 #[path = "../../../tests/scenarios/suite/mod.rs"]
 mod suite;
 mod support;
-#[cfg(target_os = "linux")] // for a loopback address of each server
+#[cfg(target_os = "linux")] // Each server needs a loopback address of its own.
 mod tls;

@@ -101,7 +101,8 @@ async fn serve<F: Future<Output = Outcome>>(
     }
 }
 
-/// Polls an attempt until it ends. Returns it if the runtime is to end first.
+/// Polls an attempt until it ends. Returns the unfinished attempt if the runtime is ordered to end
+/// first.
 async fn supervise<F: Future<Output = Outcome>>(
     mut running: Running<F>,
     orders: &mut mpsc::Receiver<Order>,
@@ -129,7 +130,7 @@ async fn supervise<F: Future<Output = Outcome>>(
                 block();
                 return None;
             }
-            // An error means that the work has ended, which the attempt reports.
+            // The send fails if the work has ended, and the attempt then reports that end.
             _ => drop(running.work.try_send(order)),
         }
     }
@@ -206,11 +207,12 @@ async fn mutex_with_guard(it: Attempt) -> Outcome {
     Ok(mutex.with_guard(work).await?)
 }
 
-/// Works as the second of three local holders, so the lock is passed on under the cell's fault.
-/// The third releases it at once.
+/// Works as the second of three local holders, so that the mutex passes the lock on under the
+/// cell's fault. The third holder releases the lock at once.
 async fn passed_mutex(it: Attempt) -> Outcome {
     let mutex = mutex(&it);
-    // All queue before any holds, so this task does not wait for itself.
+    // All three callers join the queue before any of them holds the lock, so this task does not
+    // wait for a lock that it holds itself.
     let first = async { mutex.lock().await.map(drop) };
     let mut third = pin!(mutex.lock());
     let ((), second) = tokio::select! {

@@ -21,7 +21,8 @@ struct Driver {
 
 pub(super) fn run(way: &str) {
     let orders = read_orders();
-    // It cannot connect lazily, and a short timeout may pass on a busy machine.
+    // A blocking clerk cannot connect lazily, and a short timeout may expire on a busy machine, so
+    // the driver retries until it is connected.
     let clerk = std::iter::repeat_with(|| Clerk::connect_with(builder())).find_map(Result::ok);
     let mut driver = Driver {
         clerk: clerk.expect("it tries until it is connected"),

@@ -82,7 +82,7 @@ fn builder() -> ClerkBuilder {
 }
 
 fn say(report: &Report) {
-    // An error means that the cell has ended.
+    // The write fails only if the cell has ended.
     let _ = writeln!(io::stdout(), "{}", report.to_string().replace('\n', " "));
 }
 

@@ -63,7 +63,7 @@ async fn work() -> io::Result<()> {
         variable("LOCK_TOKEN").and_then(|it| it.parse().ok()),
     ))
     .await?;
-    // For a parent that waits until the work has begun.
+    // The empty line tells the parent in `in_background` that the work has begun.
     println!();
     let mut is_told = false;
     loop {

@@ -71,7 +71,8 @@ async fn attempt(
         token = client.acquire(limit, launcher) => token?,
         _ = link.order() => return Ok(Report::Cancelled),
     };
-    // The lease counts from a request, and that of the grant may be old.
+    // The lease counts from when a request was sent, and the request that was granted may be old. A
+    // renewal gives the lease a recent start.
     let renewed = client.renew(token, Instant::now() + launcher.lease).await?;
     link.say(Report::parse(&format!("held {token}")));
     let order = tokio::select! {
@@ -135,7 +136,7 @@ impl Client {
                 Some((409, _)) if limit.is_some() => return Err(Report::Busy),
                 Some((409, _)) => answered = Instant::now(),
                 Some((_, error)) => return Err(Report::Failed(error.to_string())),
-                // No retry mends a refused certificate.
+                // A retry cannot succeed after a certificate was rejected.
                 None if self.failure.contains("Certificate") => {
                     return Err(Report::Failed(self.failure.clone()));
                 }

@@ -143,7 +143,8 @@ impl Process {
             _ => panic!("a program cannot be told `{order}`"),
         };
         self.is_terminated |= signal == Signal::TERM;
-        // Once the leader is reaped, it has no id, as that may be another group's by then.
+        // Once the group leader has been reaped, `id` returns `None`, because its process id may
+        // belong to another process group by then.
         if let Some(group) = self
             .child
             .id()

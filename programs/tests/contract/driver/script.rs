@@ -34,7 +34,7 @@ pub(super) async fn attempt(
     let listener = install(launcher)?;
     let mut command = launcher.command(shell);
     command.args(["-c", script]).env(ROLE, WORK);
-    // In whole seconds, which every way takes.
+    // The limit is rounded up to whole seconds, which every way of locking accepts.
     command.envs(limit.map(|it| ("CONTRACT_WAIT", it.as_millis().div_ceil(1_000).to_string())));
     let mut process = launcher.spawn(&mut command)?;
     let mut work = Work::default();
@@ -61,7 +61,8 @@ pub(super) async fn attempt(
                 has_begun = true;
             }
             report = work.report() => match report {
-                // Only work that the table has signalled is slow to stop.
+                // The work delays its exit only if the test itself has sent SIGTERM. Otherwise the
+                // work is told to stop at once.
                 Report::Running if !process.is_terminated => work.tell(Order::Release).await,
                 report => link.say(report),
             },
@@ -86,16 +87,17 @@ fn install(launcher: &Launcher) -> Verdict<UnixListener> {
     Ok(UnixListener::bind(socket)?)
 }
 
-/// What the exit code of `lockc`, or of a script around it, tells its caller.
+/// Translates the exit code of `lockc`, or of a script around it, into a report.
 pub(super) fn report_of(status: ExitStatus, has_begun: bool, launcher: &Launcher) -> Report {
     let why = || format!("{status}: {}", launcher.stderr());
     match (status.code(), has_begun) {
         (Some(0), true) => Report::Released,
         (Some(1 | 75), true) => Report::Lost,
-        // `lock.sh` keeps the status of a command that its signals have ended.
+        // After a loss, `lock.sh` ends its command by a signal, and exits with the command's
+        // status.
         (Some(128..), true) if launcher.stderr().contains("the lock was lost") => Report::Lost,
         (Some(69), _) => Report::Unavailable(why()),
-        // `lock.sh` has one code for all its failures.
+        // `lock.sh` exits with 1 for all its own failures, so only stderr tells them apart.
         (Some(1), false) => match launcher.stderr().rsplit_once("lock.sh: ") {
             Some((_, why)) if why.starts_with("no server") => Report::Unavailable(why.to_owned()),
             Some((_, why)) if !why.contains("\"held\"") => Report::Failed(why.to_owned()),
@@ -120,7 +122,7 @@ impl Work {
 
     async fn tell(&mut self, order: Order) {
         if let Some(lines) = &mut self.0 {
-            // An error means that it has exited, which the next read tells.
+            // The write fails if the work has exited, which the next read detects.
             let _ = lines
                 .get_mut()
                 .write_all(format!("{order}\n").as_bytes())

@@ -59,7 +59,8 @@ pub(super) fn all() -> Vec<Situation> {
 
 async fn short_cut_holder(scene: &mut Scene<'_>) -> Verdict {
     scene.hold().await?;
-    // The cut covers the first renewal of every way: after a sixth to a third of a lease.
+    // The partition covers the first renewal of every way of locking, which comes after a sixth to
+    // a third of the lease.
     let cut = async {
         sleep(ROOMY_LEASE / 8).await;
         scene.network(Proxy::cut);

@@ -94,7 +94,7 @@ async fn holder_gives_up(scene: &mut Scene<'_>, order: Order) -> Verdict {
 
 async fn cancelled_holder(scene: &mut Scene<'_>) -> Verdict {
     holder_gives_up(scene, Order::Cancel).await?;
-    // Work that could not be stopped has ended normally.
+    // Work that could not be cancelled has ended normally, and may have left a job's record.
     scene.break_all().await?;
     takes_it_again(scene).await
 }
@@ -113,7 +113,7 @@ async fn cancelled_releaser(scene: &mut Scene<'_>) -> Verdict {
     scene.driver.tell(Order::Release);
     sleep(MOMENT).await;
     scene.driver.tell(Order::Cancel);
-    // A way may have left its release to the background, and said `released` already.
+    // A way of locking may release in the background, and so may have reported `released` already.
     let report = scene.driver.report().await?;
     let is_true = matches!(
         report,
@@ -188,11 +188,11 @@ async fn killed_holder(scene: &mut Scene<'_>) -> Verdict {
     scene.has_no_record().await
 }
 
-/// A break is exempt from the order of holders, but the work must still stop.
+/// After a break, the next holder need not wait for the work to stop, but the work must still stop.
 async fn broken_subgroup(scene: &mut Scene<'_>) -> Verdict {
     scene.hold().await?;
     scene.break_all().await?;
-    // A script's report comes only when its work has exited too.
+    // A script's driver reports only after the work has exited too.
     scene
         .driver
         .reports_within(SHORT_LEASE / 2, scene.control)
@@ -221,7 +221,7 @@ async fn background(scene: &mut Scene<'_>) -> Verdict {
     let notice = stderr
         .lines()
         .find_map(|it| it.split_once("terminated processes that outlived the command"));
-    // Only Linux names the processes. The child runs this program.
+    // `lockc` names the processes only on Linux. The child runs this test program, `contract`.
     let names_child = |names: &str| names.contains("contract") || !cfg!(target_os = "linux");
     ensure!(
         notice.is_some_and(|(_, names)| names_child(names)),

@@ -48,7 +48,7 @@ async fn wait(mut lockc: Child, request: &Request) -> ExitStatus {
         _ = lockc.wait() => {}
         () = after(request.cancel_ms) => {}
     }
-    // A child has an id only until it is reaped.
+    // `id` returns `None` once the child has been reaped, so only a cancelled `lockc` is signalled.
     if let Some(pid) = lockc.id().and_then(|it| Pid::from_raw(it.cast_signed())) {
         kill_process(pid, Signal::TERM).expect("it is our child");
     }

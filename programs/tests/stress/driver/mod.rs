@@ -36,7 +36,7 @@ fn block_on(runtime: &mut Builder, main: impl Future<Output = ()>) {
     LocalSet::new().block_on(&runtime, main);
 }
 
-/// Runs each request in a task. All are on this thread, so that they have an order.
+/// Runs each request in a task. All tasks run on this thread, so that the requests have an order.
 async fn serve<F: Future<Output = Outcome> + 'static>(attempt: impl Fn(Request) -> F) {
     let mut lines = BufReader::new(stdin()).lines();
     while let Ok(Some(line)) = lines.next_line().await {
@@ -55,7 +55,7 @@ async fn serve<F: Future<Output = Outcome> + 'static>(attempt: impl Fn(Request) 
             });
         }
     }
-    // The test has gone, and neither a blocked thread nor a `lockc` may outlive it.
+    // The test has closed stdin, and neither a blocked thread nor a `lockc` may outlive the test.
     kill_current_process_group(Signal::KILL).expect("a process may kill its own group");
 }
 
@@ -66,7 +66,8 @@ fn report(id: usize, event: Event) {
         event,
     };
     let line = serde_json::to_string(&report).expect("a report is plain data") + "\n";
-    // One write, as commands share the pipe. An error means that the run has ended.
+    // The line goes out in one write, because the commands share the pipe. The write fails if the
+    // run has ended.
     let _ = io::stdout().write_all(line.as_bytes());
 }
 

@@ -162,7 +162,7 @@ fn hold_blocking(it: &Request) -> Attempted {
         clerk
     } else {
         let connected = blocking::Clerk::connect_with(builder());
-        // The time limit of the request does not cover connecting.
+        // The request's time limit does not cover connecting, so its start is reported again.
         report(it.id, Event::Asked);
         let clerk = connected.map_err(|error| Outcome::Unavailable(error.to_string()))?;
         CLERK.get_or_init(|| clerk)

@@ -10,12 +10,13 @@ use crate::protocol::{Conduct, LEASE, Outcome, Time};
 /// How long something may take that is promised "at once".
 const PROMPTLY: Duration = Duration::from_secs(4);
 
-/// The time that work gets to stop after `at_most`. That of `lockc` is the longest.
+/// The time that work gets to stop after `at_most`. `lockc` has the longest such grace period.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// A healthy holder loses nothing, whatever else its program asks for.
+/// A healthy holder never loses its lock, whatever other requests its program makes.
 pub(super) fn kept(history: &History, it: &Attempt) -> Option<Finding> {
-    // A command gets the same signal for a loss as when its `lockc` is cancelled or killed.
+    // A command's signal does not prove a loss: the command gets the same signal when its `lockc`
+    // is cancelled or killed.
     let has_lost = it.is_lost() || (it.was_told && !it.is_command());
     if !has_lost || history.first_break(it).is_some() {
         return None;
@@ -75,10 +76,11 @@ fn check_freed(history: &History, it: &Attempt, listed: Time) -> Option<Finding>
         it.ended?
     };
     let span = Span::new(due, listed);
-    // It is enough that the client had one good opportunity.
+    // One undisturbed period is enough for a client to release its lock, so only the last period
+    // before the listing can exempt the client.
     let last = Span::new(listed, listed).and_before(PROMPTLY);
     let is_exempt = it.outcome == Some(Outcome::Killed)
-        // A release that has failed for good leaves the lock to its lease.
+        // After a release has failed permanently, the lock stays held until its lease expires.
         || history.is_disturbed(it.client, last.and_before(LEASE))
         || (!hangs && history.is_unresponsive(it.client, last));
     (span.length() > PROMPTLY && !is_exempt).then(|| {

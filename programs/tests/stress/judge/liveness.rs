@@ -13,13 +13,15 @@ const OVERRUN: Duration = Duration::from_secs(5);
 /// Half of a smaller count says nothing about a rate.
 const MIN_BASELINE: usize = 6;
 
-/// If the control needs longer for a cycle, the machine sets the rates, and not the client.
+/// If the control needs longer for a cycle, the rates are limited by the machine, not by the
+/// client.
 const MAX_MEAN_CYCLE: Duration = Duration::from_millis(50);
 
 /// A wait ends soon after its time limit, whatever the servers and the network do.
 pub(super) fn on_time(history: &History, it: &Attempt) -> Option<Finding> {
     let limit = Duration::from_millis(it.request.wait_ms?);
-    // A command can be granted its lock, and be ended before it reports anything.
+    // Only a refusal counts as the end of a wait without work, because a command can be granted its
+    // lock and be terminated before it reports anything.
     let was_refused = matches!(
         it.outcome,
         Some(Outcome::Busy | Outcome::Skipped | Outcome::Unavailable(_))
@@ -36,11 +38,12 @@ pub(super) fn on_time(history: &History, it: &Attempt) -> Option<Finding> {
 /// Whether the request has waited for something that its time limit does not cover.
 fn is_exception(history: &History, it: &Attempt, span: Span) -> bool {
     match it.client.language {
-        // Resuming a ticket is a second call.
+        // Resuming a ticket is a second call, which the time limit does not cover.
         _ if it.request.way == Way::Ticket => true,
         // `--wait` limits only the time in the queue, and each call has its own `--timeout`.
         Language::Lockc => history.is_disturbed(it.client, span),
-        // `timeout=0` limits only silence, and servers with slow disks still answer reads.
+        // `timeout=0` expires only if the servers are silent, and servers with slow disks still
+        // answer reads.
         Language::Python => it.request.wait_ms == Some(0) && history.has(Effect::Degraded, span),
         Language::Rust | Language::Node => false,
     }

@@ -79,7 +79,8 @@ pub(super) fn once(history: &History) -> Vec<Finding> {
                     &[it],
                 ));
             }
-            // Work that was never assured of its lock may have been granted it long before.
+            // Work that was never assured of its lock is skipped, because its grant may have come
+            // long before the work began.
             let next = candidates[index + 1..].iter().find(|it| it.held.is_some());
             findings.extend(next.and_then(|next| check_repetition(history, it, next)));
         }
@@ -95,7 +96,7 @@ fn check_repetition(history: &History, first: &Attempt, second: &Attempt) -> Opt
         && !first.is_lost()
         && first.outcome != Some(Outcome::Killed)
         && !history.has(Effect::Suspended(first.client), span)
-// The limit may have ended just after the work's last check.
+// An `at_most` limit may have expired just after the work last checked its lock.
 && first.request.at_most_ms.is_none()
 && health != Health::Exempt;
     let is_exempt = history.has(Effect::StateLost, span.and_before(LEASE))
@@ -115,7 +116,7 @@ pub(super) fn in_order(history: &History) -> Vec<Finding> {
     let queues = grouped(history, |it| {
         let way = it.request.way;
         let has_order = way.is_plain() && !it.is_command() && it.held.is_some();
-        // A mutex has a queue of its own.
+        // A mutex has a local queue of its own, so its requests are ordered separately.
         has_order.then_some((it.client.index, &it.request.names, way.is_mutex()))
     });
     let check = |first, second| check_order(history, first, second);
@@ -129,7 +130,7 @@ fn check_order(history: &History, first: &Attempt, second: &Attempt) -> Option<F
     if first.asked <= second.asked || history.first_break(second).is_some() {
         return None;
     }
-    // A request that has to be repeated loses its place.
+    // A request that has to be retried loses its place in the order.
     let span = Span::new(second.asked, first.began?).and_before(LEASE);
     let is_exempt = history.is_disturbed(first.client, span);
     let finding = Finding::new(

@@ -76,7 +76,7 @@ async fn every_metric_is_documented_and_the_other_way_round() {
     let rows = DOCUMENTATION.lines().filter(|line| line.starts_with("| `"));
     let documented = rows.filter_map(|row| row.split(['`', '{']).nth(1));
     let documented: BTreeSet<_> = documented.filter(|name| name.contains('_')).collect();
-    // These depend on options that are not used here, or on a long log.
+    // These metrics appear only with options that this test does not use, or after a long log.
     let others = [
         "lockd_access_policy_info",
         "lockd_certificate_not_after_timestamp_seconds",
@@ -150,7 +150,8 @@ async fn the_metrics_move_with_what_happens() {
     assert!(rise("lockd_replication_ack_seconds_count") > 0.0);
 
     pair.kill(1);
-    // An idle primary hears from its backup several times a second.
+    // An idle primary hears from its backup several times a second, so only the kill explains 2 s
+    // without contact.
     wait_until_above(&pair, 0, "lockd_peer_last_contact_seconds", 2.0).await;
     let lost = r#"lockd_role_changes_total{reason="lost_backup"}"#;
     let is_counted = async || scrape(&pair, 0).await[lost] > 0.0;
@@ -171,7 +172,7 @@ async fn load_strangers_and_a_failover_show_in_the_metrics() {
     let before = scrape(&pair, 0).await;
     assert!(before[r#"lockd_locks{kind="owned"}"#] > 0.0);
     let age = since_1970() - before["process_start_time_seconds"];
-    // Clocks may be set a little while this runs.
+    // The margin of 1 s allows for an adjustment of the wall clock during the test.
     assert!((-1.0..since_1970() - begun + 1.0).contains(&age), "{age} s");
     let most = getrlimit(Resource::Nofile).maximum;
     let told = before.get("process_max_fds").map(ToString::to_string);
@@ -195,7 +196,7 @@ async fn load_strangers_and_a_failover_show_in_the_metrics() {
         let stranger = UnixStream::connect(pair.path().join("primary")).await;
         strangers.push(stranger.expect("it listens"));
     }
-    // Some others may have gone meanwhile.
+    // The test expects only 10 of the 20 new descriptors, because others may have been closed.
     let more = before["process_open_fds"] + 10.0;
     wait_until_above(&pair, 0, "process_open_fds", more).await;
     for stranger in &mut strangers {
@@ -331,7 +332,7 @@ async fn what_is_wrong_with_files_is_counted() {
 async fn what_each_identity_uses_is_told() {
     let pair = Group::pair();
     let me = rustix::process::getuid();
-    // More identities than have series of their own.
+    // The policy has more identities than can get a time series of their own.
     let others = 1_000_000..1_000_300;
     let others = others.map(|uid| format!("[[identity]]\nname = 'user{uid}'\nuid = [{uid}]\n"));
     let policy = format!(
@@ -407,10 +408,10 @@ async fn lock_all(clerk: &Clerk, prefix: &str, numbers: Range<u32>) {
 async fn a_member_tells_the_size_and_the_age_of_its_snapshot() {
     let mut cluster = Group::cluster();
     cluster.start_all().await;
-    // The disk may be busy for a while.
+    // The timeout is long, because the disk may be busy for a while.
     let builder = Clerk::builder(cluster.servers()).timeout(TIMEOUT);
     let clerk = builder.connect().await.expect("a server answers");
-    // 64 MiB of names, and some more.
+    // In the long run, the names add up to a little more than 64 MiB.
     lock_all(&clerk, &"n".repeat(1_000), 0..rounds(100, 72_000)).await;
     let bytes = "lockd_snapshot_bytes";
     let written = "lockd_snapshot_timestamp_seconds";
@@ -424,7 +425,7 @@ async fn a_member_tells_the_size_and_the_age_of_its_snapshot() {
     }
 }
 
-/// Many names, from a client that has one as well.
+/// Locks many names, from a client that has a name as well.
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn the_number_of_series_does_not_depend_on_what_clients_do() {
@@ -438,12 +439,13 @@ async fn the_number_of_series_does_not_depend_on_what_clients_do() {
     let many = scrape(&pair, 0).await;
     let held = many[r#"lockd_locks{kind="unowned"}"#];
     assert!((held - f64::from(locks)).abs() < 0.5, "{held}");
-    // Some may go: those of a backup that a busy machine has kept from answering.
+    // The test looks only for new series. The series of a backup may disappear if a busy machine
+    // keeps the backup from answering.
     let new = many.keys().filter(|series| !few.contains_key(*series));
     assert_eq!(new.collect::<Vec<_>>(), Vec::<&String>::new());
     let [few, many] = [few, many].map(|series| series["lockd_state_bytes"]);
     assert!(many > few, "{few}, and {many} with many locks");
-    // It need not grow: the system may reclaim some at any time.
+    // The resident memory need not grow, because the kernel may reclaim pages at any time.
     let is_right = async || {
         let told = scrape(&pair, 0).await["process_resident_memory_bytes"] / 1024.0;
         let used = crate::support::memory(pair.process(0), "VmRSS") as f64;

@@ -137,7 +137,8 @@ async fn the_api_top_and_status_say_the_same() {
         let clerk = group.clerk().await;
         clerk.lock("plain").await.expect("it is free");
         let guard = clerk.acquire("jobs/<b>").await.expect("it is free");
-        // Both are in one state, and what changes with time is left out.
+        // The API and `lockc status` describe the same state, apart from the fields that change
+        // with time.
         let settled = |mut status: Value| {
             for server in status["servers"].as_array_mut().expect("servers") {
                 for field in [
@@ -163,7 +164,7 @@ async fn the_api_top_and_status_say_the_same() {
             serde_json::from_slice(&output.stdout).expect("JSON")
         };
         let last = group.size() - 1;
-        // The others learn a moment later what the leader has done.
+        // The other servers learn of the leader's operations a moment later.
         let agree = async || {
             let status = group.json(last, "/api/v1/status").await;
             settled(status) == settled(lockc(&["status", "--json"]))

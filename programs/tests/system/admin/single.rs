@@ -60,15 +60,15 @@ async fn only_requests_that_name_this_machine_get_answers() {
     }
 }
 
-/// It hangs because its service manager reads nothing: telling it that the server is ready is the
-/// last thing before the server runs.
+/// The server hangs because its service manager reads nothing. The readiness notification is the
+/// last step before the server runs.
 #[tokio::test]
 async fn a_server_that_hangs_answers_that_it_does() {
     let testbed = Testbed::on_sockets(&["a", "b"]);
     let socket = testbed.path().join("manager");
     let manager = UnixDatagram::bind(&socket).expect("a socket");
     manager.set_nonblocking(true).expect("a setting");
-    // Each sender may have only so much on its way, so each message has its own.
+    // Each message gets a new socket, because one sender may have only so many bytes in flight.
     let send = || {
         let sender = UnixDatagram::unbound().expect("a socket");
         sender.set_nonblocking(true).expect("a setting");

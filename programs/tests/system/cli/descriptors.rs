@@ -24,8 +24,8 @@ fn start(pair: &mut Testbed, server: usize) {
     pair.spawn(server, lockd);
 }
 
-/// Opens more connections to the second server than it has descriptors: as clients, and without a
-/// preface.
+/// Opens more connections to the second server than it has descriptors: first as clients, then
+/// without sending a preface.
 async fn exhaust(servers: &Servers) -> (Vec<Stream>, Vec<Stream>) {
     let address = servers.address(lockservice::ServerId::B);
     let network = SystemNetwork::default();
@@ -57,8 +57,8 @@ async fn a_backup_without_a_descriptor_to_spare_takes_over_and_is_joined() {
     assert!(clerk.lock("x").await.expect("an answer"));
     let used_up = exhaust(&pair.servers()).await;
 
-    // A primary that is killed frees the backup's descriptors of its connections. One that hangs
-    // does not.
+    // The primary is paused, not killed: a kill would close its connections, and so free
+    // descriptors at the backup.
     pair.process(0).stop();
     pair.logs(1, "took over as primary").await;
     start(&mut pair, 0);

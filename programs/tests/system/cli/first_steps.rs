@@ -24,7 +24,7 @@ async fn the_demo_hands_a_lock_over_after_a_failover_and_leaves_nothing_behind()
     let path = directory.path();
     let mut command = demo();
     command.current_dir(path).env("TMPDIR", path);
-    // Settings for the user's own servers do not apply.
+    // The demo ignores the settings for the user's own servers.
     command.env("LOCK_CONFIG", "absent.toml");
     command.env("LOCK_SERVERS", "unix:a,unix:b");
     let mut demo = Program::start(command);
@@ -52,7 +52,7 @@ async fn an_interrupted_demo_leaves_no_server_behind() {
     let group = demo.pid();
     demo.line().await;
     demo.send(Signal::TERM);
-    // It may have finished before the signal came.
+    // The demo may have finished before the signal arrived.
     assert!(matches!(demo.exited().await.code(), Some(0 | 143)));
     assert_eq!(test_kill_process_group(group), Err(Errno::SRCH));
 }

@@ -216,7 +216,7 @@ fn a_wrong_command_line_is_told_and_exits_with_2() {
         .code(2);
 }
 
-/// A unit file or a shell sets such a variable when its value is missing.
+/// A unit file or a shell sets a variable to the empty string when its value is missing.
 #[test]
 fn an_empty_variable_counts_as_unset() {
     let empty = [
@@ -241,7 +241,7 @@ fn an_empty_variable_counts_as_unset() {
         .chain(tuning)
         .chain(limits.iter().map(|limit| &limit[..]))
         .collect();
-    // An empty value that counted would be reported before the wrong port.
+    // If an empty variable counted as set, its error would be reported before the invalid port.
     for (program, args) in [
         (
             env!("CARGO_BIN_EXE_lockd"),
@@ -522,7 +522,7 @@ async fn a_second_signal_stops_a_server_that_waits_for_its_peer() {
     let backup = place.listening(&[&["backup"], &slow[..]].concat()).await;
     place.lockc(&["lock", "x"]).assert().code(0);
     backup.send(Signal::STOP);
-    // Its answer needs the backup, so it stays in flight.
+    // The reply to this call needs the stopped backup, so the call stays in flight.
     let _waiting = tokio::process::Command::new(env!("CARGO_BIN_EXE_lockc"))
         .args(["--servers", &place.list(), "lock", "y"])
         .stdout(Stdio::null())
@@ -589,7 +589,7 @@ async fn probes_of_the_port_are_not_logged_and_strangers_once_a_minute() {
             .write_all(b"GET / HTTP/1.1\r\n\r\n")
             .expect("it reads");
         let mut answer = String::new();
-        // The server does not read the rest, so the connection ends with a reset.
+        // The server does not read the rest of the request, so the connection ends with a reset.
         let _ = stranger.read_to_string(&mut answer);
         assert!(answer.starts_with("This is a lock server"), "{answer}");
     }
@@ -646,7 +646,8 @@ async fn bench(options: &[&str]) -> Value {
     let place = TestDir::new();
     let _pair = place.listening(&["dev"]).await;
     place.wait_until_whole();
-    // A busy machine may answer few calls in a short time, so it measures again for longer.
+    // A busy machine may answer few calls in a short time, so the test repeats the measurement with
+    // longer durations.
     let durations = ["50ms", "500ms", "5s", "50s"];
     let mut measured = durations
         .into_iter()

@@ -99,7 +99,8 @@ async fn the_group_is_killed_when_the_lock_is_broken() {
 #[tokio::test]
 async fn a_command_never_starts_if_lockc_dies_before_the_watchdog_knows_it() {
     let mut command = Command::new(LOCKC);
-    // Its gate is stdin.
+    // The argument `0` makes stdin the gate, on which the launcher waits before it runs the
+    // command.
     command.arg0("lock-launch").args(["0", "--", "echo", "ran"]);
     let mut launch = Program::start(command);
     launch.close_stdin();

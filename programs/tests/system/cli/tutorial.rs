@@ -3,7 +3,7 @@
 //! Only the addresses are replaced. An `sh` block must print nothing. In a `console` block, each
 //! command follows `$ `, and must print the lines below it.
 
-#![cfg(target_os = "linux")] // for flock(1)
+#![cfg(target_os = "linux")] // The tutorial uses flock(1).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -139,7 +139,8 @@ async fn every_command_of_the_tutorial_prints_what_the_page_shows() {
     });
     let directory = tempfile::tempdir().expect("a directory");
     let mut shell = Shell::start(directory.path(), &ports[0].1.addr().to_string());
-    // If this process is interrupted, the shell's input ends, and `drop` does not run.
+    // If the test process is interrupted, `drop` does not run. The shell's input then ends, and the
+    // trap kills the shell's process group.
     shell.run("trap 'kill -9 0' EXIT").await;
 
     let mut tokens = Tokens::new();

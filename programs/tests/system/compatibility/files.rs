@@ -9,7 +9,7 @@ use super::site::Site;
 fn includes(now: &Value, released: &Value) -> bool {
     match (now, released) {
         (_, Value::Object(fields)) => fields.iter().all(|(key, value)| match key.as_str() {
-            // It counts down while the test runs.
+            // The remaining retention counts down while the test runs.
             "retained_seconds" => now[key].as_u64() > value.as_u64().map(|left| left - 400),
             _ => includes(&now[key], value),
         }),
@@ -48,7 +48,7 @@ async fn a_released_data_directory_keeps_its_locks_sessions_queues_tickets_and_r
 async fn assert_opens_whole(release: Release) {
     let mut site = Site::member(release).await;
     assert_has_released_locks(&site, release).await;
-    // By now this build has appended to the release's log.
+    // By this point, the current build has appended to the log that the release wrote.
     site.restart(&["--config member.toml"]).await;
     let highest = assert_has_released_locks(&site, release).await;
 

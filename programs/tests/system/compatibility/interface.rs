@@ -65,7 +65,8 @@ fn every_released_command_has_its_options_and_variables() {
             assert!(now.contains(option), "`{command}` has lost {option}");
         }
     }
-    // The help does not show this alias, but an unknown option before `--help` is an error.
+    // The help does not list the alias `--record-ttl`. This call still checks the alias, because an
+    // unknown option before `--help` is an error.
     help("lockd primary --record-ttl 1m");
 }
 
@@ -77,7 +78,7 @@ async fn every_released_metric_has_its_type_and_labels() {
         site.lockc("lock a").assert().success();
         metrics += &site.metrics().await;
     }
-    // The released member has no peers.
+    // The member from the release's fixtures has no peers, so the peer metrics need a cluster.
     let mut cluster = Group::cluster();
     cluster.start_all().await;
     wait_until("a member reports its peers", TIMEOUT, async || {

@@ -26,7 +26,7 @@ impl Site {
             fs::write(testbed.path().join(name), text).expect("a file");
         }
         let site = Self { testbed };
-        // Recorded certificates would expire.
+        // The certificates are issued on each run, because recorded ones would expire.
         site.lockc("--servers localhost:1,localhost:2 cert init tls")
             .assert()
             .success();

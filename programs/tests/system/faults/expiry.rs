@@ -87,7 +87,8 @@ async fn only_a_dead_holder_loses_its_lock_while_the_leader_is_paused_again_and_
         let alive = clerk.acquire("other").await.expect("it is free");
         hold(&server, 4 * PAUSE).await;
         wait_until("the dead holder's lock is free", TIMEOUT, async || {
-            // As on a busy server, some timer is due during the pause.
+            // A session with a short lease makes a timer expire during the pause, as on a busy
+            // server.
             open(&server, PAUSE / 5).await;
             group.process(leader).stop();
             sleep(PAUSE).await;

@@ -155,7 +155,7 @@ async fn rejoins_with_its_state(restarted: ServerId, locks: u32) {
     assert_eq!(pair.primary().await, Some(restarted.peer()));
     load.finish(&pair).await;
 
-    // It must have received the whole state.
+    // The restarted server must have received the whole state.
     pair.kill(restarted.peer());
     for number in [0, locks / 2, locks - 1] {
         let name = format!("held/{number}");
@@ -265,7 +265,8 @@ async fn of_two_servers_cut_off_from_each_other_one_yields_when_the_cut_heals_an
     for server in ServerId::BOTH {
         pair.wait_role(server, RoleName::Standalone).await;
     }
-    // This is not tolerated, as the documentation says.
+    // Both servers grant the lock: as documented, a pair does not tolerate a partition between
+    // them.
     assert!(of_a.lock("both").await.expect("an answer"));
     assert!(of_b.lock("both").await.expect("an answer"));
     pair.mend_link();
@@ -360,7 +361,7 @@ async fn hands_over(terminated: ServerId) {
     let mut pair = Pair::start(processes().peer_timeout(peer_timeout)).await;
     let load = Load::start(pair.servers(), 4).await;
     pair.terminate(terminated).await;
-    // New calls, which keep coming, do not delay it.
+    // New calls keep arriving, but do not delay the shutdown.
     let log = pair.log(terminated);
     assert!(
         log.contains("stopped") && !log.contains("unanswered"),

@@ -145,7 +145,7 @@ async fn a_rotation_to_a_file_that_cannot_be_opened_is_reported() {
 #[tokio::test]
 async fn a_full_file_keeps_whole_lines_and_is_continued_when_it_has_room() {
     let mut bed = pair();
-    // The limit also applies to stderr, so these must be the largest files.
+    // The file size limit also applies to stderr, so the two logs must be the largest files.
     let earlier = format!("\"{}\"\n", "x".repeat(100_000));
     for log in LOGS {
         fs::write(bed.path().join(log), &earlier).expect("it is written");
@@ -193,13 +193,13 @@ async fn neither_half_a_line_from_a_crash_nor_a_truncation_spoils_the_next_line(
 async fn lines_that_the_disk_accepts_and_then_fails_to_store_are_counted() {
     let mut bed = pair();
     let disk = compile(&bed, include_str!("matrix/faulty_disk.c"));
-    // Five bytes mean EIO.
+    // The length of the fault file is the errno with which a sync fails, and 5 is EIO.
     fs::write(bed.path().join("fault"), [0; 5]).expect("it is written");
     let lockd = lockd(&bed).env("LD_PRELOAD", disk);
     let clerk = start(&mut bed, lockd).await;
     acquire_and_break(&clerk, "x").await;
     both_report(&bed, "loses lines: Input/output error").await;
-    // Only the sync at the exit reveals the loss of this one.
+    // Only the sync at exit reveals that the line of this second grant is lost.
     acquire_and_break(&clerk, "y").await;
     bed.terminate(0).await;
     assert_eq!(reported(&bed, "history"), 2);
@@ -207,7 +207,7 @@ async fn lines_that_the_disk_accepts_and_then_fails_to_store_are_counted() {
 
 #[tokio::test]
 async fn a_file_that_hangs_is_reported_at_once_and_its_lines_are_counted_at_the_exit() {
-    // With 2 KiB each, these exceed a sixteenth of the memory.
+    // At 2 KiB each, the lines of these grants exceed a sixteenth of `--max-memory`.
     const GRANTS: usize = 1_100;
     let mut bed = pair();
     let [audit, history] = LOGS.map(|log| {

@@ -15,10 +15,12 @@ async fn a_server_stops_without_waiting_for_the_polls_of_its_holders() {
             let clerk = Clerk::builder(only).discovery(false).connect().await;
             let clerk = clerk.expect("answered");
             guards.push(clerk.acquire(server.to_string()).await.expect("granted"));
-            // The poll is sent before this.
+            // The clerk sends its long poll before this call, so the poll is on its way by the
+            // reply.
             clerk.unlock("x").await.expect("answered");
         }
-        // Followers first, as they relay. Then the leader has nobody to hand over to.
+        // The followers stop first, because they relay polls. The leader then has no server to hand
+        // over to.
         let mut reports = group.clerk().await.status().await;
         reports.sort_by_key(|it| it.status.as_ref().expect("it runs").role.leads());
         for server in reports.iter().map(|it| it.server.index()) {

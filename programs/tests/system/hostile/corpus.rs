@@ -13,7 +13,7 @@ fn replay(name: &str, target: fn(&[u8])) {
     paths.sort();
     assert!(paths.len() >= 5, "there is something to replay");
     for path in paths {
-        // If the test fails, the last path that it has printed is the culprit.
+        // If the test fails, the last printed path is the input that caused the failure.
         println!("{}", path.display());
         target(&fs::read(&path).expect("a file"));
     }

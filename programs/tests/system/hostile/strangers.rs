@@ -82,7 +82,7 @@ async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
 /// Waits until the server has closed the connection.
 async fn hung_up(stream: &mut (impl tokio::io::AsyncRead + Unpin)) {
     let mut rest = Vec::new();
-    // A reset also ends the connection.
+    // An error is ignored, because a reset also ends the connection.
     let _ = in_time("the end of a connection", stream.read_to_end(&mut rest)).await;
 }
 
@@ -338,7 +338,7 @@ async fn a_connection_beyond_the_limit_is_told_that_the_server_is_busy() {
         matches!(refused, DialError::Rejected(Rejection::Busy)),
         "{refused}"
     );
-    // The other server is never refused, and relays the calls of its clients.
+    // The limit does not apply to the backup's connection, over which the backup relays calls.
     let clerk = pair.clerk().await;
     assert!(clerk.lock("through the backup").await.expect("an answer"));
     drop(seated);

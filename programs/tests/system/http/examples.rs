@@ -157,7 +157,7 @@ async fn the_examples_get_past_dead_servers_and_proxy_errors() {
     let Some(api) = start(Group::cluster()).await else {
         return;
     };
-    // Bound, but not listening.
+    // The socket is bound but does not listen, so connections to its port are refused.
     let dead = TcpSocket::new_v4().expect("a socket");
     dead.bind(([127, 0, 0, 1], 0).into()).expect("a port");
     let mut urls = vec![format!(
@@ -341,7 +341,7 @@ async fn the_follow_loop_of_the_docs_outlasts_a_leader_that_hangs() {
     }
 }
 
-#[cfg(target_os = "linux")] // for the options of `script`
+#[cfg(target_os = "linux")] // The options of `script` differ on other systems.
 #[tokio::test]
 async fn the_command_of_the_script_can_use_the_terminal() {
     let Some(api) = start(Group::pair()).await else {

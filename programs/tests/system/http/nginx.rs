@@ -58,7 +58,7 @@ async fn every_renewal_through_nginx_is_answered_while_a_server_hangs() {
     let session = api.open(proxy, "lease=1h").await;
     let token = api.acquire(proxy, &session, "name=job").await;
     api.group.signal(0, Signal::STOP);
-    // nginx takes the servers in turn, so one of these begins at the server that hangs.
+    // nginx uses the servers in turn, so one of these renewals goes first to the hung server.
     for _ in 0..api.group.size() {
         let is_renewed = async || {
             let renewal = api.ask(proxy, "POST /v1/sessions/renew", &session, "");

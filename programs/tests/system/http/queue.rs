@@ -107,7 +107,7 @@ async fn a_waiter_whose_server_was_paused_for_the_default_lease_queues_again() {
     let (next, released) = tokio::join!(api.acquire(1, &waiter, "name=job&wait=2m"), pauses);
     assert!(next > token && released == 204);
 
-    // A pause that outlasts the wait ends it like any other.
+    // If the pause outlasts the wait, the request ends with `held`, like any wait that times out.
     let pauses = async {
         api.has_waiters(0, "job", 1).await;
         api.group.signal(1, Signal::STOP);
@@ -129,7 +129,7 @@ async fn who_has_waited_in_vain_is_not_in_the_queue() {
     let (_, lock) = api.ask(0, "GET /v1/lock?name=job", "", "").await;
     assert_eq!(lock["waiters"], 0, "{lock}");
 
-    // Who stops waiting by another request learns of it.
+    // If another request withdraws the session from the queue, the waiting request reports that.
     let waits = api.try_acquire(1, &other, "name=job&wait=60s");
     let leaves = async {
         api.has_waiters(0, "job", 1).await;

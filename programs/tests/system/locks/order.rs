@@ -52,7 +52,7 @@ fn delay(servers: &Replicas, link: Duration) {
         for one in servers.servers().ids() {
             cluster.front(one).delay(direction, FRONT);
             for other in servers.servers().ids().filter(|other| *other != one) {
-                // The proxy for the connections of the one server.
+                // The first proxy carries the connections that `one` opens to `other`.
                 cluster.between(one, other)[0].delay(direction, link);
             }
         }
@@ -124,7 +124,7 @@ async fn take_the_same_order(mut servers: Replicas) {
     let mut seen = Seen::default();
     seen.compare_while(&servers, &load, rounds(20, 200).into())
         .await;
-    // Another server continues the order, and the first one takes it over.
+    // A new leader continues the order of operations, and the restarted server adopts that order.
     let dead = servers.kill_leader().await;
     load.advance(20).await;
     servers.restore(dead).await;
@@ -169,7 +169,7 @@ async fn what_is_answered_is_on_the_backup_in_the_same_state_without_any_waiting
     }
     for round in 0..rounds(25, 500) as usize {
         burst(&clerks, round).await;
-        // Every call is answered, so nothing is in flight: both must be equal now, not soon.
+        // Every call is answered, so nothing is in flight, and both servers must be equal at once.
         let [a, b] = statuses(&pair).await;
         assert_eq!((a.op, a.digest, a.locks), (b.op, b.digest, b.locks));
         assert_eq!(a.acked, Some(a.op));

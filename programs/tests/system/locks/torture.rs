@@ -136,7 +136,7 @@ async fn a_pair_that_lost_its_locks_is_reported_with_the_calls_that_show_it() {
     let mut torture = Torture::start(&pair, &["--duration", "1m", "--locks", "500"]).await;
     let clerk = pair.clerk().await;
     assert!(clerk.lock("of a user").await.expect("an answer"));
-    // This is not tolerated, as the documentation says.
+    // As documented, a pair loses its locks if both servers die.
     for server in ServerId::BOTH {
         pair.kill(server);
     }

@@ -69,12 +69,12 @@ impl Launch {
 
     /// Starts the process, with `dir` as its working directory.
     pub(crate) fn spawn(self, dir: &Path) -> Process {
-        // Each step executes the next, so signals reach the program itself.
+        // Each wrapper calls `exec` on the next, so signals reach the program itself.
         let script = format!(r#"cd "$0" && {}exec env -i "$@""#, self.setup.concat());
         let shell = strings(["sh", "-c", &script, dir.to_str().expect("UTF-8")]).collect();
         let name = self.command.join(" ");
         let words = [self.wrapper, shell, self.variables, self.command].concat();
-        // `Process` keeps the file open, so the name can go.
+        // `Process` keeps the log file open, so the temporary path may be deleted.
         let own_log = NamedTempFile::new().expect("a file");
         let log = self.log.unwrap_or_else(|| own_log.path().to_owned());
         Process::start(name, words[0].as_ref(), &words[1..], log).expect("the process starts")

@@ -71,7 +71,7 @@ impl Load {
             .collect();
         wait_until("answers to each client", TIMEOUT, async || {
             let mut clients = self.clients.iter().zip(&goals);
-            // A client that has failed is reported at the end.
+            // A client that has failed is not awaited here. `end` reports its failure.
             clients.all(|(client, &goal)| client.running.is_finished() || answers(client) >= goal)
         })
         .await;
@@ -93,7 +93,7 @@ impl Load {
         let end = pair.final_state(&history).await;
         invariants::check_all(&history, &end).unwrap_or_else(|violation| panic!("{violation}"));
         for server in ServerId::BOTH {
-            // A backup logs this if its state differs from its primary's.
+            // A backup logs this message if its state differs from its primary's.
             assert!(!pair.log(server).contains("state differs"));
         }
         history

@@ -22,13 +22,13 @@ use lockservice::testkit::Process;
 /// Reports that the current test cannot run here, and why. The standard harness still counts it as
 /// passed, so prefer `#[ignore]` where the reason is known at compile time.
 pub(crate) fn say_skipped(why: impl Display) {
-    // Not `eprintln`, which shows nothing of a test that passes.
+    // The harness captures `eprintln`, and hides its output if the test passes.
     let thread = std::thread::current();
     let test = thread.name().unwrap_or_default();
     let _ = io::stderr().write_all(format!("\ntest {test} ... SKIPPED: {why}\n").as_bytes());
 }
 
-/// Why `unshare` gives no new namespaces with these options, if so.
+/// Returns why `unshare` cannot create namespaces with these options, or `None` if it can.
 pub(crate) fn missing_namespaces(options: &[&str]) -> Option<&'static str> {
     let unshared = Command::new("unshare").args(options).arg("true").output();
     let can_unshare = unshared.is_ok_and(|output| output.status.success());

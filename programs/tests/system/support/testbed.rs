@@ -245,7 +245,7 @@ pub(crate) fn poll(
             return value;
         }
         assert!(start.elapsed() < TIMEOUT, "waiting until {what}: {value}");
-        // Each fetch starts a process, which would otherwise take a whole core.
+        // Each fetch starts a process, so without a pause the loop would use a whole core.
         std::thread::park_timeout((start.elapsed() / 4).min(Duration::from_millis(200)));
     }
 }

@@ -108,7 +108,7 @@ async fn clients_do_what_the_policy_allows_at_every_server() {
         ops,
         stranger,
     } = &clients;
-    // Clients now reach only the backup, which relays to the primary.
+    // From here on, clients reach only the backup, which relays to the primary.
     let nobody = Reserved::tcp().expect("a port");
     pair.addresses[0] = nobody.addr().to_string();
     assert_answered(&pair, billing, &["lock", "billing/a"], 0);
@@ -138,7 +138,8 @@ async fn clients_do_what_the_policy_allows_at_every_server() {
     assert_answered(&pair, billing, &["unlock", "billing/a"], 0);
 }
 
-/// It cannot see that it holds the lock itself, but its environment says so.
+/// The nested `lockc run` may not read who holds the lock, but learns from its environment that its
+/// parent does.
 #[tokio::test]
 async fn a_client_that_may_not_look_does_not_wait_for_itself() {
     let (pair, clients) = start(POLICY).await;
@@ -151,7 +152,7 @@ async fn a_client_that_may_not_look_does_not_wait_for_itself() {
     let (code, _, said) = run(&pair, &clients.billing, &nested);
     assert_eq!(code, Some(2), "{said}");
 
-    // A daemon has the environment of a `lockc run` that has ended.
+    // A daemon may keep the environment of a `lockc run` that has ended, and must not be refused.
     let mut later = pair.lockc(&[]);
     later.args(tls).args(["run", "secret", "--", "true"]);
     later.env("LOCK_NAME", "secret").env("LOCK_SESSION", "1");
@@ -236,7 +237,8 @@ async fn a_policy_is_replaced_while_clients_are_connected() {
     assert_eq!(clerk.lock("billing/b").await, Ok(true));
 
     reload(&POLICY.replace("billing/*", "other/*"), "have changed").await;
-    // A call on the connection that is being closed may have happened. A look changes nothing.
+    // The test polls with a read, because a call on the connection that is being closed may have
+    // been executed.
     let is_closed = async || {
         let look = clerk.show("billing/a").await;
         matches!(look, Err(InspectError::Unavailable(Unavailable::Denied(_))))
@@ -307,7 +309,7 @@ async fn status_reports_that_the_access_policies_differ() {
     assert!(!status.contains(differ), "{status}");
     write(&pair, &POLICY.replace("secret", "public"));
     pair.reload(0, "have changed").await;
-    // The other one looks at the file as well, but only every 10 s.
+    // The other server checks the policy file too, but only every 10 s.
     let status = assert_answered(&pair, &clients.ops, &["status"], 0);
     assert!(status.contains(differ), "{status}");
 }
@@ -459,7 +461,7 @@ async fn an_unwritable_audit_log_blocks_no_request() {
 #[tokio::test]
 async fn observers_and_watchers_see_only_what_the_current_policy_lets_them_look_at() {
     let (pair, clients) = start(POLICY).await;
-    // The backup comes first, and relays.
+    // The backup is listed first, so it relays the calls.
     let servers = format!("{},{}", pair.addresses[1], pair.addresses[0]);
     let clerk = Clerk::builder(servers.parse().expect("a pair")).tls(clients.billing.tls());
     let clerk = clerk.connect().await.expect("it is let in");
@@ -492,6 +494,6 @@ async fn observers_and_watchers_see_only_what_the_current_policy_lets_them_look_
         pair.reload(server, "have changed").await;
     }
     assert!(is_denied(observation.next().await));
-    // `billing/a` is still held. An event of it would come first.
+    // `billing/a` is still held. If the watch reported an event for that lock, it would come first.
     assert_eq!(next().await, "secret locked");
 }

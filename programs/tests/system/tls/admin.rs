@@ -84,7 +84,7 @@ async fn a_load_balancer_without_a_certificate_gets_the_health_checks_and_nothin
     for tls in [None, Some(anonymous)] {
         for (path, status) in [
             ("/livez", "200"),
-            ("/readyz", "503"), // it waits for its peer
+            ("/readyz", "503"), // The server waits for its peer.
             ("/", "403"),
             ("/whole", "403"),
             ("/metrics", "403"),

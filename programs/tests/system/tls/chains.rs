@@ -60,7 +60,8 @@ fn an_unusable_chain_is_refused_by_the_check_and_at_the_start_of_either_engine()
             let mut lockd = Command::new(env!("CARGO_BIN_EXE_lockd"));
             lockd.timeout(TIMEOUT).env_clear().current_dir(pair.path());
             lockd.env("LOCK_SERVERS", pair.addresses.join(","));
-            // A service manager must start it again if the cause passes by itself.
+            // A certificate that is not valid yet becomes valid by itself, so the exit code must
+            // let a service manager restart the server.
             let passes = why == "is not valid before" && command[0] != "check";
             let refused = lockd
                 .args(command)

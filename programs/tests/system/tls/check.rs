@@ -24,7 +24,7 @@ async fn a_check_tells_whether_the_servers_accept_each_other() {
     let mut pair = Pair::new();
     let other = Ca::new(pair.path(), "other");
     let [first, second] = HOSTS.map(|host| pair.ca.server(host));
-    // Its certificate is for the listed address.
+    // The second server listens on another address, but its certificate is for the listed one.
     let detour = pair.addresses[1].replace(HOSTS[1], "127.0.0.3");
     pair.start(1, &second, &["--listen", &detour]).await;
     let policy = pair.path().join("access.toml");

@@ -94,11 +94,11 @@ async fn a_cluster_serves_and_elects_with_certificates() {
         .assert()
         .code(0);
     cluster.lockc_as(&client, &["lock", "x"]).assert().code(0);
-    // One of the others leads, or soon does.
+    // After this kill, one of the other members leads, or soon will.
     cluster.kill(0);
     cluster.lockc_as(&client, &["lock", "x"]).assert().code(1);
 
-    // Two cannot go on when one of them is an impostor.
+    // The two remaining members are no majority if one of them has an untrusted certificate.
     cluster.kill(1);
     let stranger = Ca::new(cluster.path(), "other").server(HOSTS[1]);
     let impostor = stranger.also_trusting(&cluster.ca);
@@ -158,7 +158,7 @@ async fn a_cluster_changes_to_tls_under_torture() {
     let mut tortures = vec![Torture::start(servers, place, None).await];
     for mode in ["allow", "prefer", "require"] {
         if mode == "require" {
-            // Nobody without TLS is left.
+            // The client without TLS ends before the servers require TLS.
             tortures.remove(0).end().await;
         }
         let options = [format!("--tls={mode}")];
@@ -190,7 +190,7 @@ async fn quotas_hold_across_a_change_of_the_leader() {
         .code(0);
     cluster.lockc_as(&app, &["lock", "x"]).assert().code(0);
     cluster.lockc_as(&app, &["lock", "y"]).assert().code(69);
-    // The one that has led from the beginning.
+    // Member 0 has been the leader since the init.
     cluster.kill(0);
     cluster.lockc_as(&app, &["lock", "y"]).assert().code(69);
     cluster.lockc_as(&app, &["unlock", "x"]).assert().code(0);
@@ -212,7 +212,8 @@ async fn a_bootstrap_that_tls_blocks_names_the_error_and_advises_no_init() {
         cluster.start_as(member, identity, &options).await;
     }
     cluster.logs(0, "does not trust").await;
-    // A member without the option starts later, so its advice is due later.
+    // A member without `--bootstrap` starts later. Once that member has advised `members init`, the
+    // same advice from member 0 would be overdue.
     cluster.start(3, &[]).await;
     cluster.logs(3, "members init").await;
     let log = cluster.log(0);

@@ -25,7 +25,7 @@ async fn the_health_check_of_the_image_needs_no_certificate_for_loopback() {
         };
         let role = health(&own, &[]).get_output().stdout.clone();
         assert!(matches!(&*role, b"starting\n" | b"primary\n"), "{host}");
-        // The name is still checked.
+        // The health check still verifies the name in the server's certificate.
         health(&own, &[&listen]).code(69);
         health(&pair.ca.server("other.test"), &[]).code(69);
     }
@@ -52,7 +52,7 @@ async fn the_health_check_needs_no_resolver_and_falls_back_to_the_advertised_add
         (&own, String::new(), at("localhost"), 1),
         (&own, elsewhere.clone(), at("localhost"), 1),
         (&client, at("0.0.0.0"), at("localhost"), 1),
-        // The server that listens there is not the advertised one, which is down.
+        // The server at the listen address is not the advertised server, which is down.
         (&own, at("0.0.0.0"), other_port.addr().to_string(), 69),
         (&own, elsewhere.clone(), elsewhere, 69),
     ] {

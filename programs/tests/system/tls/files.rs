@@ -62,7 +62,7 @@ fn a_token_has_the_same_hash_in_every_encoding() {
 fn a_version_1_certificate_is_named_as_such() {
     let pair = Pair::new();
     let server = pair.ca.server(HOSTS[0]);
-    // Recent tools refuse to issue one.
+    // The test patches the version field, because recent tools refuse to issue such a certificate.
     let mut cert = der(&text(&server.cert));
     let version = cert.windows(5).position(|it| it == [0xa0, 3, 2, 1, 2]);
     cert[version.expect("version 3") + 4] = 0;

@@ -102,7 +102,7 @@ async fn a_certificate_of_lockc_is_revoked() {
     pair.lockc(&["cert", "revoke", &dir, "damaged"])
         .assert()
         .code(1);
-    // It was moved to its client.
+    // The key of this certificate is gone, as if it had been moved to its client.
     cert(&pair, &["client", &dir, "moved"]);
     fs::remove_file(identity("moved").key).expect("it is there");
     let again = pair.lockc(&["cert", "client", &dir, "moved"]).output();

@@ -30,7 +30,7 @@ async fn thousands_of_handshakes_cause_no_failover() {
     let tls = client.tls();
     let network = tls.over(Arc::new(SystemNetwork::default()));
     let primary: Addr = pair.addresses[0].parse().expect("an address");
-    // One that takes too long is ended, and tries again.
+    // A handshake that takes too long is aborted, and its client tries again.
     let connect = async |_| while dial(&*network, &primary, Purpose::Client).await.is_err() {};
     let clients = stream::iter(0..edition::rounds(150, 10_000)).map(connect);
     clients.buffer_unordered(AT_ONCE).for_each(ready).await;

@@ -133,7 +133,7 @@ async fn a_running_server_takes_a_renewed_certificate_with_all_its_names() {
     let server = made.identity(HOSTS[0]);
     let client = made.identity("client");
 
-    // The same CA and key, with a day left.
+    // The server starts with a certificate that has the same CA and key, but expires in a day.
     let key = |identity: &Identity| KeyPair::from_pem(&text(&identity.key)).expect("a key");
     let ca_key = key(&made.identity("ca"));
     let mut ca = CertificateParams::default();
@@ -186,7 +186,7 @@ async fn revoking_a_certificate_revokes_those_that_it_superseded() {
     made.run(&pair, "revoke", "client");
     made.refuses(&pair, "renew", "first", "was revoked");
 
-    // The key has been moved to its client.
+    // The key of the next certificate is gone, as if it had been moved to its client.
     made.run(&pair, "client", "client");
     let moved = made.copy("client", "moved");
     fs::remove_file(made.identity("client").key).expect("it is there");
@@ -225,7 +225,7 @@ fn a_ca_that_expires_before_the_new_certificate_causes_a_warning() {
     let made = Directory::new(&pair, "made");
     let ca = made.identity("ca");
     let key = KeyPair::from_pem(&text(&ca.key)).expect("a key");
-    // During a rotation, the file has the next CA too.
+    // During a CA rotation, `ca.pem` contains the next CA too.
     let next = text(&Directory::new(&pair, "next").identity("ca").cert);
     for (days_left, warning) in [
         (-1, "ca.pem expired at"),

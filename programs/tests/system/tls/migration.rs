@@ -57,7 +57,7 @@ async fn certificates_and_their_ca_are_replaced_under_torture() {
         torture.is_served().await;
     };
 
-    // They take the place of the old ones.
+    // The new certificates overwrite the files of the old ones.
     let servers = HOSTS.map(|host| pair.ca.server(host));
     pair.ca.client("app");
     reload().await;

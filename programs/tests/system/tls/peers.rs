@@ -10,8 +10,8 @@ use rcgen::ExtendedKeyUsagePurpose::ClientAuth;
 use super::certificates::{Ca, Identity, san};
 use super::pair::{HOSTS, Pair};
 
-/// Expects that a pair is none while its second server has the certificate `wrong`: nobody knows
-/// anything about the other then, so nobody serves.
+/// Expects that no pair forms while the second server has the certificate `wrong`. Neither server
+/// then knows the state of the other, so neither serves.
 ///
 /// `clients`: the CA of the clients, if it is not that of the servers.
 async fn assert_no_pair(mut pair: Pair, wrong: Identity, clients: Option<&Ca>) {
@@ -20,7 +20,8 @@ async fn assert_no_pair(mut pair: Pair, wrong: Identity, clients: Option<&Ca>) {
     let client = clients.client("app").trusting(&pair.ca);
     let servers = HOSTS.map(|host| pair.ca.server(host).trusting(clients));
     pair.start(0, &servers[0], &[&peer_ca]).await;
-    // `lockd` would refuse to start with some of them.
+    // The impostor runs in this process, because `lockd` would refuse to start with some of the
+    // wrong certificates.
     let addresses = pair.addresses.join(",").parse().expect("a pair");
     let impostor = Server::builder(addresses, ServerId::B)
         .tls(wrong.tls())

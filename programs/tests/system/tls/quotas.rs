@@ -76,14 +76,15 @@ fn exceeded(result: Result<bool, CallError>) -> Option<Quota> {
 #[tokio::test]
 async fn quotas_hold_across_a_failover() {
     let (mut pair, [noisy, quiet]) = start("locks = 2\nsessions = 3").await;
-    // The second has two sessions: one of them owns locks.
+    // The second clerk will have two sessions, one of which owns locks.
     let clerks = [clerk(&pair, &noisy).await, clerk(&pair, &noisy).await];
     let [one, other] = &clerks;
     assert_eq!(one.lock("a").await, Ok(true));
     assert_eq!(other.lock("a").await, Ok(false));
     let guard = other.acquire("b").await.expect("it is free");
     for _ in ["at the first primary", "at the second"] {
-        // This first: it is retried if it reaches a server just as that one stops.
+        // This call comes first, because it is retried if it reaches a server that is just
+        // stopping.
         assert_eq!(one.lock("a").await, Ok(false));
         let quota = exceeded(one.lock("c").await).map(|it| it.to_string());
         let expected = "held and awaited locks of this identity, whose quota is 2";

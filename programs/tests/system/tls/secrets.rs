@@ -20,7 +20,7 @@ async fn no_secret_is_in_arguments_logs_or_core_dumps() {
     let hash = String::from_utf8(hash.expect("lockc runs").stdout).expect("text");
     let text = format!("[[identity]]\nname = 'ci'\n{hash}roles = ['ci']\n[role.ci]\nci = ['lock']");
     fs::write(&policy, text).expect("a file");
-    // A server that logs everything, where a crash would dump its core.
+    // The server logs everything, and its resource limit would allow a core dump.
     let server = pair
         .lockd(0)
         .args(identity.options())

@@ -46,7 +46,7 @@ async fn a_client_is_known_by_its_access_token() {
     lockc(&pair, "unknown", &["lock", "ci/b"]).assert().code(77);
     let whoami = lockc(&pair, "unknown", &["whoami"]).assert().code(1);
     whoami.stdout("nobody: the access policy does not know this client\n");
-    // It is no administrator, and no server.
+    // The client is neither an administrator nor a server.
     lockc(&pair, "known", &["members", "list"])
         .assert()
         .code(77);

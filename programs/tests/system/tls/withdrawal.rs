@@ -80,7 +80,7 @@ impl Site {
             "--access=access.toml",
             &format!("--tls-crl={}", ca.revoke(SERIAL + 1).display()),
             &format!("--http={}", http.addr()),
-            // On loopback it would ask for no certificate.
+            // On loopback, the admin listener would not ask for a certificate.
             &format!("--admin={}", admin.addr()).replace(HOSTS[0], "0.0.0.0"),
         ];
         pair.start(0, &server, &options).await;
@@ -162,12 +162,12 @@ struct Http {
 impl Http {
     async fn send(&mut self, line: &str) {
         let request = format!("{line} HTTP/1.1\r\nHost: localhost\r\n{}\r\n", self.token);
-        // The server may have closed the connection, which `status` finds.
+        // The server may have closed the connection, which `status` detects.
         let _ = self.stream.write_all(request.as_bytes()).await;
         let _ = self.stream.flush().await;
     }
 
-    /// Reads a response, and returns its status. None if the connection is closed.
+    /// Reads a response, and returns its status, or `None` if the connection is closed.
     async fn status(&mut self) -> Option<u16> {
         let response = async {
             let mut head = String::new();
@@ -203,7 +203,7 @@ async fn assert_http_ends(withdrawal: Withdrawal, has_token: bool) {
     let mut waiting = site.connect(&site.http, has_token).await;
     assert_eq!(idle.ask(&acquire("held")).await, Some(200), "{case:?}");
     waiting.send(&acquire("held")).await;
-    // The server reads this one now, and would execute it later.
+    // The server reads this pipelined request at once, but would execute it only later.
     waiting.send(&acquire("pipelined")).await;
     let has_waiters = |count: u8| {
         let shown = site.judge(&["show", "--json", "held"]);
@@ -283,7 +283,7 @@ async fn a_request_that_follows_a_late_preface_is_not_executed() {
     let site = Site::start(Withdrawal::Revocation).await;
     let (network, address) = site.network();
     let mut stream = network.connect(&address).await.expect("a handshake");
-    // By the end of this, the server has verified the first connection too.
+    // Once this second connection is established, the server has verified the first one too.
     assert_eq!(site.pair.connect(&site.app), Ok(()));
     site.withdraw().await;
     let preface = include_str!("../compatibility/0.3.0/preface.txt").trim();

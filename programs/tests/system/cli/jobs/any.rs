@@ -12,7 +12,7 @@ use crate::support::group::TIMEOUT;
 
 const TURNS: u32 = 4;
 
-/// No worker pauses or stops before all have had their turns, so one that starved would be noticed.
+/// No worker pauses or stops before all have had their turns, so the test notices a starved worker.
 #[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn eight_workers_share_the_three_slots_of_the_recipe_through_a_killed_leader() {

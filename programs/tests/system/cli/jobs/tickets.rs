@@ -46,7 +46,7 @@ async fn an_acquire_that_is_refused_interrupted_or_unheard_leaves_nothing() {
         let unread = group.script("lockc acquire job | true").await;
         unread.expect(0, "cannot write the ticket");
 
-        // Its servers hang for longer than a clerk usually waits at its exit.
+        // The waiter's servers hang for longer than a clerk usually waits for them at exit.
         let mut waiter = group.start_script("exec lockc acquire job --lease 1h");
         group.has_waiters("job", 1).await;
         let signal_all = |signal| (0..group.size()).for_each(|it| group.signal(it, signal));
@@ -131,7 +131,7 @@ async fn a_ticket_and_the_secret_of_an_http_acquire_are_valid_as_each_other() {
         let left = guard.safe_until() - Instant::now();
         assert_eq!(left.as_secs().div_ceil(300), 4, "{left:?}");
 
-        // As an older server issues it: with random bits in place of the lease.
+        // An older server issues a ticket with random bits in place of the lease.
         let mut old = guard.detach().to_string();
         old.replace_range(8..16, "0fff4fff");
         let guard = clerk.resume_ticket(&old.parse().expect("a ticket")).await;

@@ -138,7 +138,7 @@ async fn a_candidate_whose_session_took_most_of_its_lease_to_open_still_leads() 
     let proxies = proxies_to(fixture.pair.servers()).await;
     proxies.iter().for_each(Proxy::blackhole);
     let mut candidate = behind(&proxies, "a");
-    // It has begun to open the session with a lease now.
+    // By the time of this message, the candidate has begun to open its session with a lease.
     assert!(candidate.complaint().await.contains("still trying"));
     sleep(Duration::from_millis(4_200)).await;
     proxies.iter().for_each(Proxy::pass);
@@ -150,8 +150,8 @@ async fn a_candidate_whose_session_took_most_of_its_lease_to_open_still_leads() 
 #[tokio::test]
 async fn a_leader_with_a_short_lease_outlives_a_primary_that_is_asked_to_end() {
     let mut fixture = Fixture::new().await;
-    // So all clients call the backup, which relays polls to the primary. The primary may hold the
-    // next candidate's poll for a minute.
+    // The cut makes all clients call the backup, which relays their polls to the primary. The
+    // primary may hold the next candidate's poll for a minute.
     fixture.pair.cut_client(ServerId::A);
     let mut leader = fixture.start("elect boss --lease 2s");
     let token = elected(&mut leader).await;
@@ -208,7 +208,8 @@ async fn outlast<G>(
         "{notice}"
     );
     assert_eq!(leader.ended().await.code, Some(75));
-    // Their sessions have ended. The outage also outlasts their timeout after that.
+    // The candidates' sessions have ended by this point. The outage then also outlasts the
+    // candidates' call timeout.
     sleep(Duration::from_secs(2)).await;
     servers.ids().for_each(|server| run(group, server));
     assert!(elected(&mut early).await > token);

@@ -35,7 +35,7 @@ async fn a_shell_owns_what_it_acquires_until_it_releases_it() {
         (ended.code, ended.stdout.as_str(), ended.stderr.as_str()),
         (Some(0), "", "")
     );
-    // It released the rest when it ended, and did not leave it to the lease.
+    // The shell has released its remaining locks at exit, without waiting for the lease to expire.
     assert!(
         clerk
             .try_acquire("my job")
@@ -174,7 +174,7 @@ async fn a_shell_tells_that_a_lock_was_lost_when_it_is_released_and_can_have_it_
         shell.answer(&format!("break a {again} a test")).await,
         "true"
     );
-    // The same without a release of the lost lock.
+    // The shell can also acquire the lock again without releasing the lost grant first.
     let third: u64 = shell.answer("try a").await.parse().expect("a token");
     assert!(third > again);
     assert_eq!(shell.answer("release a").await, "true");
@@ -249,7 +249,7 @@ async fn a_shell_watches_each_prefix_from_where_it_was_asked_last() {
         shell.answer("watch a 1").await,
         r#"[{"event":"locked","name":"a 1"}]"#
     );
-    // The lock changes before the shell is asked, and then while it waits.
+    // One lock changes before the `watch` command, and another while a `watch` command waits.
     assert!(clerk.unlock("b").await.expect("an answer"));
     assert_eq!(events(&mut shell, "watch").await, [event("unlocked", "b")]);
     shell.tell("watch a\nlock b").await;

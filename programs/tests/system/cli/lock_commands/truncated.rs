@@ -8,7 +8,7 @@ use crate::support::group::Group;
 
 #[tokio::test]
 async fn why_does_not_rule_out_a_cycle_that_it_cannot_see() {
-    // A reply ends at a number of entries, or at a size.
+    // A reply is truncated at a number of entries (first case), or at a size (second case).
     for (session_name, readers) in [(String::new(), 260), ("x".repeat(256), 120)] {
         let fixture = Fixture::new().await;
         let crowd = Clerk::builder(fixture.pair.servers().clone()).name(session_name);

@@ -54,7 +54,7 @@ impl Output {
     pub(crate) fn new(fault: Fault) -> Self {
         let (reader, mut writer) = pipe().expect("a pipe");
         match fault {
-            // The shell that starts the program closes it.
+            // The shell that starts the program closes this descriptor.
             Fault::Closed => Self {
                 stdio: Stdio::null(),
                 reader: None,
@@ -95,7 +95,7 @@ pub(crate) struct Faulty {
 }
 
 impl Faulty {
-    /// Starts `program` with the fault, and the other output as `other`.
+    /// Starts `program` with the fault on one output, and with `other` as its other output.
     pub(crate) fn start(
         program: &str,
         args: &[&str],
@@ -103,7 +103,8 @@ impl Faulty {
         (which, fault): (Which, Fault),
         other: Stdio,
     ) -> Self {
-        // A child inherits an ignored SIGHUP, as under nohup(1), but not a handler.
+        // A child inherits an ignored SIGHUP, as under nohup(1), but not a handler. Installing a
+        // handler here therefore gives the child the default action.
         drop(signal(SignalKind::hangup()).expect("a handler"));
         let script = match (fault, which) {
             (Fault::Closed, Which::Stdout) => "exec \"$0\" \"$@\" >&-",

@@ -143,7 +143,7 @@ async fn a_watch_that_cannot_write_still_heeds_signals() {
 async fn a_watch_that_cannot_complain_goes_on() {
     let mut fixture = Fixture::new().await;
     for fault in [Blocked, Full, ReaderGone] {
-        // A new one, as the session of the last round is lost with the servers.
+        // Each round needs a new clerk, because the last round's session was lost with the servers.
         let holder = fixture.pair.clerk().await;
         assert!(holder.lock("x").await.expect("an answer"));
         let mut watch = fixture.start("--timeout 2s watch --every 10ms", Stderr, fault);
@@ -160,7 +160,7 @@ async fn a_watch_that_cannot_complain_goes_on() {
         for server in ServerId::BOTH {
             fixture.pair.kill(server);
         }
-        // An unanswered inspection takes 2 s, and is reported.
+        // This attempt lasts 3 s, so the watch's inspection times out after 2 s and is reported.
         let clerk = Clerk::builder(fixture.pair.servers().clone()).timeout(Duration::from_secs(3));
         assert!(clerk.connect().await.is_err(), "no server runs");
         for server in ServerId::BOTH {
@@ -210,7 +210,8 @@ async fn a_candidate_that_cannot_print_that_it_leads_resigns() {
     let mut elect = fixture.start("elect x", Stdout, Blocked);
     fixture.wait_until_held("x").await;
     elect.send(Signal::HUP);
-    // It has resigned, or was not yet told that it is elected.
+    // The candidate exits with 0 if it resigns, and with 1 if it had not yet learned of its
+    // election.
     let code = elect.code().await;
     assert!(matches!(code, Some(0 | 1)), "{code:?}");
     assert!(!fixture.is_held("x").await);
@@ -236,7 +237,7 @@ async fn a_leader_resigns_when_its_reader_has_gone() {
 #[tokio::test]
 async fn a_shell_gives_back_what_it_owns_whatever_ends_it() {
     let fixture = Fixture::new().await;
-    // By a signal, also while an answer cannot be written.
+    // A signal ends the shell, even while the shell cannot write an answer.
     for (signal, code) in [(Signal::INT, 130), (Signal::TERM, 143), (Signal::HUP, 129)] {
         let faults = [Blocked, Full, ReaderGone].map(|fault| (Stderr, fault));
         for (which, fault) in faults.into_iter().chain([(Stdout, Blocked)]) {
@@ -255,7 +256,7 @@ async fn a_shell_gives_back_what_it_owns_whatever_ends_it() {
             );
         }
     }
-    // By the end of its reader.
+    // The shell also ends when the reader of its stdout has gone.
     let mut shell = fixture.start("shell", Stderr, Closed);
     shell
         .stdin
@@ -291,7 +292,7 @@ async fn torture_comes_to_its_end_whatever_can_be_written() {
     assert_eq!(ended, (Some(0), String::new()));
     let (code, told) = fixture.run(line, Stdout, Full).await;
     assert_eq!(code, Some(74), "{told}");
-    // The first signal ends the load, the second one the blocked write.
+    // The first signal ends the load, and the second signal ends the blocked write.
     let line = line.replace("100ms", "1h");
     let mut torture = fixture.start(&line, Stdout, Blocked);
     fixture

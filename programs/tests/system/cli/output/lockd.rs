@@ -94,7 +94,7 @@ async fn a_server_whose_log_nobody_reads_any_more_serves_on() {
 async fn lines_that_were_lost_are_counted_and_that_is_told_once() {
     let mut pair = Pair::start(Fault::Blocked, &["--log-filter", "trace"]).await;
     let clerk = pair.clerk().await;
-    // More lines than the log's queue holds.
+    // These calls log more lines than the log's queue holds.
     for _ in 0..3_000 {
         clerk.lock("x").await.expect("an answer");
     }

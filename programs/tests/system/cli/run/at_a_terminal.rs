@@ -247,11 +247,11 @@ async fn ctrl_c_ends_the_script_around_one_that_waits_too() {
     }
 }
 
-/// Such a command decides itself whether to end, as an editor does.
+/// A command that handles SIGINT decides for itself whether to exit, as an editor does.
 #[tokio::test]
 async fn ctrl_c_does_not_end_the_script_around_a_command_that_handles_it() {
     let fixture = Fixture::new().await;
-    // Not dash, which dies of the interrupt without waiting for the command.
+    // The test uses bash, because dash dies of the interrupt without waiting for the command.
     for first in FIRST {
         let script = format!(
             "{LOCKC} run x sh -c 'trap \"exit 5\" INT; echo ready; {first} \
@@ -327,7 +327,8 @@ async fn it_says_what_it_waits_for_until_the_command_starts() {
     shell.shows("1 ahead").await;
     guard.release().await.expect("it is held");
     first.says("first").await;
-    // The name of a `lockc run` has its process id. That of the clerk before it does not.
+    // The client name of a `lockc run` includes its process id. The name of the clerk that held the
+    // lock before does not.
     shell.shows(", pid ").await;
     first.close_stdin();
     let before = shell.shows("mine").await;

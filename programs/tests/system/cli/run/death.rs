@@ -68,7 +68,8 @@ async fn lockc_that_is_paused_beyond_its_lease_at_the_launch_starts_no_command()
         let file = fixture.path(&round.to_string());
         let script = format!(": > '{}'; sleep 1000", file.display());
         let mut run = fixture.run(&format!("--lease 1s {round}"), &script);
-        // The moment lasts less than the pause of `wait_until`.
+        // The loop spins, because the launch takes less time than `wait_until` pauses between
+        // checks.
         let start = Instant::now();
         while children_of(run.pid()).len() < 2 && !run.has_ended() {
             assert!(start.elapsed() < TIMEOUT, "no command is launched");

@@ -19,7 +19,7 @@ const OBSERVATION: Duration = Duration::from_millis(1_500);
 /// `lockc run` reports the loss.
 async fn no_command_outlives_its_lease(fixture: &mut Fixture, runs: &mut [(Program, Witness)]) {
     fixture.kill_servers();
-    // Nothing was renewed later than this.
+    // No lease was renewed after this instant.
     let killed = Instant::now();
     for (_, witness) in &*runs {
         witness.is_freed().await;
@@ -31,12 +31,13 @@ async fn no_command_outlives_its_lease(fixture: &mut Fixture, runs: &mut [(Progr
     }
 }
 
-/// Starts a command with a lease of [`LEASE`], and returns it with its witness. `action` is what it
-/// does on SIGTERM.
+/// Starts a command with a lease of [`LEASE`], and returns it with its witness. The command runs
+/// `action` on SIGTERM.
 async fn ready(fixture: &Fixture, name: &str, action: &str) -> (Program, Witness) {
     let witness = fixture.witness(name);
     let script = format!("trap '{action}' TERM; echo ready; sleep 1000 & wait");
-    // The grace exceeds `OBSERVATION`, so a command that gets it after its lease fails the test.
+    // The grace period exceeds `OBSERVATION`, so the test fails if a command gets its grace period
+    // after its lease has ended.
     let words = format!("--lease {}s --grace 3s {name}", LEASE.as_secs());
     let mut run = fixture.run(&words, &witness.of(&script));
     run.says("ready").await;

@@ -372,7 +372,7 @@ async fn what_leaves_the_group_is_not_waited_for_and_that_is_said() {
     let daemon = Pid::from_raw(number.parse().expect("a number")).expect("not zero");
     kill_process(daemon, Signal::KILL).expect("it goes on");
     let (_, err) = run.rest().await;
-    // The warning may name the process before it has become `sleep`.
+    // The warning may name the process as `sh`, before it has executed `sleep`.
     let named = "lockc: left running without the lock, in a session or process group of its own: s";
     let number = format!(" (pid {number})\n");
     assert!(err.starts_with(named) && err.ends_with(&number), "{err}");

@@ -57,7 +57,8 @@ async fn a_child_that_the_command_has_killed_is_not_reported() {
 async fn a_reader_of_the_output_drains_it() {
     let fixture = Fixture::new().await;
     let fifo = fixture.path("fifo").display().to_string();
-    // It outlasts the moment that every process gets, and has a child that reads no pipe.
+    // The reader outlasts the short time that `lockc` waits for busy processes, and has a child
+    // that reads no pipe.
     let reader = "sleep 1 </dev/null 3<&- && sort";
     for (redirection, child) in [
         (format!("exec > >({reader})"), ""),

@@ -93,7 +93,7 @@ async fn the_groups_of_a_run_that_is_cut_short_end_before_it_does() {
     let scripts = [
         format!("timeout 1h {WORK}; exit"),
         format!("trap 'exit 0' TERM; env -i timeout 1h {WORK} & wait"),
-        // Its parent is gone before it starts.
+        // In this script, the work is an orphan before it starts.
         format!("(exec 8>{gate}; flock 8; {orphan}); cat"),
         format!("exec bash -c \"set -m; {} & wait\"", escaped(WORK)),
         format!("{LOCKC} run --lease 1h inner-$$ -- {WORK}; exit"),
@@ -286,7 +286,7 @@ async fn a_child_that_lockc_has_inherited_from_a_shell_is_left_alone() {
 #[tokio::test]
 async fn of_the_orphans_that_lockc_adopts_only_those_of_the_command_are_ended() {
     let fixture = Fixture::new().await;
-    // The id is printed when the subshell that has started the work is gone.
+    // The work's process id is printed only after the subshell that started the work has exited.
     let orphan = format!("echo $( (timeout 1h {WORK} 2>&- &) | head -n 1)");
     let start = format!("exec 3<&0; (read go <&3; {orphan}) & exec \"$@\"");
     let starter = ["sh", "-c", &start, "sh"];

@@ -42,9 +42,9 @@ async fn lock_all(client: &RecordedClerk, kind: &str, round: u32, count: usize) 
 }
 
 /// Makes the calls of both clients at once, while the primary's bytes do not reach its backup, and
-/// kills the primary when it has executed them. Returns the backup's answers to the retries, and
-/// how many bytes are still held. On a busy machine the backup may take over too early: then
-/// returns `None`.
+/// kills the primary when it has executed the calls. Returns the backup's answers to the retries,
+/// and how many bytes are still held. Returns `None` if the backup takes over too early, as it may
+/// on a busy machine.
 async fn ask_and_kill(
     pair: &mut Pair,
     primary: ServerId,
@@ -53,7 +53,7 @@ async fn ask_and_kill(
 ) -> Option<(Vec<bool>, u64)> {
     let backup = primary.peer();
     let before = status(pair, primary).await.op.0;
-    // The primary is stopped, so that it later sends the calls in one frame.
+    // The primary is paused, so that it later forwards the calls in one frame.
     pair.stop(primary);
     pair.link_to(backup).hold(Direction::Requests);
     let mut given_up = Box::pin(lock_all(&clients.gives_up, "given-up", round, GIVEN_UP));
@@ -67,7 +67,7 @@ async fn ask_and_kill(
         .await;
         pair.wake(primary);
         wait_until("calls carried out", TIMEOUT, async || {
-            // A busy machine may not answer in time.
+            // On a busy machine, the status request may time out.
             let status = pair.status(primary).await;
             status.is_some_and(|status| status.op.0 >= all)
         })
@@ -75,7 +75,7 @@ async fn ask_and_kill(
         let status = pair.status(backup).await;
         status.is_some_and(|status| status.role == RoleName::Backup)
     };
-    // No call can be answered yet.
+    // No call can be answered yet, unless the backup has taken over too early.
     let is_in_time = tokio::select! {
         biased;
         _ = &mut given_up => false,
@@ -119,7 +119,7 @@ async fn what_a_dead_primary_had_sent_changes_nothing_when_it_arrives_after_the_
         );
         let primary = pair.primary().await.expect("a whole pair has one");
         let backup = primary.peer();
-        // So the clerks connect to the primary.
+        // The backup is unreachable for the moment, so that the clerks connect to the primary.
         pair.cut_client(backup);
         let clients = Clients {
             gives_up: recorder.client(1, pair.clerk().await),

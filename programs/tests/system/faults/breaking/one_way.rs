@@ -17,7 +17,7 @@ async fn a_server_that_hears_clients_and_is_not_heard_or_the_reverse_costs_them_
             for direction in [Direction::Replies, Direction::Requests] {
                 pair.front(server).hold(direction);
                 load.advance(20).await;
-                // Late bytes count neither as answers nor as calls.
+                // The bytes that arrive late must count neither as new replies nor as new calls.
                 pair.front(server).release(direction);
                 load.advance(20).await;
             }

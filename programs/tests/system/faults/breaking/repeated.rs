@@ -148,7 +148,8 @@ async fn every_client_that_repeats_its_last_call_after_the_primary_died_gets_the
     let clients = join_all(connect_all).await;
     let calls = rounds(1_000, 50_000) / CLIENTS + 1;
     let lasts = join_all(clients.into_iter().map(|client| client.work(calls))).await;
-    // Now a second execution of any of them would give the opposite answer.
+    // After these calls, a second execution of any client's last call would give the opposite
+    // answer.
     let other = recorder.client(0, pair.clerk().await);
     for (call, answer) in &lasts {
         let name = call.name.as_str();

@@ -104,7 +104,7 @@ async fn a_woken_backup_whose_primary_dies_at_once_does_not_answer_what_lies_in_
         wake_and_kill(&mut pair).await;
         pair.run(A);
         pair.wait_whole().await;
-        // B may have relayed it to A just before A was killed.
+        // B may have relayed the call to A just before A was killed.
         let answer = call.await.expect("no panic");
         assert!(
             matches!(answer, Ok(false) | Err(CallError::SessionLost)),

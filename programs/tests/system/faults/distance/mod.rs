@@ -53,7 +53,8 @@ async fn members_warn_of_an_election_timeout_that_is_too_tight() {
 async fn a_distant_member_is_added_by_a_large_snapshot() {
     let mut regions = Regions::start(Duration::ZERO, &[]).await;
     let clerk = regions.clerk().await;
-    // The log after a snapshot is at most as large, so it has about half of the names or more.
+    // The log after a snapshot is at most as large as the snapshot, so the snapshot has about half
+    // of the names or more.
     let has_snapshot = |status: &Value, member: usize| {
         status["servers"][member]["member"]["snapshot_bytes"].as_u64() > Some(70_000_000)
     };

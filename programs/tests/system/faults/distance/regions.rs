@@ -138,7 +138,7 @@ impl Regions {
 async fn proxy(listener: TcpListener, upstream: SocketAddr, delay: Duration) {
     while let Ok((mut near, _)) = listener.accept().await {
         tokio::spawn(async move {
-            // The handshake of TCP.
+            // The TCP handshake takes one round trip.
             sleep_until(Instant::now() + 2 * delay).await;
             let mut far = TcpStream::connect(upstream).await?;
             near.set_nodelay(true)

@@ -40,8 +40,8 @@ const WHOLE: Told = Told {
     logs: &[],
 };
 
-/// Starts a failure and expects what is `told`. Then ends it, and expects that all is whole, with
-/// new lines in the `logs`.
+/// Starts a failure, and expects the reports in `told`. Then ends the failure, and expects that the
+/// servers are whole and have logged the lines in `logs`.
 async fn play(
     setup: Setup,
     start: impl AsyncFnOnce(&mut Site),
@@ -54,7 +54,8 @@ async fn play(
     operator.mark_logs(&site);
     start(&mut site).await;
     operator.expect(&site, &told).await;
-    // Without a survivor, a frame may have the last words of one that fell a moment later.
+    // If no server survives, a frame of `top` may show the last status of a server that failed a
+    // moment later. The frames are then not checked.
     let has_survivor = site.get(told.page.0, "/livez").await.is_some();
     for frame in operator.frames().iter().filter(|_| has_survivor) {
         let is_minority = frame.matches(" is unreachable: ").count() > 1;

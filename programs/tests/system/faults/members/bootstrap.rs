@@ -57,7 +57,7 @@ async fn concurrent_inits_with_differently_ordered_lists_form_one_cluster() {
     let mut cluster = Cluster::new();
     cluster.start_all().await;
     let network: Arc<dyn Network> = Arc::new(SystemNetwork::default());
-    // Each has seen three empty servers before any goes on.
+    // Each init has seen three empty servers before any init goes on to form the cluster.
     let mut surveys = vec![];
     for order in [[0, 1, 2], [1, 2, 0], [2, 0, 1]] {
         let servers: Servers = cluster.servers_of(&order).parse().expect("a list");
@@ -95,7 +95,7 @@ async fn a_cluster_of_one_serves_and_grows_to_three() {
     };
     wait_until("a cluster of one is whole", TIMEOUT, is_whole).await;
     for member in [1, 2] {
-        // The same command line starts no second cluster on another machine.
+        // On another machine, the same command line bootstraps no second cluster.
         bootstrap(&mut cluster, member, &[0]).await;
         cluster.logs(member, "does not list this server").await;
         let add = [
@@ -150,7 +150,7 @@ async fn the_removed_first_server_of_a_grown_cluster_forms_no_second_cluster() {
     cluster.lockc(&["lock", "db"]).assert().code(0);
     let remove = ["members", "remove", &cluster.member_at(0)];
     cluster.lockc(&remove).assert().code(0);
-    // The others remember it across a restart.
+    // The other members remember the removed server across a restart.
     cluster.kill_all();
     cluster.remove_data(0);
     for member in [1, 2] {

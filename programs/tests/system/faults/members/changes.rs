@@ -24,7 +24,7 @@ async fn a_member_that_was_started_at_another_address_is_found_there() {
     let address = cluster.address(3);
     cluster.start_at(moved, &address).await;
     cluster.wait_until_listed(&address, true);
-    // Its vote counts: with it, another one can be lost.
+    // The moved member's vote counts, so the cluster tolerates the loss of another member.
     cluster.kill(other);
     assert_eq!(clerk.lock("a").await, Ok(false));
 }
@@ -77,9 +77,9 @@ async fn a_refused_init_binds_no_server() {
     init(&[0, 1, 3], 1, "nothing was changed");
     init(&[3, 4], 2, "three or five members");
     init(&[3, 4, 5], 69, "nothing was changed");
-    // To repeat the first one changes nothing.
+    // Repeating the original init changes nothing.
     cluster.lockc(&["members", "init"]).assert().code(0);
-    // They are free to join.
+    // The refused inits have left the new servers free to join.
     for server in [3, 4] {
         let address = cluster.address(server);
         cluster
@@ -97,7 +97,8 @@ async fn a_server_that_others_cannot_reach_where_it_says_is_not_added() {
     let address = cluster.address(3);
     let add = ["members", "add", &address];
     cluster.refused(&add, 1, "--advertise");
-    // It belongs to no cluster yet, and can be added once it says where it is.
+    // The server belongs to no cluster yet, and can be added once it advertises a reachable
+    // address.
     cluster.terminate(3).await;
     cluster.start(3).await;
     cluster.lockc(&add).assert().code(0);
@@ -169,7 +170,7 @@ async fn members_are_removed_as_long_as_the_others_can_go_on() {
     cluster.start(one).await;
     cluster.wait_until_whole();
 
-    // The leader goes first: another one takes over.
+    // The leader is removed first, and another member takes over.
     for id in &ids[..2] {
         cluster.lockc(&["members", "remove", id]).assert().code(0);
         assert_eq!(clerk.lock("a").await, Ok(false));
@@ -178,7 +179,8 @@ async fn members_are_removed_as_long_as_the_others_can_go_on() {
     assert_eq!(clerk.unlock("a").await, Ok(true));
 }
 
-/// A cluster that holds the lock `a`, and whose members all run at other addresses now.
+/// Returns a cluster that holds the lock `a` and whose members have all moved, and their new
+/// addresses.
 async fn moved() -> (Cluster, String) {
     let mut cluster = Cluster::begun().await;
     cluster.lockc(&["lock", "a"]).assert().code(0);
@@ -197,7 +199,7 @@ async fn moved() -> (Cluster, String) {
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn members_that_have_all_moved_go_on_when_one_is_back_where_it_was() {
     let (mut cluster, _) = moved().await;
-    // The others find it there.
+    // The other members find member 0 at its old address.
     cluster.kill(0);
     cluster.start(0).await;
     cluster.lockc(&["lock", "a"]).assert().code(1);
@@ -258,7 +260,7 @@ async fn a_server_is_added_while_a_member_is_down_and_although_it_dies_meanwhile
     let leader = cluster.leader();
     cluster.kill((leader + 1) % 3);
 
-    // The log reaches it late, so that it dies before it has caught up.
+    // A proxy delays the log, so that the new server is killed before it has caught up.
     let upstream = cluster.address(3).parse().expect("an address");
     let proxy = Proxy::start(upstream).await.expect("it is free");
     let address = proxy.addr().to_string();
@@ -271,13 +273,13 @@ async fn a_server_is_added_while_a_member_is_down_and_although_it_dies_meanwhile
     let is_listed = async || cluster.log(leader).contains(&address);
     wait_until("the leader lists it", TIMEOUT, is_listed).await;
     cluster.kill(3);
-    // It has no vote, so the others are a majority without it.
+    // The new server has no vote yet, so the two running members are a majority.
     assert_eq!(clerk.lock("b").await, Ok(true));
     drop(adding);
 
     proxy.delay(Direction::Requests, Duration::ZERO);
     cluster.start_as(3, &advertised).await;
-    // The first attempt may take a moment to end, and is in the way until then.
+    // The first `members add` may take a moment to end, and blocks another until then.
     let is_added = async || {
         cluster
             .lockc(&add)

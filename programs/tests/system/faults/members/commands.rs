@@ -50,7 +50,7 @@ async fn elections_shells_measurements_and_limits_work_on_a_cluster_too() {
     let later = elected(&mut next).await;
     assert!(later > token, "{later} after {token}");
 
-    // The lock of the elected one counts as two, because it has a queue.
+    // The elected candidate's lock counts as two locks, because an owned lock has a queue.
     let mut shell = start(&cluster, "shell");
     for number in 0..MOST_LOCKS - 2 {
         shell.tell(&format!("lock {number}")).await;

@@ -60,12 +60,12 @@ fn without_identity(data: &Path) {
 }
 
 fn shared(data: &Path) {
-    // Nobody should be told to close a directory that others use.
+    // The error must name the foreign file, and not advise restricting a directory that others use.
     writable(data);
     fs::write(data.join("notes.txt"), "").expect("it is written");
 }
 
-/// Takes away the end of what was written last, as a crash can.
+/// Zeroes the end of the last write to the log, as a crash can.
 fn tear(data: &Path) {
     let (log, used) = open_log(data);
     log.write_all_at(&[0; 20], used - 20)
@@ -82,7 +82,7 @@ fn open_log(data: &Path) -> (File, u64) {
 }
 
 fn copy(from: &Path, to: &Path) {
-    let _ = fs::remove_dir_all(to); // the last copy
+    let _ = fs::remove_dir_all(to); // An earlier copy may exist.
     fs::create_dir(to).expect("it is made");
     fs::set_permissions(to, Permissions::from_mode(0o700)).expect("they are set");
     for file in fs::read_dir(from).expect("a directory") {
@@ -105,7 +105,7 @@ async fn data_that_cannot_be_used_is_refused_by_name_and_nothing_is_lost() {
     assert_eq!(code, Some(69));
     fs::remove_file(&other).expect("the link");
 
-    // A copy has promised what the original has, and does not know what it promises now.
+    // A copy has the votes that the original has cast so far, but would not know of later ones.
     copy(&own, &other);
     let elsewhere = cluster.address(4);
     let (code, twice) = cluster.try_start(4, &elsewhere).await;
@@ -185,7 +185,7 @@ async fn a_server_whose_disk_is_full_ends_and_says_so_while_the_others_go_on() {
     assert!(full.contains("free some space"), "{full}");
     assert_eq!(code, Some(69));
 
-    // There is room for it now, and none to become a member.
+    // The disk has room for the server to start, but not for it to become a member.
     cluster.resize_disk(FIRST_FILES);
     cluster.start_all().await;
     cluster.refused(&["members", "init"], 1, "free some space");
@@ -193,7 +193,7 @@ async fn a_server_whose_disk_is_full_ends_and_says_so_while_the_others_go_on() {
     cluster.lockc(&["members", "init"]).assert().code(0);
     cluster.wait_until_whole();
 
-    // Each name is a KiB, so the log soon needs another file.
+    // Each name is about 1 KiB, so the log soon needs another file.
     let clerk = cluster.clerk().await;
     let mut batch = 0;
     while cluster.is_running(2) {
@@ -222,7 +222,7 @@ async fn a_member_of_another_cluster_is_named_and_neither_cluster_loses_a_lock()
     let address = one.address(place);
     other.refused(&["members", "add", &address], 1, "belongs to cluster ");
 
-    // Its data directory is taken for that of a member of the other cluster.
+    // A server with a data directory of one cluster starts at the address of a member of the other.
     one.kill(place);
     other.kill(place);
     let home = one.data_dir(place);
@@ -232,7 +232,7 @@ async fn a_member_of_another_cluster_is_named_and_neither_cluster_loses_a_lock()
     other.start_at(3, &address).await;
     let told = async || other.log(3).contains("another member has this address now");
     wait_until("it says so", TIMEOUT, told).await;
-    // Clients are told too, and which server it is.
+    // Clients get an error too, which names the server.
     other.refused(&["lock", "a"], 2, &format!("{address} "));
 
     other.kill(3);

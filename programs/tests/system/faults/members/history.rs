@@ -38,7 +38,7 @@ async fn make_history(servers: &Servers) {
             ":",
         ],
     );
-    // Nothing renews a ticket.
+    // Nothing renews this ticket, so its lease expires.
     lockc(servers, &["acquire", "--lease", "2s", "jobs/expired"]);
     wait_until("the ticket expires", TIMEOUT, async || {
         let lock = clerk.show("jobs/expired").await;
@@ -130,7 +130,7 @@ async fn a_cluster_explains_each_end_after_a_busy_lock_and_the_death_of_its_lead
     let broken = log().lines().nth(2).map(serde_json::from_str::<Value>);
     assert_eq!(broken.expect("a line").expect("JSON")["reason"], REASON);
 
-    // The reason is in the log of Raft, which a member replays.
+    // The reason for the break is in the Raft log, which a member replays when it restarts.
     cluster.kill_all();
     cluster.start_all().await;
     check_history(&servers);

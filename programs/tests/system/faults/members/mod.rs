@@ -50,7 +50,8 @@ async fn a_server_without_a_majority_answers_nobody_and_goes_on_with_one() {
         .lockc(&["--timeout", "2s", "lock", "b"])
         .assert()
         .code(69);
-    // Nor is a change accepted that would be made once they are back.
+    // The server also refuses membership changes, which would otherwise take effect once the other
+    // members are back.
     let address = cluster.address(3);
     let id = cluster.member_at(leader);
     cluster.start(3).await;
@@ -76,7 +77,8 @@ async fn a_leader_that_hangs_is_replaced_and_never_answers_from_its_old_state() 
     assert_eq!(clerk.unlock("a").await, Ok(true));
     assert_eq!(clerk.lock("b").await, Ok(true));
     cluster.process(leader).wake();
-    // Asked alone, it relays to the new leader, or has nothing to say yet.
+    // When only the old leader is asked, it relays the call to the new leader, or does not answer
+    // yet.
     let asked = cluster.lockc_at(leader, &["lock", "b"]).output();
     assert_eq!(asked.expect("lockc runs").stdout, b"false\n");
 }
@@ -91,7 +93,8 @@ async fn a_server_that_has_lost_its_disk_is_replaced_while_clients_go_on() {
     cluster.kill(lost);
     cluster.remove_data(lost);
     cluster.start(lost).await;
-    // It is nobody yet, and has a new id: it cannot vote for what it does not remember.
+    // The server is not a member yet, and has a new id: it must not vote under the old id, whose
+    // log and votes it has lost.
     let address = cluster.address(lost);
     let servers = cluster.servers_of(&[lost, (lost + 1) % 3, (lost + 2) % 3]);
     let add = ["--servers", &servers, "members", "add", &address];
@@ -101,7 +104,7 @@ async fn a_server_that_has_lost_its_disk_is_replaced_while_clients_go_on() {
     assert!(added.status.success(), "{added:?}");
     assert_ne!(String::from_utf8_lossy(&added.stdout).trim(), old);
     cluster.wait_until_whole();
-    // It is a full member: with it, another one can be lost.
+    // The new server is a voting member, so the cluster tolerates the loss of another member.
     let leader = cluster.leader();
     cluster.kill(leader);
     assert_eq!(clerk.lock("a").await, Ok(false));

@@ -88,7 +88,7 @@ async fn changes_work_from_one_address_at_a_round_trip_of_300_ms() {
     let id = cluster.member_at(leader);
     let [follower, new] = [(leader + 1) % 3, 3].map(|it| proxies[it].addr().to_string());
     set_round_trip(&proxies, 300);
-    // Removing the leader includes a transfer.
+    // Removing the leader includes a leadership transfer.
     for change in [["add", &new], ["remove", &id]] {
         let mut lockc = cluster.lockc(&["--servers", &follower, "--timeout", "40s", "members"]);
         lockc.args(change).assert().code(0);
@@ -144,7 +144,7 @@ async fn a_removal_across_a_leader_change_is_reported_as_done() {
 async fn a_removal_that_the_next_leader_completes_after_the_timeout_is_reported_as_unknown() {
     let (mut cluster, proxies) = behind_proxies(3).await;
     let (removing, leader) = interrupt_removal(&mut cluster, &proxies, "5s").await;
-    // The two that stay have no majority without it.
+    // The new configuration has two members, and no majority without the killed leader.
     cluster.kill(leader);
     let output = removing.wait_with_output().await.expect("lockc ends");
     let told = String::from_utf8_lossy(&output.stderr);

@@ -98,7 +98,7 @@ async fn replicas_that_share_a_name_and_its_certificate_form_no_cluster() {
 #[tokio::test]
 async fn a_server_bootstraps_if_no_other_has_an_address_of_its_name() {
     let service = Service::new();
-    // It listens on both addresses of its name, or on one.
+    // The first server listens on both addresses of its name, and the second on only one.
     let at_both = service.start("locks", &HOSTS[..2], "");
     let at_one = service.start(HOSTS[2], &[HOSTS[2], "127.0.48.4"], "");
     for replica in [at_both, at_one] {

@@ -193,7 +193,7 @@ async fn row<L>(
             }
         }
         let relay = (leader + 1) % api.group.size();
-        // The relay is loaded, the leader is, and the relay to a leader that is.
+        // The three cases are: a loaded relay, a loaded leader, and a relay to a loaded leader.
         for (name, loaded, asked) in [
             ("a", relay, relay),
             ("b", leader, leader),
@@ -299,14 +299,14 @@ async fn with_too_many_http_waiters() {
     let exhaust = async |api: &Api, server| waiters(api, server, CROWD).await;
     row(&[CONNECTIONS], "", exhaust, async |api, server, streams| {
         waits_are_refused(api, server, streams, "acquire").await;
-        // It need not wait.
+        // An acquire of a free lock need not wait, so the limit on waiters does not refuse it.
         api.acquire(server, &open(api, server).await, "name=free&wait=1h")
             .await;
     })
     .await;
 }
 
-/// They are silent, have sent half a request, or have had their response.
+/// The idle connections are silent, have sent half a request, or have had their response.
 #[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn with_too_many_idle_http_connections() {
@@ -486,7 +486,7 @@ async fn with_the_quota_of_connections_used_up() {
     };
     row(&[], "connections = 4", exhaust, async |api, server, _| {
         until_refused(api, server, "sessions", "", "", "whose quota is 4").await;
-        // As a holder must after a failover.
+        // A clerk can still connect, as a holder must after a failover.
         native(api, server).await.expect("a clerk connects");
         reaches(
             api,
@@ -504,7 +504,7 @@ async fn with_the_quota_of_calls_used_up_by_polling_a_held_lock() {
     let exhaust = async |api: &Api, server| {
         let headers = format!("Lock-Session: {}\r\n", contender(api, server).await);
         let poll = |_| api.send(server, "POST /v1/locks/acquire", &headers, "name=held");
-        // Many at once, which exceeds the rate also on a slow machine.
+        // Many polls are sent at once, so that they exceed the rate limit on a slow machine too.
         let is_refused = async || {
             let answers = join_all((0..CROWD).map(poll)).await;
             answers.iter().flatten().any(|it| it.status == 429)

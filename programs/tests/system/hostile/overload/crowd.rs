@@ -27,7 +27,8 @@ async fn newcomers_above_a_limit_get_overloaded_and_holders_keep_their_locks() {
             group.start_all().await;
             let mut guards = vec![hold(&group, 0).await.expect("there is room")];
             let mut refused = 0;
-            // A cluster admits a batch as a whole, so one wave might fit.
+            // The clients come in two waves, because a cluster admits a batch as a whole, so that
+            // one wave might fit.
             for wave in [1..2 * ROOM, 2 * ROOM..4 * ROOM] {
                 for arrived in join_all(wave.map(|number| hold(&group, number))).await {
                     match arrived {
@@ -73,7 +74,7 @@ async fn an_operator_sees_and_mends_full_servers_until_the_reserved_connections_
             if !output.status.success() {
                 break output;
             }
-            // An earlier connection was still closing.
+            // An earlier connection was still closing, and its slot has come free since.
             taken.extend(fill(&group, Purpose::Operator).await);
         };
         let [out, err] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
@@ -128,7 +129,8 @@ async fn a_clerk_that_took_the_last_session_can_acquire_and_an_operator_sees_tha
     for group in [Group::pair(), Group::cluster()] {
         let mut group = group.with(&["--max-clients=1".to_owned()]);
         group.start_all().await;
-        // A hedge could take the session for a moment.
+        // The clerk does not hedge, because a hedged request could take the only session for a
+        // moment.
         let clerk = Clerk::builder(group.servers()).hedge_delay(std::time::Duration::MAX);
         let clerk = clerk.connect().await.expect("there is room");
         let guard = clerk.acquire("x").await.expect("it trades its session");

@@ -144,7 +144,7 @@ async fn ask_and_never_read(addr: &Addr, asked: &LockServiceRequest) -> Stream {
 #[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn clients_that_never_read_cost_little() {
-    // With `LONG_TESTS=1`, the default limit.
+    // With `LONG_TESTS=1`, the limit has its default value.
     let most = rounds(1_000, 16_384).to_string();
     let overload = Overload::start(&["--max-calls", &most], None).await;
     // Half of the clients ask for small answers, the others for the largest ones.
@@ -171,7 +171,7 @@ async fn clients_that_send_a_byte_now_and_then_hold_up_nobody() {
     let overload = Overload::start(&[], None).await;
     let mut streams = many(rounds(50, 500), || greeted(overload.addr())).await;
     let bytes = request(1, &LockServiceRequest::Status {});
-    // With `LONG_TESTS=1`, one byte a second. The last byte is never sent.
+    // With `LONG_TESTS=1`, each client sends one byte a second. The last byte is never sent.
     let period = Duration::from_millis(rounds(10, 1_000).into());
     let mut ticks = interval(period);
     let (_, begun) = bytes.split_last().expect("a request");
@@ -266,7 +266,7 @@ async fn a_full_table_takes_no_more_names_and_serves_those_that_it_has() {
     // The honest client's lock may be free at this moment.
     let locks = u32::try_from(a.locks).expect("few");
     assert!((most - 1..=most).contains(&locks), "{locks} of {most}");
-    // The honest client makes room for at most one more.
+    // By releasing its lock, the honest client makes room for at most one more name.
     let mut more = Vec::new();
     for number in names..names + 2 {
         more.push(greedy.lock(&name(number)).await);

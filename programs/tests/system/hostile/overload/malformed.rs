@@ -81,7 +81,7 @@ async fn attack(addr: &Addr, purpose: Purpose, known: &Known, seed: u64, frames:
             continue;
         }
         let Ok(mut stream) = dial(&SystemNetwork::default(), addr, purpose).await else {
-            // A server that a false peer has disturbed may close the connection.
+            // A server may close the connection after a fake peer has disturbed it.
             tokio::task::yield_now().await;
             continue;
         };
@@ -118,7 +118,7 @@ async fn send_bad_preface(addr: &Addr, noise: &mut Noise) {
 }
 
 async fn read_to_end(mut stream: Stream) {
-    // A reset also ends the connection.
+    // Errors are ignored, because a reset also ends the connection.
     let _ = stream.shutdown().await;
     let mut answers = Vec::new();
     let _ = in_time("the end", stream.read_to_end(&mut answers)).await;

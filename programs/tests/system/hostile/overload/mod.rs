@@ -2,7 +2,7 @@
 
 mod admission;
 mod crowd;
-#[cfg(target_os = "linux")] // for `/proc`
+#[cfg(target_os = "linux")] // The tests read `/proc`.
 mod exhaustion;
 mod malformed;
 mod target;

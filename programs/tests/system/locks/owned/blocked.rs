@@ -147,8 +147,8 @@ fn a_task_keeps_its_locks_while_all_workers_of_its_runtime_are_blocked() {
     });
 }
 
-/// The worker that a timer wakes is the one that waits for timers and sockets. No idle worker
-/// takes that over.
+/// The worker that a timer wakes is the one that polls timers and sockets. While that worker is
+/// blocked, no idle worker takes over the polling.
 #[test]
 fn a_task_that_blocks_one_of_several_workers_keeps_its_locks() {
     let fixture = Fixture::new();
@@ -159,7 +159,7 @@ fn a_task_that_blocks_one_of_several_workers_keeps_its_locks() {
         let observe = fixture.observing();
         let holding = tokio::spawn(async move {
             let guard = holder.acquire("job").await.expect("it is free");
-            // Waits for nothing: a timer has to wake this task.
+            // The sleep only ensures that a timer wakes this task.
             sleep(Duration::from_millis(1)).await;
             assert_eq!(observe(), Some(guard.token()), "at the servers");
             assert_eq!(guard.state(), GuardState::Held);

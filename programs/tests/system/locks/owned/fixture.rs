@@ -32,7 +32,7 @@ impl Engine {
 
     /// Starts a pair, or a cluster of three servers.
     pub(crate) async fn start(self) -> Replicas {
-        println!("engine: {self:?}"); // shown if the test fails
+        println!("engine: {self:?}"); // A failing test shows this line.
         match self {
             Self::Pair => Replicas::pair(PairOptions::threads()).await,
             Self::Quorum => Replicas::cluster().await,

@@ -21,13 +21,13 @@ use tokio::time::{Instant, sleep};
 const LINGER: Duration = Duration::from_millis(1);
 
 async fn timed<T>(call: impl Future<Output = T>) -> (T, Duration) {
-    sleep(7 * LINGER).await; // so that the servers are idle
+    sleep(7 * LINGER).await; // The servers go idle.
     let begun = Instant::now();
     (call.await, begun.elapsed())
 }
 
 async fn only_a_second_waiter_lingers(network: &dyn Network, leader: &Addr) {
-    sleep(Duration::from_secs(30)).await; // for the roles to settle
+    sleep(Duration::from_secs(30)).await; // The servers settle their roles.
     let server = connect(network, leader).await.expect("it listens");
     let client = ClientId::random();
     let terms = SessionTerms::nameless(Lease::new(Duration::from_mins(1)).expect("a lease"));
@@ -57,7 +57,7 @@ async fn only_a_second_waiter_lingers(network: &dyn Network, leader: &Addr) {
     }
 
     let release = async {
-        // Enough for the waiter to reach the leader's driver.
+        // These yields let the waiter's request reach the leader's driver.
         for _ in 0..100 {
             yield_now().await;
         }

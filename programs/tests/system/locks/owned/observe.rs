@@ -142,7 +142,8 @@ async fn more_observers_than_a_connection_has_requests_leave_room_for_calls() {
         for _ in 0..1_100 {
             let mut observation = clerk.observe("db");
             holders(&mut observation).await;
-            // Without a time limit: on a busy machine, the first waits long for the last.
+            // The observers ignore errors, and so have no time limit: on a busy machine, the first
+            // observer waits a long time for the last one to start.
             let mut states = observation.filter_map(|item| std::future::ready(item.ok()));
             waiting.push(tokio::spawn(async move { states.next().await }));
         }

@@ -6,8 +6,8 @@ use lockservice::config::CALLS_IN_FLIGHT;
 
 use super::fixture::{Engine, LONG, has_waiters};
 
-/// The clerk has no connection yet, and the requests exceed its permits. Tokens rise in the order
-/// of the queue.
+/// The clerk has no connection yet, and the requests exceed its limit of calls in flight. Tokens
+/// rise in the order of the queue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_burst_of_readers_and_writers_is_granted_in_order() {
     const REQUESTS: usize = CALLS_IN_FLIGHT + 100;
@@ -15,7 +15,8 @@ async fn a_burst_of_readers_and_writers_is_granted_in_order() {
         let replicas = engine.start().await;
         let other = replicas.clerk(LONG).await;
         let held = other.acquire("x").await.expect("free");
-        // Retries have no order, and a busy machine would cause hedges.
+        // The clerk dials the leader and does not hedge, because retries are not ordered, and a
+        // busy machine would cause hedges.
         let leader = replicas.servers().address(replicas.leader().await);
         let builder = Clerk::builder(leader.to_string().parse().expect("an address"));
         let clerk = builder

@@ -146,7 +146,7 @@ async fn two_hundred_waiters_are_served_in_their_order_through_three_failovers()
                 may_release.acquire().await.expect("it is open").forget();
                 guard.release().await.expect("it was held");
             });
-            // Each is in the queue before the next, so their order is known.
+            // Each waiter is in the queue before the next one starts, so their order is known.
             let places = number + 1;
             wait_until("the waiter is in the queue", TIMEOUT, async || {
                 let reports = replicas.reports().await;
@@ -165,7 +165,7 @@ async fn two_hundred_waiters_are_served_in_their_order_through_three_failovers()
                 count() > round * 50
             })
             .await;
-            // One holds the lock, and many wait.
+            // The leader is killed while one client holds the lock and many wait.
             let killed = replicas.kill_leader().await;
             may_release.add_permits(1);
             replicas.restore(killed).await;

@@ -94,7 +94,7 @@ async fn at_the_limit_of_locks_a_job_is_either_recorded_or_not_begun() {
         let mut group = group.with(&["--max-locks=8".to_owned()]);
         group.start_all().await;
         let clerk = group.clerk().await;
-        // A record counts as three, so the third one exceeds the limit.
+        // A record counts as three locks, so the third record exceeds the limit of 8.
         for key in ["a", "b", "c"] {
             assert_eq!(due(&clerk, key).await.succeed().await, Ok(()), "{key}");
             assert!(is_done(&clerk, key).await);

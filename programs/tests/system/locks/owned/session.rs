@@ -76,7 +76,7 @@ async fn a_dead_holders_lock_is_free_after_one_lease_and_one_more_for_a_failover
         let elected = lines.next_line().await.expect("it is text");
         assert!(elected.is_some_and(|line| line.starts_with("leader ")));
 
-        // It is renewed for longer than a lease.
+        // The holder renews its session, and so keeps the lock for longer than one lease.
         let waits = other.request("job").timeout(lease * 5 / 4);
         waits.acquire().await.expect_err("held by others");
         let killed = Instant::now();
@@ -87,7 +87,7 @@ async fn a_dead_holders_lock_is_free_after_one_lease_and_one_more_for_a_failover
         let _next = other.acquire("job").await.expect("its lease ends");
         let elapsed = killed.elapsed();
         let leases = 1 + u32::from(fails_over);
-        // And half of one for a busy machine.
+        // The bound allows another half lease for a busy machine.
         assert!(elapsed < lease * leases + lease / 2, "{elapsed:?}");
     };
     tokio::join!(check(false), check(true));

@@ -81,7 +81,7 @@ async fn a_request_without_a_ticket_leaves_nothing() {
         assert_eq!(waiter.await.expect("no panic"), Err(AcquireError::Closed));
         has_waiters(&alice, "job", 0).await;
 
-        // It is granted, and dropped before its caller has seen that.
+        // This request is granted, and is dropped before its caller has seen the grant.
         let mut waiter = Box::pin(bob.acquire_ticket("job", HOUR));
         assert!(futures::poll!(&mut waiter).is_pending());
         has_waiters(&alice, "job", 1).await;

@@ -16,7 +16,7 @@ async fn values_and_weights_survive_failovers_and_a_heavy_waiter_keeps_its_turn(
         let clerk = replicas.clerk(LONG).await;
         let request = |weight| clerk.request("pool").permits(10).weight(weight);
         let show = async || clerk.show("pool").await.expect("an answer");
-        // The first use needs no more servers than any other call.
+        // The first use of values and weights works with a server down, like any other call.
         let killed = replicas.kill_leader().await;
         let light = request(3).value("old").acquire().await.expect("it is free");
         let heavy = tokio::spawn(request(8).value("heavy").acquire());

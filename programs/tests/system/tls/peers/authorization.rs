@@ -254,14 +254,16 @@ async fn a_member_that_slept_votes_for_one_that_joined_meanwhile() {
     it.cluster.kill(1);
     it.expect(&[0, 3], &["lock", "y"], 0);
     it.cluster.kill_all();
-    // Of these, only the new member has the log to be elected, and it needs both other votes.
+    // Of these three members, only the new one (3) has a log recent enough to be elected, and it
+    // needs both other votes.
     for member in [1, 2, 3] {
         it.run(member).await;
     }
     it.expect(&[2, 3], &["lock", "y"], 1);
 }
 
-/// A majority runs: a member that slept, and one that it has never heard of.
+/// Returns a cluster whose running majority is a member that was down during a membership change,
+/// and a new member that it has never heard of.
 async fn strangers(policy: Option<&str>) -> Guarded {
     let mut it = Guarded::with_policy(policy).await;
     it.cluster.kill(2);
