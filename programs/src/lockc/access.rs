@@ -63,7 +63,7 @@ enum TokenError {
     Unusable(#[from] TlsError),
 }
 
-/// A text is no right.
+/// The error for a text that does not name a right.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected `lock`, `look` or `break`")]
 struct RightError;
@@ -127,7 +127,7 @@ async fn check(identity: &str, right: Right, name: &LockName, access: &Path) -> 
 /// Who this client is to a server.
 #[derive(PartialEq, Eq)]
 enum Who<'a> {
-    /// It has no access policy.
+    /// The server has no access policy.
     Anyone,
     Nobody,
     Identity(&'a str),
@@ -162,7 +162,7 @@ pub(in crate::lockc) async fn whoami(client: LazyClient) -> Exit {
     exit_after(print(&first.to_string()).await, exit)
 }
 
-/// None if the server does not say.
+/// Returns who this client is to a server, or `None` if the server does not say.
 fn who(report: &ServerReport) -> Option<Who<'_>> {
     match &report.status {
         Ok(status) => Some(match &status.access {

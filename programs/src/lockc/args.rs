@@ -122,7 +122,8 @@ pub(crate) struct Cli {
     pub(super) command: Command,
 }
 
-/// The commands need the room, for `lockc -h` to fit a screen.
+/// Hides the TLS options from the short help, so that `lockc -h` fits on a screen with all
+/// commands.
 fn without_tls_in_short_help(arg: Arg) -> Arg {
     if arg.get_long().is_some_and(|long| long.starts_with("tls-")) {
         return arg.hide_short_help(true);

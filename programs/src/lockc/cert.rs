@@ -135,7 +135,7 @@ fn init(servers: &Servers, dir: &Path, names: &Names) -> Result<String, Certific
     Ok(text)
 }
 
-/// What a shell needs to use a certificate.
+/// Returns the `export` command with which a shell uses a certificate.
 fn exports(files: &TlsFiles) -> String {
     let [cert, key, ca] = [&files.cert, &files.key, &files.ca].map(|path| quoted(path));
     format!("export LOCK_TLS_CERT={cert} LOCK_TLS_KEY={key} LOCK_TLS_CA={ca}")

@@ -74,7 +74,8 @@ impl HealthOptions {
     }
 }
 
-/// Where this machine reaches a server that binds `listen`. A container may have no `::1`.
+/// Returns the addresses at which this machine reaches a server that binds `listen`. For `[::]`
+/// they include `127.0.0.1`, because a container may have no `::1`.
 fn local(listen: Addr) -> Vec<Addr> {
     let at = |host, port| Addr::Tcp(format!("{host}:{port}"));
     match listen.to_string().rsplit_once(':') {
@@ -105,7 +106,8 @@ pub(super) async fn health(
     for (address, network) in options.routes(cluster, tls) {
         let other = advertised.as_ref().filter(|it| **it != address);
         match status_at(&network, &address, left).await {
-            // On the host's network, another container may have the image's `LOCK_LISTEN`.
+            // With host networking, the server of another container may listen at the image's
+            // default `LOCK_LISTEN`.
             Ok(status)
                 if other.is_some_and(|it| port(&it.to_string()) != port(&status.address)) =>
             {

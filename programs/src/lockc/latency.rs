@@ -6,7 +6,8 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// Longer latencies count as this one; by default no call takes that long.
+/// The largest latency that is recorded. Longer latencies are clamped to it; by default no call
+/// takes that long.
 const LONGEST: Duration = Duration::from_mins(10);
 
 /// The significant digits of a latency.
@@ -45,11 +46,11 @@ impl Latencies {
 /// Latencies in microseconds. Field names are a contract.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(super) struct Summary {
-    /// Half of the calls took no longer.
+    /// The median.
     pub(super) p50: f64,
-    /// 99 of 100 took no longer.
+    /// The 99th percentile.
     pub(super) p99: f64,
-    /// 999 of 1,000 took no longer.
+    /// The 99.9th percentile.
     pub(super) p999: f64,
     /// The longest.
     pub(super) max: f64,

@@ -17,8 +17,9 @@ use lockservice::inspect::LockChange;
 use lockservice::service::Verb;
 use lockservice::types::LockName;
 
-/// How much longer than the timeout this waits for the clerk, whose errors say more. Without it,
-/// the time to connect would come on top of the clerk's own timeout.
+/// How much longer than the timeout a request waits for the clerk, whose own errors are more
+/// informative. Without this outer deadline, the time to connect would be added to the clerk's
+/// timeout.
 const GRACE: Duration = Duration::from_millis(100);
 
 /// A clerk, connected when it is first needed.
@@ -80,7 +81,7 @@ fn nobody_listens(tried: &AttemptReport) -> bool {
 }
 
 impl Failure {
-    /// Prints it on stderr, and returns the exit code.
+    /// Prints the failure on stderr, and returns the exit code.
     pub(super) fn report(&self) -> Exit {
         complain("lockc", self);
         self.exit()
@@ -122,16 +123,18 @@ impl LazyClient {
         }
     }
 
-    /// Lets a brief command connect to full servers, to show or to mend their state.
+    /// Lets a short command connect to servers at their connection limit, to inspect or repair
+    /// their state.
     pub(super) const fn operator(mut self) -> Self {
         self.is_operator = true;
         self
     }
 
-    /// The same for one that only reads. It opens no session, so it also works at their limit.
+    /// Like `operator`, for a command that only reads. The client opens no session, so it also
+    /// works at the session limit.
     pub(super) fn reader(self) -> Self {
         let mut reader = self.operator();
-        // `clerk` reports the same error.
+        // An error is ignored here, because `Self::clerk` later reports the same error.
         let _ = reader.skip_session();
         reader
     }
@@ -195,7 +198,8 @@ impl LazyClient {
         Ok(self.clerk.insert(clerk).clone())
     }
 
-    /// From now on it opens no session just to connect, so it works at the limit of sessions.
+    /// Keeps the client from opening a session just to connect, so that it works at the session
+    /// limit.
     pub(super) fn skip_session(&mut self) -> Result<(), ConnectError> {
         self.clerk = Some(self.builder("lockc").connect_lazily()?);
         Ok(())

@@ -67,7 +67,8 @@ pub fn main() -> ExitCode {
 }
 
 async fn run(cli: Cli) -> Exit {
-    // Wrong certificates do not matter to a command that asks no server.
+    // A command that contacts no server ignores the TLS options, so that invalid certificates do
+    // not make it fail.
     let tls = if cli.command.asks_servers() {
         cli.tls
     } else {
@@ -238,7 +239,7 @@ async fn status(client: LazyClient, wait: Wait, json: bool) -> Exit {
     exit_after(printed.await, exit)
 }
 
-/// The status of the servers, for a command that a hung one must not hold up.
+/// Returns the status of the servers, for a command that a hung server must not delay.
 async fn reports(cluster: &Cluster, timeout: Duration) -> Vec<ServerReport> {
     survey(cluster, timeout, Wait::Briefly).await
 }

@@ -14,10 +14,10 @@ use lockservice::types::SessionId;
 pub(super) const NAME: &str = "LOCK_NAME";
 pub(super) const SESSION: &str = "LOCK_SESSION";
 
-/// The pauses between the inspections of [`held_around`]: the first, the factor from one to the
-/// next, and the longest. By the second inspection the session is usually open, and the clerk then
-/// knows all sessions around this one. Later inspections are for slow servers, and for a session
-/// that was lost.
+/// The pauses between the inspections of [`held_around`]: the first pause, the backoff factor, and
+/// the longest pause. By the second inspection the session is usually open, and the clerk then
+/// knows all its ancestor sessions. Later inspections are for slow servers, and for a session that
+/// was lost.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_FACTOR: u32 = 5;
 const LONGEST_PAUSE: Duration = Duration::from_mins(1);
@@ -31,7 +31,7 @@ pub(super) fn outer_session() -> Option<SessionId> {
     env::var(SESSION).ok()?.parse().ok().map(SessionId)
 }
 
-/// Whether the innermost lock around this program is `name`, by the environment.
+/// Whether, according to the environment, the nearest enclosing `lockc run` holds the lock `name`.
 #[expect(
     clippy::disallowed_methods,
     reason = "`lockc run` tells its command so"
@@ -60,10 +60,11 @@ pub(super) async fn held_around(
     let mut pause = FIRST_PAUSE;
     loop {
         match clerk.held_around(name).await {
-            // A request that shares the lock may be granted beside the holder, once the waiters
-            // ahead of it are gone.
+            // Only a request that does not fit beside the ancestor is a certain deadlock. A request
+            // that fits may be granted once the waiters ahead of it are gone.
             Ok(Some(holder)) if !fits_beside(&holder) => return holder.session,
-            // This client may take the lock, but not look at it.
+            // The access policy may let this client take the lock but not inspect it. Then the
+            // environment variables tell whether an ancestor holds the lock.
             Err(InspectError::Unavailable(Unavailable::Denied(_)))
                 if is_exclusive
                     && is_innermost(name)
@@ -72,7 +73,8 @@ pub(super) async fn held_around(
             {
                 return session;
             }
-            // If there is no answer, the request for the lock fails too, and reports that.
+            // Errors are ignored: if no server answers, the request for the lock fails too, and
+            // reports the outage.
             _ => {}
         }
         sleep(pause).await;

@@ -1,15 +1,18 @@
-//! For how long a request for a lock goes on while no server answers.
+//! Decides how long a request for a lock is retried while no server answers.
 //!
-//! A waiter that gave up could not take over, so one that was in the queue waits until its `-w`
-//! ends. A job also does so from its start, as its period would be skipped, and from the queue
-//! without `-w`. But a job must not miss another candidate's record: see [`OUTAGES_IN_RECORD`].
+//! A waiter that gave up could not take over from the holder, so a request that has been in the
+//! queue retries until its `-w` expires. A job that runs once retries in two more cases, because
+//! its period would otherwise be skipped: with `-w` even before it has queued, and without `-w`
+//! once it has queued. But a job must not miss another candidate's record of success: see
+//! [`OUTAGES_IN_RECORD`].
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A job gives up when its last contact is this fraction of its record's lifetime ago. A half: it
-/// may have been cut off alone, and last read the record a quarter of that time before.
+/// A job gives up when the time since its last contact with a server reaches this fraction of its
+/// record's lifetime. The fraction is a half, because the job may be the only candidate that is cut
+/// off, and may have last read the record a quarter of the lifetime before that contact.
 const OUTAGES_IN_RECORD: u32 = 2;
 
 /// The times of a job that runs once.
@@ -52,7 +55,8 @@ impl OutagePolicy {
         self.job_ends = None;
     }
 
-    /// Until when to go on, now that a request has had no answer for `silence`. None to give up.
+    /// Returns until when to retry, after a request has had no answer for `silence`. `None` means
+    /// to give up.
     pub(super) fn retry_until(&mut self, now: Instant, silence: Duration) -> Option<Instant> {
         if let Some(job) = self.job {
             self.job_ends.get_or_insert_with(|| job.end(now, silence));
@@ -85,7 +89,8 @@ mod tests {
     fn a_waiter_goes_on_until_its_limit_and_a_job_for_half_its_record_since_the_last_contact() {
         let now = Instant::now();
         let at = |seconds| now + Duration::from_secs(seconds);
-        // `-w`, how long a success is remembered, whether it has queued, and when it gives up.
+        // Each row has the value of `-w`, how long a success is remembered, whether the request has
+        // been in the queue, and when the request gives up.
         for (wait, remembered, has_queued, end) in [
             (None, None, true, None),
             (Some(60), None, false, None),

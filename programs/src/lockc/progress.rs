@@ -25,7 +25,7 @@ impl Progress {
         let bar = bar.with_message(stage);
         match ProgressStyle::with_template("{msg} {elapsed} [{wide_bar}] {prefix}") {
             Ok(style) => Self(bar.with_style(style.progress_chars("=> "))),
-            // A plain bar is better than none.
+            // If the template is rejected, a bar in the default style is better than no bar.
             Err(_) => Self(bar),
         }
     }

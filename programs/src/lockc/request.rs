@@ -80,7 +80,7 @@ pub(super) struct RequestOptions {
 pub(super) struct Outer(pub(super) Option<SessionId>);
 
 impl From<&str> for Outer {
-    /// `lockc run` sets a number. Any other value is ignored.
+    /// Parses the session number that `lockc run` sets. Any other value is ignored.
     fn from(text: &str) -> Self {
         Self(text.parse().ok().map(SessionId))
     }
@@ -191,7 +191,7 @@ impl RequestOptions {
         loop {
             outcome = match outcome {
                 Err(AcquireError::TimedOut { .. }) => return Ok(None),
-                // Its queue entry is lost, so it queues again.
+                // The request has lost its place in the queue, so it queues again.
                 Err(AcquireError::SessionLost | AcquireError::Ended) => {
                     policy.note_lost(Instant::now());
                     wait().await
@@ -202,7 +202,8 @@ impl RequestOptions {
                     let Some(end) = policy.retry_until(Instant::now(), after) else {
                         return Err(reason.into());
                     };
-                    // Only a try can be limited by the end of the outage, as a wait may outlast it.
+                    // The retry does not wait in the queue, because it runs under the deadline for
+                    // the outage, and a normal wait for the lock may last beyond that deadline.
                     let tried = async {
                         sleep(OUTAGE_PAUSE).await;
                         attempt(QueueTime::Zero).await
@@ -229,7 +230,7 @@ impl RequestOptions {
     }
 
     /// Waits until it is certain that this program would wait for itself, for each of `names`.
-    /// Returns the session that holds the first one around it.
+    /// Returns the ancestor session that holds the first of the locks.
     async fn held_around(&self, clerk: &Clerk, names: &[LockName]) -> SessionId {
         if self.outer().is_none() || self.nonblock || self.wait == Some(Duration::ZERO) {
             return pending().await;
@@ -240,7 +241,8 @@ impl RequestOptions {
         join_all(names.map(|name| nesting::held_around(clerk, name, mode, weight))).await[0]
     }
 
-    /// Reports that no lock was granted, unless that is no failure. `outcome`: what that means.
+    /// Reports that no lock was granted, unless the exit code for a conflict is 0. `outcome` states
+    /// the consequence, and begins the message.
     pub(super) async fn refuse(&self, clerk: &Clerk, names: &[LockName], outcome: &str) -> Exit {
         let code = self.conflict_exit_code();
         if code != 0 {

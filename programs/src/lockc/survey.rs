@@ -77,7 +77,7 @@ pub(super) async fn survey(cluster: &Cluster, timeout: Duration, wait: Wait) -> 
 struct Survey<'a> {
     given: &'a [Addr],
     discovers: bool,
-    /// With the address that was dialed, in the order of arrival.
+    /// The replies, each with the address that was dialed, in the order of arrival.
     replies: Vec<(Addr, Result<ServerStatus, AttemptError>)>,
 }
 

@@ -59,7 +59,7 @@ pub(super) struct AcquireOptions {
 }
 
 impl AcquireOptions {
-    /// The locks of which it takes one.
+    /// The candidate locks, of which the command takes one.
     fn names(&self) -> &[LockName] {
         match self.name.as_slice() {
             [] => &self.any,
@@ -135,7 +135,8 @@ async fn connect_and_acquire(
         signal = signals.next() => Ok(signal.exit()),
         exit = acquire_and_print(&clerk, options, &mut untold) => exit,
     };
-    // The lease may be long, so this waits through a failover, unless another signal comes.
+    // The lease may be long, so the cleanup waits through a failover to release the lock, unless
+    // another signal arrives.
     let clean_up = async {
         if let Some(ticket) = untold
             && let Err(error @ TicketError::Unavailable(_)) = clerk.release_ticket(&ticket).await
@@ -159,7 +160,8 @@ fn discards_output() -> bool {
     matches!(files, (Ok(out), Ok(null)) if (out.st_dev, out.st_ino) == (null.st_dev, null.st_ino))
 }
 
-/// `untold` has the ticket from its grant until it is written.
+/// Acquires a lock, and prints its ticket. `untold` holds the ticket from the grant until the
+/// ticket has been written.
 async fn acquire_and_print(
     clerk: &Clerk,
     options: &AcquireOptions,

@@ -48,7 +48,7 @@ pub(super) async fn tell(clerk: &Clerk, names: &[LockName]) -> Infallible {
 
 async fn waiting_now(clerk: &Clerk, name: &LockName) -> String {
     match timeout(EVERY, clerk.show(name.as_str())).await {
-        // It may wait for the lock, but not look at it.
+        // The access policy may let this client wait for the lock but not inspect it.
         Ok(Err(InspectError::Unavailable(Unavailable::Denied(_)))) => waiting_for(name),
         shown => {
             let seen = shown.ok().and_then(Result::ok);
@@ -102,7 +102,7 @@ fn waiting(name: &LockName, seen: Option<&LockInfo>, me: ClientPrefix, now: Syst
         return text;
     };
     if let Some(held) = held_by(lock, now) {
-        // A string takes what is written to it.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, ", {}", held.trim_start_matches("is "));
     }
     let ahead = lock.queue().take_while(|entry| entry.client != me).count();

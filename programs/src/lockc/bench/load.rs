@@ -191,7 +191,7 @@ impl Caller {
     }
 }
 
-/// The counts are consistent after every step, so a poisoned lock is sound.
+/// Locks the counters. Poisoning is ignored, because the counts are consistent after every step.
 fn counters(shared: &Mutex<LoadCounters>) -> MutexGuard<'_, LoadCounters> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -15,7 +15,7 @@ use lockservice::types::ProcessId;
 pub(super) struct Bench {
     /// Whether it acquired and released locks, instead of locking and unlocking them.
     owned: bool,
-    /// Whether all waited for one lock. Then only the grants count as calls.
+    /// Whether all callers waited for one lock. Then only the grants count as calls.
     contended: bool,
     clerks: u32,
     in_flight: u32,
@@ -175,7 +175,7 @@ mod tests {
         assert_eq!(both, [("host-A:5100,host-B:5100".to_owned(), 2.0)]);
         let [a, b] = ["host-A:5100", "host-B:5100"].map(str::to_owned);
         assert_eq!(costs([(1, 1), (2, 2)]), [(a, 2.0), (b.clone(), 2.0)]);
-        // A server that was restarted meanwhile began to count anew.
+        // A server that restarted in between is left out, as its CPU time restarted at zero.
         assert_eq!(costs([(1, 3), (2, 2)]), [(b, 2.0)]);
     }
 }

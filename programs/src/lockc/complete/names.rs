@@ -19,7 +19,7 @@ const MAX_NAMES: usize = 1_000;
 pub(super) async fn names(cluster: &Cluster, prefix: &str, within: Duration) -> Vec<String> {
     let mut locks = Vec::new();
     let builder = cluster.clerk().timeout(within);
-    // If the time is over, the locks found so far count.
+    // After a timeout, the locks that were found so far are still offered.
     let _ = timeout(within, find(builder, prefix, &mut locks)).await;
     let names = locks.iter().map(|lock| lock.name.as_str());
     let names = names.filter(|name| is_printable(name)).map(str::to_owned);
@@ -38,7 +38,7 @@ pub(super) async fn members(cluster: &Cluster, within: Duration) -> Vec<Candidat
     candidates.collect()
 }
 
-/// Ignores errors, as nobody would read them.
+/// Collects the locks whose names begin with `prefix`. Ignores errors, as nobody would read them.
 async fn find(builder: ClerkBuilder, prefix: &str, locks: &mut Vec<LockInfo>) {
     if let Ok(clerk) = builder.connect().await {
         let _ = clerk.find_locks(prefix, MAX_NAMES, locks).await;

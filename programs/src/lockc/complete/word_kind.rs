@@ -31,7 +31,7 @@ pub(super) enum WordKind {
     LockName,
     /// The id of a member.
     Member,
-    /// One of these; a word that cannot be listed if there are none.
+    /// One of these candidates. An empty list means that the possible words cannot be enumerated.
     Words(Vec<Candidate>),
     /// A path.
     File,

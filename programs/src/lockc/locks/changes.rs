@@ -61,7 +61,8 @@ impl<'a> ChangeView<'a> {
         }
     }
 
-    /// Says that changes were missed. It has a name, as scripts rely on one in every event.
+    /// Returns the event for missed changes. Its name is the prefix, because scripts rely on a name
+    /// in every event.
     pub(super) const fn missed(prefix: &'a str) -> Self {
         Self {
             event: "missed",

@@ -27,7 +27,7 @@ use lockservice::config::MIN_RENEWAL_PAUSE;
 use lockservice::service::LockMode;
 use lockservice::types::{LockName, SessionId};
 
-/// Why it was not elected, or lost the leadership.
+/// Why this process was not elected, or lost the leadership.
 #[derive(Debug, thiserror::Error)]
 enum Deposed {
     #[error(transparent)]
@@ -126,7 +126,8 @@ async fn stand(
     options: &ElectOptions,
     timeout: Duration,
 ) -> Result<LockGuard, Failure> {
-    // A mistyped address looks like an outage, and must not look like a long queue.
+    // A mistyped address looks like an outage. The failure is printed, so that the user does not
+    // take the silence for a long queue.
     if let Err(error) = clerk.connect_within(timeout).await {
         let is_final = error.is_permanent() || error.is_tls_refusal();
         let failure = Failure::from(AcquireError::from(error));
@@ -141,7 +142,8 @@ async fn stand(
     }
     loop {
         let guard = request.clone().campaign().await?;
-        // An outage may have used up most of the lease, and it would step down at once.
+        // An outage may have used up most of the lease. The candidate waits for a renewal, because
+        // it would otherwise step down as soon as it became leader.
         while guard.state() == GuardState::AtRisk {
             sleep(MIN_RENEWAL_PAUSE).await;
         }
@@ -183,7 +185,8 @@ async fn lead(
     match ended {
         Ok(exit) => resign(clerk, guard, deadline).await.map(|()| exit),
         Err(deposed) => {
-            // A release that got through now would elect a successor before this process is gone.
+            // The guard must not release the lock: a release that reached the servers would elect a
+            // successor before this process has exited.
             mem::forget(guard);
             Err(deposed)
         }
@@ -192,11 +195,13 @@ async fn lead(
 
 /// Releases the lock and closes the clerk, as far as that is possible until `deadline`.
 async fn resign(clerk: Clerk, guard: LockGuard, deadline: Instant) -> Result<(), Deposed> {
-    // Without a reply, it has still led until the end. The lock is free when the lease ends.
+    // If the release gets no reply, this process has still been the leader until the end. The lock
+    // then comes free when the lease expires.
     let mut release = Box::pin(guard.release());
     match timeout_at(deadline, &mut release).await {
         Err(_) => {
-            // Dropped, it would go on in the background, and the exit would wait for it.
+            // If the future were dropped, the release would continue in the background, and the
+            // process would wait for it before exiting.
             mem::forget(release);
             complain(
                 "lockc",

@@ -1,4 +1,4 @@
-//! The past of locks: `lockc history`, and the end of `lockc why`.
+//! The history of locks: `lockc history`, and the end of `lockc why`.
 
 use std::time::{Duration, SystemTime};
 
@@ -22,7 +22,7 @@ const RECORDS: [&str; 2] = [Lifetime::KEY_INFIX, Lifetime::PERIOD_INFIX];
 /// The answer to `lockc why`.
 pub(in crate::lockc) struct Explanation {
     pub(super) graph: WaitGraph,
-    /// `None` if the servers cannot tell, as those before 0.4.0.
+    /// `None` if the servers cannot provide a history, as servers before 0.4.0 cannot.
     history: Option<History>,
     last_success: Option<Success>,
 }
@@ -53,7 +53,8 @@ struct ExplanationView<'a> {
 impl Explanation {
     pub(in crate::lockc) async fn ask(clerk: &Clerk, name: &str) -> Result<Self, InspectError> {
         let graph = clerk.wait_graph(name).await?;
-        // The past is an addition: without it, the verdict on deadlocks still stands.
+        // The history is optional: if it cannot be fetched, the verdict on deadlocks is still
+        // valid.
         let (history, last_success) = tokio::join!(
             clerk.last_grants(name, LAST_GRANTS),
             last_success(clerk, name)

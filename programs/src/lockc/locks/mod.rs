@@ -99,7 +99,8 @@ pub(super) async fn break_lock(mut client: LazyClient, options: &BreakOptions) -
     let asked = client.ask(async |clerk| clerk.break_lock(name, options.token, reason).await);
     let answer = asked.await.map(BreakOutcome::is_broken);
     if matches!(answer, Ok(false)) {
-        // The holder helps to find the mistake. Without an answer, `false` is enough.
+        // Naming the current holder helps the user to find the mistake. If the inspection fails,
+        // the answer `false` is enough.
         let lock = client.inspect(async |clerk| clerk.show(name).await).await;
         if let Ok(lock) = lock {
             complain(

@@ -169,7 +169,7 @@ pub(in crate::lockc) struct ElectOptions {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::lockc) struct Reason(String);
 
-/// Why a text is no [`Reason`].
+/// Why a text is not a valid [`Reason`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(in crate::lockc) enum ReasonError {
     #[error("a reason must be given, for the server log")]

@@ -84,10 +84,11 @@ pub(super) fn show_text(lock: &LockInfo, now: SystemTime, width: Option<usize>) 
     if lock.entries.is_empty() {
         return text;
     }
-    // The table has no room for these. The headline has those of a sole holder.
+    // The table has no room for values and retention times, so they get lines of their own. For a
+    // sole holder, the headline already shows both.
     let has_more = |it: &&QueueEntryInfo| it.value.is_some() || it.retained_for.is_some();
     for entry in unnamed_holders(lock).filter(has_more) {
-        // A string takes what is written to it.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "\n  {}", holder(entry, now));
     }
     for entry in lock.queue().filter(has_more) {
@@ -260,14 +261,15 @@ fn value(entry: &QueueEntryInfo) -> String {
     escaped(entry.value.as_deref().unwrap_or_default()).to_string()
 }
 
-/// `, value "db-1:7000"`, if it has one. The quotes keep it from passing for more of the sentence.
+/// Returns `, value "db-1:7000"` if the entry has a value. The quotes keep the value from being
+/// read as part of the sentence.
 pub(super) fn value_suffix(entry: &QueueEntryInfo) -> String {
     let value = entry.value.as_deref();
     value.map_or_else(String::new, |value| format!(", value {value:?}"))
 }
 
-/// Formats how long ago a moment was, which a narrow terminal keeps, and the moment. The clocks of
-/// machines differ, so it may be in the future here.
+/// Formats the age of a moment, and then the moment itself, so that a narrow terminal keeps the
+/// age. Because of clock skew, the moment may be in the future by the local clock.
 fn since(since: UnixTime, now: SystemTime) -> String {
     let since = since.time();
     let stamp = stamp(since);

@@ -53,7 +53,7 @@ async fn print_changes(client: &mut LazyClient, options: &WatchOptions) -> Exit 
             return unwritten.end("lockc", Exit::Yes);
         }
     }
-    // Only a closed clerk ends a watch.
+    // The stream of a watch ends only if its clerk is closed.
     Exit::Internal
 }
 
@@ -68,7 +68,7 @@ async fn print(
             (Ok(WatchEvent::Change(change)), false) => Sentence(&change).to_string(),
             (Ok(WatchEvent::Missed), true) => to_string(&ChangeView::missed(&options.prefix))?,
             (Ok(WatchEvent::Missed), false) => {
-                // Scripts take each line of the output for a change.
+                // The notice goes to stderr, because scripts treat each line on stdout as a change.
                 complain("lockc", &"changes may have been missed");
                 continue;
             }

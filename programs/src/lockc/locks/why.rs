@@ -24,7 +24,7 @@ pub(super) fn why_text(graph: &WaitGraph, now: SystemTime) -> String {
             let outer = holders.find(|holder| Some(holder.session) == wait.inside);
             let who = waiter(&wait.who, outer);
             let name = escaped(wait.waits_for.as_str());
-            // A string takes what is written to it.
+            // Writing to a `String` cannot fail.
             let _ = writeln!(text, "  {who} waits for {name}, place {}", wait.position);
         }
     }
@@ -41,7 +41,8 @@ fn verdict(graph: &WaitGraph) -> String {
     if !graph.is_deadlock() {
         return "No deadlock.".to_owned();
     }
-    // Each waiter is the holder that the one before it waits for, or runs inside that holder.
+    // Each waiter in the cycle either holds the lock that the previous waiter waits for, or runs
+    // inside the session that holds that lock.
     let before = graph.cycle().iter().cycle().skip(graph.cycle().len() - 1);
     let locks = counted(graph.cycle().len() as u64, "lock");
     let mut lines = vec![format!("POSSIBLE DEADLOCK: a cycle of {locks}")];

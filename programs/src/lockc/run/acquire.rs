@@ -34,7 +34,7 @@ impl Hold {
 }
 
 impl Wanted {
-    /// `at` fixes the period of a job, however often it has to ask.
+    /// Builds the request. `at` fixes the period of a job, however often the request is repeated.
     pub(super) fn new(
         clerk: &Clerk,
         options: &RunOptions,

@@ -19,7 +19,7 @@ pub(super) enum At {
     Earlier(Duration),
 }
 
-/// Why a text is no value for `--at`.
+/// Why a text is not a valid value for `--at`.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(super) enum AtError {
     #[error(transparent)]
@@ -68,7 +68,7 @@ fn since_epoch(text: &str) -> Option<Duration> {
     if text.ends_with('Z') {
         return utc(text);
     }
-    // humantime knows no other zone than UTC, but it can read an offset as a time of day.
+    // humantime parses only UTC, so the zone's offset is parsed separately, as a time of day.
     let (local, zone) = text.split_at(text.rfind(['+', '-'])?);
     let local = utc(&format!("{local}Z"))?;
     let offset = utc(&format!("1970-01-01T{}:00Z", &zone[1..]))?;

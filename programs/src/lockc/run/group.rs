@@ -33,7 +33,7 @@ impl Group {
 
     /// Signals every process of the group, as far as this process may.
     pub(super) fn send(self, signal: Signal) {
-        // An error means that the group may be empty. `Members` checks that.
+        // An error may mean that the group is empty, which `Members` checks separately.
         let _ = kill_process_group(self.0, signal);
     }
 
@@ -43,7 +43,7 @@ impl Group {
         self.send(Signal::CONT);
     }
 
-    /// Whether no process is in it, not even a zombie.
+    /// Whether the group has no process, not even a zombie.
     fn is_empty(self) -> bool {
         test_kill_process_group(self.0) == Err(Errno::SRCH)
     }
@@ -53,7 +53,8 @@ impl Group {
 #[derive(Debug)]
 pub(super) struct Members {
     group: Group,
-    /// Some that ran when last checked. Checking these costs less than checking all.
+    /// Members that were running at the last check. Checking them is cheaper than listing all
+    /// processes.
     known: Vec<Pid>,
 }
 
@@ -69,7 +70,8 @@ impl Members {
         self.group
     }
 
-    /// Whether none of them runs any more. Call it only if the rest of the group may be killed.
+    /// Whether no member is running any more. May send SIGKILL, so call it only if the rest of the
+    /// group may be killed.
     pub(super) fn have_ended(&mut self) -> bool {
         if self.group.is_empty() {
             return true;
@@ -83,8 +85,8 @@ impl Members {
         if !self.only_zombies_are_seen() {
             return false;
         }
-        // A process that was started during the listing may be missing. Killed processes start
-        // none.
+        // The listing may have missed a process that was forked while it ran. A killed process
+        // cannot fork, so a second listing after SIGKILL is complete.
         self.group.send(Signal::KILL);
         self.only_zombies_are_seen()
     }

@@ -4,10 +4,11 @@
 //! The other groups count only if the run is cut short, so that no work goes on beside the next
 //! holder's. A process in a session of its own is a daemon, and never counts.
 //!
-//! Only `/proc` shows them. `lockc run` adopts orphans, so a process is the job's if it descends
-//! from `lockc run`. If that is dead, or has inherited children from a shell and adopts their
-//! orphans too, the job's orphans are known by the `LOCK_SESSION` in their environment. A group
-//! with a member that is older than the command, such as that of `lockc run`, is never the job's.
+//! Only `/proc` shows the other groups. `lockc run` adopts orphans, so a process belongs to the job
+//! if it descends from `lockc run`. If `lockc run` is dead, or has inherited children from a shell
+//! and adopts their orphans too, the job's orphans are recognised by the `LOCK_SESSION` in their
+//! environment. A group with a member that is older than the command, such as the group of
+//! `lockc run`, never belongs to the job.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
@@ -23,9 +24,9 @@ use lockservice::types::SessionId;
 /// Which groups of a job must end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Reach {
-    /// That of the command, which has exited by itself.
+    /// Only the command's own group, because the command has exited by itself.
     OwnGroup,
-    /// Also those that it has made: the run is cut short.
+    /// Also the groups that the command has created, because the run is cut short.
     AllGroups,
 }
 
@@ -45,11 +46,11 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    /// That of a command that this process has started, and has not reaped.
+    /// Returns the origin of a command that this process has started, and has not reaped.
     pub(super) fn of(group: Group, session: SessionId, has_inherited_children: bool) -> Self {
         let supervisor = getpid();
-        // `/proc` may be missing, or be that of another pid namespace. Then no process counts as
-        // younger than the command.
+        // `/proc` may be missing, or belong to another PID namespace. In that case `started` is
+        // `u64::MAX`, so that no process counts as younger than the command.
         let command = Process::read(group.leader()).filter(|it| it.parent == Some(supervisor));
         Self {
             group,
@@ -72,7 +73,7 @@ impl Origin {
         })
     }
 
-    /// Whether a process was started before the command. Ids order those of one clock tick.
+    /// Whether a process was started before the command. Within one clock tick, process ids decide.
     fn is_older(&self, pid: Pid, process: &Process) -> bool {
         (process.started, pid.as_raw_pid()) < (self.started, self.group.leader().as_raw_pid())
     }
@@ -92,7 +93,8 @@ impl Origin {
             .iter()
             .filter(|(_, process)| process.session == session && !process.is_zombie)
             .partition(|(pid, process)| self.is_older(**pid, process));
-        // The id of a dead supervisor may be reused.
+        // The process id of a dead supervisor may have been reused, so only a process that is older
+        // than the command can be the supervisor.
         let supervisor = older.iter().find(|(pid, _)| **pid == self.supervisor);
         let is_child = |it: &Process| supervisor.is_some_and(|(pid, _)| it.parent == Some(**pid));
         let is_root = |pid, it: &Process| {
@@ -101,7 +103,8 @@ impl Origin {
         let foreign: HashSet<_> = older.iter().map(|(_, process)| process.group).collect();
         let mut groups = BTreeMap::new();
         for (&pid, process) in younger {
-            // A watchdog ends by itself. To signal group 1 would be to signal every process.
+            // A watchdog exits by itself. Group 1 is skipped because a signal to that group,
+            // `kill(-1)`, would go to every process.
             if foreign.contains(&process.group) || is_watchdog(process) || process.group <= 1 {
                 continue;
             }
@@ -132,9 +135,9 @@ impl fmt::Display for Origin {
 pub(super) struct Job {
     origin: Origin,
     reach: Reach,
-    /// Those that are not known to have ended. The number of an ended one may be reused.
+    /// The groups that are not known to have ended. The id of an ended group may be reused.
     groups: Vec<Members>,
-    /// Those of them that a nested `lockc run` supervises.
+    /// The subset of `groups` that a nested `lockc run` supervises.
     nested: Vec<Group>,
 }
 
@@ -172,7 +175,8 @@ impl Job {
     /// might take a second SIGTERM as an order to skip its cleanup.
     pub(super) fn terminate(&mut self, reach: Reach) {
         self.extend(reach);
-        // First, while the processes that made them are still their parents.
+        // The groups are looked up before any signal is sent, while the processes that created them
+        // are still alive as their parents.
         self.find_groups();
         let groups = self.groups.iter().map(Members::group);
         groups
@@ -180,7 +184,7 @@ impl Job {
             .for_each(Group::terminate);
     }
 
-    /// Kills its groups, including any that they have made meanwhile.
+    /// Kills the job's groups, including any that are created meanwhile.
     pub(super) fn kill(&mut self) {
         loop {
             for members in &self.groups {
@@ -192,26 +196,28 @@ impl Job {
         }
     }
 
-    /// Whether none of its processes runs any more. Call it only if the job may be killed.
+    /// Whether no process of the job is running any more. Call it only if the job may be killed.
     pub(super) fn has_ended(&mut self) -> bool {
         self.groups.retain_mut(|members| !members.have_ended());
         self.groups.is_empty() && !self.find_groups()
     }
 
-    /// Lists the running processes of those of its groups that are `wanted`.
+    /// Lists the running processes of the job's `wanted` groups.
     pub(super) fn processes(&self, wanted: impl Fn(Group) -> bool) -> Vec<(Pid, Process)> {
         let is_listed = |group| self.has(group) && !self.nested.contains(&group) && wanted(group);
         running_in(is_listed).collect()
     }
 
-    /// Lists its running processes that this process may not signal, such as those under sudo(8).
+    /// Lists the job's running processes that this process may not signal, such as those under
+    /// sudo(8).
     pub(super) fn unkillable(&self) -> Vec<(Pid, Process)> {
         running_in(|group| self.has(group))
             .filter(|(pid, _)| test_kill_process(*pid) == Err(Errno::PERM))
             .collect()
     }
 
-    /// Adds the groups within its reach that it lacks. Returns whether there were any.
+    /// Adds the groups within the job's reach that are not known yet. Returns whether there were
+    /// any.
     pub(super) fn find_groups(&mut self) -> bool {
         if self.reach == Reach::OwnGroup {
             return false;
@@ -277,19 +283,19 @@ mod tests {
     fn a_job_has_the_new_groups_of_its_descendants_in_its_session() {
         let rows = [
             [10, 5, 10, SESSION, 1],  // the supervisor
-            [15, 10, 15, SESSION, 2], // its inherited child, of the same tick as the command
+            [15, 10, 15, SESSION, 2], // the supervisor's inherited child, of the command's tick
             [20, 10, 20, SESSION, 2], // the command
             [21, 20, 21, SESSION, 3], // timeout(1)
             [22, 10, 22, SESSION, 3], // an orphan
             [23, 20, 23, 23, 3],      // a daemon
             [24, 15, 24, SESSION, 3], // a child of the inherited child
-            [25, 20, 10, SESSION, 3], // it has joined the supervisor's group
+            [25, 20, 10, SESSION, 3], // a process that has joined the supervisor's group
             [26, 5, 26, SESSION, 3],  // another job of the shell
             [27, 10, 27, SESSION, 3], // a new watchdog
-            [28, 20, 1, SESSION, 3],  // it has joined the group of a hidden init
+            [28, 20, 1, SESSION, 3],  // a process that has joined the group of a hidden init
             [30, 20, 20, SESSION, 3], // a nested run
-            [31, 30, 31, SESSION, 3], // its watchdog
-            [32, 30, 32, SESSION, 3], // its command
+            [31, 30, 31, SESSION, 3], // the watchdog of the nested run
+            [32, 30, 32, SESSION, 3], // the command of the nested run
         ];
         let expected = [(20, false), (21, false), (22, false), (32, true)];
         assert_eq!(groups(&rows, &[27, 31], &[]), expected);
@@ -298,10 +304,10 @@ mod tests {
     #[test]
     fn without_its_supervisor_a_job_has_the_processes_with_its_variable_and_their_descendants() {
         let rows = [
-            [10, 5, 10, SESSION, 4],  // it has the dead supervisor's id
-            [11, 10, 11, SESSION, 4], // its child
+            [10, 5, 10, SESSION, 4],  // a process that reuses the dead supervisor's id
+            [11, 10, 11, SESSION, 4], // a child of process 10
             [22, 1, 22, SESSION, 3],  // an orphan with the variable
-            [23, 22, 23, SESSION, 3], // its child, without
+            [23, 22, 23, SESSION, 3], // a child of that orphan, without the variable
             [24, 1, 24, 24, 3],       // a daemon with the variable
             [25, 26, 25, SESSION, 3], // a cycle of reused ids
             [26, 25, 26, SESSION, 3],

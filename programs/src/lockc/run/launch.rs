@@ -48,7 +48,8 @@ pub(super) fn launch(
     environment: &[(&str, String)],
 ) -> io::Result<(Group, Gate)> {
     let (reader, writer) = io::pipe()?;
-    // A duplicate stays open across `exec`.
+    // Unlike the original descriptor, the duplicate is not close-on-exec, so the launcher inherits
+    // it.
     let inherited = rustix::io::dup(reader)?;
     let child = Command::new(platform::this_program()?)
         .arg0(PROGRAM)
@@ -94,11 +95,11 @@ pub(super) fn become_command(
     let error = if ignore_broken_pipes {
         exec_as_it_is(program, args)
     } else {
-        // This resets SIGPIPE, which Rust ignores, to its default.
+        // `Command::exec` resets SIGPIPE, which Rust ignores, to its default action.
         Command::new(program).args(args).exec()
     };
-    // SIGPIPE may have its default action now. It must not end this process if the reader of stderr
-    // has gone.
+    // The failed `exec` may have reset SIGPIPE to its default action. The signal is blocked, so
+    // that it does not kill this process if the reader of stderr has gone.
     let _ = SigSet::from(PipeSignal::SIGPIPE).thread_block();
     let program = program.to_string_lossy();
     complain("lockc", &format!("cannot run `{program}`: {error}"));

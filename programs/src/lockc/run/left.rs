@@ -16,7 +16,7 @@ use super::watchdog;
 pub(super) struct LeftBehind(Vec<(Pid, Process)>);
 
 impl LeftBehind {
-    /// Finds them, once the command's group is gone. Reaps those that have ended.
+    /// Finds the processes, once the command's group is gone. Reaps those that have exited.
     pub(super) fn find() -> Self {
         let is_any_left = loop {
             match wait(WaitOptions::NOHANG) {

@@ -136,7 +136,7 @@ async fn connect_and_run(
     if let Some(outer) = options.request.outer() {
         builder = builder.inside(outer);
     }
-    // It needs no session but the one with the lease.
+    // Connecting lazily avoids opening a session beside the one that holds the lock.
     let clerk = builder.connect_lazily();
     let clerk = clerk.map_err(|error| RequestError::Failed(error.into()))?;
     let exit = acquire_and_run(&clerk, &mut signals, terms, options, begun, timeout).await;
@@ -194,7 +194,7 @@ async fn run_under(
             kept = guard.retain(time) => kept.map_err(|it| Unfinished::NotRetained(it.into()))?,
         }
     }
-    // Clear the line about the wait before the command writes to the terminal.
+    // The progress line about the wait must be cleared before the command writes to the terminal.
     stderr::finish();
     let Ended {
         exit,
@@ -235,8 +235,8 @@ async fn run_under(
     Ok(exit)
 }
 
-/// Records the success of a job, which waits for the end of an outage. A signal ends that only
-/// after `timeout`, because without a record the job runs again.
+/// Records the success of a job, waiting through an outage if necessary. A signal interrupts the
+/// wait only after `timeout`, because without a record the job runs again.
 async fn record(
     job: OnceGuard,
     signals: &mut Signals,
@@ -283,7 +283,7 @@ fn environment(hold: &Hold) -> Vec<(&'static str, String)> {
 fn judge(released: Result<(), ReleaseError>) -> Result<(), Unfinished> {
     match released {
         Ok(()) => Ok(()),
-        // It may have been lost while the command ran.
+        // The lock may have been lost while the command ran.
         Err(error) if !error.was_held() => Err(Unfinished::Lost(error)),
         Err(error) => {
             complain("lockc", &format!("cannot release the lock: {error}"));

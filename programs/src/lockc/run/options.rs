@@ -19,8 +19,9 @@ use lockservice::types::{LockName, Retention, RetentionError};
 /// The default grace is this fraction of the lease.
 pub(in crate::lockc) const GRACE_IN_LEASE: u32 = 5;
 
-/// The longest grace is this fraction of the lease. A half: a lock that is renewed in time always
-/// has more than that left, and one whose renewal is repeated has about as much.
+/// The longest grace is this fraction of the lease. The fraction is a half, because a lock that is
+/// renewed in time always has more than half of its lease left, and a lock whose renewal has to be
+/// retried has about half.
 const LONGEST_GRACE_IN_LEASE: u32 = 2;
 
 /// The fraction of a lease that the kernel may take to end killed processes.
@@ -30,7 +31,8 @@ const KERNEL_MARGIN: u32 = 64;
 #[derive(Debug, Args)]
 pub(in crate::lockc) struct RunOptions {
     /// Lock name: 1 to 1,024 bytes of UTF-8
-    // Without `--`, the names of `--any` take all words. `check_name` explains that.
+    // Without `--`, the option `--any` consumes all remaining words as names. `check_name` reports
+    // that mistake.
     #[arg(
         required = false,
         required_unless_present = "any",
@@ -143,7 +145,7 @@ pub(in crate::lockc) struct RunOptions {
     command: Vec<OsString>,
 }
 
-/// Why a text is no value for `--once-per`.
+/// Why a text is not a valid value for `--once-per`.
 #[derive(Debug, thiserror::Error)]
 enum PeriodError {
     #[error(transparent)]
@@ -152,7 +154,8 @@ enum PeriodError {
     Calendar,
 }
 
-/// The clerk checks its range. humantime would take a month for 30.44 days.
+/// Parses a period, whose range the clerk checks. Rejects months and years, because humantime would
+/// take a month for 30.44 days.
 fn period(text: &str) -> Result<Duration, PeriodError> {
     let period = options::span(text)?;
     let mut units = text.split(|it: char| !it.is_alphabetic());
@@ -169,7 +172,7 @@ pub(super) enum Remember {
     Forever,
 }
 
-/// Why a text is no value for `--remember`.
+/// Why a text is not a valid value for `--remember`.
 #[derive(Debug, thiserror::Error)]
 #[error("expected `forever` or a duration: {0}")]
 struct RememberError(DurationError);
@@ -183,7 +186,7 @@ fn remember(text: &str) -> Result<Remember, RememberError> {
         .map_err(RememberError)
 }
 
-/// Why a text is no value for `--at-least`.
+/// Why a text is not a valid value for `--at-least`.
 #[derive(Debug, PartialEq, thiserror::Error)]
 enum RetentionTextError {
     #[error(transparent)]
@@ -253,8 +256,8 @@ pub(super) enum TermsError {
 pub(super) struct NoNameError;
 
 impl RunOptions {
-    /// Checks that the name was not taken from the command, or with `--any` the reverse. `line`:
-    /// the whole command line.
+    /// Checks that no word of the command was taken for the name, or with `--any`, that no name was
+    /// taken for the command. `line` is the whole command line.
     pub(super) fn check_name(
         &self,
         line: impl Iterator<Item = OsString>,
@@ -262,7 +265,7 @@ impl RunOptions {
         let behind = line.skip_while(|arg| arg != "--").skip(1);
         let is_behind = behind.count() > self.command.len();
         let is_right = if self.any.is_empty() {
-            // A name that looks like an option can stand only there.
+            // A name that looks like an option can only be given after `--`.
             !is_behind || self.name.as_str().starts_with('-')
         } else {
             is_behind
@@ -270,7 +273,7 @@ impl RunOptions {
         is_right.then_some(()).ok_or(NoNameError)
     }
 
-    /// The locks of which it takes one.
+    /// The candidate locks, of which the run takes one.
     pub(super) fn names(&self) -> &[LockName] {
         if self.any.is_empty() {
             slice::from_ref(&self.name)

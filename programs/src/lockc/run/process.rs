@@ -45,7 +45,7 @@ impl Process {
     }
 
     fn parse(stat: &str) -> Option<Self> {
-        // The name is in brackets, and may contain brackets itself.
+        // The process name is in parentheses, and may itself contain parentheses.
         let (before, after) = stat.rsplit_once(") ")?;
         let (_, name) = before.split_once('(')?;
         let mut fields = after.split(' ');
@@ -62,7 +62,7 @@ impl Process {
             session,
             started,
             is_busy: matches!(state, "R" | "D"),
-            // The first thread of a process can end before the others.
+            // The state is that of the main thread, which can exit while other threads still run.
             is_zombie: matches!(state, "Z" | "X") && threads <= 1,
         })
     }
@@ -79,7 +79,7 @@ pub(super) fn has_variable(pid: Pid, variable: &str) -> bool {
 /// Returns a process and its ancestors, as far as they are in `table`.
 pub(super) fn lineage(table: &Table, pid: Pid) -> impl Iterator<Item = (Pid, &Process)> {
     let find = |pid| Some((pid, table.get(&pid)?));
-    // The table is no snapshot: a reused id can make a cycle.
+    // The table is not an atomic snapshot, so a reused process id can form a cycle of parents.
     successors(find(pid), move |(_, process)| find(process.parent?)).take(table.len())
 }
 
@@ -102,21 +102,22 @@ pub(super) fn list() -> impl Iterator<Item = (Pid, Process)> {
     list_if(|_| true)
 }
 
-/// The same for one process group.
+/// Lists the processes of one process group.
 pub(super) fn list_group(leader: Pid) -> impl Iterator<Item = (Pid, Process)> {
     let number = leader.as_raw_pid();
     let listed = list_if(move |pid| getpgid(Some(pid)).is_ok_and(|it| it.as_raw() == number));
     listed.filter(move |(_, process)| process.group == number)
 }
 
-/// The same for the session of this process, as `setsid` makes one.
+/// Lists the processes in the session of this process, in the sense of `setsid`.
 pub(super) fn list_session() -> impl Iterator<Item = (Pid, Process)> {
     let own = getsid(None);
     list_if(move |pid| getsid(Some(pid)) == own)
 }
 
-/// Reads only the `wanted` processes: to read all takes long, and a deadline may be near. The id is
-/// that of `nix`, because `rustix` cannot return the group or session 0 of a kernel thread.
+/// Reads only the `wanted` processes, because reading all takes long, and a deadline may be near.
+/// `wanted` takes the `Pid` of `nix`, because `rustix` cannot return the group or session 0 of a
+/// kernel thread.
 fn list_if(wanted: impl Fn(nix::unistd::Pid) -> bool) -> impl Iterator<Item = (Pid, Process)> {
     let entries = procfs().and_then(|procfs| fs::read_dir(procfs).ok());
     entries.into_iter().flatten().filter_map(move |entry| {

@@ -37,7 +37,8 @@ pub(super) fn recorded(options: &RunOptions, lifetime: Lifetime) {
     say(options, &message);
 }
 
-/// Warns, even if quiet, of a key that was meant for a shell. It would be the same for every run.
+/// Warns, even with `--quiet`, of a key with a `$(` that no shell has expanded. Such a key would be
+/// the same for every run.
 pub(super) fn unexpanded_key(options: &RunOptions) {
     if let Some(key) = options.once.as_ref().filter(|it| it.contains("$(")) {
         let message = format!("the key `{key}` is constant, as no shell has expanded it");

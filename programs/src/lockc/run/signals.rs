@@ -51,7 +51,8 @@ fn is_orphaned() -> bool {
             return getsid(Some(process)) != getsid(None);
         }
         let Some(process) = Process::read(process) else {
-            // A shell gives each job a group other than that of the session's leader.
+            // The ancestor cannot be read, so the process group decides: a shell with job control
+            // puts each job into a group other than that of the session leader.
             return getsid(None) == Ok(getpgrp());
         };
         ancestor = process.parent;

@@ -54,8 +54,8 @@ impl Stragglers {
         }
     }
 
-    /// Does what is due, and returns whether the whole group must be ended now. Notes in
-    /// `terminated` whom that hits.
+    /// Does what is due, and returns whether the whole group must be ended now. Adds the affected
+    /// processes to `terminated`.
     pub(super) fn must_end(&mut self, now: Instant, terminated: &mut Option<Terminated>) -> bool {
         let is_over = now >= self.until;
         if self.phase == Phase::Draining && !is_over {
@@ -71,13 +71,14 @@ impl Stragglers {
             return false;
         }
         let others = without_readers(&members);
-        // If none is visible, any may be a reader.
+        // Without a reader, the whole group ends at once. But if no member is visible in `/proc`,
+        // any member may be a reader, so the group gets the grace period.
         if !members.is_empty() && others.len() == members.len() {
             Terminated::note(terminated, members);
             return true;
         }
         for &pid in others.keys() {
-            // An error means that it has ended, or belongs to another user.
+            // An error means that the process has exited, or belongs to another user.
             let _ = kill_process(pid, Signal::TERM).and_then(|()| kill_process(pid, Signal::CONT));
         }
         if !others.is_empty() {
@@ -91,10 +92,10 @@ impl Stragglers {
 
 /// Returns `members` without those that read from a pipe, and without their descendants.
 ///
-/// What a process reads from its own descendants, as in `x=$(sleep 9)`, is no output of the
-/// command, unless one of them reads that from elsewhere.
+/// What a process reads from its own descendants, as in `x=$(sleep 9)`, is not output of the
+/// command, unless one of the descendants reads from a pipe that is written elsewhere.
 fn without_readers(members: &Table) -> Table {
-    // Such as the stdin of `lockc run`, which is no output of the job.
+    // Pipes that `lockc run` itself has open, such as its stdin, carry no output of the job.
     let inherited: HashSet<_> = pipes(getpid()).into_iter().map(|(pipe, _)| pipe).collect();
     let own: HashMap<_, _> = members.keys().map(|&pid| (pid, pipes(pid))).collect();
     let mut with_descendants = own.clone();
@@ -104,7 +105,8 @@ fn without_readers(members: &Table) -> Table {
         }
     }
     let has_input = |ends: &HashSet<(Pipe, bool)>| {
-        // An event loop has both ends of a pipe, by which it wakes itself.
+        // A pipe whose write end is open too is not an input: an event loop holds both ends of a
+        // pipe to wake itself.
         let is_read = |pipe| !inherited.contains(pipe) && !ends.contains(&(*pipe, true));
         ends.iter().any(|(pipe, _)| is_read(pipe))
     };

@@ -49,9 +49,9 @@ const REPORTS_IN_LEASE: u32 = 16;
 pub(super) struct Ended {
     /// The exit code or signal.
     pub(super) exit: Exit,
-    /// Why it was ended early, if it was.
+    /// Why the command was ended early, if it was.
     pub(super) cut_short: Option<Cut>,
-    /// The processes that outlived it, and were ended.
+    /// The processes that outlived the command, and were terminated.
     pub(super) terminated: Option<Terminated>,
     /// The processes that have left its group, and continue without the lock.
     pub(super) left: LeftBehind,
@@ -85,8 +85,8 @@ pub(super) async fn supervise(
     signals: &mut Signals,
     terms: Terms,
 ) -> io::Result<Ended> {
-    // Orphans of the command become children of this process, which waits for them. Otherwise they
-    // may stay zombies, and their group would seem to live on.
+    // Orphans of the command become children of this process, which reaps them. Otherwise the
+    // orphans could remain zombies, and their process group would seem to be alive.
     platform::adopt_orphans()?;
     let has_inherited_children = has_children();
     let mut children = signal(SignalKind::child())?;
@@ -112,7 +112,8 @@ pub(super) async fn supervise(
         has_killed: false,
     };
     watch.brief_watchdog();
-    // This process may have been paused beyond the lease. From here on, the watchdog covers that.
+    // This process may have been paused beyond the lease, so the deadline is checked before the
+    // command starts. From here on, the watchdog covers such a pause.
     watch.enforce();
     gate.open();
     loop {
@@ -151,7 +152,8 @@ struct Supervisor<'a> {
     job: Job,
     /// How the command has ended, if it has. Other processes of its group may not have.
     exit: Option<Exit>,
-    /// The rest of its group, from its exit until the watchdog is told to end them.
+    /// The rest of the command's group, from the command's exit until the watchdog is told to end
+    /// the group.
     stragglers: Option<Stragglers>,
     terminated: Option<Terminated>,
     /// Whether SIGTERM was forwarded to the command.
@@ -163,7 +165,7 @@ struct Supervisor<'a> {
     cut_short: Option<Cut>,
     /// When the rest of the group is killed, if it must end.
     kill_at: Option<Instant>,
-    /// Whether it has killed the job, and has named the processes that it cannot kill.
+    /// Whether the supervisor has killed the job, and has named the processes that it cannot kill.
     has_killed: bool,
 }
 
@@ -219,8 +221,8 @@ impl Supervisor<'_> {
 
     /// Tells the watchdog how long the lock is safe.
     fn tell_time(&mut self) {
-        // In this order: if the thread pauses in between, the deadline comes out too early, not too
-        // late.
+        // The watchdog's clock is read first. If the thread is paused between the two reads, the
+        // reported deadline is then too early, never too late.
         let moment = Moment::now();
         let now = Instant::now();
         let until = self.deadline();
@@ -318,7 +320,8 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Kills the job. Says once which of its processes it can only wait for, perhaps for ever.
+    /// Kills the job. Reports once which processes it may not signal, and so must wait for, perhaps
+    /// for ever.
     fn kill(&mut self) {
         self.job.kill();
         if mem::replace(&mut self.has_killed, true) {
@@ -359,7 +362,8 @@ impl Supervisor<'_> {
             self.job.extend(Reach::AllGroups);
             self.job.find_groups();
             if !self.job.has_ended() {
-                // The user's signal or key has reached the command's own group already.
+                // If the user's signal or key press has already reached the command's own group,
+                // the processes of that group are not reported as terminated.
                 let is_told = was_asked || had_terminal;
                 let untold = |group| !is_told || group != self.group;
                 self.terminated = Terminated::of(self.job.processes(untold));
@@ -385,10 +389,12 @@ impl Supervisor<'_> {
             self.group.send(Signal::CONT);
         } else if by != Signal::STOP.as_raw() || was_lent || for_job {
             terminal.take_back();
-            // This tells the process that lent the terminal that this one wants it.
+            // Stopping by SIGTTIN tells the process that controls the terminal, such as the shell,
+            // that this job wants the terminal.
             let stop = [Signal::STOP, Signal::TTIN][usize::from(wants_terminal)];
             if !stop_job(stop) && wants_terminal {
-                // As the kernel does with processes that nobody could continue.
+                // No shell could continue the command, so it gets SIGHUP, which the kernel also
+                // sends to the stopped processes of an orphaned group.
                 self.group.send(Signal::HUP);
             }
             if was_lent {
@@ -422,7 +428,7 @@ impl Drop for Supervisor<'_> {
     }
 }
 
-/// Whether this process has a child, be it a zombie.
+/// Whether this process has a child, even if only a zombie.
 fn has_children() -> bool {
     let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     waitid(WaitId::All, peek).is_ok()
@@ -432,7 +438,7 @@ fn has_children() -> bool {
 fn next_change() -> io::Result<Option<(Pid, WaitStatus)>> {
     match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
         Ok(change) => Ok(change),
-        // There are no children.
+        // `ECHILD` means that this process has no children.
         Err(Errno::CHILD) => Ok(None),
         Err(error) => Err(error.into()),
     }
@@ -442,7 +448,8 @@ fn next_change() -> io::Result<Option<(Pid, WaitStatus)>> {
 fn exit(status: WaitStatus, had_terminal: bool) -> Exit {
     if let Some(signal) = status.terminating_signal() {
         let is_key = [Signal::INT, Signal::QUIT].map(Signal::as_raw);
-        // The key was meant for the whole job of the shell.
+        // Ctrl-C or Ctrl-\ was meant for the shell's whole job, but reached only the command's
+        // group, which had the terminal. So the group of this process gets the signal too.
         return Exit::Signal(if had_terminal && is_key.contains(&signal) {
             SignalDeath::with_group(signal)
         } else {

@@ -54,7 +54,8 @@ impl Terminal {
     pub(super) fn take_back(&mut self) -> bool {
         let was_lent = std::mem::take(&mut self.is_lent);
         if was_lent {
-            // This process is not in the foreground, and would be stopped for taking it back.
+            // This process is in the background, so `tcsetpgrp` would stop it with SIGTTOU unless
+            // that signal is blocked.
             let blocked = SigSet::from(TtySignal::SIGTTOU).thread_swap_mask(SigmaskHow::SIG_BLOCK);
             // An error means that the terminal is gone.
             let _ = tcsetpgrp(&self.tty, self.home);
@@ -70,7 +71,7 @@ impl Terminal {
 pub(super) fn give_back(job: &Job, home: Pid) {
     let Ok(tty) = open() else { return };
     if tcgetpgrp(&tty).is_ok_and(|leader| job.has(Group::led_by(leader))) {
-        // An error means that the group is gone.
+        // An error means that the process group `home` is gone.
         let _ = tcsetpgrp(&tty, home);
     }
 }

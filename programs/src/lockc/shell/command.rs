@@ -62,7 +62,7 @@ pub(super) const HELP: &str = "acquire NAME [--shared] [--value TEXT] | try NAME
     NAME | unlock NAME | ls [PREFIX] | show NAME | why NAME | watch [PREFIX] | break NAME TOKEN \
     REASON | help; each is answered in one line";
 
-/// Why a line is no [`ShellCommand`].
+/// Why a line is not a valid [`ShellCommand`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(in crate::lockc) enum ShellCommandError {
     #[error("unknown command `{}`; `help` names those there are", abridged(.0, LONGEST_ECHO))]
@@ -107,7 +107,8 @@ impl FromStr for ShellCommand {
         let (word, rest) = split(line.trim());
         let text = || options::parse(rest, &[]).map(|(text, _)| text);
         let name = || Ok::<_, ShellCommandError>(LockName::new(text()?)?);
-        // Whatever its name, a lock that is held must come free.
+        // A held lock must be releasable whatever its name is. So if the options cannot be parsed,
+        // `unlock` and `release` take the whole rest of the line as the name.
         let held = || LockName::new(text().unwrap_or(rest));
         match word {
             "lock" => Ok(Self::Call(Verb::Lock, name()?)),

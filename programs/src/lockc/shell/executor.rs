@@ -119,7 +119,8 @@ impl Executor {
         what: &Acquisition,
         make: impl AsyncFnOnce(LockRequest) -> Result<LockGuard, AcquireError>,
     ) -> Result<String, Refused> {
-        // Only the request's own timeout can tell a held lock from silent servers.
+        // `LazyClient::ask` is not used here, because only the request's own timeout can
+        // distinguish a held lock from servers that do not answer.
         let clerk = self.client.clerk().await.map_err(Failure::from)?;
         let request = request(&clerk, what).timeout(self.client.timeout);
         let guard = make(request).await.map_err(Failure::from)?;

@@ -1,6 +1,6 @@
 //! Reads the lines of a shell's input, as editors and other shells save them.
 //!
-//! The input may be a conversation, so nothing is read beyond the end of a line.
+//! The input may be interactive, so nothing is read beyond the end of a line.
 
 use std::io;
 
@@ -12,14 +12,15 @@ pub(super) const MAX_LINE_BYTES: usize = 8 * 1024;
 /// The byte order mark. `cat` leaves one where each file began.
 const BOM: char = '\u{feff}';
 
-/// Why a line is no text.
+/// Why a line cannot be read as text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum LineError {
     #[error("the line is not UTF-8: save the input as UTF-8")]
     NotUtf8,
     #[error("the line is neither UTF-8 nor UTF-16: save the input as UTF-8")]
     NotUtf16,
-    /// Not a line end, or a name with this character could smuggle in a command.
+    /// A lone carriage return does not end a line, because a name that contains one could otherwise
+    /// inject a command.
     #[error("the line contains a carriage return: lines must end with LF or CRLF")]
     CarriageReturn,
     #[error("the line has more than {MAX_LINE_BYTES} bytes")]
@@ -33,7 +34,8 @@ enum Encoding {
 }
 
 impl Encoding {
-    /// A command begins with an ASCII character, which reveals UTF-16 without a mark.
+    /// Detects the encoding. A command begins with an ASCII character, which reveals UTF-16 even
+    /// without a byte order mark.
     fn of(start: &[u8]) -> Self {
         match start {
             [0xff, 0xfe] | [1..=0x7f, 0] => Self::Utf16(u16::from_le_bytes),
@@ -80,7 +82,7 @@ impl<R: AsyncBufRead + Unpin> Lines<R> {
     pub(super) async fn begin(mut input: R) -> io::Result<Self> {
         let mut start = Vec::new();
         (&mut input).take(2).read_to_end(&mut start).await?;
-        // A terminal reports the end only once, and would wait for more.
+        // A terminal reports the end of input only once, so another read after the end would block.
         let rest = input.take(if start.len() < 2 { 0 } else { u64::MAX });
         Ok(Self {
             encoding: Encoding::of(&start),

@@ -57,7 +57,7 @@ async fn a_bad_line_is_answered_and_does_not_end_the_shell() {
 
 #[tokio::test]
 async fn input_is_the_same_however_an_editor_has_saved_it() {
-    // In UTF-16, these characters have the byte of a line feed.
+    // In UTF-16, U+010A and U+0A00 each contain the byte of a line feed.
     let plain = "lock \u{10a}\u{a00}\nlock \u{10a}\u{a00}\nunlock \u{10a}\u{a00}";
     let marked = format!("\u{feff}{plain}");
     let joined = marked.replace('\n', "\r\n\u{feff}");
@@ -96,7 +96,7 @@ async fn input_that_would_be_misread_is_refused_with_its_cause() {
 
 #[tokio::test]
 async fn the_first_end_of_the_input_ends_the_shell_as_at_a_terminal() {
-    // A file that grows goes on after its end too.
+    // Like a terminal, a file that grows returns more data after it has reported its end.
     let file = tempfile::NamedTempFile::new().expect("a file");
     let reader = Blocking(file.reopen().expect("it exists"));
     let lines = Lines::begin(tokio::io::BufReader::new(reader)).await;
@@ -149,7 +149,7 @@ async fn what_has_changed_is_told_when_its_answer_cannot_be_written() {
         let ended = failed(line, false).await;
         assert!(matches!(ended, ShellError::Output(_)), "{ended}");
     }
-    // The shell releases it at its end.
+    // A release is not reported as a change, because the shell releases its locks on exit anyway.
     let ended = failed(b"release a", true).await;
     assert!(matches!(ended, ShellError::Output(_)), "{ended}");
 }

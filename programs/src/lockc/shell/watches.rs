@@ -19,7 +19,7 @@ use lockservice::inspect::LockChange;
 /// The fewest heartbeats within a timeout.
 const HEARTBEATS_IN_TIMEOUT: u32 = 4;
 
-/// Each watch, with the number of its gaps that were reported.
+/// The watch for each prefix, with the number of its gaps that were already reported.
 #[derive(Debug, Default)]
 pub(super) struct Watches(BTreeMap<String, (Watch, u64)>);
 

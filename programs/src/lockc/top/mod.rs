@@ -23,7 +23,7 @@ use crate::signals::StopSignals;
 use crate::view::status::ClusterStatus;
 use lockservice::server::SomeLocks;
 
-/// Among how many locks to look for the busiest.
+/// The maximum number of locks that are searched for the busiest ones.
 const MAX_LOCKS: usize = 10_000;
 
 /// How long a frame waits for the listing, before it shows the last one. The first frame has none,
@@ -69,13 +69,13 @@ pub(super) async fn top(mut client: LazyClient, options: &TopOptions) -> Exit {
         }
         () = answer::reader_gone() => Exit::Yes,
     };
-    // Nobody reads a complaint about that.
+    // A failure to restore the terminal is ignored, because nobody could read a message about it.
     let _ = terminal.end().await;
     client.close().await;
     exit
 }
 
-/// Draws the frames. The locks are listed beside that, because a listing takes its whole timeout
+/// Draws the frames. The locks are listed concurrently, because a listing takes its whole timeout
 /// just when the status matters most.
 async fn show(client: &mut LazyClient, every: Duration, terminal: &Terminal) -> Unwritten {
     let cluster = client.cluster.clone();
@@ -85,7 +85,7 @@ async fn show(client: &mut LazyClient, every: Duration, terminal: &Terminal) -> 
     let list = async {
         loop {
             wanted.notified().await;
-            // The receiver lives as long as this.
+            // The send cannot fail, because the receiver lives as long as this future.
             let _ = tell.send(search(client).await).await;
         }
     };
@@ -96,9 +96,10 @@ async fn show(client: &mut LazyClient, every: Duration, terminal: &Terminal) -> 
         loop {
             let begun = Instant::now();
             let status = ClusterStatus::new(&reports(&cluster, status_timeout).await);
-            // Servers that seem silent may only have become slow.
+            // The timeout grows with the time that the last status took, because servers that seem
+            // silent may only have become slow.
             status_timeout = longest.min(begun.elapsed().saturating_mul(2) + STATUS_WAIT);
-            // A listing that came too late for its frame.
+            // A listing that arrived too late for an earlier frame is used for this frame.
             if let Ok(late) = listed.try_recv() {
                 found = late;
             }
@@ -148,19 +149,19 @@ async fn search(client: &mut LazyClient) -> Result<Contention, String> {
 /// The terminal of this program, if it has one. Otherwise each text follows the last.
 struct Terminal {
     is_screen: bool,
-    /// How keys were read before.
+    /// The terminal settings to restore at the end.
     before: Option<Termios>,
 }
 
 impl Terminal {
-    /// Has the terminal tell each key at once.
+    /// Turns off canonical mode and echo, so that the terminal delivers each key at once.
     fn begin() -> Self {
         let is_screen = io::stdout().is_terminal();
         let before = is_screen.then(|| tcgetattr(io::stdin()).ok()).flatten();
         if let Some(before) = &before {
             let mut keys = before.clone();
             keys.local_modes &= !(LocalModes::ICANON | LocalModes::ECHO);
-            // Without it, `q` needs Enter.
+            // In canonical mode, the terminal would deliver `q` only after Enter.
             let _ = tcsetattr(io::stdin(), OptionalActions::Now, &keys);
         }
         Self { is_screen, before }
@@ -195,8 +196,9 @@ impl Terminal {
         if !self.is_screen {
             return answer::write(format!("{text}\n\n")).await;
         }
-        // The alternate screen, without a cursor. Erasing after a full line would take its last
-        // character, so it comes first.
+        // The escape sequences switch to the alternate screen, hide the cursor and erase the
+        // screen. Erasing precedes the text, because an erase after a full line would delete the
+        // line's last character.
         answer::write(format!("\x1b[?1049h\x1b[?25l\x1b[H\x1b[J{text}")).await
     }
 

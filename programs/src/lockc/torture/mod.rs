@@ -93,7 +93,7 @@ async fn signalled_twice(stop: &CancellationToken) {
             stop.cancel();
             signals.next().await;
         }
-        // Then a signal ends the program, as usual.
+        // If the signals cannot be caught, their default action ends the program.
         Err(_) => std::future::pending().await,
     }
 }
@@ -216,7 +216,7 @@ fn write_history(violation: &ViolationReport, file: &Path) -> Option<PathBuf> {
     }
 }
 
-/// Not every JSON parser reads larger numbers exactly.
+/// The upper bound of a random seed. Not every JSON parser reads larger numbers exactly.
 const LARGEST_SEED: u64 = 1 << 53;
 
 fn random_seed() -> u64 {

@@ -115,7 +115,7 @@ impl Owners {
         let newest = self.holders.borrow().of(name).map(|(token, _)| token).max();
         let Some(token) = newest else { return };
         self.holders.borrow_mut().breaks(name, token);
-        // Without an answer, it may have been broken, or may be later.
+        // If the call gets no answer, the lock may have been broken, or may still be broken later.
         let breaks = clerk.break_lock(name.as_str(), token, "lockc torture");
         if let Ok(outcome) = breaks.await {
             let was_held = outcome.is_broken();
@@ -155,7 +155,8 @@ impl Owners {
         };
         self.count.borrow_mut().lost += u64::from(lost);
         self.holders.borrow_mut().given_up(name, token);
-        // The others are dropped, and released in the background.
+        // About half of the guards are released explicitly. The other guards are dropped, which
+        // releases their locks in the background.
         if let Some(guard) = Rc::into_inner(guard)
             && random.bool()
         {

@@ -27,9 +27,9 @@ pub(super) struct Report {
     pub(super) owners: u32,
     /// Owned locks that were granted.
     pub(super) granted: u64,
-    /// Those that were lost while they were held, and not broken.
+    /// Owned locks that were lost while they were held, and not broken.
     pub(super) lost: u64,
-    /// Those that another clerk broke.
+    /// Owned locks that another clerk broke.
     pub(super) broken: u64,
     /// Requests for owned locks that failed.
     pub(super) not_granted: u64,

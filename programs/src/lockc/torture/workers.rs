@@ -20,7 +20,7 @@ use lockservice::clerk::{CallError, Clerk, ConnectError};
 use lockservice::service::Verb;
 use lockservice::types::LockName;
 
-/// How long calls begin in a round.
+/// For how long a round starts new calls.
 const ROUND: Duration = Duration::from_secs(1);
 
 /// The most calls in a round: some 20 MiB.

@@ -41,7 +41,7 @@ impl Countdown {
         self.until = until;
     }
 
-    /// Notes that the group is asked to end. Returns false if it was before.
+    /// Notes that the group is asked to end. Returns false if it had been asked already.
     pub(super) fn end(&mut self, now: Moment) -> bool {
         if self.kill_at.is_some() {
             return false;

@@ -43,7 +43,8 @@ impl Watchdog {
             .arg(humantime::format_duration(grace).to_string())
             .env_clear()
             .envs(platform::environment())
-            // So that it does not prevent a directory from being unmounted.
+            // The watchdog runs in `/`, so that it does not keep a file system from being
+            // unmounted.
             .current_dir("/")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -69,8 +70,9 @@ impl Watchdog {
 
     /// Sends a command. It arrives even if this process is killed right after.
     pub(in crate::lockc::run) fn tell(&self, command: WatchdogCommand) {
-        // If the pipe is full, the watchdog does not run. If it is broken, the watchdog is gone,
-        // and `report` returns that. Write directly: the runtime may not have polled the pipe yet.
+        // Errors are ignored. A full pipe means that the watchdog is not running. A broken pipe
+        // means that the watchdog is gone, which `report` returns. The write bypasses Tokio,
+        // because the runtime may not have polled the pipe yet.
         let _ = rustix::io::write(&self.commands, format!("{command}\n").as_bytes());
     }
 
@@ -89,10 +91,11 @@ impl Watchdog {
         }
     }
 
-    /// Whether it has asked the group to end because the deadline was near.
+    /// Whether the watchdog has asked the group to end because the deadline was near.
     pub(in crate::lockc::run) fn has_ended_it(&self) -> bool {
         let mut reports = [0; 64];
-        // Read directly: if this process was stopped, the runtime has not polled the pipe since.
+        // The read bypasses Tokio: if this process was stopped, the runtime has not polled the pipe
+        // since.
         let length = rustix::io::read(&self.reports, &mut reports).unwrap_or(0);
         reports[..length].contains(&ENDS)
     }
@@ -101,7 +104,8 @@ impl Watchdog {
 impl Drop for Watchdog {
     fn drop(&mut self) {
         let ended = WaitIdOptions::EXITED;
-        // After it was reaped, its number may belong to another process.
+        // Once the watchdog has been reaped, its process id may belong to another process. So the
+        // signal is sent only if the id still belongs to a child of this process.
         let peek = ended | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         if waitid(WaitId::Pid(self.pid), peek).is_ok() {
             let _ = kill_process(self.pid, Signal::KILL);

@@ -74,7 +74,7 @@ impl fmt::Display for WatchdogCommand {
     }
 }
 
-/// A line is no [`WatchdogCommand`].
+/// The error for a line that is not a [`WatchdogCommand`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not a command to a watchdog")]
 pub(super) struct WatchdogCommandError;

@@ -87,7 +87,7 @@ impl WatchdogLoop {
     fn run(&mut self) -> io::Result<()> {
         SigSet::all().thread_block()?;
         report(READY)?;
-        // So that killing all processes named `lockc` does not kill it.
+        // The watchdog changes its process name, so that `killall lockc` does not kill it.
         platform::set_process_name(&CString::new(PROGRAM)?);
         loop {
             let until = match self.act()? {
@@ -117,7 +117,8 @@ impl WatchdogLoop {
         Ok(match self.countdown.due(now) {
             Due::Terminate => {
                 self.countdown.end(now);
-                // First, so that `lockc run` knows the reason when the group is gone.
+                // The report precedes the signal, so that `lockc run` already knows the reason when
+                // it finds the group gone.
                 report(ENDS)?;
                 job.terminate(Reach::AllGroups);
                 Next::WaitUntil(now)
@@ -134,8 +135,7 @@ impl WatchdogLoop {
         })
     }
 
-    /// Reads all commands that have come, so that it does not act on an old one if there is a newer
-    /// one.
+    /// Reads all pending commands, so that the watchdog does not act on an outdated one.
     fn read_commands(&mut self) -> io::Result<()> {
         let mut bytes = vec![0; PIPE_BYTES];
         let length = rustix::io::read(io::stdin(), &mut bytes)?;
@@ -183,7 +183,8 @@ impl WatchdogLoop {
 fn report(what: u8) -> io::Result<()> {
     let mut stdout = io::stdout();
     match stdout.write_all(&[what]).and_then(|()| stdout.flush()) {
-        // `lockc run` is gone. The end of stdin shows that too.
+        // A broken pipe means that `lockc run` is gone, which the watchdog also learns from the end
+        // of stdin.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         reported => reported,
     }
@@ -205,7 +206,7 @@ fn wait(until: Option<Moment>, may_read: bool) -> io::Result<bool> {
     let mut watched: Vec<_> = sources.iter().flatten().map(readable).collect();
     match poll(&mut watched, timeout.as_ref()) {
         Ok(_) => Ok(may_read && !watched[0].revents().is_empty()),
-        // The process was stopped and continued.
+        // With all signals blocked, `EINTR` means that the watchdog was stopped and continued.
         Err(Errno::INTR) => Ok(false),
         Err(error) => Err(error.into()),
     }
