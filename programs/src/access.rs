@@ -23,7 +23,7 @@ use lockservice::service::Right;
 use lockservice::types::{AccessTokenHashError, LockName, LockPattern, PatternError};
 use lockservice::user_file::{FileError, FileKind};
 
-/// The key of a role that is no pattern.
+/// The only key in a role's table that is not a pattern of lock names.
 const ADMIN: &str = "admin";
 
 /// The file, as it is written.
@@ -34,7 +34,7 @@ struct Document {
     identity: Vec<IdentityTable>,
     #[serde(default)]
     role: BTreeMap<String, BTreeMap<String, Spanned<RoleValue>>>,
-    /// By identity.
+    /// The quotas, by the name of the identity.
     #[serde(default)]
     quota: BTreeMap<Spanned<String>, Quotas>,
 }
@@ -117,7 +117,7 @@ impl Client {
 #[derive(Debug)]
 pub struct PolicyFile {
     clients: BTreeMap<String, Client>,
-    /// What it says, without the roles.
+    /// The policy that the file defines, without the roles.
     pub policy: Policy,
 }
 
@@ -274,7 +274,8 @@ fn role(
     Ok(role)
 }
 
-/// The message of a TOML error. Points out a space from a web page, which no editor shows.
+/// Returns the message of a TOML error. Points out a non-ASCII space, as pasted from a web page,
+/// because editors do not show it.
 pub(super) fn syntax_error(text: &str, error: &toml::de::Error) -> String {
     let number = Lines::of(text).number(&error.span().unwrap_or_default());
     let line = text.lines().nth(number - 1).unwrap_or_default();

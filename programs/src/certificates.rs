@@ -24,7 +24,7 @@ use lockservice::user_file::{FileError, FileKind};
 /// How long a CA is valid.
 const CA_VALIDITY: Duration = Duration::days(10 * 365);
 
-/// How long the certificates that it signs are valid.
+/// How long the certificates that a CA signs are valid.
 const VALIDITY: Duration = Duration::days(2 * 365);
 
 /// The name of the CA's files.
@@ -33,7 +33,7 @@ const CA: &str = "ca";
 /// Whom a certificate is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Subject<'a> {
-    /// The servers on a host, which is listed like this, and their other names.
+    /// The servers on a host: the host as it is listed, and its alternative names.
     Server(&'a str, &'a [String]),
     /// Clients, by a DNS name or a URI.
     Client(&'a str),
@@ -124,7 +124,7 @@ impl Authority {
     /// renew would turn a deployment that works into an outage.
     pub(super) fn expiry_warning(&self) -> Option<String> {
         let path = files(&self.dir, CA).cert;
-        // While a CA is replaced, the file has the old one and the new one.
+        // During a CA rotation, the file contains both the old and the new CA certificate.
         let certs = FileKind::CERTIFICATE.read_text(&path).ok()?;
         let expiry = expiry_of_key(certs.as_bytes(), self.issuer.key().public_key_raw())?;
         let left = OffsetDateTime::from(expiry) - OffsetDateTime::now_utc();
@@ -148,7 +148,7 @@ impl Authority {
     pub(super) fn issue(&self, subject: Subject<'_>) -> Result<TlsFiles, CertificateError> {
         use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
         let (name, others, usages) = match subject {
-            // A server is a client of the others.
+            // A server also connects to the other servers as a TLS client.
             Subject::Server(host, others) => (host, others, vec![ServerAuth, ClientAuth]),
             Subject::Client(name) => (name, &[][..], vec![ClientAuth]),
         };
@@ -184,7 +184,7 @@ impl Authority {
         let params = leaf(issued.names.clone(), issued.usages.clone());
         let new = params.signed_by(&issued, &self.issuer);
         let new = new.map_err(failed(name))?.pem();
-        // They differ if the old one has another issuer, or another type of key.
+        // The parsed certificates differ if the old one has another issuer or another key type.
         if Issued::parse(&new) != Some(issued) {
             return Err(foreign());
         }
@@ -199,7 +199,7 @@ impl Authority {
         check_name(name)?;
         let files = files(&self.dir, name);
         let cert = FileKind::CERTIFICATE.read_text(&files.cert)?;
-        // Several URIs can have the same file name.
+        // Several URIs can map to the same file name, so the name in the certificate is checked.
         let has_name = |it: Issued| it.names.iter().any(|it| name_text(it) == name);
         if file_stem(name) != name && !Issued::parse(&cert).is_some_and(has_name) {
             let path = files.cert;
@@ -216,7 +216,8 @@ fn leaf(names: Vec<SanType>, usages: Vec<ExtendedKeyUsagePurpose>) -> Certificat
     let name = names.first().map(name_text).unwrap_or_default();
     params.distinguished_name.push(DnType::CommonName, name);
     params.subject_alt_names = names;
-    // rcgen would derive it from the key, which a renewal keeps.
+    // By default, rcgen derives the serial number from the key. A renewal keeps the key, and would
+    // repeat the serial number.
     params.serial_number = Some(SerialNumber::from_slice(Uuid::new_v4().as_bytes()));
     params.not_before = yesterday();
     params.not_after = OffsetDateTime::now_utc() + VALIDITY;
@@ -255,7 +256,7 @@ fn is_uri(name: &str) -> bool {
 /// The name of the file with the certificates that were revoked, one after the other.
 const REVOKED: &str = "revoked";
 
-/// The list of them that servers read.
+/// The name of the certificate revocation list, which servers read.
 const LIST: &str = "revoked.crl";
 
 impl Authority {
@@ -275,7 +276,7 @@ impl Authority {
         let list = self.dir.join(LIST);
         replace(&list, &self.list(serials).map_err(failed(name))?)?;
         replace(&all, &revoked)?;
-        // The key may have been moved to the client.
+        // The key file may be missing, because it may have been moved to the client.
         for path in [superseded(&files), files.key, files.cert] {
             match fs::remove_file(&path) {
                 Err(source) if source.kind() != io::ErrorKind::NotFound => {
@@ -330,7 +331,8 @@ fn read_if_present(path: &Path) -> Result<(String, Vec<SerialNumber>), Certifica
     Ok((text, serials))
 }
 
-/// The serial numbers of all certificates in a file. One that was skipped would stay valid.
+/// Returns the serial numbers of all certificates in a file. A malformed certificate is an error,
+/// because skipping it would leave it unrevoked.
 fn serial_numbers(path: &Path, pem: &str) -> Result<Vec<SerialNumber>, CertificateError> {
     let certs = pem.split_inclusive("-----END CERTIFICATE-----");
     let certs = certs.filter(|text| text.contains("CERTIFICATE-----"));
@@ -352,7 +354,8 @@ pub(super) fn hide_keys_from_git(dir: &Path) -> Result<(), CertificateError> {
     }
 }
 
-/// Checks that a certificate with this name takes nobody else's files.
+/// Checks that a certificate with this name would not use the files of the CA or of the revoked
+/// certificates.
 fn check_name(name: &str) -> Result<(), CertificateError> {
     if [CA, REVOKED].contains(&name) {
         let name = name.to_owned();
@@ -361,7 +364,7 @@ fn check_name(name: &str) -> Result<(), CertificateError> {
     Ok(())
 }
 
-/// Replaces a file at once, so that servers never read a part of it.
+/// Replaces a file atomically, so that servers never read a partial file.
 fn replace(path: &Path, text: &str) -> Result<(), CertificateError> {
     let new = path.with_extension("new");
     let replaced = fs::write(&new, text).and_then(|()| fs::rename(&new, path));
@@ -371,8 +374,8 @@ fn replace(path: &Path, text: &str) -> Result<(), CertificateError> {
     })
 }
 
-/// What is the same each time that the CA is opened. Its name is its own, so that certificates of
-/// another CA are recognised.
+/// Returns the parameters of the CA, which are the same each time that it is opened. Its name is
+/// derived from its key, so that certificates of another CA are recognised.
 fn ca(key: &KeyPair) -> CertificateParams {
     let mut params = CertificateParams::default();
     let id = params.key_identifier(key);
@@ -385,7 +388,7 @@ fn ca(key: &KeyPair) -> CertificateParams {
     params
 }
 
-/// Clocks differ.
+/// The start of a validity period: a day ago, to allow for clock skew.
 fn yesterday() -> OffsetDateTime {
     OffsetDateTime::now_utc() - Duration::DAY
 }
@@ -421,12 +424,13 @@ fn failed(subject: &str) -> impl Fn(rcgen::Error) -> CertificateError {
 
 fn write(files: &TlsFiles, cert: &str, key: &KeyPair) -> Result<(), CertificateError> {
     write_new(&files.cert, 0o644, cert)?;
-    // A certificate without its key is of no use, nor is the other half beside an old file.
+    // If the key cannot be written, the new certificate is removed: it is useless without its key,
+    // and would not match an old key file.
     write_new(&files.key, 0o600, &key.serialize_pem())
         .inspect_err(|_| drop(fs::remove_file(&files.cert)))
 }
 
-/// Makes a file, if there is none.
+/// Creates a file. Fails if the file exists.
 pub(super) fn write_new(path: &Path, mode: u32, text: &str) -> Result<(), CertificateError> {
     let mut options = OpenOptions::new();
     let file = options.write(true).create_new(true).mode(mode).open(path);

@@ -16,7 +16,7 @@ const MAX_QUEUES_SEARCHED: usize = 64;
 /// The result of a search.
 #[derive(Debug, Clone)]
 pub(crate) struct Contention {
-    /// Those with the most waiters first.
+    /// The locks, sorted so that those with the most waiters come first.
     pub(crate) locks: Vec<LockInfo>,
     /// The cycle of each possible deadlock.
     pub(crate) cycles: Vec<Vec<CycleEdge>>,
@@ -25,8 +25,9 @@ pub(crate) struct Contention {
 }
 
 impl Contention {
-    /// Searches the locks of `list`, which has only the first few entries of each: `show` returns
-    /// more. A listing is not atomic, so a cycle counts only if it is in two.
+    /// Searches the locks that `list` returns. A listing has only the first few queue entries of
+    /// each lock, and `show` returns more. A listing is not atomic, so a cycle counts only if it
+    /// appears in two listings.
     pub(crate) async fn search<E, L, S>(
         list: impl Fn() -> L,
         show: impl Fn(LockName) -> S,

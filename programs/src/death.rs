@@ -16,13 +16,13 @@ pub(super) struct SignalDeath {
 }
 
 impl SignalDeath {
-    /// This process alone dies.
+    /// Only this process gets the signal.
     pub(super) const fn of_this_process(signal: i32) -> Self {
         let of_group = false;
         Self { signal, of_group }
     }
 
-    /// Its process group gets the signal too, as from a terminal when the key for it is pressed.
+    /// The whole process group gets the signal, as it would from a key such as Ctrl-C.
     pub(super) const fn with_group(signal: i32) -> Self {
         let of_group = true;
         Self { signal, of_group }
@@ -35,7 +35,7 @@ impl SignalDeath {
 
     /// Dies of the signal. Returns if that is impossible.
     pub(super) fn die(self) {
-        // The first process of a container does not die of its own signals.
+        // PID 1, as in a container, is not killed by signals that it sends to itself.
         if getpid().is_init() {
             return;
         }
@@ -46,7 +46,7 @@ impl SignalDeath {
         {
             let _ = kill_current_process_group(signal);
         }
-        // An error says that the signal is a realtime one.
+        // The call fails for a real-time signal.
         let _ = emulate_default_handler(self.signal);
     }
 }

@@ -51,7 +51,8 @@ fn takes(arg: &Arg, value_name: &str) -> bool {
     names.iter().any(|name| name.starts_with(value_name))
 }
 
-/// PEM text begins with dashes, so clap would quote a private key as an unknown option.
+/// Replaces an error that contains PEM text. PEM begins with dashes, so clap would quote a private
+/// key as an unknown option.
 fn without_pem(error: Error) -> Error {
     if error.use_stderr() && error.to_string().contains("---BEGIN") {
         let message = "found PEM text: expected the path of a file, not its contents\n";
@@ -60,7 +61,8 @@ fn without_pem(error: Error) -> Error {
     error
 }
 
-/// The usage of a command would name every option that the environment has set.
+/// Recreates the error for a missing argument without the environment, because its usage line would
+/// otherwise name every option that the environment has set.
 fn plain_usage(error: Error, command: Command, line: &[OsString]) -> Error {
     if error.kind() != ErrorKind::MissingRequiredArgument {
         return error;
@@ -97,10 +99,12 @@ fn with_variable(mut arg: Arg) -> Arg {
         return arg;
     };
     match trimmed(&arg, &value) {
-        // Unit files and shells leave an empty variable if a value is missing.
+        // An empty variable counts as unset, because unit files and shells leave a variable empty
+        // if its value is missing.
         "" => arg.env(Resettable::Reset),
         same if same == value => arg,
-        // clap cannot be given another value for a variable. A default has the same effect.
+        // clap has no way to replace the value of a variable, so the trimmed value becomes the
+        // option's default, which has the same effect.
         shorter => arg
             .env(Resettable::Reset)
             .default_value(shorter.to_owned())

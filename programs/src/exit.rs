@@ -12,7 +12,7 @@ use super::escape::escaped;
 use super::output::{self, stderr};
 use super::usage::legible;
 
-/// The fewest descriptors that a program can work with.
+/// The minimum number of file descriptors that a program needs.
 const DESCRIPTORS: u64 = 16;
 
 /// How a program ends.
@@ -26,7 +26,7 @@ pub(super) enum Exit {
     Usage,
     /// No server could answer, or the address could not be bound (`EX_UNAVAILABLE`).
     Unavailable,
-    /// The access policy of the servers denies it (`EX_NOPERM`).
+    /// The access policy of the servers denies the request (`EX_NOPERM`).
     Denied,
     /// The lock was lost while a command ran under it (`EX_TEMPFAIL`).
     Lost,
@@ -86,7 +86,7 @@ pub(super) fn main<C>(
 fn refuse(answer: clap::Error) -> Exit {
     let answer = legible(answer);
     if !answer.use_stderr() {
-        // If help cannot be written, neither can a complaint.
+        // A failure to write the help or the version is not reported.
         let _ = answer.print();
         return Exit::Yes;
     }
@@ -119,7 +119,7 @@ impl fmt::Display for Panicked<'_, '_> {
 
 /// Runs `program` on a runtime with one thread, on which the servers answer fastest.
 pub(super) fn block_on(name: &str, program: impl Future<Output = Exit>) -> Exit {
-    // With fewer, something fails later with an error that does not name the cause.
+    // With fewer file descriptors, a later step fails with an error that does not name the cause.
     if let Some(limit) = getrlimit(Resource::Nofile).current
         && limit < DESCRIPTORS
     {
@@ -136,7 +136,7 @@ pub(super) fn block_on(name: &str, program: impl Future<Output = Exit>) -> Exit 
     {
         Ok(runtime) => {
             let exit = runtime.block_on(program);
-            // Do not wait for the lookup of a host name.
+            // Dropping the runtime would wait for a DNS lookup that is still running.
             runtime.shutdown_background();
             exit
         }

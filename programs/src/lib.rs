@@ -6,7 +6,7 @@
 #[cfg(not(unix))]
 compile_error!("lockd and lockc need Linux or macOS; on Windows, use WSL");
 
-#[doc(hidden)] // for the fuzzer
+#[doc(hidden)] // The module is public only for the fuzzer.
 pub mod access;
 mod certificates;
 mod cluster;

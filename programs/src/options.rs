@@ -31,7 +31,7 @@ pub(super) struct ClusterOptions {
     pub(super) servers: Servers,
 }
 
-/// A text is no token.
+/// The error for a text that is not a fencing token.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the token must be a whole number, as `lockc show` prints it")]
 pub(super) struct TokenError;
@@ -41,7 +41,7 @@ pub(super) fn token(text: &str) -> Result<Token, TokenError> {
     text.trim().parse().map_err(|_| TokenError)
 }
 
-/// Why a text is no lease.
+/// Why a text is not a valid lease.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(super) enum LeaseTextError {
     #[error(transparent)]

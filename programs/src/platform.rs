@@ -1,6 +1,7 @@
 //! The Linux-specific features of the programs, and their POSIX fallbacks, as on macOS.
 //!
-//! So that tests on Linux reach the portable code, a debug build uses it if [`PORTABLE`] is set.
+//! A debug build uses the portable code if [`PORTABLE`] is set, so that tests on Linux cover that
+//! code.
 
 use std::ffi::CStr;
 use std::fs;
@@ -77,8 +78,9 @@ pub(crate) fn alarm(at: Duration) -> Option<OwnedFd> {
     None
 }
 
-/// Makes orphaned descendants children of this process, as the first process of a container may
-/// never reap them. On macOS launchd does, and with [`PORTABLE`] this stands in for it.
+/// Makes this process a subreaper, which adopts its orphaned descendants, because PID 1 of a
+/// container may never reap them. On macOS launchd reaps orphans, and with [`PORTABLE`] this
+/// process stands in for launchd.
 #[allow(clippy::unnecessary_wraps, reason = "it can fail on Linux")]
 pub(crate) fn adopt_orphans() -> io::Result<()> {
     #[cfg(target_os = "linux")]
@@ -96,7 +98,7 @@ pub(crate) fn set_process_name(name: &CStr) {
 
 /// From now on, this process leaves no core dump.
 pub(crate) fn disable_core_dumps() {
-    // Linux ignores the limit if it pipes dumps to a program.
+    // Linux ignores `RLIMIT_CORE` if it pipes core dumps to a program.
     #[cfg(target_os = "linux")]
     if is_linux() {
         use rustix::process::{DumpableBehavior, set_dumpable_behavior};
@@ -110,11 +112,11 @@ pub(crate) fn disable_core_dumps() {
 
 /// Raises the descriptor limit as far as this process may, and returns it. None if there is none.
 pub(crate) fn raise_descriptor_limit() -> Option<u64> {
-    /// What macOS always grants. It reports no hard limit, but has one.
+    /// The limit that macOS always grants. macOS reports no hard limit, but has one.
     const OPEN_MAX: u64 = 10_240;
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let current = maximum.or_else(|| Some(current?.max(OPEN_MAX)));
-    // If it fails, the old limit stays.
+    // If `setrlimit` fails, the old limit stays in effect.
     let _ = setrlimit(Resource::Nofile, Rlimit { current, maximum });
     getrlimit(Resource::Nofile).current
 }
@@ -133,8 +135,8 @@ pub(crate) fn not_ignored(signals: &[Signal]) -> io::Result<Vec<Signal>> {
     Ok(signals.iter().copied().filter(is_heeded).collect())
 }
 
-/// `sigaction` has no safe wrapper. But a child inherits ignored signals, and POSIX forbids a shell
-/// to trap them.
+/// Returns those of `signals` that a shell can trap. `sigaction` has no safe wrapper, but a child
+/// inherits ignored signals, and POSIX forbids a shell to trap them.
 fn trapped_by_a_shell(signals: &[Signal]) -> io::Result<Vec<Signal>> {
     const SCRIPT: &str = r#"for n in "$@"; do trap "echo $n" $n; kill -$n $$; done; echo end"#;
     let number = |signal: &Signal| signal.as_raw().to_string();
@@ -147,7 +149,7 @@ fn trapped_by_a_shell(signals: &[Signal]) -> io::Result<Vec<Signal>> {
         .stderr(Stdio::null())
         .spawn()?;
     let trapped = shell.stdout.take().map(io::read_to_string).transpose();
-    // This fails if SIGCHLD is ignored.
+    // `wait` fails if SIGCHLD is ignored, so its result is not checked.
     let _ = shell.wait();
     let trapped = trapped?.filter(|text| text.contains("end"));
     let trapped = trapped.ok_or_else(|| io::Error::other("/bin/sh exited unexpectedly"))?;

@@ -11,7 +11,8 @@ use futures::future::join_all;
 use lockservice::clerk::{ServerReport, status_at};
 use lockservice::transport::Network;
 
-/// Asks the servers that have replied again, unless they are all, or a majority with its leader.
+/// Asks the servers that have replied a second time, unless all servers have replied, or a majority
+/// that includes the leader.
 pub(crate) async fn recheck(
     network: &Arc<dyn Network>,
     reports: &mut [ServerReport],
@@ -23,7 +24,7 @@ pub(crate) async fn recheck(
         return;
     }
     let ask = async |report: &mut ServerReport| {
-        // Behind a load balancer, another server may reply.
+        // Behind a load balancer, a different server may reply, so the names are compared.
         if let Ok(old) = &mut report.status
             && let Ok(new) = status_at(network, &report.address, timeout).await
             && new.name() == old.name()

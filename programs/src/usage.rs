@@ -17,7 +17,7 @@ pub(super) fn legible(mut error: Error) -> Error {
     let echoed: Vec<_> = error.context().filter_map(shortened).collect();
     for (kind, text) in echoed {
         error.insert(kind, ContextValue::String(text));
-        // The tips repeat the argument too.
+        // clap's suggestions are removed, because they would repeat the argument in full.
         error.insert(ContextKind::Suggested, ContextValue::None);
     }
     if let Some(ContextValue::Strings(commands)) = error.get(ContextKind::ValidSubcommand) {

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-/// Returns the memory of clients that have gone to the system, also while the server is idle.
+/// jemalloc returns the memory of departed clients to the system, even while the server is idle.
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

@@ -18,7 +18,7 @@ const CLIENT_AUTH: &[u64] = &[1, 3, 6, 1, 5, 5, 7, 3, 2];
 /// The tag of `extensions` in a `TBSCertificate`.
 const EXTENSIONS: u64 = 3;
 
-// The tags of a `GeneralName`.
+// The next three constants are the ASN.1 tags of a `GeneralName`.
 const DNS_NAME: u64 = 2;
 const URI: u64 = 6;
 const IP_ADDRESS: u64 = 7;
@@ -47,7 +47,7 @@ impl Issued {
                 Ok(issued)
             })
         });
-        // Without usages, a certificate would be valid for all of them.
+        // A certificate without extended key usages would be valid for every usage.
         (issued.ok()).filter(|it| !it.names.is_empty() && !it.usages.is_empty())
     }
 

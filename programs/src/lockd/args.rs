@@ -228,7 +228,8 @@ pub(super) enum TrustError {
 }
 
 impl TrustError {
-    /// A service manager restarts a server unless that has exited with a usage error.
+    /// Returns the exit code. A service manager restarts a server unless the server has exited with
+    /// a usage error, so a certificate that is not valid yet has another code.
     pub(super) fn exit(&self) -> Exit {
         match self {
             Self::Tls(TlsOptionError::Files(error)) if error.is_not_valid_yet() => {
@@ -348,7 +349,7 @@ impl Cli {
     ///
     /// # Errors
     ///
-    /// [`TrustError`] if others than the user may expect can use the servers.
+    /// [`TrustError`] if more clients could use the servers than the operator would expect.
     pub(super) fn check_reach(
         &self,
         trust: &TrustFiles,
@@ -396,7 +397,8 @@ impl MemberArgs {
     fn member(&self, servers: &Servers) -> MemberOptions {
         let mut member = MemberOptions::new(self.data_dir.clone(), self.listen.clone());
         member.advertise.clone_from(&self.advertise);
-        // The default list is that of a pair: nobody has chosen to trust it.
+        // The default of `--servers` lists the addresses of a pair. The operator has not chosen
+        // them, so a member does not trust them.
         if *servers != Servers::default() {
             member.servers = servers.addresses().to_vec();
         }

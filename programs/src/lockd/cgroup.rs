@@ -11,7 +11,8 @@ mod tests;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// From here on, a value means no limit: version 1 uses the largest number of whole pages.
+/// Values from this one upwards mean no limit, which version 1 reports as the largest number of
+/// whole pages.
 const UNLIMITED: u64 = 1 << 60;
 
 /// A tree of control groups.
@@ -84,7 +85,8 @@ impl Version {
     const fn files(self) -> &'static [&'static str] {
         match self {
             Self::One => &["memory.limit_in_bytes"],
-            // Above `high`, a process is slowed down until it hardly runs.
+            // `memory.high` counts as a limit, because above it the kernel throttles a process
+            // until it hardly runs.
             Self::Two => &["memory.max", "memory.high"],
         }
     }

@@ -15,7 +15,8 @@ const OWN: usize = 48;
 /// The fewest descriptors for clients.
 const MIN_FOR_CLIENTS: usize = 8;
 
-/// The fraction of the rest for connections that have not sent their preface yet.
+/// The fraction of the remaining descriptors for pending handshakes: connections that have not sent
+/// their preface yet.
 const GREETINGS: usize = 4;
 
 /// The fraction of clients that may speak HTTP.
@@ -55,7 +56,8 @@ pub(super) fn share(servers: &mut [ServerOptions]) -> Result<(), TooFew> {
         let left = limits.connections;
         fewer = (left < needed(asked, count)).then_some((left, asked));
     }
-    // Servers of one process have the same options, and the same share.
+    // One warning is enough, because all servers in a process have the same options and the same
+    // share of the descriptors.
     if let Some((left, asked)) = fewer {
         tracing::warn!(
             "this process may have {limit} descriptors, so {left} clients may be connected, not \
@@ -66,18 +68,20 @@ pub(super) fn share(servers: &mut [ServerOptions]) -> Result<(), TooFew> {
     Ok(())
 }
 
-/// How many connections one of `servers` must get, if it has `asked` for so many.
+/// How many connections each of `servers` needs to start without a warning, if its limit is
+/// `asked`.
 fn needed(asked: usize, servers: usize) -> usize {
     match (asked == Limits::default().connections, servers) {
         (false, _) => asked,
         (true, 1) => AMPLE,
-        // Only `lockd dev` runs several servers, and a trial needs no fleet.
+        // Only `lockd dev` runs several servers, and a development setup does not need many
+        // connections.
         (true, _) => 0,
     }
 }
 
-/// Leaves a part of the connections of a server to clients that speak HTTP. Returns how many. So
-/// those that have not proven yet who they are keep nobody else out.
+/// Sets aside a part of a server's connections for HTTP clients, and returns how many.
+/// Unauthenticated HTTP clients thus cannot keep other clients out.
 pub(super) fn leave_to_http(server: &mut ServerOptions) -> usize {
     let limits = server.limits();
     *limits = limits.within_memory();

@@ -36,7 +36,7 @@ const DEFAULT_FILTER: &str = "info,tarpc=error,openraft=error";
 /// grants at once, and this holds some 250,000.
 const MAX_QUEUED_GRANT_BYTES: u64 = 64 << 20;
 
-/// Those grants take at most one part in so many of `--max-memory`.
+/// The queued grants take at most `--max-memory` divided by this number.
 const QUEUED_GRANTS_SHARE: u64 = 16;
 
 /// The filter of the logs on stderr, which can change while the server runs.
@@ -130,7 +130,7 @@ pub(super) enum LogError {
 /// the collector for traces is wrong.
 pub(super) fn init(options: &LogOptions, keeps_events: bool) -> Result<(), LogError> {
     stderr::start(|lost| tracing::error!(lost, "log lines were lost: stderr did not take them"))?;
-    // Internal errors would be printed to stderr directly.
+    // The layer would print its internal errors directly to stderr, bypassing the writer thread.
     let stderr = layer()
         .log_internal_errors(false)
         .with_writer(|| Lines(stderr::say));
@@ -166,9 +166,10 @@ pub(super) fn init(options: &LogOptions, keeps_events: bool) -> Result<(), LogEr
     }
     #[cfg(feature = "otel")]
     layers.extend(super::traces::layer()?);
-    // A vector, as every layer must have a filter: one without, such as `None`, would have tarpc
-    // make a span for each request, which takes a tenth of a server's time. This fails only if a
-    // logger is installed already, which then logs instead.
+    // The layers are in a vector because every layer must have a filter. A layer without a filter,
+    // such as `None`, would make tarpc create a span for each request, which takes a tenth of a
+    // server's time. `try_init` fails only if a subscriber is already installed, and that
+    // subscriber then logs instead.
     let _ = tracing_subscriber::registry().with(layers).try_init();
     set_hook(Box::new(|panic| tracing::error!("{}", Panicked(panic))));
     Ok(())
@@ -211,7 +212,7 @@ fn for_operators(write: fn(Vec<u8>)) -> Box<dyn Layer<Registry> + Send + Sync> {
     lines.json().flatten_event(true).with_filter(filter).boxed()
 }
 
-/// Replaces the filter of the logs on stderr. Returns whether it was another one.
+/// Replaces the filter of the logs on stderr. Returns whether the filter has changed.
 pub(super) fn set_filter(filter: &str) -> bool {
     let Some(current) = FILTER.get() else {
         return false;

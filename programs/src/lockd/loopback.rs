@@ -17,7 +17,7 @@ use lockservice::transport::Addr;
 /// How long a look-up may take.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Only this machine reaches a server, and its peer is on another one.
+/// A server listens on loopback only, but its peer is on another machine.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{address} means {ip} on this machine, where the other server cannot reach it: --listen names \
@@ -38,7 +38,8 @@ pub(super) async fn check_peer_reach(config: &ServerConfig) -> Result<(), Loopba
         return Ok(());
     };
     let peer = look_up(config.servers.address(config.me.peer())).await;
-    // A list of loopback addresses is of a pair on one machine, even if a name in it is unknown.
+    // If the peer's name does not resolve, this server's own address decides: `localhost` or a
+    // literal loopback address means that the pair runs on one machine.
     let is_name = address.host() != Some("localhost".to_owned()) && !is_ip(address);
     let is_elsewhere = peer.map_or(is_name, |(_, is_loopback)| !is_loopback);
     if is_elsewhere {

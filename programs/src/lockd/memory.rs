@@ -15,7 +15,7 @@ pub(super) enum MaxMemory {
     Bytes(u64),
 }
 
-/// Why a text is no [`MaxMemory`].
+/// Why a text is not a valid [`MaxMemory`].
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum MaxMemoryError {
     #[error("write a size such as 512MiB, or auto, or none")]

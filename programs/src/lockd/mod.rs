@@ -100,7 +100,7 @@ fn prepare(cli: &Cli, data_dir: Option<&Path>) -> Result<(Vec<ServerOptions>, Tr
     };
     let servers = cli.servers(cgroup::memory_limit(), data_dir);
     let mut servers = servers.map_err(|error| fail(&error, Exit::Usage))?;
-    // What follows looks up both addresses of a pair.
+    // The list of servers is checked first, because later steps look up both addresses of a pair.
     if let Some(ServerOptions::Pair(config)) = servers.first()
         && let Err(error) = config.check()
     {
@@ -123,7 +123,8 @@ async fn serve(cli: &Cli, mut servers: Vec<ServerOptions>, trust: TrustFiles) ->
             return Exit::Internal;
         }
     };
-    // Whoever sees the server listen may send SIGHUP.
+    // SIGHUP is caught before the servers bind, because anybody who sees a server listening may
+    // send the signal.
     let mut reloading = pin!(join(trust.keep_current(), config::keep_current(cli)));
     let http = cli.http.address.as_ref().zip(servers.first_mut());
     let http = http.map(|(address, server)| (address, descriptors::leave_to_http(server)));
@@ -154,7 +155,7 @@ async fn serve(cli: &Cli, mut servers: Vec<ServerOptions>, trust: TrustFiles) ->
         return Exit::Usage;
     }
     let observers: Vec<_> = servers.iter().map(Server::observer).collect();
-    // The servers of `lockd dev` all see the same grants.
+    // All servers of `lockd dev` see the same grants, so only the first server logs them.
     if let (Some(_), Some(first)) = (&cli.logs.history_log, observers.first()) {
         logs::log_grants(first, memory);
     }
@@ -206,7 +207,8 @@ async fn serve(cli: &Cli, mut servers: Vec<ServerOptions>, trust: TrustFiles) ->
     }
 }
 
-/// Serves locks over HTTP, where clients can prove who they are as well as at the servers.
+/// Serves locks over HTTP. The address must meet the same rules for authentication as those of the
+/// servers.
 fn serve_http(
     cli: &Cli,
     address: &Addr,

@@ -35,7 +35,7 @@ pub(super) struct TrustFiles {
     pub(super) access: Option<AccessFile>,
 }
 
-/// Why the files stay as they were.
+/// Why a reload failed.
 #[derive(Debug, thiserror::Error)]
 enum ReloadError {
     #[error(transparent)]
@@ -87,7 +87,8 @@ impl TrustFiles {
                 _ = hang_ups.recv() => refused = None,
             }
             let files = self.clone();
-            // A disk that hangs does not stop the server.
+            // The files are read on a blocking thread, so that a hung disk does not stall the
+            // server.
             let reloading = spawn_blocking(move || files.reload());
             match reloading.await.expect("it does not panic") {
                 Ok(has_changed) => {
@@ -121,8 +122,8 @@ impl TrustFiles {
         }
     }
 
-    /// Reads all files again. Returns whether they say something else. If one cannot be used,
-    /// nothing changes.
+    /// Reads all files again. Returns whether their contents have changed. If one file cannot be
+    /// used, nothing is applied.
     fn reload(&self) -> Result<bool, ReloadError> {
         let access = self.access.as_ref();
         let policy = access.map(AccessFile::read).transpose()?;

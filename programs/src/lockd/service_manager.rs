@@ -44,7 +44,7 @@ pub(super) async fn tell_roles(servers: Vec<Observer>) {
         let roles = roles.join(", ");
         if roles != told {
             told.clone_from(&roles);
-            // It waits for the manager.
+            // The notification can block until the service manager reads it.
             let _ = spawn_blocking(move || notify(&NotifyState::Status(&roles))).await;
         }
         sleep(PERIOD).await;

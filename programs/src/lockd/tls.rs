@@ -45,7 +45,7 @@ pub(super) enum OpenError {
     Admin(Addr),
 }
 
-/// Checks that servers without TLS listen only where this machine reaches them.
+/// Checks that servers without TLS listen on loopback or Unix sockets only.
 pub(super) fn check_local<'a>(
     addresses: impl IntoIterator<Item = &'a Addr>,
 ) -> Result<(), OpenError> {
@@ -57,7 +57,7 @@ pub(super) fn check_local<'a>(
     open.map_or(Ok(()), |address| Err(OpenError::Locks(address.clone())))
 }
 
-/// The same for the admin listener, which changes nothing, but shows everything.
+/// Makes the same check for the admin listener, which changes nothing, but shows everything.
 pub(super) fn check_local_admin(address: &Addr) -> Result<(), OpenError> {
     check_local([address]).map_err(|_| OpenError::Admin(address.clone()))
 }
@@ -123,7 +123,8 @@ pub(super) fn for_trial(servers: &Servers) -> Result<Tls, TlsOptionError> {
     let host = host.unwrap_or_else(|| "localhost".to_owned());
     let files = certificates::files(dir, &host);
     if files.cert.exists() {
-        // Version 0.1.0 did not. The directory may be read-only.
+        // A directory that version 0.1.0 created has no `.gitignore`. An error is ignored, because
+        // the directory may be read-only.
         let _ = certificates::hide_keys_from_git(dir);
     } else if files.ca.exists() {
         Authority::open(dir)?.issue(Subject::Server(&host, &[]))?;

@@ -74,7 +74,7 @@ pub(super) fn layer() -> Result<Option<Box<dyn Layer<Registry> + Send + Sync>>, 
         .with_endpoint(url)
         .build()?;
     let resource = match variable("OTEL_SERVICE_NAME") {
-        Some(_) => Resource::builder(), // which reads it
+        Some(_) => Resource::builder(), // The builder reads the variable itself.
         None => Resource::builder().with_service_name("lockd"),
     };
     let provider = SdkTracerProvider::builder()

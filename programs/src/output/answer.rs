@@ -45,8 +45,8 @@ impl Unwritten {
         }
     }
 
-    /// Returns how `program` ends if it has changed something. Reports `what`, as nobody knows of
-    /// it.
+    /// Returns how `program` ends if it has changed something. Reports the change, `what`, on
+    /// stderr, because the caller has not learnt of it.
     pub(crate) fn end_after(&self, program: &str, what: &str) -> Exit {
         complain(
             program,

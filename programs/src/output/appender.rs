@@ -15,7 +15,8 @@ use super::queue::Queue;
 /// failed to store a write. One sync a second is little beside those of a member's own log.
 const SYNC_DELAY: Duration = Duration::from_secs(1);
 
-/// Queued in place of a line, it has the file synced at once. No real line is empty.
+/// A marker that is queued in place of a line, to have the file synced at once. No real line is
+/// empty.
 pub(super) const SYNC_REQUEST: Vec<u8> = Vec::new();
 
 /// Appends the lines of a queue to the file at a path.
@@ -77,7 +78,8 @@ impl Appender {
 
     fn write(&mut self, line: &[u8]) -> io::Result<()> {
         if let Err(error) = self.output.write(line) {
-            // If the part stays, as in a pipe, the next write ends it with a newline.
+            // If the partial line cannot be removed, as from a pipe, the next write ends it with a
+            // newline.
             let _ = self.remove_torn_line();
             return Err(error);
         }
@@ -96,7 +98,8 @@ impl Appender {
         };
         let file = &mut self.output.to;
         let end = file.stream_position()?;
-        // Another process may have appended to the file since, or truncated it.
+        // The file is truncated only if it still ends with the partial line: another process may
+        // have appended to the file since, or truncated it.
         if end == file.metadata()?.len() {
             file.set_len(end.saturating_sub(bytes))?;
             self.output.tail = Tail::Whole;
@@ -108,7 +111,8 @@ impl Appender {
     ///
     /// # Errors
     ///
-    /// If no file is left in which anybody could find a line.
+    /// If the old file was deleted and the path cannot be opened, so that nobody could find the
+    /// line.
     fn follow_rotation(&mut self, queue: &Queue) -> io::Result<()> {
         if is_at(&self.output.to, &self.path) {
             return Ok(());
@@ -154,10 +158,10 @@ impl Appender {
 
 fn append_to(path: &Path) -> io::Result<Lines<File>> {
     let mut options = OpenOptions::new();
-    // Otherwise `open` would wait for the reader of a pipe.
+    // Without `O_NONBLOCK`, opening a FIFO would block until the FIFO has a reader.
     options.custom_flags(OFlags::NONBLOCK.bits().cast_signed());
     let mut output = Lines::new(options.append(true).create(true).mode(0o600).open(path)?);
-    // A crash of the machine can leave half a line.
+    // A crash of the machine can leave a partial line at the end of the file.
     if last_byte(path).is_some_and(|byte| byte != b'\n') {
         output.tail = Tail::Foreign;
     }

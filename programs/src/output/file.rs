@@ -50,7 +50,7 @@ impl LogFile {
     ///
     /// # Errors
     ///
-    /// If the file cannot be opened, or the system starts no thread.
+    /// If the file cannot be opened, or the thread cannot be started.
     pub(crate) fn open(&self, path: &Path) -> io::Result<()> {
         let mut appender = Appender::open(self.name, path)?;
         let report = self.report;
@@ -70,7 +70,8 @@ impl LogFile {
         let begins_loss = self.thread.queue().is_some_and(|queue| queue.push(line));
         if begins_loss {
             let name = self.name;
-            // The writer may hang, and the caller may be the logger, which is not reentrant.
+            // A new thread logs the loss, because the writer thread may hang, and the caller may be
+            // the logger, which is not reentrant.
             let _ = Builder::new().spawn(move || {
                 tracing::error!("the {name} log loses lines: its file takes them too slowly");
             });

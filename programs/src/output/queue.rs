@@ -84,7 +84,8 @@ impl Queue {
             state.lost += 1;
             return state.lost == 1;
         }
-        // A notification is a system call, and the writer waits only at an empty queue.
+        // A notification costs a system call, and is needed only if the queue is empty, because
+        // only then does the writer wait.
         if state.lines.is_empty() {
             self.changed.notify_all();
         }
@@ -212,7 +213,7 @@ mod tests {
             queue.push(LINE.to_vec());
         }
         assert_eq!(queue.next(), b"first");
-        // "first" and one line less than there is room for, so three lines are lost.
+        // The queue has taken "first" and `room - 1` more lines, so three lines are lost.
         assert_eq!(queue.lost(), 3);
         assert_eq!(written(&queue), 0);
         for _ in 2..room {

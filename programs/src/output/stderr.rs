@@ -24,14 +24,14 @@ static STDERR: WriterThread = WriterThread::new();
 ///
 /// # Errors
 ///
-/// If the system starts no thread.
+/// If the thread cannot be started.
 pub(crate) fn start(report: fn(u64)) -> io::Result<()> {
     let mut output = Lines::new(io::stderr());
     STDERR.start("stderr", move |queue| {
         let line = queue.next();
         match output.write(&line) {
             Ok(()) => queue.written(report),
-            // The error has nowhere to go.
+            // A failure to write to stderr cannot be reported anywhere.
             Err(_) => queue.failed(),
         }
     })
@@ -43,7 +43,7 @@ pub(crate) fn say(lines: Vec<u8>) {
     let started = start(|_| {});
     match STDERR.queue() {
         Some(queue) if started.is_ok() => _ = queue.push(lines),
-        // The system starts no thread.
+        // If the writer thread cannot be started, the caller writes the lines itself.
         _ => drop(write_all(io::stderr(), &lines)),
     }
 }

@@ -21,7 +21,7 @@ impl WriterThread {
     ///
     /// # Errors
     ///
-    /// If the system starts no thread.
+    /// If the thread cannot be started.
     pub(super) fn start(
         &self,
         name: &str,
@@ -34,7 +34,8 @@ impl WriterThread {
         let lines = queue.clone();
         let thread = Builder::new().name(name.to_owned());
         thread.spawn(move || {
-            // A write beyond `ulimit -f` must fail, and not kill the process.
+            // SIGXFSZ is blocked, so that a write beyond `ulimit -f` fails and does not kill the
+            // process.
             let _ = SigSet::from(Signal::SIGXFSZ).thread_block();
             loop {
                 write_next(&lines);

@@ -48,7 +48,8 @@ fn wait_for_room(to: impl AsFd) -> io::Result<()> {
 
 /// Waits until a pipe or socket has no reader. Returns false if the system cannot tell.
 pub(super) fn wait_for_end(to: impl AsFd) -> bool {
-    // macOS reports the end only if an event is requested. This one hardly ever happens.
+    // macOS reports a hang-up only if some event is requested. `POLLRDBAND` is requested because it
+    // hardly ever occurs.
     while poll(&mut [PollFd::new(&to, PollFlags::RDBAND)], None) == Err(Errno::INTR) {}
     has_ended(to)
 }

@@ -89,7 +89,7 @@ pub(super) struct ModeView {
     mode: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     permits: Option<NonZeroU32>,
-    /// How many of them it takes, unless that is one.
+    /// How many permits the entry takes, unless that is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     weight: Option<u32>,
 }
@@ -141,7 +141,7 @@ fn in_seconds(left: Duration) -> u64 {
 }
 
 impl LockView {
-    /// Without its queue.
+    /// Returns the view of a lock without its queue.
     pub(crate) fn new(lock: &LockInfo) -> Self {
         Self {
             name: lock.name.clone(),
@@ -153,7 +153,7 @@ impl LockView {
         }
     }
 
-    /// With its queue.
+    /// Returns the view of a lock with its queue.
     pub(crate) fn whole(lock: &LockInfo) -> Self {
         Self {
             queue: Some(lock.queue().map(QueueEntryView::new).collect()),

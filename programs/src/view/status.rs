@@ -35,7 +35,7 @@ pub(crate) struct ClusterStatus {
     whole: bool,
     /// Whether some server says that requests are executed.
     serves: bool,
-    /// What it means for the service that it is not whole.
+    /// If the servers are not whole, what that means for the service.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
     /// The cluster of each server, if they differ.
@@ -83,7 +83,7 @@ struct Known {
     op: u64,
     acked: Option<u64>,
     in_sync: bool,
-    /// Whether the others must confirm it before it answers.
+    /// Whether the other servers must confirm this server's role before it answers clients.
     unconfirmed: bool,
     /// Why it cannot pair with the other server.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -96,7 +96,7 @@ struct Known {
     connection_limit_reached: Option<u64>,
     clients: u64,
     locks: u64,
-    /// Those of them that no session owns.
+    /// The number of held locks that no session owns.
     unowned_locks: u64,
     waiters: u64,
     state_bytes: u64,
@@ -181,7 +181,8 @@ impl ClusterStatus {
         let servers = reports.iter().filter_map(|it| it.status.as_ref().ok());
         let servers: Vec<_> = servers.collect();
         let leaders = servers.iter().filter(|it| it.role == RoleName::Leader);
-        // One that was replaced may not know it yet.
+        // A deposed leader may still believe that it leads, so the leader with the highest term
+        // counts.
         let leader = leaders.max_by_key(|it| it.member.map(|it| it.term));
         let leader = leader.copied();
         let line = |report| ServerLine::new(report, leader, &servers);
@@ -245,7 +246,7 @@ impl ClusterStatus {
     }
 }
 
-/// The limits that differ, as one of the servers knows them: also while the other one is away.
+/// The limits that differ, as one of the servers knows them, even while the other server is down.
 fn different_limits(report: &ServerReport) -> Option<String> {
     let limits = report.status.as_ref().ok()?.different_limits?;
     let places = [report.server, report.server.peer()].map(|server| format!("at {server}"));

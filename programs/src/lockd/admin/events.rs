@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
-/// How many events to keep: those of some failovers.
+/// How many events to keep: enough for several failovers.
 const MAX_EVENTS: usize = 100;
 
 static EVENTS: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());

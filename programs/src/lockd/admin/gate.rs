@@ -16,9 +16,9 @@ const HEALTH_CHECKS: [&str; 2] = ["/livez", "/readyz"];
 
 /// Who gets answers.
 pub(super) enum Admission {
-    /// Everybody who can connect: only this machine can.
+    /// Everybody who can connect, because the listener is reachable only from this machine.
     Local {
-        /// Whether to check the name in the requests.
+        /// Whether to check the `Host` header of requests.
         is_named: bool,
     },
     /// Administrators, by their certificates. Others get only the [`HEALTH_CHECKS`].
@@ -49,7 +49,7 @@ impl http::Site for Gated {
         self.site.started().await;
     }
 
-    /// Those of a monitoring system, and of several people with many tabs.
+    /// Allows enough connections for a monitoring system, and for several people with many tabs.
     fn max_connections(&self) -> usize {
         100
     }
@@ -74,7 +74,7 @@ impl http::Site for Gated {
 }
 
 impl Gate {
-    /// Why a request gets no other answer, if it does not.
+    /// Returns the response that refuses a request, or `None` if the request is admitted.
     fn refuse<T>(&self, request: &Request<T>) -> Option<Answer> {
         let is_health_check = HEALTH_CHECKS.contains(&request.uri().path());
         match self {

@@ -25,7 +25,7 @@ use lockservice::service::{LockInfo, Refusal, Scope};
 use lockservice::transport::{Network, Servers};
 use lockservice::types::{LockName, ServerId};
 
-/// How long an answer is repeated.
+/// How long an answer is cached.
 const KEPT: Duration = Duration::from_secs(1);
 
 /// How long to wait for the status of another server. 2 s: a member that is 300 ms away needs four
@@ -35,7 +35,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an answer may take. Later questions wait for it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Among how many locks to look for deadlocks, and for those that most wait for.
+/// The maximum number of locks that are searched for deadlocks and for the longest queues.
 const MAX_LOCKS_SEARCHED: usize = 20_000;
 
 /// How many ended grants the status page shows.
@@ -148,7 +148,7 @@ struct StatusView {
 
 #[derive(Serialize)]
 struct DeadlocksView {
-    /// The cycle of each.
+    /// The cycle of each possible deadlock.
     deadlocks: Vec<Vec<CycleEdgeView>>,
     /// Whether some locks or waiters were not searched.
     truncated: bool,
@@ -218,7 +218,7 @@ impl Inspector {
     async fn status(&self) -> ClusterStatus {
         let servers = self.observers.iter().map(Observer::servers);
         let servers = servers.max_by_key(Vec::len).unwrap_or_default();
-        // A member that knows only itself has nobody to ask.
+        // A member that knows only its own address has no other server to ask.
         let mut reports = match Servers::of(servers.clone()) {
             Ok(servers) if servers.ids().len() > 1 => {
                 status(&self.network, &servers, STATUS_TIMEOUT).await
@@ -231,7 +231,8 @@ impl Inspector {
             else {
                 continue;
             };
-            // It says more than its connections, which may be used up.
+            // A server in this process is asked directly, which works even if the server has
+            // reached its connection limit. The direct status replaces the one from the network.
             let at = reports.iter().position(|report| report.address == address);
             let server = at.map_or(ServerId::A, |at| reports[at].server);
             let report = ServerReport::new(server, address, Ok(status));
@@ -269,7 +270,8 @@ impl Inspector {
             .map_or_else(refused, |it| answer::history(&it))
     }
 
-    /// The locks whose names begin with `prefix`. If there are too many, those that most wait for.
+    /// Lists the locks whose names begin with `prefix`. If there are too many, lists those with the
+    /// most waiters.
     async fn locks(&self, prefix: &str) -> Answer {
         match self.list(prefix, MAX_LOCKS_SEARCHED).await {
             Ok(mut found) => {

@@ -328,7 +328,8 @@ fn counts(output: &mut Output<'_, '_>) -> fmt::Result {
                 let labels = vec![("method", method.method.to_owned())];
                 (labels, Buckets::from(&method.durations))
             });
-            // Most methods are rare, and each has many series.
+            // Empty histograms are left out, because most methods are rarely called, and each
+            // histogram has many series.
             samples.filter(|(_, it)| !it.is_empty()).collect()
         },
     )?;

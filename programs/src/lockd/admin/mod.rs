@@ -46,7 +46,8 @@ pub(super) fn start(
     trust: Trust,
 ) -> Result<(), ListenError> {
     let tls = trust.tls.as_ref();
-    // A load balancer has no certificate. The gate lets it see the health checks only.
+    // The listener accepts clients without a certificate, such as a load balancer. The gate lets
+    // those clients see only the health checks.
     let lenient = tls.map(|tls| tls.for_http().accepting_tokens());
     let client = network(tls);
     let server = network(lenient.as_ref());

@@ -16,8 +16,8 @@ use lockservice::server::Observer;
 use lockservice::service::{RoleName, ServerStatus};
 use lockservice::transport::Network;
 
-/// How long a server may take to say how it is, until it counts as stuck. 3 s: it takes some
-/// microseconds, and less than a second on a machine with far too much to do.
+/// How long a server may take to report its status before it counts as stuck. 3 s: a status takes
+/// some microseconds, and less than a second on a badly overloaded machine.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 const PAGE: [(&str, &str, &str); 3] = [
@@ -100,7 +100,7 @@ impl Site {
             let state = status
                 .as_ref()
                 .map_or_else(|| "not responding".to_owned(), state);
-            // A string takes what is written to it.
+            // Writing to a `String` cannot fail.
             let _ = writeln!(told, "{verdict}{fine}: {state}");
         }
         let status = if are_fine {

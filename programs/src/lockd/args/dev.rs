@@ -99,7 +99,7 @@ pub(in crate::lockd) struct CountError {
     servers: Servers,
 }
 
-/// A text is no number of members.
+/// The error for a text that is not a valid number of members.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected 3 or 5 members")]
 struct QuorumError;

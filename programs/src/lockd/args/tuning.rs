@@ -70,7 +70,7 @@ pub(super) struct LimitOptions {
     /// How long a client's session outlives its last request
     #[arg(
         long,
-        alias = "record-ttl", // its name in earlier versions
+        alias = "record-ttl", // Earlier versions call the option by this name.
         value_name = "DURATION",
         env = "LOCK_SESSION_TTL",
         default_value = "10m",
@@ -174,7 +174,7 @@ impl LimitOptions {
     }
 }
 
-/// Why a text is no value for `--busy-poll`.
+/// Why a text is not a valid value for `--busy-poll`.
 #[derive(Debug, PartialEq, thiserror::Error)]
 enum BusyPollError {
     #[error(transparent)]

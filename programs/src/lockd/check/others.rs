@@ -24,7 +24,8 @@ pub(super) struct Others {
 }
 
 impl Others {
-    /// Those of `server`. A member finds them in `--servers`, if that is set.
+    /// Returns the peers of `server`. A member finds its peers in `--servers`, if that option is
+    /// set.
     pub(super) fn of(server: &ServerOptions, cli: &Cli, trust: &TrustFiles) -> Self {
         let (network, servers, asked) = match server {
             ServerOptions::Pair(config) => {
@@ -33,7 +34,8 @@ impl Others {
                 if let Some(detour) = &config.peer_addr {
                     let mut addresses = servers.addresses().to_vec();
                     addresses[peer.index()].clone_from(detour);
-                    // A detour to this server itself is one to nobody else.
+                    // If `--peer-addr` is this server's own address, the list is invalid because of
+                    // the duplicate, and the peer is asked at its listed address.
                     servers = Servers::of(addresses).unwrap_or(servers);
                 }
                 (config.trusted_network(), servers, vec![peer])

@@ -41,7 +41,7 @@ pub(in crate::lockd) struct ConfigOptions {
 pub(super) struct ConfigFile {
     /// The command: that of the command line, if it has one.
     pub(super) role: String,
-    /// By key.
+    /// The value of each option, by its key.
     pub(super) values: BTreeMap<String, String>,
 }
 

@@ -26,7 +26,8 @@ use crate::environment::{matches, parse_line};
 pub(super) fn parse() -> Result<Cli, Error> {
     let mut line: Vec<_> = std::env::args_os().collect();
     let command = Cli::command();
-    // A command line that is wrong whatever the file says is reported without it. Help needs none.
+    // If even the lenient parser rejects the command line, no configuration file could make it
+    // valid, so the error is reported without reading one. `--help` takes this path too.
     let Some(given) = matches(lenient(command.clone()), &line).ok() else {
         return parse_line(command, &line);
     };
@@ -44,7 +45,8 @@ pub(super) fn parse() -> Result<Cli, Error> {
     };
     let file = file.map_err(|error| Error::raw(ErrorKind::Io, format!("{error}\n")))?;
     if role.is_none() {
-        // Its options stand after it.
+        // The role from the file is inserted right after the program name or `check`, because the
+        // options of a subcommand must follow the subcommand.
         let check = line.iter().rposition(|word| word == "check");
         let check = check.filter(|_| given.subcommand().is_some());
         line.insert(1 + check.unwrap_or(0), (&file.role).into());
@@ -54,8 +56,9 @@ pub(super) fn parse() -> Result<Cli, Error> {
     Ok(cli)
 }
 
-/// Accepts every option without its role, and requires none, as the file may have both. Accepts any
-/// value, which the real parser judges.
+/// Returns a parser that accepts every option without its role, and requires neither a role nor an
+/// option, as the file may supply both. It accepts any value, which the real parser validates
+/// later.
 fn lenient(command: Command) -> Command {
     let mut command = command
         .subcommand_required(false)

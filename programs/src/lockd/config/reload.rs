@@ -15,11 +15,13 @@ use crate::usage::summary;
 /// The option that applies at once.
 const FILTER: &str = "log-filter";
 
-/// Applies what can change while a server runs, and names the rest, for as long as it is polled.
-/// SIGHUP is caught from the call on.
+/// Reloads the file on each SIGHUP, for as long as the future is polled. Applies the options that
+/// can change at run time, and logs those that need a restart. SIGHUP is caught as soon as this
+/// function is called.
 pub(in crate::lockd) fn keep_current(cli: &Cli) -> impl Future<Output = ()> {
     let file = cli.config.file.as_ref();
-    // A server lives on though there is nothing to read again. `lockd dev` ends with its terminal.
+    // A server catches SIGHUP even without a configuration file, so that the signal does not kill
+    // it. `lockd dev` without a file does not, so that it exits with its terminal.
     let hang_ups = (file.is_some() || !cli.is_dev()).then(hang_ups);
     reload_on(file.zip(hang_ups.flatten()))
 }
@@ -29,7 +31,8 @@ async fn reload_on(started: Option<(&ConfigFile, Signal)>) {
         return pending().await;
     };
     while hang_ups.recv().await.is_some() {
-        // A disk that hangs does not stop the server. Options and variables still take precedence.
+        // The file is read on a blocking thread, so that a hung disk does not stall the server.
+        // Options and environment variables still take precedence over the file.
         let parsed = spawn_blocking(parse).await.expect("it does not panic");
         let now = match parsed {
             Ok(now) => now,

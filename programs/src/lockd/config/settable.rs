@@ -105,7 +105,7 @@ impl Settable {
 /// Parses a value as the command line does. Returns what is wrong.
 fn parse(option: &Arg, key: &str, value: &str) -> Result<(), String> {
     let option = option.clone().env(Resettable::Reset).required(false);
-    // In a file, a switch has a value.
+    // In a configuration file, even a flag has a value, so every option is parsed as taking one.
     let command = Command::new("lockd").arg(option.action(ArgAction::Set));
     let parsed = command
         .no_binary_name(true)

@@ -165,9 +165,9 @@ impl ServerProcess {
     fn start(role: &str, servers: &Servers) -> io::Result<Self> {
         Command::new(std::env::current_exe()?)
             .args([role, "--servers", &servers.to_string()])
-            // The user's variables are meant for other servers.
+            // The user's environment variables are meant for other servers, not for the demo's.
             .env_clear()
-            // The end of its input tells a server that the demo is gone.
+            // When its stdin is closed, a server can tell that the demo has exited.
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
@@ -190,7 +190,7 @@ impl ServerProcess {
 
 impl Drop for ServerProcess {
     fn drop(&mut self) {
-        // An error means that it has exited already.
+        // An error means that the server has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

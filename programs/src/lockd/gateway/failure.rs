@@ -36,7 +36,7 @@ pub(super) enum Failure {
     /// release has succeeded.
     #[error("{}", GatewayError::NotHeld)]
     NotReleased { broken: bool },
-    /// Whether the client may still do this is for its next request to find out.
+    /// The request was interrupted. The client's next request shows whether it is still authorized.
     #[error("the request was ended: {0}")]
     Ended(&'static str),
 }

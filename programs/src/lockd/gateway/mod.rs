@@ -43,7 +43,7 @@ pub(super) fn start(
     trust: &Trust,
 ) -> Result<Addr, ListenError> {
     let tls = trust.tls.as_ref().map(Tls::for_http);
-    // Without a policy, nobody knows whose token it is.
+    // Access tokens are accepted only with an access policy, which maps them to identities.
     let tls = match &trust.access {
         Some(_) => tls.as_ref().map(Tls::accepting_tokens),
         None => tls,

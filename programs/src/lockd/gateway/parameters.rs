@@ -39,7 +39,7 @@ impl Parameters {
         let mut pairs = form(query.as_bytes());
         pairs.extend(match body.trim_ascii_start().first() {
             None => Vec::new(),
-            // `curl -d` calls everything a form.
+            // `curl -d` sends the content type of a form even if the body is JSON.
             Some(b'{') if is(FORM) => json(body)?,
             Some(_) if is(FORM) => form(body),
             Some(_) if is(JSON) => json(body)?,
@@ -86,7 +86,8 @@ impl Parameters {
         Ok(wait)
     }
 
-    /// In whole seconds, so that every shell can say when to renew it.
+    /// Takes the lease. It must be a whole number of seconds, so that any shell can compute when to
+    /// renew it.
     pub(super) fn lease(&mut self) -> Result<Option<Lease>, Failure> {
         self.take("lease", |text| {
             let whole = options::span(text).ok().filter(|it| it.subsec_nanos() == 0);

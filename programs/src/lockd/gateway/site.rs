@@ -30,14 +30,15 @@ const LEASE: Duration = Duration::from_secs(30);
 /// How many ended grants to return: some 400 KiB of JSON. To see older ones, give a longer prefix.
 const MAX_GRANTS: usize = 1_000;
 
-/// The description of everything here.
+/// The `OpenAPI` description of all routes.
 const OPENAPI: &str = include_str!("openapi.json");
 
 /// The locks of a server, for clients that speak HTTP.
 pub(super) struct Locks {
     gateway: Gateway,
     max_connections: usize,
-    /// Whether only this machine reaches it, by names that a web page could have too.
+    /// Whether the gateway listens on a loopback TCP address. Then the `Host` header is checked,
+    /// against DNS rebinding.
     is_named: bool,
 }
 
@@ -97,7 +98,7 @@ impl Locks {
 }
 
 impl http::Site for Locks {
-    /// Something more, for the answer itself.
+    /// The longest wait for a lock, plus some time for the response itself.
     const LONGEST_ANSWER: Duration = LONGEST_WAIT.saturating_add(Duration::from_secs(10));
 
     type Connection = GatewayConnection;
@@ -118,7 +119,8 @@ impl http::Site for Locks {
         connection.failed(error);
     }
 
-    /// Not 403: the client may have a new certificate for its next connection.
+    /// Refuses an invalid certificate. The status is not 403, because the client may have a new
+    /// certificate for its next connection.
     fn refuse_certificate() -> Answer {
         Failure::Ended(http::INVALID_CERTIFICATE).answer()
     }
@@ -144,8 +146,9 @@ impl Locks {
         if self.is_named {
             http::check_host(&request).map_err(Failure::Host)?;
         }
-        // Browsers add it to whatever a page sends, except for what only reads. Without a header
-        // that allows it, the page cannot see the answer to that either.
+        // Browsers add `Origin` to every request from a web page, except for requests that only
+        // read. The page cannot see the response to such a read either, because the response has no
+        // CORS header that allows it.
         if request.headers().contains_key(ORIGIN) {
             return Err(Failure::WebPage);
         }
@@ -177,7 +180,7 @@ impl Locks {
 struct LockRequest {
     client: GatewayClient,
     secret: Option<Secret>,
-    /// Whether it names a session, also by a text that is no secret.
+    /// Whether the request has a session header, even if its value is not a valid secret.
     has_session: bool,
 }
 

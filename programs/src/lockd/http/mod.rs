@@ -46,7 +46,8 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a connection may last, so that its client meets a replaced certificate soon.
 const CONNECTION_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// How long connections wait for the servers to start. Later ones learn that these hang.
+/// How long connections wait for the servers to start. After that, clients are answered, and learn
+/// that the servers hang.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The pause after a connection could not be accepted.
@@ -63,7 +64,7 @@ pub(super) trait Site: Send + Sync + 'static {
     /// How long an answer may take.
     const LONGEST_ANSWER: Duration;
 
-    /// What it knows about a connection.
+    /// The state that the site keeps for a connection.
     type Connection: Send + Sync;
 
     /// Waits until there is something to serve. Connections wait as well, but no longer than
@@ -115,7 +116,7 @@ impl ListenError {
 
 /// Starts a listener on a thread with this name, and returns its address. It ends with the process.
 ///
-/// `site` makes what it serves there, or says why it must not.
+/// `site` creates what the listener serves at the bound address, or refuses that address.
 pub(super) fn start<S: Site>(
     thread: &str,
     address: Addr,
@@ -227,8 +228,8 @@ async fn read(body: Incoming) -> Body {
 
 /// Refuses a request that does not name this machine by its address, or as `localhost`.
 ///
-/// A page on the web may have a name of its own that leads here (DNS rebinding). Otherwise the
-/// browser would let it read the answers.
+/// A web page may have a DNS name of its own that resolves to this machine (DNS rebinding). Without
+/// this check, the browser would let the page read the responses.
 pub(super) fn check_host<T>(request: &Request<T>) -> Result<(), &'static str> {
     if is_this_machine(request) {
         return Ok(());

@@ -10,15 +10,16 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::sleep;
 
-/// How long a connection may be idle in any case. Too low: in a burst, connections are closed
-/// before their requests arrive. Too high: silent ones delay renewals. 500 ms: a TLS handshake and
-/// a request between continents.
+/// How long a connection may be idle before it can be evicted. Too low: in a burst, connections are
+/// closed before their requests arrive. Too high: silent connections delay renewals. 500 ms covers
+/// a TLS handshake and a request between continents.
 const GRACE: Duration = Duration::from_millis(500);
 
 /// The slots of a listener.
 pub(super) struct Slots {
     free: Arc<Semaphore>,
-    /// Has a permit while an idle connection should close. They queue for it, the oldest first.
+    /// Has a permit while an idle connection should close. Idle connections queue for the permit,
+    /// the longest-idle first.
     eviction: Semaphore,
     is_wanted: AtomicBool,
 }

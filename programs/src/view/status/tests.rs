@@ -377,7 +377,7 @@ fn the_table_shows_how_far_members_are_behind_the_leader_and_the_size_of_their_d
         [0, 1].map(|server| json["servers"][server]["member"]["lag"].clone())
     };
     assert_eq!(lags(&reports(Some(13))), [json!(0), json!(7)]);
-    // The follower was asked a moment later.
+    // The follower can be ahead of the leader's reported log if it was asked a moment later.
     assert_eq!(lags(&reports(Some(21))), [json!(0), json!(0)]);
     let mut unled = reports(None);
     assert_eq!(lags(&unled), [json!(0), json!(20)], "it has nothing");

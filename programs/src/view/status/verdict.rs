@@ -46,7 +46,7 @@ impl ClusterStatus {
         self.errors.iter().any(AttemptError::is_connection_limit)
     }
 
-    /// Whether some server was given up for its silence.
+    /// Whether the attempt to reach some server timed out.
     pub(crate) fn has_silent_server(&self) -> bool {
         let is_silent = |it| matches!(it, &(AttemptError::NoAnswer | AttemptError::NoConnection));
         self.errors.iter().any(is_silent)
@@ -83,7 +83,7 @@ impl ClusterStatus {
 
     /// Whether the service is whole and serves, in one or two sentences.
     pub(super) fn verdict(&self) -> String {
-        // A client may know only two members of a cluster.
+        // Two addresses do not imply a pair: a client may know only two members of a cluster.
         let (group, any) = if self.has_members() || self.servers.len() > 2 {
             ("cluster", "any")
         } else {
@@ -220,7 +220,7 @@ impl ClusterStatus {
         };
         if state.cluster.is_none() {
             let address = &of.address;
-            // Adding takes a leader.
+            // Only a leader can add a member, so the advice is given only while the cluster serves.
             return self.serves.then(|| {
                 format!("{server} belongs to no cluster yet: `lockc members add {address}` adds it")
             });

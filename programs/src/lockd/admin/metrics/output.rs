@@ -107,7 +107,7 @@ impl Output<'_, '_> {
         self.encode_gauges(name, help, unlabelled(value))
     }
 
-    /// `name` has no `_total`, which is added.
+    /// Encodes a counter. `name` must not end in `_total`, which the encoder adds.
     pub(super) fn encode_counters(
         &mut self,
         name: &str,
@@ -120,7 +120,7 @@ impl Output<'_, '_> {
         self.metric(name, help, MetricType::Counter, samples, encode)
     }
 
-    /// The same for all servers.
+    /// Encodes a counter with the samples of all servers.
     pub(super) fn counters(
         &mut self,
         name: &str,

@@ -28,7 +28,7 @@ fn resources(server: &Server) -> impl Iterator<Item = (&'static str, Option<u64>
     let usage = status.and_then(|status| status.usage);
     let [(_, connections), _] = server.connections;
     let resources = server.limits.map(|mut limits| {
-        // In a pair, the smaller limits of the two servers apply.
+        // In a pair, the smaller of the two servers' limits applies.
         if let Some(different) = status.and_then(|status| status.different_limits) {
             limits.clients = limits.clients.min(different.theirs.clients);
             limits.locks = limits.locks.min(different.theirs.locks);
