@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-/// Ports, process ids and tokens differ from run to run.
+/// Removes all digits, because ports, process ids and tokens differ from run to run.
 fn without_digits(text: &str) -> String {
     text.replace(|it: char| it.is_ascii_digit(), "")
 }

@@ -1,4 +1,4 @@
-//! Calls from this process, while something else is measured.
+//! Makes calls from this process while something else is measured.
 
 use std::time::{Duration, Instant};
 
@@ -27,7 +27,7 @@ pub(crate) struct Bystander {
 
 impl Bystander {
     pub(crate) async fn start(clerk: Clerk) -> Self {
-        // The first call may open a session.
+        // The first call may have to open a session, so it is not measured.
         acquire_and_release(&clerk).await;
         let stop = CancellationToken::new();
         let stopped = stop.clone();
@@ -36,7 +36,7 @@ impl Bystander {
             while !stopped.is_cancelled() {
                 slowest = slowest.max(acquire_and_release(&clerk).await);
             }
-            // One that began after whatever the caller did.
+            // One more round measures calls that began after whatever the caller did.
             slowest.max(acquire_and_release(&clerk).await)
         });
         Self { task, stop }

@@ -180,7 +180,7 @@ impl Deployment {
         lockc
     }
 
-    /// For clerks that connect to the leader, past any proxy.
+    /// Returns a builder for clerks that connect directly to the leader, bypassing any proxy.
     pub(crate) async fn builder(&self) -> ClerkBuilder {
         Clerk::builder(self.leader_first().await)
             .network(self.network.clone())

@@ -39,7 +39,7 @@ struct Cli {
     part: Option<Part>,
     #[command(flatten)]
     common: Common,
-    // `cargo bench` passes this to every bench.
+    // `cargo bench` passes `--bench` to every benchmark.
     #[arg(long, global = true, hide = true)]
     bench: bool,
 }

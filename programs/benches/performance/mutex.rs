@@ -11,12 +11,12 @@ use tokio::runtime::Builder;
 use crate::deployment::Plan;
 use crate::{Common, name};
 
-/// Each has a thread and a runtime of its own, as a process would.
+/// The number of clerks. Each has its own thread and runtime, as a process would.
 const CLERKS: usize = 4;
 
 const TASKS_PER_CLERK: usize = 16;
 
-/// For the clerks to connect.
+/// The time that the clerks get to connect.
 const LEAD_TIME: Duration = Duration::from_millis(300);
 
 #[derive(Debug, clap::Args)]

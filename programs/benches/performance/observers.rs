@@ -104,7 +104,8 @@ async fn grants(deployment: &Deployment, observers: u32, runs: u32) -> [f64; 3] 
     let mut millis = Vec::new();
     for _ in 0..runs {
         all_see(None).await;
-        // Lets the observers' next requests arrive, as they would have long before a real change.
+        // The pause lets the observers' next requests reach the server. In real use, those requests
+        // arrive long before the next change.
         sleep(Duration::from_micros(1_000 + 50 * u64::from(observers))).await;
         let asked = Instant::now();
         let guard = holder.acquire(LOCK).await.expect("a grant");

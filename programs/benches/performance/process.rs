@@ -82,7 +82,7 @@ impl CpuMeter {
         now.saturating_sub(self.before)
     }
 
-    /// How many cores they have kept busy, on average.
+    /// How many cores the processes have kept busy, on average.
     pub(crate) fn cores(&self) -> f64 {
         self.used().div_duration_f64(self.since.elapsed())
     }

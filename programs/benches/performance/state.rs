@@ -12,7 +12,7 @@ use crate::{Common, name};
 
 const SHORT_NAME_BYTES: usize = 16;
 
-/// Long, so that few calls make a large state.
+/// The length of a long lock name. With long names, few calls create a large state.
 const LONG_NAME_BYTES: usize = 1_000;
 
 #[derive(Debug, clap::Args)]

@@ -16,7 +16,8 @@ use crate::{Fallible, Load, Lock};
 
 const MESSAGE_BYTES: usize = 64;
 
-/// Each has one message in flight, so these fit into one read, and into the buffer of a socket.
+/// The maximum number of connections. Each has one message in flight, so all messages fit into one
+/// read, and into the buffer of a socket.
 const MAX_CONNECTIONS: usize = 256;
 
 const LISTENER: Token = Token(usize::MAX);
@@ -87,7 +88,8 @@ pub(crate) fn primary(address: &str, backup: &str) -> Fallible<()> {
     }
 }
 
-/// An earlier read may have taken what an event announces.
+/// Reads what is available, which may be nothing: an earlier read may have consumed the data that
+/// an event announces.
 fn read(stream: &mut TcpStream, bytes: &mut [u8]) -> io::Result<usize> {
     match stream.read(bytes) {
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
@@ -111,7 +113,8 @@ pub(crate) async fn connect(address: &str, load: Load) -> Fallible<Vec<Exchange>
 impl Lock for Exchange {
     async fn acquire(&mut self) -> Fallible<()> {
         self.0.write_all(&[0; MESSAGE_BYTES]).await?;
-        // With room to spare, so that Tokio knows that the socket is drained.
+        // The buffer is larger than a message, because a short read tells Tokio that the socket is
+        // drained.
         let count = self.0.read(&mut [0; 2 * MESSAGE_BYTES]).await?;
         assert_eq!(count, MESSAGE_BYTES, "loopback splits no message");
         Ok(())

@@ -58,7 +58,7 @@ fn main() -> Fallible<()> {
 #[derive(Clone, Copy)]
 struct Load {
     connections: u32,
-    /// On each connection.
+    /// The number of tasks on each connection.
     tasks: u32,
     warm_up: Duration,
     measured: Duration,
@@ -83,12 +83,13 @@ impl Load {
         }
         let (measured, _connected): (Vec<_>, Vec<_>) = running.join_all().await.into_iter().unzip();
         self.report(measured.into_iter().collect::<Fallible<Vec<_>>>()?.concat());
-        // PostgreSQL has a process for each connection, whose CPU time the benchmark still reads.
+        // The connections stay open until stdin is closed. PostgreSQL runs a process for each
+        // connection, and the benchmark has yet to read the CPU time of those processes.
         io::copy(&mut io::stdin(), &mut io::sink())?;
         Ok(())
     }
 
-    /// Returns the latencies of what counts, and was answered in the measured time.
+    /// Returns the latencies of the calls that count and were answered in the measured time.
     async fn call(self, lock: &mut impl Lock, from: Instant) -> Fallible<Vec<Duration>> {
         let until = from + self.measured;
         let mut latencies = Vec::new();

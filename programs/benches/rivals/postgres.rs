@@ -11,7 +11,8 @@ pub(crate) struct Advisory {
     key: i64,
 }
 
-/// A lock belongs to a connection, so each has one task.
+/// Opens the connections. An advisory lock belongs to a connection, so each connection has one
+/// task.
 pub(crate) async fn connect(address: &str, load: Load) -> Fallible<Vec<Advisory>> {
     assert_eq!(load.tasks, 1);
     let url = format!("postgresql://bench@{address}/postgres");

@@ -16,7 +16,7 @@ const LEASE_MILLIS: u32 = 10_000;
 /// Redis has no queue, so a waiter polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// As for a clerk.
+/// The same timeout as a clerk's.
 const TIMEOUT: Option<Duration> = Some(Duration::from_secs(10));
 
 pub(crate) struct Key {
@@ -24,19 +24,19 @@ pub(crate) struct Key {
     key: String,
     /// The hash of [`RELEASE`].
     release: String,
-    /// How many must acknowledge each call.
+    /// How many replicas must acknowledge each call.
     replicas: u32,
-    /// Unique for each grant.
+    /// The value of the key, which is unique for each grant.
     owner: u64,
 }
 
-/// The tasks of a connection share it.
+/// Opens the connections, and returns a key for each task. Several tasks share a connection.
 pub(crate) async fn connect(address: &str, load: Load, replicas: u32) -> Fallible<Vec<Key>> {
     let server = format!("redis://{address}").into_connection_info()?;
     let tcp = TcpSettings::default().set_nodelay(true);
     let client = redis::Client::open(server.set_tcp_settings(tcp))?;
     let config = AsyncConnectionConfig::new()
-        // The default would make some tasks wait for the next write.
+        // With the default buffer size, some tasks would have to wait for the next write.
         .set_pipeline_buffer_size(1_024)
         .set_connection_timeout(TIMEOUT)
         .set_response_timeout(TIMEOUT);
@@ -50,7 +50,7 @@ pub(crate) async fn connect(address: &str, load: Load, replicas: u32) -> Fallibl
         for m in 0..load.tasks {
             keys.push(Key {
                 connection: connection.clone(),
-                // As long as the names of `lockc bench`.
+                // The keys have the same length as the lock names of `lockc bench`.
                 key: format!("redis-bench/{:038}/{}", std::process::id(), load.lock(n, m)),
                 release: release.clone(),
                 replicas,
@@ -85,8 +85,8 @@ impl Key {
         if self.replicas == 0 {
             return command.query_async(&mut self.connection).await;
         }
-        // Pipelined, so that `WAIT` costs the client no round trip. Without a timeout, it returns
-        // only when the replicas have acknowledged.
+        // The command and `WAIT` are pipelined, so that `WAIT` costs the client no extra round
+        // trip. With a timeout of 0, `WAIT` returns only when the replicas have acknowledged.
         let mut both = redis::pipe();
         both.add_command(command.clone());
         both.cmd("WAIT").arg(self.replicas).arg(0).ignore();

@@ -13,10 +13,10 @@ use crate::process::CpuMeter;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Load {
-    /// On each connection. A task has one call in flight.
+    /// The number of tasks on each connection. A task has one call in flight.
     pub(super) tasks: u32,
     pub(super) connections: u32,
-    /// Whether all wait for one lock. Then a call is a handover, and its latency is the wait.
+    /// Whether all tasks wait for one lock. Then a call is a handover, and its latency is the wait.
     pub(super) is_contended: bool,
 }
 
@@ -63,7 +63,7 @@ pub(super) struct Figures {
     pub(super) p50_us: f64,
     pub(super) p99_us: f64,
     pub(super) max_us: f64,
-    /// Per call, of all servers together.
+    /// The CPU time per call, summed over all servers.
     pub(super) server_cpu_us: f64,
     pub(super) client_cpu_us: f64,
 }
@@ -82,7 +82,8 @@ impl Span {
         client.stdin(Stdio::piped());
         let client = client.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let client = client.expect("the client starts");
-        // The client connects first, so its span begins and ends a little later than this one.
+        // The client has to connect first, so its measurement begins and ends a little later than
+        // the CPU measurement here.
         sleep(self.warm_up).await;
         let meters = [CpuMeter::start(servers()), CpuMeter::start(client.id())];
         sleep(self.measured).await;

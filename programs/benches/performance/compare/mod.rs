@@ -21,7 +21,7 @@ use crate::{Common, name, spread};
 /// The most by which the fastest round of the floor may exceed the slowest, at any load.
 const MAX_SPREAD: f64 = 1.5;
 
-/// Shorter rounds measure the scheduler of the host.
+/// The minimum length of a round. Shorter rounds mostly measure the host's scheduler.
 const SHORTEST_ROUND: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Args)]
@@ -130,7 +130,8 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
             "|---".repeat(8),
         );
         for &load in options.load.iter().take(common.scale(usize::MAX, 2)) {
-            // Where the floor has no such load, it is only the control.
+            // If the floor does not support the load, it runs the load 1x1 instead, and serves only
+            // as the control for noise.
             let control = Some(load).filter(|it| floor.takes(*it));
             let mut turns: Vec<_> = systems
                 .iter()

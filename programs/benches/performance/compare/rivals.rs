@@ -61,7 +61,7 @@ impl Rival {
         let programs = programs.filter(|it| it.join("initdb").exists()).max();
         let programs = programs.ok_or("Debian's postgresql is not installed")?;
         let program = |name: &str| {
-            // It refuses to run as root.
+            // PostgreSQL refuses to run as root.
             let user = ["--reuid=postgres", "--regid=postgres", "--clear-groups"];
             let mut command = Command::new("setpriv");
             command.args(user.iter().filter(|_| geteuid().is_root()));
@@ -70,7 +70,8 @@ impl Rival {
         };
         println!("{}", output(program("postgres").arg("--version"))?);
         let mut postgres = Self::new(Kind::Postgres, clients.to_owned(), 1);
-        // That user may not reach the build's directory, and advisory locks write nothing.
+        // The user `postgres` may have no access to the build directory. The system's temporary
+        // directory serves as well, because advisory locks write nothing to disk.
         postgres.directory = TempDir::new().expect("a directory");
         let directory = postgres.directory.path();
         let port = port(postgres.ports[0].addr());
@@ -163,13 +164,14 @@ impl Rival {
         wait_for(text, async || self.servers[server].log().find(text)).await;
     }
 
-    /// Its servers, and their children: PostgreSQL has one for each connection.
+    /// The process ids of the servers and of their children: PostgreSQL has a child for each
+    /// connection.
     pub(super) fn pids(&self) -> Vec<u32> {
         let servers = self.servers.iter().map(Process::id);
         servers.flat_map(process::with_children).collect()
     }
 
-    /// Whether it has a counterpart to a load.
+    /// Whether the system has a counterpart to `load`.
     pub(super) const fn takes(&self, load: Load) -> bool {
         match self.kind {
             Kind::Floor => load.tasks == 1 && !load.is_contended,
@@ -180,7 +182,8 @@ impl Rival {
 
     pub(super) fn clients(&self, load: Load, span: Span) -> Command {
         let counts = match self.kind {
-            // `WAIT` blocks its connection, so its users give each task a connection.
+            // `WAIT` blocks its connection, so applications that use it give each task a connection
+            // of its own.
             Kind::RedisWait => [load.connections * load.tasks, 1],
             _ => [load.connections, load.tasks],
         };
@@ -199,7 +202,8 @@ impl Rival {
         client
     }
 
-    /// Lets PostgreSQL free its shared memory. Dropping kills the others.
+    /// Stops PostgreSQL gracefully, so that it frees its shared memory. Other servers are killed on
+    /// drop.
     pub(super) async fn stop(mut self) {
         if self.kind == Kind::Postgres {
             self.servers[0].terminate();

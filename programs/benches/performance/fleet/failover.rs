@@ -17,7 +17,8 @@ pub(super) async fn measure(setup: &Setup, mut fleet: Fleet, faults: &[Fault], r
     let mut is_intact = true;
     for fault in faults {
         for run in 0..runs {
-            // Holders that stayed with a follower, or kept a connection to one, have it easier.
+            // A failover is easier for holders that stayed with a follower after the last run, or
+            // kept a connection to one. The fleet is restarted if there are too many of them.
             let (at_leader, spare) = connections(&fleet).await;
             let is_easier = at_leader + tolerance < at_first || spare > spare_at_first + tolerance;
             if is_easier || !is_intact {
@@ -25,7 +26,8 @@ pub(super) async fn measure(setup: &Setup, mut fleet: Fleet, faults: &[Fault], r
                 drop(fleet);
                 fleet = Fleet::start(setup).await;
             }
-            // Holders that connected together renew together. Each run hits another phase.
+            // Holders that connected together also renew together, so each run injects the fault at
+            // a different phase of the renewal period.
             sleep(setup.renewal_period() * run / runs).await;
             is_intact = fail_over(setup, &mut fleet, *fault).await;
         }
@@ -68,7 +70,8 @@ async fn fail_over(setup: &Setup, fleet: &mut Fleet, fault: Fault) -> bool {
         margin.unwrap_or_default(),
         terms(&before, &after),
     );
-    // The servers were asked first.
+    // The servers were asked before the holders, so each lock that is missing at the servers must
+    // have been reported as lost by its guard.
     assert!(missing <= lost as u64, "a guard has outlived its lock");
     fleet.deployment.restart(leader).await;
     lost == 0 && missing == 0

@@ -26,7 +26,7 @@ pub(super) struct Fleet {
     pub(super) deployment: Deployment,
     /// The memory of each server before the holders arrived.
     pub(super) empty_bytes: Vec<f64>,
-    /// The first leader comes first, so that it carries all holders.
+    /// The servers, with the initial leader listed first, so that all holders connect to it.
     servers: Servers,
     lease: Duration,
     nice: u8,
@@ -126,7 +126,7 @@ impl Host {
             .expect("nice is installed");
         let reports = BufReader::new(child.stdout.take().expect("a pipe")).lines();
         let mut host = Self { child, reports };
-        // Once it answers, it is in its namespace.
+        // The first report proves that the child process has entered its network namespace.
         let since = SystemTime::now();
         host.ask(Order::Report { since }).await;
         network::link(host.child.id().expect("it runs"));

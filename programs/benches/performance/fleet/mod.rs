@@ -183,7 +183,7 @@ async fn expiry(setup: &Setup, mut fleet: Fleet) {
     let later = Bystander::start(clerk).await;
     let after = wait_for("the expiry of all locks", async || {
         let (_, status) = fleet.deployment.leader().await;
-        // The bystander may hold one.
+        // The bystander may hold one lock.
         (status.locks <= 1).then_some(status)
     })
     .await;
@@ -218,8 +218,8 @@ async fn arrival(setup: &Setup) {
     );
 }
 
-/// Fills servers whose `limit` admits `setup.holders` to a third. Then the rest of twice that
-/// number arrives, as fast as it is answered.
+/// Starts servers whose `limit` admits `setup.holders` clients, and fills a third of that capacity.
+/// Then newcomers arrive as fast as they are answered, until twice the capacity has tried.
 async fn overload(setup: &Setup, limit: &str, at_once: usize) {
     let mut early = setup.clone();
     early.holders /= 3;
@@ -227,7 +227,7 @@ async fn overload(setup: &Setup, limit: &str, at_once: usize) {
     let mut fleet = Fleet::start(&early).await;
     let newcomers = 2 * setup.holders - early.holders;
     let (_, before) = fleet.deployment.leader().await;
-    // Full servers would refuse a later connection.
+    // The operator connects before the newcomers, because full servers would refuse its connection.
     let operator = fleet.deployment.clerk().await;
     let dials = fleet.dials();
     let begun = Instant::now();
@@ -242,7 +242,8 @@ async fn overload(setup: &Setup, limit: &str, at_once: usize) {
         statuses.find(|it| it.role.leads())
     })
     .await;
-    // The guards are asked after the servers, so none may be held without its lock.
+    // The guards are asked after the servers, so a guard that is still held must have a lock that
+    // the servers counted.
     let all = fleet.wait_renewed(ended).await;
     println!(
         "{early}, {limit}, {at_once} of each thousand at once: \

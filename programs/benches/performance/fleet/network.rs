@@ -39,7 +39,8 @@ pub(super) fn set_up() {
 
 /// Links the namespace of the process `pid` to this one.
 pub(super) fn link(pid: u32) {
-    // Never reused, as the kernel removes the links of an ended process with a delay.
+    // Link numbers are never reused, because the kernel removes the links of an exited process only
+    // after a delay.
     static NEXT: AtomicU16 = AtomicU16::new(1);
     let number = NEXT.fetch_add(1, Ordering::Relaxed);
     let [high, low] = number.to_be_bytes();

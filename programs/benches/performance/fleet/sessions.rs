@@ -24,12 +24,14 @@ use crate::TIMEOUT;
 use crate::deployment::{Deployment, Fault};
 use crate::process::{CpuMeter, resident_bytes};
 
-/// With a poll and a keepalive each, they stay below a connection's limit of calls.
+/// With a long poll and a keepalive each, this many sessions stay below the limit of calls per
+/// connection.
 const SESSIONS_PER_CONNECTION: usize = 400;
 
 pub(super) async fn measure(mut setup: Setup) {
     let count = setup.holders;
-    // Hundreds of polls on one connection count against the limit of calls, unlike a clerk's one.
+    // The hundreds of long polls on a shared connection count against `--max-calls`, whereas the
+    // single poll on a clerk's connection does not.
     let limits = ["clients", "calls"].map(|limit| format!("--max-{limit}={}", 2 * count));
     setup.plan.options.extend(limits);
     let mut deployment = setup.plan.clone().start().await;
@@ -65,7 +67,8 @@ async fn open_all(deployment: &Deployment, setup: &Setup) -> Vec<Session> {
     let terms = SessionTerms::nameless(Lease::new(setup.lease).expect("a valid lease"));
     let mut sessions = Vec::new();
     let connections = connect(deployment, setup.holders).await;
-    // Each round waits behind the polls of all earlier sessions, so there must be few rounds.
+    // Each round of opening sessions waits behind the long polls of all earlier sessions, so the
+    // number of rounds must be small.
     for servers in connections.chunks(8) {
         let numbers = (sessions.len()..setup.holders).take(servers.len() * SESSIONS_PER_CONNECTION);
         let opening: JoinSet<_> = (numbers.zip(servers.iter().cycle()))
