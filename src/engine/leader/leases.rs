@@ -43,11 +43,10 @@ struct LeaseTimer {
 
 impl Leases {
     pub(super) fn assert_invariants(&self) {
-        // Restarting a lease leaves its old deadline in the queue, so there may be more deadlines
-        // than sessions.
-        assert!(
-            self.deadlines.len() >= self.sessions.len(),
-            "a lease without a deadline would never expire"
+        assert_eq!(
+            self.deadlines.len(),
+            self.sessions.len(),
+            "each lease has one deadline"
         );
     }
 
@@ -59,7 +58,9 @@ impl Leases {
             renewed,
             due,
         };
-        self.sessions.insert(session_id, session);
+        if let Some(earlier) = self.sessions.insert(session_id, session) {
+            self.deadlines.remove(earlier.due, session_id);
+        }
         self.deadlines.insert(due, session_id);
     }
 
@@ -195,6 +196,15 @@ mod tests {
         let next = at(10).after(EXPIRY_PAUSE);
         assert_eq!(leases.next_due(), Some(next));
         assert_eq!(leases.take_expired(next).len(), 1);
+    }
+
+    #[test]
+    fn a_lease_that_begins_again_leaves_no_deadline_behind() {
+        let mut leases = one();
+        leases.begin(SessionId(1), LEASE, at(5));
+        assert_eq!(leases.next_due(), Some(at(15)));
+        leases.end(SessionId(1));
+        assert_eq!(leases, Leases::default());
     }
 
     #[test]
