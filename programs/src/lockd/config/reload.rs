@@ -21,7 +21,8 @@ const FILTER: &str = "log-filter";
 pub(in crate::lockd) fn keep_current(cli: &Cli) -> impl Future<Output = ()> {
     let file = cli.config.file.as_ref();
     // A server catches SIGHUP even without a configuration file, so that the signal does not kill
-    // it. `lockd dev` without a file does not, so that it exits with its terminal.
+    // it. `lockd dev` without a file does not catch it here, so that it exits with its terminal
+    // unless it has certificates to reload.
     let hang_ups = (file.is_some() || !cli.is_dev()).then(hang_ups);
     reload_on(file.zip(hang_ups.flatten()))
 }

@@ -6,6 +6,7 @@ pub(crate) mod launch;
 pub(crate) mod load;
 pub(crate) mod one_sided;
 pub(crate) mod program;
+mod signals;
 #[cfg(target_os = "linux")]
 pub(crate) mod terminal;
 pub(crate) mod testbed;

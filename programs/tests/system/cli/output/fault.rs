@@ -9,7 +9,6 @@ use rustix::io::ioctl_fionbio;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 
 /// Longer than any step takes, even on a busy machine.
@@ -103,9 +102,6 @@ impl Faulty {
         (which, fault): (Which, Fault),
         other: Stdio,
     ) -> Self {
-        // A child inherits an ignored SIGHUP, as under nohup(1), but not a handler. Installing a
-        // handler here therefore gives the child the default action.
-        drop(signal(SignalKind::hangup()).expect("a handler"));
         let script = match (fault, which) {
             (Fault::Closed, Which::Stdout) => "exec \"$0\" \"$@\" >&-",
             (Fault::Closed, Which::Stderr) => "exec \"$0\" \"$@\" 2>&-",
