@@ -85,8 +85,9 @@ impl Journal {
             return false;
         }
         // A lagging observer of a lock's holders starts a new scan if that is less to read than the
-        // updates it has missed. A request that does not wait (`hold` is zero) never skips: its
-        // client is completing a state, and must not be made to start over forever.
+        // updates it has missed, and those do not fit into one page. A request that does not wait
+        // (`hold` is zero) never skips: its client is completing a state, and must not be made to
+        // start over forever.
         let skips = match &request.scope {
             Scope::Holders(name) if !request.hold.is_zero() => {
                 self.since(from.next).len() > machine.holders_of(name)

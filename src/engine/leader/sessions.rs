@@ -136,8 +136,9 @@ pub(super) fn current_lease(
     info.lease.map(Lease::duration)
 }
 
-/// The lease within which a session that sends no keepalives must renew by its next poll. The short
-/// lease of a waiter applies, because the session may become a waiter while the poll is held.
+/// The lease within which a session that sends no keepalives must renew by its next poll. If the
+/// session has a shorter lease while it waits, that one applies, because the session may become a
+/// waiter while the poll is held.
 pub(super) fn lease_for_polls(machine: &Machine, session: SessionId, lease: Lease) -> Lease {
     let is_brief = |info| waits_briefly(info) || waits_briefly_at_gateway(info);
     let brief = Lease::new(WAITER_LEASE).ok();

@@ -129,7 +129,7 @@ pub(super) struct LimitOptions {
     pub(super) max_memory: MaxMemory,
     /// Maximum number of held locks plus queue entries; an owned lock counts as both
     ///
-    /// An unowned lock takes some 100 bytes and its name, an owned one some 370.
+    /// The manual's page on performance has the memory that a lock takes.
     #[arg(
         long,
         value_name = "COUNT",

@@ -167,7 +167,7 @@ impl ServerProcess {
             .args([role, "--servers", &servers.to_string()])
             // The user's environment variables are meant for other servers, not for the demo's.
             .env_clear()
-            // When its stdin is closed, a server can tell that the demo has exited.
+            // A server of `lockservice-demo` exits when this pipe closes. `lockd` ignores it.
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())

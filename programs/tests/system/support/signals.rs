@@ -1,4 +1,4 @@
-//! Gives the tests' programs the default action for every signal that a test sends.
+//! Gives the tests' programs the default action for SIGHUP, SIGINT and SIGQUIT.
 //!
 //! `nohup cargo test` ignores SIGHUP, and `cargo test &` in a script ignores SIGINT and SIGQUIT. A
 //! child inherits an ignored signal, and would never react to it.

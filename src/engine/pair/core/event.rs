@@ -45,7 +45,7 @@ pub(crate) enum StepDownReason {
     HigherView(View),
     /// This server was paused, so the peer may have taken over, and the peer is dead.
     Unconfirmed(FailureCause),
-    /// The primary asked this server to step down, because it acknowledged nothing.
+    /// This server acknowledged nothing, so the primary asked it to step down.
     Dismissed,
     /// This server's state differs from the primary's.
     Diverged {

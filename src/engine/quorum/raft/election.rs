@@ -130,8 +130,8 @@ impl Consensus {
 
     /// Stands for election whenever the timer and the pre-votes say so.
     pub(super) async fn campaign(&self) -> Result<Infallible, Stopped> {
-        // Pre-votes use the highest term seen in any ballot, because the member with the longest
-        // log may have missed some terms.
+        // Pre-votes ask for the term after the highest one seen in any ballot, because the member
+        // with the longest log may have missed some terms.
         let mut highest = Term(0);
         loop {
             // The pause is random, to avoid split votes between members that cannot rank each other
