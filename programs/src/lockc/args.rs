@@ -66,7 +66,7 @@ Examples:
   lockc run jobs/nightly -- ./nightly --all  wait for the lock, then run the job
   lockc run -n jobs/nightly -- ./nightly     fail if others hold the lock
   lockc run -w 30 jobs/nightly -- ./nightly  wait for at most 30 seconds
-  lockc run -E 75 -n a -- ./b                exit with 75 if others hold it
+  lockc run -E 0 -n a -- ./b                 exit with 0 if others hold it
   lockc run -s db/schema -- ./read           hold a shared lock
   lockc run --permits 3 api/calls -- ./call  run at most three at a time
   lockc run a -- sh -c 'one; two'            several commands
