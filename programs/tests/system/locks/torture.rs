@@ -191,30 +191,37 @@ fn without_a_server_there_is_no_verdict() {
         .stdout("");
 }
 
+/// Returns a command that runs the script `name`, and ends it if it hangs.
+///
+/// [`Command::timeout`] would use SIGKILL. The script could then not stop its servers and clients,
+/// and the test would wait for them to close its output. The limit is generous, because a script
+/// restarts dozens of unoptimized servers under load, and has a deadline of its own for each.
+fn script(name: &str) -> Command {
+    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts");
+    let mut command = Command::new("timeout");
+    command.args(["--foreground", "10m"]);
+    command.arg(scripts.join(name));
+    command
+}
+
 /// The script that replaces servers by those of another release, here of the same one.
 #[test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn a_rolling_upgrade_fails_no_call_and_loses_no_lock() {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/upgrade");
     let programs = Path::new(env!("CARGO_BIN_EXE_lockd")).parent();
     let programs = programs.expect("they are in a directory");
-    Command::new(script)
-        .args([programs, programs])
-        .timeout(TIMEOUT)
-        .assert()
-        .code(0);
+    let mut upgrade = script("upgrade");
+    upgrade.args([programs, programs]).assert().code(0);
 }
 
-/// The script that does the same from outside, for minutes.
+/// The script that kills and pauses servers at random under `lockc torture`.
 #[test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn the_nemesis_script_finds_nothing_wrong() {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/nemesis");
     let programs = Path::new(env!("CARGO_BIN_EXE_lockd")).parent();
-    let assert = Command::new(script)
+    let assert = script("nemesis")
         .args(["--duration", "4s", "--peer-timeout", "1000", "--bin"])
         .arg(programs.expect("they are in a directory"))
-        .timeout(TIMEOUT)
         .assert()
         .code(0);
     let said = String::from_utf8_lossy(&assert.get_output().stdout).into_owned();
