@@ -64,7 +64,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: lockd
-          image: lockservice:0.5.0 # built from packaging/Containerfile
+          image: lockservice:0.6.0 # built from packaging/Containerfile
           args: [member, --bootstrap]
           env:
             - name: POD
