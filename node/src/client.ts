@@ -51,7 +51,7 @@ export class Client {
   /** As JSON. */
   readonly #settings: string;
   readonly #timing: Timing;
-  readonly #tasks = new Tasks();
+  readonly #tasks: Tasks;
   /** The locks that are held or awaited. */
   readonly #queues = new Map<string, LocalQueue>();
   #isClosed = false;
@@ -62,6 +62,7 @@ export class Client {
     checkCredentials(settings.files);
     this.#settings = JSON.stringify(settings);
     this.#timing = settings.timing;
+    this.#tasks = new Tasks();
   }
 
   /**
@@ -139,7 +140,7 @@ export class Client {
   }
 
   /**
-   * Ends the client, and the worker thread unless another client is using it. Holders lose their
+   * Ends the client, and the worker thread unless another client is open. Holders lose their
    * locks, which are freed. Waiters, observers and later requests reject with `invalid`.
    */
   async close(): Promise<void> {

@@ -1,9 +1,9 @@
 /**
  * The clock of all leases, which both threads read.
  *
- * It is based on `process.uptime()`, which has one origin in all threads, and which fake timers
- * leave alone. On Linux that stands still while the machine is suspended, but `os.uptime()` does
- * not. The latter is coarse and reads a file, so it is consulted only after the wall clock jumped.
+ * It is based on `process.uptime()`, which fake timers leave alone. On Linux that stands still
+ * while the machine is suspended, but `os.uptime()` does not. The latter is coarse and reads a
+ * file, so it is consulted only after the wall clock jumped.
  */
 
 import { uptime as systemUptime } from "node:os";
@@ -23,9 +23,18 @@ let offset: BigInt64Array = new BigInt64Array(new SharedArrayBuffer(8));
 
 let wallOffset = Infinity;
 
+/** How much later this thread's uptime began than that of the application's thread. */
+let lag = 0;
+
+export interface SharedClock {
+  offset: BigInt64Array;
+  /** The wall time at which the uptime began. */
+  origin: number;
+}
+
 /** Returns the time in milliseconds, from an arbitrary origin. */
 export function now(): number {
-  const uptime = process.uptime() * 1000;
+  const uptime = process.uptime() * 1000 + lag;
   const wall = Date.now() - uptime;
   if (Math.abs(wall - wallOffset) > SMALLEST_JUMP_MS) {
     wallOffset = wall;
@@ -35,17 +44,25 @@ export function now(): number {
 }
 
 function countSuspension(): void {
-  const measured = BigInt(Math.floor((systemUptime() - process.uptime()) * 1000));
+  const measured = BigInt(Math.floor((systemUptime() - process.uptime()) * 1000 - lag));
   if (measured - Atomics.load(offset, 0) > SMALLEST_JUMP_MS) Atomics.store(offset, 0, measured);
 }
 
 /** Returns what another thread passes to `adoptClock`. */
-export function shareClock(): BigInt64Array {
-  return offset;
+export function shareClock(): SharedClock {
+  return { offset, origin: origin() };
 }
 
-export function adoptClock(shared: BigInt64Array): void {
-  offset = shared;
+export function adoptClock(shared: SharedClock): void {
+  offset = shared.offset;
+  // Node's uptime has one origin in all threads, but Deno's begins with each thread.
+  if (process.versions.deno === undefined) return;
+  lag = origin() - shared.origin;
+  wallOffset = shared.origin;
+}
+
+function origin(): number {
+  return Date.now() - process.uptime() * 1000;
 }
 
 /**

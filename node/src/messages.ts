@@ -38,7 +38,7 @@ export type Command = "release" | "cancel" | "expire";
 /** `stop` closes all sessions, and ends the worker. */
 export type ToWorker = [task: number, message: Order | Command] | "stop";
 
-export type FromWorker = [task: number, report: Report][] | { idleAfterTask: number };
+export type FromWorker = [task: number, report: Report][];
 
 /** The times are those of `now()`. */
 export interface Grant {

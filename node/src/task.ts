@@ -55,6 +55,10 @@ export class Task {
 export class Tasks {
   readonly #running = new Set<Task>();
 
+  constructor() {
+    Thread.retain(this);
+  }
+
   start(order: Order): Task {
     const task = new Task(order);
     this.#running.add(task);
@@ -66,6 +70,6 @@ export class Tasks {
   async close(message: string): Promise<void> {
     for (const task of this.#running) task.listener?.({ type: "lost", message });
     await Promise.all(Array.from(this.#running, (task) => task.end("cancel")));
-    await Thread.stopIfUnused();
+    await Thread.release(this);
   }
 }

@@ -1,9 +1,10 @@
 /**
  * The application's end of the worker thread, which serves all clients.
  *
- * The thread starts with the first task, and ends when it has been idle for a while. It keeps the
- * process alive only while somebody awaits a report. When the process exits, all holders are told,
- * and then their locks are freed.
+ * The thread starts with the first task, and stays for as long as a client can use it: it knows
+ * the last valid credentials, and no thread can start once the working directory is deleted. It
+ * keeps the process alive only while somebody awaits a report. When the process exits, all holders
+ * are told, and then their locks are freed.
  */
 
 import tls from "node:tls";
@@ -14,7 +15,7 @@ import {
   Worker,
 } from "node:worker_threads";
 
-import { shareClock, within } from "./clock";
+import { clearTimeout, setTimeout, shareClock, type SharedClock, within } from "./clock";
 import { messageOf } from "./errors";
 import type { FromWorker, Order, Report, ToWorker } from "./messages";
 import { CLEANUP_MS } from "./timing";
@@ -24,14 +25,28 @@ declare const WORKER_SOURCE: string;
 
 export interface WorkerData {
   port: MessagePort;
-  clock: BigInt64Array;
+  clock: SharedClock;
   /** The worker sets its one element to 1 when it has closed all sessions. */
   stopped: Int32Array;
   /** The application may have raised it by `NODE_OPTIONS`, which the worker does not get. */
   minTlsVersion: tls.SecureVersion;
 }
 
+/** A program that makes a client for each job must not start a thread for each. */
+const LINGER_MS = 10_000;
+
 let current: Thread | undefined;
+
+/** How many clients are neither closed nor garbage. */
+let users = 0;
+let lingerTimer: NodeJS.Timeout | undefined;
+
+/** A test runner loads the package again for each file, whose clients may never be closed. */
+const unclosed = new FinalizationRegistry<undefined>(() => {
+  users--;
+  clearTimeout(lingerTimer);
+  lingerTimer = setTimeout(() => void Thread.stopIfUnused(), LINGER_MS).unref();
+});
 
 export class Thread {
   readonly #port: MessagePort;
@@ -48,10 +63,20 @@ export class Thread {
     return (current ??= new Thread());
   }
 
-  /** Ends the thread unless it has a task. */
+  /** Keeps the thread until `user` is released or collected. */
+  static retain(user: object): void {
+    users++;
+    unclosed.register(user, undefined, user);
+  }
+
+  static release(user: object): Promise<void> {
+    if (unclosed.unregister(user)) users--;
+    return Thread.stopIfUnused();
+  }
+
   static async stopIfUnused(): Promise<void> {
     const thread = current;
-    if (thread === undefined || thread.#listeners.size > 0) return;
+    if (thread === undefined || users > 0) return;
     thread.#stop();
     await within(CLEANUP_MS, thread.#exited);
   }
@@ -107,12 +132,8 @@ export class Thread {
   }
 
   #receive(message: FromWorker): void {
-    if (Array.isArray(message)) {
-      this.#batch = message.values();
-      this.#deliverBatch();
-    } else if (message.idleAfterTask === this.#lastTask) {
-      this.#stop();
-    }
+    this.#batch = message.values();
+    this.#deliverBatch();
   }
 
   #deliverBatch(): void {

@@ -8,6 +8,7 @@ import { test, type TestContext } from "node:test";
 
 import { LockError } from "lockservice";
 
+import { adoptClock, now, shareClock } from "../src/clock";
 import { mock } from "./support/mock.mjs";
 import { PATIENCE, Program, temporaryDirectory } from "./support/programs.mjs";
 import { LONG_LEASE_MS } from "./support/servers.mjs";
@@ -20,6 +21,10 @@ async function output(t: TestContext, source: string): Promise<string> {
 const WORKER_EXIT = `const exit = new Promise((resolve) => {
   process.once("worker", (worker) => worker.once("exit", resolve));
 });`;
+
+/** Collects garbage until `collector` is cleared. */
+const COLLECT = `(await import("node:v8")).setFlagsFromString("--expose-gc");
+  const collector = setInterval((await import("node:vm")).runInNewContext("gc"), 500);`;
 
 const CASES: Record<string, (t: TestContext) => Promise<void>> = {
   async "a module of NODE_OPTIONS does not run in the worker"(t) {
@@ -83,21 +88,46 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     assert.equal(await output(t, `setInterval(() => {}, 1000); ${source}`), "1");
   },
 
-  async "an idle worker thread ends, and the next request starts another"(t) {
-    const source = `${WORKER_EXIT}
-      const timer = setInterval(() => {}, 1000);
+  async "the worker thread ends when its clients are garbage, and the next starts another"(t) {
+    const source = `${WORKER_EXIT} ${COLLECT}
       const listeners = process.listenerCount("exit");
-      await locks.request("a", () => {});
+      const request = (work) => new Client({ timeoutMs: 60_000 }).request("a", work);
+      await locks.close();
+      await request(() => {});
       await exit;
-      clearInterval(timer);
+      clearInterval(collector);
       console.log(process.listenerCount("exit") - listeners);
-      await locks.request("a", () => console.log("ran"));`;
+      await request(() => console.log("ran"));`;
     assert.equal(await output(t, source), "0\nran");
+  },
+
+  async "a quiet client outlasts other clients, and its working directory"(t) {
+    const source = `${COLLECT}
+      process.chdir(${JSON.stringify(temporaryDirectory())});
+      await locks.request("a", () => {});
+      new Client();
+      await new Client().close();
+      await new Promise((resolve) => setTimeout(resolve, 11_000));
+      clearInterval(collector);
+      (await import("node:fs")).rmdirSync(process.cwd());
+      await locks.request("a", () => console.log("ran"));`;
+    assert.equal(await output(t, source), "ran");
   },
 };
 
 test("tools", { ...PATIENCE, concurrency: true }, async (t) => {
   await Promise.all(Object.entries(CASES).map(([fact, body]) => t.test(fact, body)));
+});
+
+test("a thread whose uptime begins later, as in Deno, reads the same clock", (t) => {
+  const uptime = t.mock.method(process, "uptime", () => 1e9);
+  t.mock.method(Date, "now", () => 0);
+  const [time, shared] = [now(), shareClock()];
+  uptime.mock.mockImplementation(() => 0);
+  process.versions.deno = "2";
+  t.after(() => delete process.versions.deno);
+  adoptClock(shared);
+  assert.equal(now(), time);
 });
 
 test("`instanceof LockError` holds across `import` and `require`", () => {

@@ -13,8 +13,8 @@ import { failure, Hold } from "./hold";
 import { observe } from "./observe";
 import { SessionPool } from "./pool";
 
-/** A thread without a task ends after this time: a test runner starts one for each file. */
-const IDLE_MS = 10_000;
+/** How often the pools without a session or a task are dropped. */
+const SWEEP_MS = 10_000;
 
 interface Task {
   /** The pool is kept while a task has it. */
@@ -39,16 +39,11 @@ const { port, clock, stopped, minTlsVersion } = workerData as WorkerData;
 const services = new Map<string, Service>();
 const clients = new Map<string, Client>();
 const tasks = new Map<number, Task>();
-const reports: [number, Report][] = [];
-let lastTask = 0;
+const reports: FromWorker = [];
 
 adoptClock(clock);
 tls.DEFAULT_MIN_VERSION = minTlsVersion;
-setInterval(forgetClients, IDLE_MS);
-
-const idleTimer = setTimeout(() => {
-  if (tasks.size === 0) post({ idleAfterTask: lastTask });
-}, IDLE_MS);
+setInterval(forgetClients, SWEEP_MS);
 
 port.on("message", (message: ToWorker) => {
   if (message === "stop") return void stop();
@@ -57,12 +52,8 @@ port.on("message", (message: ToWorker) => {
   else start(number, content);
 });
 
-function post(message: FromWorker): void {
-  port.postMessage(message);
-}
-
 function flush(): void {
-  post(reports.splice(0));
+  port.postMessage(reports.splice(0));
 }
 
 function start(number: number, order: Order): void {
@@ -75,12 +66,8 @@ function start(number: number, order: Order): void {
     order.type === "acquire"
       ? startHold(client, order.terms, report)
       : startObserver(client, order, report);
-  lastTask = number;
   tasks.set(number, task);
-  void task.done.then(() => {
-    tasks.delete(number);
-    idleTimer.refresh();
-  });
+  void task.done.then(() => tasks.delete(number));
 }
 
 function startHold({ service, pool }: Client, terms: Terms, report: (it: Report) => void): Task {
