@@ -18,6 +18,7 @@ import {
 import { clearTimeout, setTimeout, shareClock, type SharedClock, within } from "./clock";
 import { messageOf } from "./errors";
 import type { FromWorker, Order, Report, ToWorker } from "./messages";
+import { withoutPreloads } from "./node-options";
 import { CLEANUP_MS } from "./timing";
 
 /** `worker/main.ts`, compiled. It is a string because bundlers do not copy a worker's file. */
@@ -28,7 +29,7 @@ export interface WorkerData {
   clock: SharedClock;
   /** The worker sets its one element to 1 when it has closed all sessions. */
   stopped: Int32Array;
-  /** The application may have raised it by `NODE_OPTIONS`, which the worker does not get. */
+  /** The application may have raised it in its code or on the command line. */
   minTlsVersion: tls.SecureVersion;
 }
 
@@ -83,7 +84,7 @@ export class Thread {
 
   private constructor() {
     const { port1, port2 } = new MessageChannel();
-    const worker = startWorker(port2, this.#stopped);
+    const worker = withoutPreloads(() => startWorker(port2, this.#stopped));
     this.#port = port1;
     this.#exited = new Promise((resolve) => worker.once("exit", resolve));
     port1.on("message", (message: FromWorker) => {
@@ -173,7 +174,6 @@ function startWorker(port: MessagePort, stopped: Int32Array): Worker {
     name: "lockservice",
     // The worker would otherwise run the application's loaders and preloaded modules again.
     execArgv: [],
-    env: { ...process.env, NODE_OPTIONS: "" },
     workerData,
     transferList: [port],
   });

@@ -1,7 +1,7 @@
 /** The package among test runners, preloaded modules, and clocks that jump. */
 
 import assert from "node:assert/strict";
-import { writeFileSync } from "node:fs";
+import { readdirSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
@@ -35,6 +35,24 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
       .request("a", () => console.log("ran"))`;
     const program = new Program(t, process.execPath, ["--eval", source], { env });
     assert.equal(await program.finish(), "ran");
+  },
+
+  async "the other NODE_OPTIONS apply in the worker"(t) {
+    const directory = temporaryDirectory();
+    const preload = join(directory, "pre load.cjs");
+    writeFileSync(preload, `require("assert")(require("worker_threads").isMainThread)`);
+    // Node 20 lacks `--use-system-ca`. A profile shows each thread that got its option.
+    const NODE_OPTIONS =
+      `-r "${preload}" --heap-prof --import="${preload}" --heap-prof-dir "${directory}" ` +
+      "--input_type module --use-openssl-ca";
+    const source = `import { Client } from "lockservice";
+      const locks = new Client({ timeoutMs: 60_000 });
+      await locks.request("a", () => console.log(process.env.NODE_OPTIONS));
+      await locks.close();`;
+    const env = { LOCK_URLS: (await mock(t)).url, NODE_OPTIONS };
+    const program = new Program(t, process.execPath, ["--eval", source], { env });
+    assert.equal(await program.finish(), NODE_OPTIONS);
+    assert.equal(readdirSync(directory).filter((it) => it.endsWith(".heapprofile")).length, 2);
   },
 
   async "fake timers, or a step of the wall clock, cost no lock"(t) {
