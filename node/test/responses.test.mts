@@ -162,6 +162,11 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     }
   },
 
+  async "a release that a proxy has repeated is no loss"(t) {
+    const server = await mock(t, { release: () => notHeld(false) });
+    await (await client(server.url).acquire("a")).release();
+  },
+
   async "a server of 0.4.0 gets long waits that are dropped, and a check before a release"(t) {
     const unknown = JSON.stringify({ error: "invalid", message: "unknown parameter `poll`" });
     const waits = new Set<string | null>();

@@ -148,7 +148,8 @@ export class Session {
     }
     const { body, isRepeated } = await this.#release({ name, token: String(token) });
     if (body.error === undefined || checksFirst) return;
-    if (!isRepeated || body.broken) throw this.#broken();
+    // A proxy may have repeated the request, so the response counts for more than `isRepeated`.
+    if (body.broken ?? !isRepeated) throw this.#broken();
     if (body.broken === undefined) {
       throw new LockError("unavailable", "the lock is not held, but a response was lost");
     }
