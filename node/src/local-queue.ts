@@ -15,10 +15,17 @@ import { hasTimedOut, warn } from "./errors";
 import { HeldLock } from "./lock";
 import type { Failure, Grant, Outcome, Report, Terms } from "./messages";
 import type { Task } from "./task";
+import { capacityOf, isAlike } from "./terms";
 import { CLEANUP_MS, type Timing } from "./timing";
 
 /** How many callers have a place, and so keep their order against other processes. */
 const PLACES = 8;
+
+/** The same for callers that can hold the lock together, and so get in together after a writer. */
+const SHARED_PLACES = 64;
+
+/** The same while the lock is granted at once. More would delay the requests for other locks. */
+const UNCONTENDED_PLACES = 256;
 
 /** The queue sheds load when it has lost this many more places than it was granted. */
 const MAX_LOST_PLACES = 2 * PLACES;
@@ -61,6 +68,7 @@ export class LocalQueue {
   #suspect: HeldLock | undefined;
   #places: Place[] = [];
   #lostPlaces = 0;
+  #sharedPlaces = SHARED_PLACES;
   #backlog = new Set<Caller>();
   /** The callers of the backlog that do not wait. */
   readonly #tries = new Set<Caller>();
@@ -114,9 +122,10 @@ export class LocalQueue {
   /** Gives the vacant places to the backlog. */
   #advance(): void {
     const maxHolders = (MAX_RENEWALS_PER_SECOND * this.#timing.renewalInterval) / 1000;
-    const room = Math.min(PLACES, maxHolders - this.#holders.size);
+    const room = maxHolders - this.#holders.size;
     for (const caller of this.#backlog) {
-      if (this.#places.length >= room) break;
+      const fitting = Math.min(capacityOf(caller.terms) - this.#holders.size, this.#sharedPlaces);
+      if (this.#places.length >= Math.min(Math.max(fitting, PLACES), room)) break;
       this.#backlog.delete(caller);
       this.#tries.delete(caller);
       this.#addPlace(caller);
@@ -142,12 +151,24 @@ export class LocalQueue {
       place.isQueued = true;
       this.#heldAt = now();
     } else if (report.type === "held" || report.type === "ended") {
+      if (report.type === "held") this.#serveInOrder(place);
       this.#places = this.#places.filter((it) => it !== place);
       if (report.type === "held") this.#grant(place, report);
       else this.#refuse(place, report.outcome);
     }
+    const isUncontended = report.type === "held" && !place.isQueued;
+    this.#sharedPlaces = isUncontended ? UNCONTENDED_PLACES : SHARED_PLACES;
     this.#noteAnswer(place.task);
     this.#advance();
+  }
+
+  /** Requests that are sent together may overtake each other, but their callers must not. */
+  #serveInOrder(granted: Place): void {
+    if (!granted.caller.terms.waits) return;
+    for (const place of this.#places.slice(0, this.#places.indexOf(granted)).reverse()) {
+      if (!isAlike(place.caller.terms, granted.caller.terms)) break;
+      [place.caller, granted.caller] = [granted.caller, place.caller];
+    }
   }
 
   #grant({ task, caller }: Place, grant: Grant): void {
@@ -169,7 +190,7 @@ export class LocalQueue {
     if (outcome.type === "busy") {
       for (const caller of this.#tries) {
         if (caller.since > place.since) break;
-        if (isAlike(caller, place.caller)) caller.settle(outcome);
+        if (isAlike(caller.terms, place.caller.terms)) caller.settle(outcome);
       }
     } else if (outcome.type === "failed" && outcome.code === "unavailable") {
       // A burst takes a moment to arrive, and fails as one.
@@ -200,7 +221,7 @@ export class LocalQueue {
     const heirs = places.slice(1).map((place) => place.caller);
     for (const place of places) {
       const [heir] = heirs.length > 0 ? heirs : this.#backlog;
-      if (heir !== undefined && isAlike(heir, place.caller)) {
+      if (heir !== undefined && isAlike(heir.terms, place.caller.terms)) {
         heirs.shift();
         this.#backlog.delete(heir);
         this.#tries.delete(heir);
@@ -276,9 +297,4 @@ export class LocalQueue {
       );
     }, SELF_WAIT_MS);
   }
-}
-
-/** Whether a place of one caller can serve the other. */
-function isAlike(one: Caller, other: Caller): boolean {
-  return JSON.stringify(one.terms) === JSON.stringify(other.terms);
 }

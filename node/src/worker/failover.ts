@@ -21,7 +21,7 @@ export interface Call extends Request {
   retriesDenied?: boolean;
   /** Hedges more often, and may take the reserved connection, as a lease depends on it. */
   isUrgent?: boolean;
-  /** Says whether to give up when a server is at a limit. */
+  /** Says whether to reject with the `LimitError` of a server, rather than to ask again. */
   yieldsToLimit?: () => boolean;
   /** Gets what each server did, at each hedge. */
   onStall?: (message: string) => void;
@@ -138,7 +138,7 @@ class Failover {
   readonly #causes = new Map<Server, string>();
   readonly #open = new Set<Attempt>();
   /** Unset once the call has ended. */
-  #settle: ((outcome: Reply | LockError) => void) | undefined;
+  #settle: ((outcome: Reply | Error) => void) | undefined;
   #attempts = 0;
   #failures = 0;
   #hedges = 0;
@@ -154,7 +154,7 @@ class Failover {
   async run(): Promise<Reply> {
     const { deadline, signal, wait = 0 } = this.#call;
     if (signal?.aborted || now() >= deadline) throw unavailable(this.#servers.lastCauses);
-    const ended = new Promise<Reply | LockError>((resolve) => (this.#settle = resolve));
+    const ended = new Promise<Reply | Error>((resolve) => (this.#settle = resolve));
     signal?.addEventListener("abort", this.#giveUp);
     this.#hedgeIn(wait + this.#servers.timing.hedgeDelay);
     void this.#attempt(this.#server(0), this.#call, this.#call.isUrgent ? "any" : "spare");
@@ -194,7 +194,7 @@ class Failover {
   #fail(server: Server, error: unknown): void {
     this.#causes.set(server, messageOf(error));
     if (error instanceof LockError && !this.#call.retriesDenied) this.#end(error);
-    else if (error instanceof LimitError && this.#call.yieldsToLimit?.()) this.#giveUp();
+    else if (error instanceof LimitError && this.#call.yieldsToLimit?.()) this.#end(error);
     else this.#retryTimer ??= setTimeout(this.#retry, this.#servers.backoff(++this.#failures));
   }
 
@@ -264,7 +264,7 @@ class Failover {
     this.#end(unavailable(this.#servers.lastCauses));
   };
 
-  #end(outcome: Reply | LockError): void {
+  #end(outcome: Reply | Error): void {
     clearTimeout(this.#retryTimer);
     clearTimeout(this.#hedgeTimer);
     this.#settle?.(outcome);

@@ -7,11 +7,18 @@ import { AT_MOST_MARGIN_MS, CLEANUP_MS } from "../timing";
 import { join } from "./acquire";
 import type { Contender, Contenders } from "./contenders";
 import type { SessionPool } from "./pool";
+import { LimitError } from "./server";
 import type { Entry, Session } from "./session";
 import { Waiter } from "./waiter";
 
 const SILENT: Failure = { type: "failed", code: "unavailable", message: "no server responded" };
 const CANCELLED = new Error("the request was cancelled");
+
+/** It has no token if others hold the lock. */
+interface Joined {
+  session: Session;
+  token: bigint | undefined;
+}
 
 export function failure(error: unknown): Failure {
   const code = error instanceof LockError ? error.code : "unavailable";
@@ -19,10 +26,10 @@ export function failure(error: unknown): Failure {
 }
 
 export class Hold implements Entry, Contender {
+  readonly terms: Terms;
   token: bigint | undefined;
   readonly #pool: SessionPool;
   readonly #contenders: Contenders;
-  readonly #terms: Terms;
   readonly #name: string;
   readonly #report: (report: Report) => void;
   /** Ends the steps before the wait in the queue. */
@@ -46,7 +53,7 @@ export class Hold implements Entry, Contender {
   ) {
     this.#pool = pool;
     this.#contenders = contenders;
-    this.#terms = terms;
+    this.terms = terms;
     this.#name = terms.parameters.name;
     this.#report = report;
   }
@@ -55,8 +62,12 @@ export class Hold implements Entry, Contender {
     return this.#state === "waiting";
   }
 
+  get isNext(): boolean {
+    return this.#contenders.isNext(this);
+  }
+
   get holdsExclusively(): boolean {
-    return this.token !== undefined && this.#terms.mode === "exclusive";
+    return this.token !== undefined && this.terms.mode === "exclusive";
   }
 
   get needsLease(): boolean {
@@ -108,14 +119,14 @@ export class Hold implements Entry, Contender {
   }
 
   /** Has no token if a try has failed. */
-  async #acquire(): Promise<{ session: Session; token: bigint | undefined }> {
+  async #acquire(): Promise<Joined> {
     const { timeout, waiterTimeout } = this.#pool.servers.timing;
     // Behind a waiter, it is one too, and may have waited in the local queue for hours.
-    const isWaiter = this.#terms.waits && this.#contenders.hasWaiter;
+    const isWaiter = this.terms.waits && this.#contenders.hasWaiter;
     for (let deadline = now() + (isWaiter ? waiterTimeout : timeout); ;) {
       try {
         const { session, token: immediate } = await this.#join(deadline);
-        if (immediate === undefined && !this.#terms.waits) return { session, token: undefined };
+        if (immediate === undefined && !this.terms.waits) return { session, token: undefined };
         const token = immediate ?? (await this.#wait(session));
         await this.#confirmIfOld(session, token);
         return { session, token };
@@ -131,22 +142,33 @@ export class Hold implements Entry, Contender {
     }
   }
 
-  #join(earliestDeadline: number): Promise<{ session: Session; token: bigint | undefined }> {
-    const { servers } = this.#pool;
+  #join(deadline: number): Promise<Joined> {
     const { signal } = this.#aborter;
-    const send = async () => {
-      // The time behind other requests does not count while the servers are answering those.
-      const deadline = Math.max(earliestDeadline, servers.acquiredAt + servers.timing.timeout);
-      this.#state = "joining";
-      const session = await this.#pool.assign(this.#name, this, { deadline, signal });
-      this.#session = session;
-      const token = await join(session, this.#terms, { deadline, signal });
-      servers.acquiredAt = now();
-      this.#isContended = token === undefined;
-      this.#contenders.add(this);
-      return { session, token };
+    const send = (yieldsToLimit: boolean) =>
+      this.#pool.servers.lanes.acquire.run(() => this.#send(deadline, yieldsToLimit), signal);
+    const retryAtLimit = (error: unknown) => {
+      if (!(error instanceof LimitError) || this.#isCancelled) throw error;
+      this.#state = "pending";
+      return this.#contenders.atLimit.run(() => send(false), signal);
     };
-    return this.#contenders.joining.run(() => servers.lanes.acquire.run(send, signal), signal);
+    const hasCompany = this.terms.mode !== "exclusive";
+    return this.#contenders.inTurn(this, () => send(hasCompany).catch(retryAtLimit), signal);
+  }
+
+  async #send(earliestDeadline: number, yieldsToLimit: boolean): Promise<Joined> {
+    const { servers } = this.#pool;
+    // The time behind other requests does not count while the servers are answering those.
+    const deadline = Math.max(earliestDeadline, servers.acquiredAt + servers.timing.timeout);
+    const limits = { deadline, signal: this.#aborter.signal };
+    this.#state = "joining";
+    const session = await this.#pool.assign(this.#name, this, limits, yieldsToLimit);
+    this.#session = session;
+    const position = this.#contenders.joins;
+    const token = await join(session, this.terms, limits);
+    servers.acquiredAt = now();
+    this.#isContended = token === undefined;
+    this.#contenders.add(this, position);
+    return { session, token };
   }
 
   #wait(session: Session): Promise<bigint> {
@@ -154,8 +176,8 @@ export class Hold implements Entry, Contender {
     session.checkAlive();
     this.#state = "waiting";
     this.#report({ type: "queued" });
-    this.#waiter = new Waiter(session, this.#terms);
-    return this.#waiter.run(() => this.#contenders.next === this);
+    this.#waiter = new Waiter(session, this.terms);
+    return this.#waiter.run(() => this.isNext);
   }
 
   /** After a pause or an outage, little may be left of the lease of a grant. */
@@ -172,12 +194,12 @@ export class Hold implements Entry, Contender {
   /** Reports the grant, and returns how to end it. */
   async #hold(session: Session, token: bigint): Promise<"release" | "cancel"> {
     if (this.#isCancelled) return "cancel";
-    const { atMostMs } = this.#terms;
+    const { atMostMs } = this.terms;
     const endsAt = now() + atMostMs;
     this.token = token;
     this.#state = "holding";
     this.#report({ type: "held", token, safeUntil: session.safeUntil, endsAt });
-    this.#contenders.next?.wake();
+    this.#contenders.wakeNext(this);
     if (endsAt < Infinity) {
       const end = () => {
         this.#tell(heldTooLong(atMostMs));

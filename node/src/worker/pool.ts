@@ -33,14 +33,22 @@ export class SessionPool {
     return this.#sessions.size + this.#closing.size + this.#opening === 0;
   }
 
-  /** Adds `entry` to a session that has no other entry for `name`, and returns the session. */
-  async assign(name: string, entry: Entry, limits: Pick<Call, "deadline" | "signal">) {
+  /**
+   * Adds `entry` to a session that has no other entry for `name`, and returns the session. If a
+   * limit refuses the one that it needs, it asks again, or throws a `LimitError` if it `yields`.
+   */
+  async assign(
+    name: string,
+    entry: Entry,
+    limits: Pick<Call, "deadline" | "signal">,
+    yields: boolean,
+  ) {
     let session = this.#leastUsed(name);
     if (session === undefined || (session.size > 0 && this.#hasRoom())) {
       const yieldsToLimit = () => {
         if (this.#leastUsed(name) !== undefined) return true;
         for (const reclaim of this.servers.reclaimers) reclaim();
-        return false;
+        return yields;
       };
       this.#opening++;
       try {

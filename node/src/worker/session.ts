@@ -18,6 +18,8 @@ export interface Entry {
   readonly token: bigint | undefined;
   /** False for a lost lock, which alone is no reason to renew. */
   readonly needsLease: boolean;
+  /** Whether it is a waiter that could be granted now. */
+  readonly isNext: boolean;
   onRenewed(safeUntil: number): void;
   onStall(message: string): void;
   /** A waiter must ask for its lock: it may have been granted, or have lost its place. */
@@ -34,6 +36,9 @@ const LONGEST_SILENCE_MS = 8000;
 
 /** A renewal can overtake the response with a grant. After this time, its token is unknown. */
 const OVERTAKING_MS = 100;
+
+/** An unknown token is most likely that of a recent waiter, so this many of them ask first. */
+const LIKELY_WAITERS = 4;
 
 /** A session with this many tainted names takes no more entries, so that it ends some day. */
 const MAX_TAINTED = 256;
@@ -55,9 +60,14 @@ export class Session {
   readonly #tainted = new Set<string>();
   /** The tokens of the entries that have left since the last renewal was sent. */
   readonly #released = new Set<bigint | undefined>();
+  /** The tokens of the last renewal, without those that an entry was found to know. */
+  #unknown = new Set<bigint | undefined>();
   readonly #ended = new AbortController();
   readonly #lingerTimer: NodeJS.Timeout;
   #renewalTimer: NodeJS.Timeout;
+  #renewal: "scheduled" | "running" | "due again" = "scheduled";
+  /** When the tainted names were last released. Early renewals must not multiply that. */
+  #sweptAt = -Infinity;
   #isRetired = false;
   #closing: Promise<void> | undefined;
 
@@ -83,6 +93,13 @@ export class Session {
     return this.#entries.size;
   }
 
+  /** The waiters that could be granted now, the newest first. */
+  get candidates(): Entry[] {
+    return Array.from(this.#entries.values())
+      .filter((entry) => entry.isNext)
+      .reverse();
+  }
+
   accepts(name: string): boolean {
     return !this.#isRetired && !this.#entries.has(name) && !this.#tainted.has(name);
   }
@@ -92,7 +109,9 @@ export class Session {
   }
 
   remove(name: string): void {
-    this.#released.add(this.#entries.get(name)?.token);
+    const token = this.#entries.get(name)?.token;
+    this.#released.add(token);
+    this.#unknown.delete(token);
     this.#entries.delete(name);
     if (this.size > 0 || this.#closing) return;
     if (this.#isRetired || this.#tainted.size > 0) void this.close();
@@ -119,6 +138,12 @@ export class Session {
     this.renewedAt = Math.max(this.renewedAt, reply.sentAt);
     if (wasCutOff) for (const entry of this.#entries.values()) entry.wake();
     return reply;
+  }
+
+  /** Brings the next renewal forward, for its news: which waiters are granted, and which not. */
+  renewNow(): void {
+    if (this.#renewal !== "scheduled") this.#renewal = "due again";
+    else if (!this.#ended.signal.aborted) void this.#keepAlive();
   }
 
   /** Throws why the session has ended, if it has. */
@@ -149,10 +174,9 @@ export class Session {
     const { body, isRepeated } = await this.#release({ name, token: String(token) });
     if (body.error === undefined || checksFirst) return;
     // A proxy may have repeated the request, so the response counts for more than `isRepeated`.
-    if (body.broken ?? !isRepeated) throw this.#broken();
-    if (body.broken === undefined) {
-      throw new LockError("unavailable", "the lock is not held, but a response was lost");
-    }
+    if (body.broken === false) return;
+    if (body.broken || !isRepeated) throw this.#broken();
+    throw new LockError("unavailable", "the lock is not held, but a response was lost");
   }
 
   /** Frees whatever the session has of `name`: a grant, a place in the queue, or nothing. */
@@ -186,13 +210,17 @@ export class Session {
   }
 
   #renewAfter(last: number): NodeJS.Timeout {
-    const delay = Math.max(last + this.servers.timing.renewalInterval - now(), 0);
+    const interval = this.#renewal === "due again" ? 0 : this.servers.timing.renewalInterval;
+    const delay = Math.max(last + interval - now(), 0);
+    this.#renewal = "scheduled";
     return setTimeout(() => void this.#keepAlive(), delay);
   }
 
   async #keepAlive(): Promise<void> {
     const { signal } = this.#ended;
     const start = now();
+    clearTimeout(this.#renewalTimer);
+    this.#renewal = "running";
     this.#released.clear();
     try {
       if (Array.from(this.#entries.values()).some((entry) => entry.needsLease)) {
@@ -223,19 +251,31 @@ export class Session {
       if (token !== undefined && !tokens.has(token)) entry.onEnd(new LockError("lost", BROKEN));
     }
     for (const entry of this.#entries.values()) entry.onRenewed(this.safeUntil);
-    setTimeout(() => {
-      this.#reconcile(tokens);
-    }, OVERTAKING_MS);
+    this.#reconcile(tokens);
   }
 
   /** A token that no entry knows belongs to a waiter, or to a tainted name. */
   #reconcile(tokens: Set<bigint | undefined>): void {
     for (const token of this.#released) tokens.delete(token);
-    for (const entry of this.#entries.values()) tokens.delete(entry.token);
-    if (tokens.size === 0) return;
+    this.#unknown = tokens;
+    if (!this.#hasUnknown(tokens)) return;
+    for (const entry of this.candidates.slice(0, LIKELY_WAITERS)) entry.wake();
+    setTimeout(() => {
+      if (this.#hasUnknown(tokens)) this.#askAll();
+    }, OVERTAKING_MS + this.roundTrip);
+  }
+
+  #hasUnknown(tokens: Set<bigint | undefined>): boolean {
+    for (const entry of this.#entries.values()) this.#unknown.delete(entry.token);
+    return Array.from(tokens).some((token) => this.#unknown.has(token));
+  }
+
+  #askAll(): void {
     for (const entry of this.#entries.values()) entry.wake();
+    if (now() < this.#sweptAt + this.servers.timing.renewalInterval / 2) return;
+    this.#sweptAt = now();
     for (const name of this.#tainted) {
-      // The next renewal repeats a release that fails.
+      // A later renewal repeats a release that fails.
       if (!this.#entries.has(name)) this.#release({ name }).catch(() => undefined);
     }
   }

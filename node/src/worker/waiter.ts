@@ -2,8 +2,9 @@
  * Waits in the servers' queue, on a bounded number of connections.
  *
  * A waiter that could be granted keeps a poll open, if its session and the lane have room for one.
- * Otherwise it asks at doubling intervals. All others send nothing: the renewals of their session
- * keep their places, and show a grant.
+ * Any grant to the session ends that poll, and a renewal then shows it, so one poll serves all
+ * waiters of a session. Those without a poll also ask at growing intervals. Waiters that cannot be
+ * granted yet send nothing: the renewals of their session keep their places.
  */
 
 import { now } from "../clock";
@@ -13,6 +14,9 @@ import type { Session } from "./session";
 
 /** The first interval of a waiter without a poll, and the pause after polls that end at once. */
 const SHORTEST_INTERVAL_MS = 20;
+
+/** If no poll watches its session, a waiter learns of a grant this share of its wait late. */
+const UNWATCHED_DELAY = 1 / 10;
 
 export class Waiter {
   readonly #session: Session;
@@ -28,22 +32,37 @@ export class Waiter {
 
   /** Returns the token. Throws `lost` if the session has ended, or the error of `abort`. */
   async run(isNext: () => boolean): Promise<bigint> {
+    try {
+      return await this.#wait(isNext);
+    } finally {
+      // Another waiter takes the poll over, once this one has left the queue.
+      if (this.#session.size > 1) {
+        setImmediate(() => {
+          if (!this.#session.isPolling) this.#session.candidates[0]?.wake();
+        });
+      }
+    }
+  }
+
+  async #wait(isNext: () => boolean): Promise<bigint> {
     const { lanes, timing } = this.#session.servers;
     const { signal } = this.#aborter;
-    let interval = SHORTEST_INTERVAL_MS;
+    let nextSince: number | undefined;
     // A server of 0.4.0 confirms no place, so the first poll is sent in any case.
     const isUnconfirmed = this.#session.servers.areLegacy;
     for (let mustPoll = isUnconfirmed; ; mustPoll = false) {
       signal.throwIfAborted();
       let token: bigint | undefined;
+      if (isNext()) nextSince ??= now();
+      const interval = this.#intervalAfter(now() - (nextSince ?? -Infinity));
       if ((mustPoll || isNext()) && !this.#session.isPolling && lanes.poll.hasPermit) {
         token = await lanes.poll.run(() => this.#poll());
       } else if (this.#mustAsk) {
         token = await lanes.check.run(() => this.#ask(0), signal);
       } else if (isNext() && interval < timing.renewalInterval) {
         await this.#sleep(interval);
-        interval *= 2;
-        this.#mustAsk = true;
+        // A guess must not delay the waiters that have a reason to ask.
+        if (lanes.check.hasPermit) this.#mustAsk = true;
       } else {
         await this.#sleep(timing.renewalInterval);
         if (isUnconfirmed && isNext()) this.#mustAsk = true;
@@ -63,19 +82,38 @@ export class Waiter {
     this.#resume?.();
   }
 
+  /** A poll of the session still leaves a few guesses, as its server may hang or refuse it. */
+  #intervalAfter(waited: number): number {
+    const isWatched = this.#session.isPolling && !this.#session.servers.areLegacy;
+    return Math.max(isWatched ? waited : waited * UNWATCHED_DELAY, SHORTEST_INTERVAL_MS);
+  }
+
   /** A poll ends without the token when the lock is granted. The next one confirms the grant. */
   async #poll(): Promise<bigint | undefined> {
-    const wait = this.#session.servers.timing.renewalInterval;
     this.#session.isPolling = true;
     try {
       const start = now();
-      const token = (await this.#ask(wait)) ?? (await this.#ask(wait));
+      const token = (await this.#watch()) ?? (await this.#watch());
       const isSpinning = token === undefined && now() - start < SHORTEST_INTERVAL_MS;
       if (isSpinning) await this.#sleep(SHORTEST_INTERVAL_MS);
       return token;
     } finally {
       this.#session.isPolling = false;
     }
+  }
+
+  /** A poll misses the grants to others before its arrival, so a renewal follows it. */
+  #watch(): Promise<bigint | undefined> {
+    const session = this.#session;
+    if (session.size > 1) {
+      setTimeout(
+        () => {
+          if (session.candidates.length > (session.isPolling ? 1 : 0)) session.renewNow();
+        },
+        SHORTEST_INTERVAL_MS + session.roundTrip / 2,
+      );
+    }
+    return this.#ask(session.servers.timing.renewalInterval);
   }
 
   #ask(wait: number): Promise<bigint | undefined> {

@@ -1,0 +1,132 @@
+/** Ordinary programs, in the queues and limits that exist for extreme ones. */
+
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+
+import { Client, type LockOptions } from "lockservice";
+
+import type { Outcome, Report, Terms } from "../src/messages";
+import { settingsOf } from "../src/settings";
+import type { Timing } from "../src/timing";
+import { Contenders } from "../src/worker/contenders";
+import { Servers } from "../src/worker/failover";
+import { Hold } from "../src/worker/hold";
+import { SessionPool } from "../src/worker/pool";
+import { GRANTED, mock, NO_TOKENS, OPENED, QUEUED, refusal, RENEWED } from "./support/mock.mjs";
+import { PATIENCE, until } from "./support/programs.mjs";
+
+const client = (urls: string) => new Client({ urls, leaseMs: 600_000, timeoutMs: 600_000 });
+
+/** Runs the worker's part here, where no hedge and no regular renewal can come to its help. */
+function worker(t: TestContext, urls: string, timing: Partial<Timing> = {}) {
+  const settings = settingsOf({ urls, leaseMs: 600_000, timeoutMs: 600_000 }, {});
+  const never = { hedgeDelay: PATIENCE.timeout, renewalInterval: PATIENCE.timeout };
+  const servers = new Servers({ ...settings, timing: { ...settings.timing, ...never, ...timing } });
+  const pool = new SessionPool(servers, "");
+  const locks = new Map<string, Contenders>();
+  const start = (name: string, terms: Partial<Terms> = {}) => {
+    const contenders = locks.get(name) ?? new Contenders();
+    locks.set(name, contenders);
+    const reports: Report[] = [];
+    const all = {
+      parameters: { name },
+      mode: "exclusive",
+      waits: true,
+      atMostMs: Infinity,
+    } as const;
+    const hold = new Hold(pool, contenders, { ...all, ...terms }, (it) => reports.push(it));
+    void hold.run();
+    t.after(() => {
+      // The cleanup would go on for a lease after the mock has closed.
+      servers.timing.lease = 0;
+      hold.command("cancel");
+    });
+    const is = (type: Report["type"]) => until(() => reports.find((it) => it.type === type));
+    const outcome = async () => ((await is("ended")) as { outcome: Outcome }).outcome;
+    return { hold, is, outcome };
+  };
+  return { servers, start };
+}
+
+const reader = (value: string) => ({ mode: "shared", parameters: { name: "a", value } }) as const;
+
+const CASES: Record<string, (t: TestContext) => Promise<void>> = {
+  async "requests that fit a lock together are sent together, and served in order"(t) {
+    for (const options of [{ mode: "shared" }, { permits: 8 }] satisfies LockOptions[]) {
+      const order: number[] = [];
+      const server = await mock(t, {
+        async try(count) {
+          // The last request is answered first.
+          await until(
+            () => (order.length > 0 || server.sessions.size >= 8) && order.length >= 8 - count,
+          );
+          return GRANTED;
+        },
+      });
+      await using locks = client(server.url);
+      const take = (_: unknown, index: number) =>
+        locks.acquire("a", options).then(() => order.push(index));
+      await Promise.all(Array.from({ length: 8 }, take));
+      assert.deepEqual(order, [0, 1, 2, 3, 4, 5, 6, 7]);
+    }
+  },
+
+  async "60 readers queue behind a writer together"(t) {
+    const server = await mock(t, {
+      try: () => QUEUED,
+      wait: () => undefined,
+      renew: () => NO_TOKENS,
+    });
+    await using locks = client(server.url);
+    void Promise.allSettled(
+      Array.from({ length: 60 }, () => locks.acquire("a", { mode: "shared" })),
+    );
+    await until(() => server.sessions.size === 60);
+  },
+
+  async "each reader that may have reached the queue first polls"(t) {
+    const server = await mock(t, {
+      async try(): Promise<typeof QUEUED> {
+        await until(() => server.count("try") >= 2);
+        return QUEUED;
+      },
+      wait: () => undefined,
+    });
+    const { start } = worker(t, server.url);
+    for (const value of ["1", "2"]) start("a", reader(value));
+    await until(() => server.count("wait") === 2);
+  },
+
+  async "readers without a session at a quota keep out no other lock"(t) {
+    const server = await mock(t, { open: (n) => (n === 1 ? OPENED : refusal(429, "quota")) });
+    const { start } = worker(t, server.url);
+    await start("a", reader("first")).is("held");
+    for (let count = 0; count < 40; count++) start("a", reader("more"));
+    await start("b").is("held");
+  },
+
+  async "a waiter learns of its grant from the poll of another in its session"(t) {
+    let isFree = false;
+    const server = await mock(t, {
+      open: (count) => (count === 1 ? OPENED : refusal(429, "quota")),
+      try: (_, it) => (isFree && it.get("name") === "handler" ? GRANTED : QUEUED),
+      wait: (count) => (count === 1 ? until(() => isFree && QUEUED) : undefined),
+      renew: () => (isFree ? RENEWED : NO_TOKENS),
+    });
+    const { servers, start } = worker(t, server.url);
+    await start("partition").is("queued");
+    // Without room for guesses, the waiter asks only if it has a reason.
+    Object.assign(servers.lanes, {
+      check: { hasPermit: false, run: (ask: () => unknown) => ask() },
+    });
+    const handler = start("handler");
+    await handler.is("queued");
+    isFree = true;
+    await handler.is("held");
+    await until(() => server.count("renew"));
+  },
+};
+
+test("bystanders", { ...PATIENCE, concurrency: true }, async (t) => {
+  await Promise.all(Object.entries(CASES).map(([fact, body]) => t.test(fact, body)));
+});
