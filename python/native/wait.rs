@@ -73,32 +73,36 @@ impl Wait {
     ) -> Result<T, Failure> {
         if let Some(wait) = self.short() {
             let limit = wait + SHORTEST_REPLY_TIMEOUT;
-            return timeout(limit, work).await.map_err(|_| silent(limit))?;
+            return timeout(limit, work).await.map_err(|_| unanswered(&clerk, limit))?;
         }
         match (self, names.first()) {
             (Self::AtMost(Duration::ZERO), Some(name)) => tokio::select! {
                 biased;
                 result = work => result,
-                () = silence(&clerk, name) => Err(silent(SHORTEST_REPLY_TIMEOUT)),
+                () = silence(&clerk, name) => Err(unanswered(&clerk, SHORTEST_REPLY_TIMEOUT)),
             },
             _ => work.await,
         }
     }
 }
 
-/// Ends when the servers leave a read of `name` unanswered. A refusal is an answer too.
+/// Ends when the servers leave a read of `name` unanswered. A refusal is an answer too, and so
+/// are the answers to the calls that the read waits behind.
 ///
 /// A try can take many round trips, so its own duration does not show that the servers are silent.
 async fn silence(clerk: &Clerk, name: &str) {
     loop {
         sleep(PROBE_INTERVAL).await;
         let answer = timeout(SHORTEST_REPLY_TIMEOUT, Box::pin(clerk.show(name))).await;
-        if answer.is_err() {
+        if answer.is_err() && clerk.backlog(SHORTEST_REPLY_TIMEOUT).is_none() {
             return;
         }
     }
 }
 
-fn silent(limit: Duration) -> Failure {
-    Failure::new("Unavailable", format!("no server answered in {limit:?}"))
+fn unanswered(clerk: &Clerk, limit: Duration) -> Failure {
+    match clerk.backlog(limit) {
+        Some(reason) => Failure::new("Unavailable", reason),
+        None => Failure::new("Unavailable", format!("no server answered in {limit:?}")),
+    }
 }

@@ -123,6 +123,12 @@ def test_a_cancelled_task_leaves_its_record_to_the_background_after_a_lease(
         assert due is None
 
 
+def test_a_timeout_that_was_set_ends_the_wait_for_a_record(own_servers: Servers, name: str) -> None:
+    client = Client(lease=3 * SHORT_LEASE, timeout=3 * SHORT_LEASE)
+    with pytest.raises(LockLost, match="before the success"), client.once(name, "a"):
+        own_servers.send(signal.SIGSTOP)
+
+
 def test_a_success_without_a_record_is_an_error(client: Client, rival: Client, name: str) -> None:
     with pytest.raises(lockservice.NotRecorded) as raised, client.once(name, "a"):
         rival.lock(f"{name}/.once/a").acquire()

@@ -14,7 +14,7 @@ use super::call::server_list::ServerList;
 use super::call::{TimeLimit, clamp};
 use super::error::{ConnectError, Unavailable};
 use super::shared::{Shared, keep_session};
-use crate::config::{CALL_TIMEOUT, HEDGE_DELAY, LEASE};
+use crate::config::{HEDGE_DELAY, LEASE};
 use crate::rpc::Purpose;
 use crate::service::SessionTerms;
 #[cfg(feature = "tls")]
@@ -72,7 +72,7 @@ impl Clerk {
 #[must_use = "nothing happens before `connect` or `connect_lazily`"]
 pub struct ClerkBuilder {
     servers: Servers,
-    timeout: Duration,
+    timeout: Option<Duration>,
     hedge_delay: Duration,
     discovers: bool,
     lease: Duration,
@@ -88,7 +88,7 @@ impl ClerkBuilder {
     fn new(servers: Servers) -> Self {
         Self {
             servers,
-            timeout: CALL_TIMEOUT,
+            timeout: None,
             hedge_delay: HEDGE_DELAY,
             discovers: true,
             lease: LEASE,
@@ -107,8 +107,11 @@ impl ClerkBuilder {
     ///
     /// Too low, and calls fail during a failover; too high, and a caller learns late that no server
     /// is there.
+    ///
+    /// Setting it also limits how long a job [waits to record](super::OnceGuard::succeed) its
+    /// success in an outage.
     pub const fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.timeout = Some(timeout);
         self
     }
 
@@ -263,7 +266,7 @@ impl ClerkBuilder {
             inside: self.inside,
             address: None,
         };
-        let shared = Arc::new(Shared::new(servers, clamp(self.timeout), terms));
+        let shared = Arc::new(Shared::new(servers, self.timeout.map(clamp), terms));
         let (keepalive, clerk) = mpsc::channel(1);
         tokio::spawn(keep_session(shared.clone(), clerk));
         Ok(Clerk {

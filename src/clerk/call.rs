@@ -61,7 +61,7 @@ pub(super) fn typed<T: TryFrom<Answer>>(answer: Answer) -> T {
 
 impl ServerList {
     /// Waits for an in-flight permit, and then retries a request without a sequence number until a
-    /// server replies, or until `deadline`. The time counts from `now`.
+    /// server replies, or until the `limit`.
     ///
     /// # Cancel safety
     ///
@@ -70,12 +70,10 @@ impl ServerList {
     pub(super) async fn ask(
         self: &Arc<Self>,
         request: &Request,
-        now: Instant,
-        deadline: Instant,
+        mut limit: TimeLimit,
     ) -> Result<Answer, AskError> {
         let servers = self.clone();
         let request = request.clone();
-        let mut limit = TimeLimit::between(now, deadline);
         Driven::call(async move {
             let _permit = servers.acquire_permit(&mut limit).await?;
             servers.send(&request, &limit).await
@@ -91,7 +89,7 @@ impl ServerList {
         limit: &TimeLimit,
     ) -> Option<Answer> {
         self.route().filter(|it| it.live.supports(request))?;
-        self.ask(request, Instant::now(), limit.deadline).await.ok()
+        self.ask(request, *limit).await.ok()
     }
 
     /// Closes a session. It is no error if it has ended before.

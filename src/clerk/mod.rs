@@ -38,6 +38,7 @@ mod text;
 use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::join;
 use tokio::runtime::Handle;
@@ -119,6 +120,15 @@ impl Clerk {
     #[must_use]
     pub fn has_pending_releases(&self) -> bool {
         !self.shared.exit.releases.is_empty()
+    }
+
+    /// The reason why a time limit has ended `after` so long, if that is the clerk's own queue: the
+    /// servers have answered queued calls for most of that time.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn backlog(&self, after: Duration) -> Option<Unavailable> {
+        let is_backlogged = self.shared.servers.was_backlogged_within(after / 2);
+        is_backlogged.then_some(Unavailable::Backlogged { after })
     }
 
     #[cfg(feature = "blocking")]

@@ -23,10 +23,10 @@ use super::call::single_flight::{SingleFlight, Work};
 use super::call::{AskError, OpenSession, TimeLimit, typed};
 use super::error::Unavailable;
 use super::session::exit::Exit;
-use super::session::order::SendOrder;
 use super::session::own::OwnLocks;
+use super::session::sending::SendOrder;
 use crate::config::{
-    CALLS_IN_FLIGHT, CALLS_PER_CONNECTION, CLOSE_SESSION_TIMEOUT, MIN_RENEWAL_PAUSE,
+    CALL_TIMEOUT, CALLS_IN_FLIGHT, CALLS_PER_CONNECTION, CLOSE_SESSION_TIMEOUT, MIN_RENEWAL_PAUSE,
 };
 use crate::service::{Answer, Opened, Refusal, Request, SessionTerms};
 use crate::types::{ClientId, LockName, SessionId};
@@ -42,10 +42,12 @@ pub(super) struct Shared {
     standby_servers: Reconnected,
     /// How long a call may take.
     pub(super) timeout: Duration,
+    /// Whether the user has set that timeout. It then also ends the wait for a job's record.
+    pub(super) is_timeout_set: bool,
     /// The terms of the clerk's sessions with a lease.
     pub(super) terms: Arc<SessionTerms>,
     pub(super) own: OwnLocks,
-    pub(super) order: Arc<SendOrder>,
+    pub(super) order: SendOrder,
     pub(super) exit: Exit,
     /// The runtime that created the clerk.
     pub(super) runtime: Handle,
@@ -66,15 +68,20 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(servers: Arc<ServerList>, timeout: Duration, terms: SessionTerms) -> Self {
+    pub(super) fn new(
+        servers: Arc<ServerList>,
+        timeout: Option<Duration>,
+        terms: SessionTerms,
+    ) -> Self {
         Self {
             client: ClientId::of_clerk(),
             servers,
             standby_servers: Reconnected::default(),
-            timeout,
+            timeout: timeout.unwrap_or(CALL_TIMEOUT),
+            is_timeout_set: timeout.is_some(),
             terms: Arc::new(terms),
             own: OwnLocks::default(),
-            order: Arc::default(),
+            order: SendOrder::default(),
             exit: Exit::default(),
             runtime: Handle::current(),
             watches: Semaphore::new(LONG_POLLS),
@@ -153,7 +160,7 @@ impl Shared {
         limit: &TimeLimit,
     ) -> Result<Answer, AskError> {
         let is_first = self.dial_if_first();
-        let asked = self.servers.ask(request, limit.now, limit.deadline).await;
+        let asked = self.servers.ask(request, *limit).await;
         if is_first && matches!(asked, Ok(_) | Err(AskError::Refused(..))) {
             self.check_servers(limit).await?;
         }

@@ -5,7 +5,7 @@ use std::future::pending;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::poll;
+use futures::{FutureExt as _, poll};
 use lockservice::clerk::OnceError;
 use lockservice::config::LEASE;
 use lockservice::{AcquireError, Clerk, GuardState, LossReason, ReleaseError, WithLockError};
@@ -93,6 +93,28 @@ async fn the_limit_counts_from_the_grant_although_nobody_polls_the_request() {
     take_over(&rival, "x").await;
     assert_elapsed(granted, LIMIT + MARGIN);
     assert_eq!(request.await.err(), Some(AcquireError::HeldTooLong));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_limit_of_a_free_lock_counts_although_nobody_polls_the_request() {
+    let (_server, holder, rival) = start().await;
+    let _session = holder.acquire("other").await.expect("free");
+    let one = || holder.request("x").at_most(LIMIT);
+    let any = holder.request_any(["x"]).at_most(LIMIT);
+    let all = holder.request_all(["x", "y"]).at_most(LIMIT);
+    for mut request in [
+        one().acquire().map(Result::err).boxed(),
+        one().try_acquire().map(Result::err).boxed(),
+        any.try_acquire().map(Result::err).boxed(),
+        all.acquire().map(Result::err).boxed(),
+    ] {
+        sleep(LIMIT).await;
+        assert!(poll!(&mut request).is_pending());
+        // The rival comes late, because the news of a waiter would tell the session of its grant.
+        sleep(LIMIT + MARGIN + SLACK).await;
+        assert!(rival.list("x").await.expect("answered").is_empty());
+        assert_eq!(request.await, Some(AcquireError::HeldTooLong));
+    }
 }
 
 #[tokio::test(start_paused = true)]

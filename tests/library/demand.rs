@@ -82,6 +82,26 @@ async fn requests_keep_their_order_behind_a_burst() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn requests_keep_their_order_while_other_callers_give_up() {
+    let (_server, _held, clerk) = contended().await;
+    let _other = clerk.acquire("other").await.expect("free");
+    let burst = |names: std::ops::Range<usize>| -> JoinSet<_> {
+        (names.map(|name| clerk.request(name.to_string()).acquire())).collect()
+    };
+    let _before = burst(0..4 * CALLS_IN_FLIGHT);
+    sleep(ROUND_TRIP / 2).await;
+    let first = tokio::spawn(clerk.request("y").shared().acquire());
+    let impatient = timeout(ROUND_TRIP * 3, clerk.acquire("z")).await;
+    impatient.expect_err("it waits behind the burst");
+    // When their turn comes, only the first has waited for so long that it could be deferred.
+    let second = tokio::spawn(clerk.request("y").permits(2).acquire());
+    let _after = burst(4 * CALLS_IN_FLIGHT..6 * CALLS_IN_FLIGHT);
+    let first = first.await.expect("no panic").expect("free");
+    let second = second.await.expect("no panic").expect("free");
+    assert!(first.token() < second.token());
+}
+
+#[tokio::test(start_paused = true)]
 async fn requests_for_one_name_share_a_round_trip() {
     let (_server, _held, clerk) = contended().await;
     let begun = Instant::now();
@@ -94,19 +114,15 @@ async fn requests_for_one_name_share_a_round_trip() {
 /// Callers that take a lock again and again, and give each request up after a time.
 #[derive(Debug, Clone, Copy)]
 struct Load {
-    /// Whether all requests are for one name. Otherwise each request has a name of its own.
-    is_one_name: bool,
+    /// Makes the request of a caller, from a name that no other request has.
+    request: fn(&Clerk, String) -> LockRequest,
     time_limit: Duration,
 }
 
 impl Load {
     async fn run_caller(self, clerk: Clerk, caller: u32, completed: Arc<AtomicU32>) {
         for round in 0..u32::MAX {
-            let request = if self.is_one_name {
-                clerk.request("hot")
-            } else {
-                clerk.request(format!("{caller}/{round}"))
-            };
+            let request = (self.request)(&clerk, format!("{caller}/{round}"));
             // Half of the callers time out by dropping their requests, so the clerk does not know
             // their time limit.
             let acquired = if caller.is_multiple_of(2) {
@@ -162,7 +178,7 @@ impl Load {
 #[tokio::test(start_paused = true)]
 async fn callers_that_give_up_do_not_stop_the_work_under_one_lock() {
     let load = Load {
-        is_one_name: true,
+        request: |clerk, _| clerk.request("hot"),
         time_limit: ROUND_TRIP * 10,
     };
     load.assert_steady(4).await;
@@ -171,7 +187,17 @@ async fn callers_that_give_up_do_not_stop_the_work_under_one_lock() {
 #[tokio::test(start_paused = true)]
 async fn callers_that_give_up_do_not_stop_the_work_under_distinct_locks() {
     let load = Load {
-        is_one_name: false,
+        request: |clerk, name| clerk.request(name),
+        time_limit: ROUND_TRIP * 5,
+    };
+    load.assert_steady(60).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+async fn readers_that_give_up_do_not_stop_the_work_under_one_lock() {
+    let load = Load {
+        request: |clerk, _| clerk.request("hot").shared(),
         time_limit: ROUND_TRIP * 5,
     };
     load.assert_steady(60).await;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use lockservice::clerk::ClerkBuilder;
 use lockservice::transport::{Addr, Listener, Network, Stream};
 use lockservice::{Clerk, MemoryNetwork};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, duplex, split};
@@ -27,13 +28,18 @@ pub(crate) struct Link {
 impl Link {
     /// Connects a clerk that is one `round_trip` away from `server`.
     pub(crate) async fn clerk(server: &Alone, round_trip: Duration) -> (Self, Clerk) {
+        let (link, builder) = Self::builder(server, round_trip);
+        (link, builder.connect().await.expect("it answers"))
+    }
+
+    pub(crate) fn builder(server: &Alone, round_trip: Duration) -> (Self, ClerkBuilder) {
         let link = Self {
             network: server.network.clone(),
             round_trip,
             is_cut: watch::Sender::new(false),
         };
         let builder = Clerk::builder(server.servers.clone()).network(Arc::new(link.clone()));
-        (link, builder.connect().await.expect("it answers"))
+        (link, builder)
     }
 
     /// Holds all bytes back, without closing a connection.

@@ -14,4 +14,5 @@ mod overload;
 mod partitions;
 mod tarpc_facts;
 mod threads;
+mod time_limits;
 mod transports;

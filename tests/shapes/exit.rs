@@ -2,15 +2,16 @@
 
 use std::cell::OnceCell;
 use std::future::pending;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::join_all;
-use lockservice::testkit::{Direction, Proxy, wait_until};
+use lockservice::testkit::{Direction, Proxy, Uplink, wait_until};
 use lockservice::{Clerk, Servers, blocking};
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot::{self, channel};
 use tokio::task::{LocalSet, spawn_blocking};
+use tokio::time::sleep;
 
 use crate::program::{A_WHILE, PATIENCE, Program, SHORT_LEASE};
 
@@ -24,6 +25,8 @@ crate::shapes! {
     a_static_clerk_frees_the_lock_of_a_dropped_task_after_a_lease,
     a_blocking_task_that_owns_its_guard_outlasts_main_and_its_lease,
     blocking_work_outlasts_main_and_its_lease_and_then_releases,
+    a_blocking_job_that_outlasts_main_is_recorded_after_a_short_outage,
+    a_blocking_job_whose_success_no_server_can_record_lets_the_process_exit,
     a_blocking_guard_in_a_blocking_task_is_released_after_main,
     a_blocking_guard_in_an_async_task_outlasts_the_shutdown,
     a_thread_local_unlocks_in_its_destructor,
@@ -147,6 +150,50 @@ fn blocking_work_outlasts_main_and_its_lease_and_then_releases(program: &Program
             has_begun.await.expect("it begins");
         }
     });
+}
+
+/// Runs a `main` that returns as soon as its blocking job has cut the `uplink`.
+fn abandon_job(program: &Program, uplink: &Arc<Uplink>, lease: Duration, then: impl FnOnce()) {
+    program.runtime().block_on(async {
+        let clerk = uplink.builder().lease(lease).connect().await;
+        let job = clerk.expect("an answer").once(program.job(), "key");
+        let uplink = uplink.clone();
+        let (succeed, has_succeeded) = channel();
+        let job = job.with_guard_blocking(move |_| {
+            uplink.cut();
+            succeed.send(())
+        });
+        tokio::select! {
+            biased;
+            _ = has_succeeded => then(),
+            result = job => panic!("no server is reachable: {result:?}"),
+        }
+    });
+}
+
+fn a_blocking_job_that_outlasts_main_is_recorded_after_a_short_outage(program: &Program) {
+    let servers = Runtime::new().expect("a runtime");
+    let uplink = Arc::new(servers.block_on(Uplink::to(&program.servers)));
+    let later = uplink.clone();
+    abandon_job(program, &uplink, PATIENCE, || {
+        servers.spawn(async move {
+            sleep(2 * A_WHILE).await;
+            later.mend();
+        });
+    });
+    program.rival(async |rival| {
+        let name = format!("{}/.once/key", program.job());
+        let record = rival.show(&name).await.expect("an answer");
+        let token = record.entries.first().and_then(|it| it.token);
+        let broken = rival.break_lock(name, token.expect("a record"), "the test is over");
+        let _outcome = broken.await.expect("an answer");
+    });
+}
+
+fn a_blocking_job_whose_success_no_server_can_record_lets_the_process_exit(program: &Program) {
+    let servers = Runtime::new().expect("a runtime");
+    let uplink = Arc::new(servers.block_on(Uplink::to(&program.servers)));
+    abandon_job(program, &uplink, SHORT_LEASE, || {});
 }
 
 fn a_blocking_guard_in_a_blocking_task_is_released_after_main(program: &Program) {

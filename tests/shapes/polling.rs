@@ -18,6 +18,7 @@ use crate::program::{A_WHILE, PATIENCE, Program, WORKERS};
 crate::shapes! {
     a_stream_of_acquisitions_is_released_in_the_body_of_its_loop,
     calls_that_nobody_polls_complete_and_hold_up_no_other,
+    the_hold_limits_of_a_stream_end_although_its_loop_hangs,
     aborted_tasks_leave_the_lock_and_its_queue,
     blocking_work_keeps_its_lock_when_its_caller_is_aborted,
     blocking_work_releases_while_its_runtime_is_idle,
@@ -37,6 +38,20 @@ fn a_stream_of_acquisitions_is_released_in_the_body_of_its_loop(program: &Progra
         while let Some(guard) = guards.next().await {
             guard.expect("granted").release().await.expect("held");
         }
+    });
+}
+
+fn the_hold_limits_of_a_stream_end_although_its_loop_hangs(program: &Program) {
+    program.runtime().block_on(async {
+        let clerk = program.clerk().await;
+        let opened = clerk.with_lock(program.job(), async {}).await;
+        opened.expect("it is free");
+        let request = |it| clerk.request(program.lock(it)).at_most(2 * A_WHILE);
+        let mut guards = stream::iter(0..2)
+            .map(|it| request(it).acquire())
+            .buffered(2);
+        let _first = guards.next().await.expect("two").expect("granted");
+        program.wait_until_free();
     });
 }
 

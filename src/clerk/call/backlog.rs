@@ -15,7 +15,6 @@ use tokio::time::Instant;
 
 use super::server_list::ServerList;
 use super::single_flight::locked;
-use super::{AskError, CallPermit, TimeLimit};
 
 /// How often a request goes to the back. Twice: a request that is still there has then outlasted
 /// the callers that give up, and must not starve.
@@ -28,33 +27,28 @@ pub(in crate::clerk) struct BacklogEntry<'a> {
     servers: &'a Arc<ServerList>,
     /// When the request began to wait. None if it did not have to wait, or has been answered.
     since: Option<Instant>,
+    /// How many permits the request has got.
+    permits: u32,
 }
 
 impl<'a> BacklogEntry<'a> {
     pub(in crate::clerk) fn new(servers: &'a Arc<ServerList>) -> Self {
         let since = (!servers.has_permit()).then(Instant::now);
-        Self { servers, since }
-    }
-
-    pub(in crate::clerk) async fn acquire_permit(
-        &self,
-        limit: &mut TimeLimit,
-    ) -> Result<CallPermit, AskError> {
-        for _ in 0..MAX_DEFERRALS {
-            let permit = self.servers.acquire_permit(limit).await?;
-            if !self.must_defer() {
-                return Ok(permit);
-            }
+        Self {
+            servers,
+            since,
+            permits: 0,
         }
-        self.servers.acquire_permit(limit).await
     }
 
     pub(in crate::clerk) fn answered(mut self) {
         self.since = None;
     }
 
-    fn must_defer(&self) -> bool {
-        let Some(since) = self.since else {
+    /// Whether the request should give back the permit that it has just got, and queue again.
+    pub(in crate::clerk) fn defers(&mut self) -> bool {
+        self.permits += 1;
+        let Some(since) = self.since.filter(|_| self.permits <= MAX_DEFERRALS) else {
             return false;
         };
         let mut given_up_after = locked(&self.servers.given_up_after);

@@ -18,9 +18,10 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
-use futures::future::{BoxFuture, FutureExt as _, poll_fn};
+use futures::future::{BoxFuture, FutureExt as _, poll_fn, ready};
 use futures::task::AtomicWaker;
 use tokio::runtime::{Handle, Id};
+use tokio::task::coop::unconstrained;
 use tokio::time::sleep;
 use tracing::{Instrument as _, Span};
 
@@ -194,6 +195,15 @@ impl<F: Future> Drop for Driven<F> {
     fn drop(&mut self) {
         *locked(&self.0.state) = State::Gone;
         self.0.task.wake();
+    }
+}
+
+/// Polls `work` for the first time, so that it takes its place in a queue now.
+pub(super) fn started<T: Send + 'static>(mut work: BoxFuture<'static, T>) -> BoxFuture<'static, T> {
+    // A task that has used up its cooperative budget would join none of Tokio's queues.
+    match unconstrained(&mut work).now_or_never() {
+        Some(output) => Box::pin(ready(output)),
+        None => work,
     }
 }
 

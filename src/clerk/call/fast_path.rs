@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 
 use futures::future::{BoxFuture, FutureExt as _, ready};
 
-use super::driven::Driven;
+use super::driven::{Driven, started};
 use super::failover::Reply;
 use super::server_list::Route;
 use super::{AskError, CallPermit, NumberedCall, RetryPolicy, TimeLimit};
@@ -51,7 +51,8 @@ where
     F: FnOnce() -> E + Send + Unpin + 'static,
     E: Future<Output: Send> + Send + 'static,
 {
-    /// Sends the request, and retries it until a server replies or the time limit ends.
+    /// Sends the request, and retries it until a server replies or the time limit ends. On an open
+    /// connection, the request is on its way when this function returns.
     ///
     /// # Cancel safety
     ///
@@ -73,20 +74,20 @@ where
                 reply,
                 was_polled: false,
             },
-            None => self.slow(None),
+            None => Stage::Slow(started(self.slow(None))),
         })
     }
 
     /// Moves the call to the slow path, with the `first` attempt if the fast path has sent one.
-    fn slow(self, first: Option<(Route, Reply<'static>)>) -> Stage<F, E> {
-        Stage::Slow(Box::pin(async move {
+    fn slow(self, first: Option<(Route, Reply<'static>)>) -> BoxFuture<'static, Outcome<E>> {
+        Box::pin(async move {
             // The sequence number stays incomplete until the last attempt has ended, so that the
             // servers keep the call's result.
             let servers = self.permit.servers();
             let _number = self.number;
             let first = first.or_else(|| servers.first_attempt(&self.request, &self.limit));
             (servers.await_or_fail_over(&self.request, &self.limit, first, self.unless)).await
-        }))
+        })
     }
 }
 
@@ -127,7 +128,7 @@ where
                 Some(error) => ready(Err(error)).boxed(),
                 None => reply.map(move |it| live.received(it)).boxed(),
             };
-            *self = call.slow(Some((route, reply)));
+            *self = Self::Slow(call.slow(Some((route, reply))));
         }
         self.poll(cx)
     }

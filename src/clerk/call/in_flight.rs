@@ -3,9 +3,12 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
+use super::driven::started;
 use super::server_list::ServerList;
 use super::single_flight::locked;
 use super::{AskError, TimeLimit};
@@ -46,14 +49,31 @@ impl ServerList {
         self: &Arc<Self>,
         limit: &mut TimeLimit,
     ) -> Result<CallPermit, AskError> {
-        let permit = if let Ok(permit) = self.permits.try_acquire() {
-            permit
-        } else {
-            let permit = self.wait_queued(self.permits.acquire(), limit).await?;
-            permit.expect("the semaphore is never closed")
+        let Ok(permit) = self.permits.try_acquire() else {
+            return self.wait_queued(self.queue_for_permit(), limit).await;
         };
         permit.forget();
         Ok(CallPermit(self.clone()))
+    }
+
+    /// Joins the queue for permits at once, and not only when the result is polled.
+    pub(in crate::clerk) fn queue_for_permit(self: &Arc<Self>) -> BoxFuture<'static, CallPermit> {
+        let servers = self.clone();
+        started(Box::pin(async move {
+            let permit = servers.permits.acquire().await;
+            permit.expect("the semaphore is never closed").forget();
+            CallPermit(servers)
+        }))
+    }
+
+    /// Continues a `limit` after a wait behind earlier calls.
+    pub(in crate::clerk) fn resume(&self, limit: &mut TimeLimit) {
+        limit.resume(*locked(&self.progress));
+    }
+
+    /// Whether calls may have been queued in the last `time`, while the servers answered others.
+    pub(in crate::clerk) fn was_backlogged_within(&self, time: Duration) -> bool {
+        locked(&self.progress).is_some_and(|at| at.elapsed() < time)
     }
 
     /// Waits for an `event` that depends on earlier calls. Each reply to those restarts the
@@ -67,7 +87,7 @@ impl ServerList {
             let mut event = pin!(event);
             loop {
                 let happened = timeout_at(limit.deadline, &mut event).await;
-                limit.resume(*locked(&self.progress));
+                self.resume(limit);
                 if limit.now >= limit.deadline {
                     return Err(self.unanswered());
                 }

@@ -55,7 +55,7 @@ impl OpenSession {
         self: &Arc<Self>,
         limit: &mut TimeLimit,
     ) -> Result<NumberedCall, AskError> {
-        if let Some(call) = self.clone().try_number() {
+        if let Some(call) = self.try_number() {
             return Ok(call);
         }
         let numbered = Box::pin(timeout_at(limit.deadline, self.clone().number())).await;
@@ -75,9 +75,9 @@ impl OpenSession {
     }
 
     /// Numbers a call if the window has room.
-    fn try_number(self: Arc<Self>) -> Option<NumberedCall> {
+    pub(in crate::clerk) fn try_number(self: &Arc<Self>) -> Option<NumberedCall> {
         self.window.try_acquire().ok()?.forget();
-        Some(self.issue())
+        Some(self.clone().issue())
     }
 
     fn issue(self: Arc<Self>) -> NumberedCall {

@@ -36,6 +36,12 @@ impl TimeLimit {
         }
     }
 
+    /// Starts a time limit that no wait for a permit extends.
+    pub(in crate::clerk) fn fixed(after: Duration) -> Self {
+        let limit = Self::new(after);
+        limit.within(limit)
+    }
+
     /// Caps the deadline at that of `outer`.
     pub(in crate::clerk) fn within(mut self, outer: Self) -> Self {
         self.latest = Some(outer.deadline);

@@ -35,6 +35,12 @@ pub enum Unavailable {
     Denied(Denial),
     /// The request needs a newer release on the server that this error names.
     Outdated(AttemptError),
+    /// The servers answer, but the time limit of the request ended behind the clerk's own earlier
+    /// calls. Make fewer requests at once, or allow more time.
+    Backlogged {
+        /// How long the request waited.
+        after: Duration,
+    },
 }
 
 impl Display for Unavailable {
@@ -93,6 +99,13 @@ impl Unavailable {
                 write!(
                     f,
                     "the servers have too many {resource} (tried for {after}){meaning}"
+                )
+            }
+            Self::Backlogged { after } => {
+                let after = roughly(*after);
+                write!(
+                    f,
+                    "timed out after {after} behind this client's earlier requests{meaning}"
                 )
             }
             Self::MixedClusters(clusters) => write!(f, "{clusters}{meaning}"),

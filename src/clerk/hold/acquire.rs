@@ -15,7 +15,7 @@ use super::guard::{LockGuard, TryAcquired};
 use crate::clerk::Clerk;
 use crate::clerk::call::TimeLimit;
 use crate::clerk::call::driven::Driven;
-use crate::clerk::error::{AcquireError, LossReason};
+use crate::clerk::error::{AcquireError, LossReason, Unavailable};
 use crate::clerk::session::order::Place;
 use crate::clerk::session::{
     AcquireAnswer, Alternatives, EntryTerms, GrantTerms, HoldLimit, PendingAcquisition,
@@ -24,6 +24,10 @@ use crate::clerk::session::{
 use crate::config::HEDGE_DELAY;
 use crate::service::{AcquireAttributes, AcquireOptions, LockMode};
 use crate::types::{Lease, LockName, LockValue, Token, ValueError};
+
+/// How long the servers have to answer a request whose time limit is zero. 2 s: enough to connect
+/// to a distant server, and within the 3 s by which the contract lets a request be late.
+const TRY_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Grant = (PendingAcquisition, Token);
 
@@ -82,6 +86,8 @@ impl AcquireTerms {
         let weight = self.weight;
         let permits = mode.most_holders();
         let fitting = NonZeroU32::new(weight).filter(|_| weight <= permits);
+        let is_try = self.limits_reply && self.timeout == Some(Duration::ZERO);
+        let timeout = is_try.then_some(TRY_TIMEOUT).or(self.timeout);
         Ok(TimedRequest {
             clerk,
             mode,
@@ -89,7 +95,8 @@ impl AcquireTerms {
                 weight: fitting.ok_or(AcquireError::InvalidWeight { weight, permits })?,
                 value: self.value.transpose()?,
             },
-            limit: self.timeout.map(TimeLimit::new),
+            limit: timeout.map(TimeLimit::new),
+            is_try,
             limits_reply: self.limits_reply,
             caller: task::try_id(),
             ticket: None,
@@ -107,6 +114,8 @@ pub(super) struct TimedRequest {
     pub(super) mode: LockMode,
     pub(super) attributes: AcquireAttributes,
     pub(super) limit: Option<TimeLimit>,
+    /// Whether its time limit is zero. It then joins no queue, and `limit` is for the replies.
+    pub(super) is_try: bool,
     limits_reply: bool,
     /// The task that has made the request. Another task may drive the request.
     caller: Option<task::Id>,
@@ -163,8 +172,12 @@ impl TimedRequest {
         let span = tracing::info_span!("acquire", ?name, token = Empty, wait = Empty);
         let begun = (!span.is_disabled()).then(Instant::now);
         // The future is pinned before it is instrumented, so that the large future is not copied.
-        let granted = pin!(self.granted(name, waits));
-        let granted = granted.instrument(span.clone()).await?;
+        let granted = pin!(self.granted(name, waits && !self.is_try));
+        let granted = granted.instrument(span.clone()).await;
+        let granted = granted.map_err(|error| self.true_cause(error))?;
+        if waits && granted.is_none() {
+            return Err(self.timed_out(name));
+        }
         Ok(granted.map(|(pending, token)| {
             if let Some(begun) = begun {
                 tracing::record_all!(span, token = token.0, wait = ?begun.elapsed());
@@ -184,10 +197,10 @@ impl TimedRequest {
         loop {
             let ready = self.clerk.sessions.ready(name, limit.now);
             let ready = ready.filter(|_| self.ticket.is_none());
-            let place = ready.is_none().then(|| shared.order.join(name));
-            // A waiter with a time limit must leave the queue even if nobody polls its future, so
-            // such a waiter needs a driven round.
-            let is_plain = !waits || self.limit.is_none();
+            let place = ready.is_none().then(|| shared.order.join(name, self.mode));
+            // Even if nobody polls the future, a waiter with a time limit must leave the queue, and
+            // a grant must start its hold limit. So those requests need a driven round.
+            let is_plain = (!waits || self.limit.is_none()) && self.at_most.is_none();
             let round = if let Some(session) = ready.filter(|_| is_plain) {
                 self.round(session, name, waits, None, limit).await?
             } else {
@@ -311,7 +324,7 @@ impl TimedRequest {
             return Ok(granted.await);
         };
         let granted = timeout_at(limit.deadline, granted).await;
-        granted.map_err(|_| self.timed_out(name, limit))
+        granted.map_err(|_| self.timed_out(name))
     }
 
     /// Waits until the dropped grants and queue entries of `names` are released, as the caller may
@@ -323,15 +336,27 @@ impl TimedRequest {
         let _ = timeout(HEDGE_DELAY, over).await;
     }
 
-    /// The time limit, if it has ended and also limits the servers' replies.
-    pub(super) fn ended_limit(&self) -> Option<TimeLimit> {
-        (self.limit).filter(|it| self.limits_reply && Instant::now() >= it.deadline)
+    /// The time limit, if `error` says only that it has ended before a reply.
+    pub(super) fn ended_limit(&self, error: &AcquireError) -> Option<TimeLimit> {
+        let lacks_reply = matches!(
+            error,
+            AcquireError::Unavailable(Unavailable::Unanswered { .. })
+        );
+        (self.limit).filter(|it| lacks_reply && self.limits_reply && Instant::now() >= it.deadline)
     }
 
-    pub(super) fn timed_out(&self, name: &LockName, limit: TimeLimit) -> AcquireError {
+    /// Replaces an `error` that blames the servers for time that was spent in the clerk's queue.
+    pub(super) fn true_cause(&self, error: AcquireError) -> AcquireError {
+        let ended = self.ended_limit(&error);
+        let backlog = ended.and_then(|limit| self.clerk.backlog(limit.after));
+        backlog.map_or(error, AcquireError::from)
+    }
+
+    pub(super) fn timed_out(&self, name: &LockName) -> AcquireError {
+        let waited = self.limit.filter(|_| !self.is_try);
         AcquireError::TimedOut {
             name: name.clone(),
-            after: limit.after,
+            after: waited.map_or(Duration::ZERO, |limit| limit.after),
             is_own: (self.clerk.shared.own).exclude(name, self.mode, self.attributes.weight.get()),
         }
     }

@@ -6,9 +6,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::acquire::{AcquireTerms, TimedRequest};
 use super::guard::{LockGuard, LockGuards, TryAcquired, any_lost};
-use crate::clerk::error::AcquireError;
+use crate::clerk::error::{AcquireError, Unavailable};
 use crate::clerk::{Clerk, checked};
 use crate::service::LockMode;
 use crate::types::{LockName, NameError};
@@ -130,8 +132,9 @@ impl AllRequest {
         let request = self.terms.begin(self.clerk)?.for_all();
         let mut guards = Vec::new();
         for name in self.names? {
-            let guard = next(&request, &name, &guards).await?;
-            guards.push(guard);
+            let begun = Instant::now();
+            let guard = next(&request, &name, &guards).await;
+            guards.push(guard.map_err(|error| true_cause(&request, &guards, begun, error))?);
         }
         all_held(guards)
     }
@@ -154,7 +157,9 @@ impl AllRequest {
         let request = self.terms.begin(self.clerk)?.for_all();
         let mut guards = Vec::new();
         for name in self.names? {
-            match request.try_acquire(&name).await? {
+            let begun = Instant::now();
+            let tried = request.try_acquire(&name).await;
+            match tried.map_err(|error| true_cause(&request, &guards, begun, error))? {
                 TryAcquired::Acquired(guard) => guards.push(guard),
                 TryAcquired::Held => return Ok(TryAcquired::Held),
             }
@@ -182,5 +187,27 @@ fn all_held(guards: Vec<LockGuard>) -> Result<LockGuards, AcquireError> {
     match guards.iter().find_map(LockGuard::loss) {
         None => Ok(LockGuards::new(guards)),
         Some(reason) => Err(reason.into()),
+    }
+}
+
+/// Replaces an `error` that blames the servers, if the locks that are `held` had used most of the
+/// time limit when the failed step was `begun`.
+fn true_cause(
+    request: &TimedRequest,
+    held: &[LockGuard],
+    begun: Instant,
+    error: AcquireError,
+) -> AcquireError {
+    let ended = request.ended_limit(&error);
+    let Some(limit) = ended.filter(|limit| begun - limit.now > limit.after / 2) else {
+        return error;
+    };
+    match held.iter().rfind(|guard| guard.acquisition.was_queued) {
+        Some(guard) => AcquireError::TimedOut {
+            name: guard.name().clone(),
+            after: limit.after,
+            is_own: false,
+        },
+        None => Unavailable::Backlogged { after: limit.after }.into(),
     }
 }

@@ -242,16 +242,17 @@ async fn any(
     if free.is_some() || !waits {
         return Ok(free);
     }
-    match (
-        first_granted(request.clone(), names).await,
-        request.ended_limit(),
-    ) {
+    if request.is_try {
+        return Err(request.timed_out(first));
+    }
+    match first_granted(request.clone(), names).await {
         // The servers have reported all locks as held, and the time ran out while the request
         // joined the queues. So the error is a timeout, not an outage.
-        (Err(AcquireError::Unavailable(Unavailable::Unanswered { .. })), Some(limit)) => {
-            Err(request.timed_out(first, limit))
+        Err(error) if request.ended_limit(&error).is_some() => Err(request.timed_out(first)),
+        Err(AcquireError::Unavailable(Unavailable::Backlogged { .. })) => {
+            Err(request.timed_out(first))
         }
-        (granted, _) => granted.map(Some),
+        granted => granted.map(Some),
     }
 }
 
@@ -259,7 +260,8 @@ async fn first_free(
     request: &TimedRequest,
     names: &[LockName],
 ) -> Result<Option<LockGuard>, AcquireError> {
-    let held = try_join_all(names.iter().map(|it| is_known_held(request, it))).await?;
+    let held = try_join_all(names.iter().map(|it| is_known_held(request, it))).await;
+    let held = held.map_err(|reason| request.true_cause(reason.into()))?;
     for (name, _) in names.iter().zip(held).filter(|(_, is_held)| !is_held) {
         if let Some(guard) = request.guard(name, false).await? {
             return Ok(Some(guard));

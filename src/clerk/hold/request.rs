@@ -194,6 +194,9 @@ impl LockRequest {
 
     /// Limits how long the request waits for the lock. Default: no limit.
     ///
+    /// The time counts from the first poll. A limit of zero makes a try, which fails with
+    /// [`AcquireError::TimedOut`] if the lock is held, and gives the servers 2 s to answer.
+    ///
     /// The servers' answer to the request itself always takes at most
     /// [`ClerkBuilder::timeout`](crate::clerk::ClerkBuilder::timeout).
     pub const fn timeout(mut self, timeout: Duration) -> Self {

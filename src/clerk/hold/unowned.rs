@@ -76,15 +76,15 @@ impl Clerk {
     /// as free.
     async fn call(&self, verb: Verb, name: LockName) -> Result<bool, CallError> {
         expect_runtime();
+        let mut limit = TimeLimit::new(self.shared.timeout);
         if !self.shared.has_dropped(&name) {
-            return self.shared.lock_or_unlock(verb, name).await;
+            return self.shared.lock_or_unlock(verb, name, limit).await;
         }
         let shared = self.shared.clone();
-        let mut limit = TimeLimit::new(self.shared.timeout);
         Driven::call(async move {
             let released = shared.released(&name, &mut limit).await;
             released.map_err(|error| shared.failed(error))?;
-            shared.lock_or_unlock(verb, name).await
+            shared.lock_or_unlock(verb, name, limit).await
         })
         .await
     }
@@ -100,6 +100,7 @@ impl Shared {
         self: &Arc<Self>,
         verb: Verb,
         name: LockName,
+        limit: TimeLimit,
     ) -> Result<bool, CallError> {
         let called = name.clone();
         let request = move |id| Request::Call {
@@ -107,7 +108,7 @@ impl Shared {
             verb,
             name: called,
         };
-        let done = self.execute(request).await?;
+        let done = self.execute(request, limit).await?;
         match verb {
             Verb::Lock if done => self.own.locked(&name),
             Verb::Lock => {}
@@ -136,7 +137,7 @@ impl Shared {
             reason,
             address: None,
         };
-        let was_held = self.execute(request).await?;
+        let was_held = self.execute(request, TimeLimit::new(self.timeout)).await?;
         self.own.unlocked(&name);
         Ok(was_held)
     }
@@ -145,12 +146,12 @@ impl Shared {
     async fn execute(
         self: &Arc<Self>,
         request: impl FnOnce(CallId) -> Request + Clone + Send + 'static,
+        mut limit: TimeLimit,
     ) -> Result<bool, CallError> {
         expect_runtime();
         if !self.has_called.load(SeqCst) {
             self.has_called.store(true, SeqCst);
         }
-        let mut limit = TimeLimit::new(self.timeout);
         // The common case waits for no permit, session or number, and needs no boxed future.
         let is_ready = |it: Arc<OpenSession>| !it.is_lost.load(SeqCst) && it.has_number();
         if self.servers.has_permit()

@@ -10,6 +10,7 @@
 mod acquisitions;
 mod current;
 pub(super) mod exit;
+mod guard_view;
 mod hold_limit;
 mod lease;
 pub(super) mod order;
@@ -17,6 +18,7 @@ pub(super) mod own;
 mod pending_acquisition;
 pub(super) mod releases;
 mod renewal;
+pub(super) mod sending;
 mod standby;
 mod task;
 mod waiters;
@@ -31,9 +33,10 @@ pub use self::lease::GuardState;
 
 pub(super) use self::acquisitions::{Alternatives, GrantTerms};
 pub(super) use self::current::{SessionHandle, Sessions};
+pub(super) use self::guard_view::GuardView;
 pub(super) use self::hold_limit::HoldLimit;
 pub(super) use self::lease::Sent;
-pub(super) use self::pending_acquisition::{AcquireAnswer, GuardView, PendingAcquisition};
+pub(super) use self::pending_acquisition::{AcquireAnswer, PendingAcquisition};
 pub(super) use self::standby::runtime_for as standby_runtime;
 pub(super) use self::waiters::{EntryTerms, Waiter};
 

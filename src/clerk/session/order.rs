@@ -1,71 +1,126 @@
-//! Sends the requests for one lock in the order in which the program has made them.
+//! Lines in which the requests for one lock take a step in the order of the program.
 //!
-//! A request may have to wait before it is sent: for a session, for a pending release, or for an
-//! in-flight permit. A runtime wakes such requests in any order, and a later request may not have
-//! to wait at all. So a request that cannot be sent at once joins a line, and so do all requests
-//! for its lock until that line is empty.
-//!
-//! A request leaves the line when it is sent, not when it is answered, so the requests still share
-//! a round trip. The price is that retries, as in a failover, have no order.
+//! A runtime wakes waiting requests in any order. So a request that is ready before its turn leaves
+//! its step in the line, and the first request runs all the steps that are ready behind its own
+//! (flat combining). If each request woke the next instead, a line would advance by only one
+//! request for each pass of a busy runtime over its tasks.
 
 use std::collections::{BTreeMap, HashMap};
-use std::future::poll_fn;
-use std::pin::pin;
+use std::fmt;
 use std::sync::{Arc, Mutex};
 
 use foldhash::fast::RandomState;
 use tokio::runtime;
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
+use tracing::Span;
 
 use crate::clerk::call::driven::expect_runtime;
-use crate::clerk::call::server_list::ServerList;
 use crate::clerk::call::single_flight::locked;
+use crate::service::LockMode;
 use crate::types::LockName;
 
 /// Each runtime has its own lines, so one that is blocked holds up no other.
 type LineId = (runtime::Id, LockName);
 
-/// The requests of a line in their order, each with the signal that it is the first.
-type Line = BTreeMap<u64, CancellationToken>;
+/// Returns whether its request leaves the line.
+type Step = Box<dyn FnOnce() -> bool + Send>;
 
-/// The requests of a clerk that are not sent yet.
+/// A line for each lock that has requests before one step.
 #[derive(Debug, Default)]
-pub(in crate::clerk) struct SendOrder {
-    lines: Mutex<HashMap<LineId, Line, RandomState>>,
+pub(super) struct Lines(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    lines: HashMap<LineId, Line, RandomState>,
+    last_number: u64,
+}
+
+#[derive(Debug, Default)]
+struct Line {
+    members: BTreeMap<u64, Member>,
+    /// The number of the last request that has joined, and is not a reader.
+    last_writer: u64,
+}
+
+struct Member {
+    first: CancellationToken,
+    /// None until the request is ready, and once the step has begun.
+    step: Option<Step>,
 }
 
 /// The place of a request in its line. Dropping it leaves the line.
 #[derive(Debug)]
 pub(in crate::clerk) struct Place {
-    order: Arc<SendOrder>,
+    lines: Arc<Lines>,
     line: LineId,
+    mode: LockMode,
     number: u64,
     first: CancellationToken,
 }
 
-impl SendOrder {
-    /// Whether a request for `name` would overtake another one if it were sent now.
-    pub(in crate::clerk) fn has_unsent(&self, name: &LockName) -> bool {
-        let lines = locked(&self.lines);
+impl Lines {
+    pub(super) fn contains(&self, name: &LockName) -> bool {
+        let lines = &locked(&self.0).lines;
         !lines.is_empty() && lines.contains_key(&line_of(name))
     }
 
-    pub(in crate::clerk) fn join(self: &Arc<Self>, name: &LockName) -> Place {
+    pub(super) fn join(self: &Arc<Self>, name: &LockName, mode: LockMode) -> Place {
         let id = line_of(name);
         let first = CancellationToken::new();
-        let mut lines = locked(&self.lines);
-        let line = lines.entry(id.clone()).or_default();
-        if line.is_empty() {
+        let state = &mut *locked(&self.0);
+        state.last_number += 1;
+        let line = state.lines.entry(id.clone()).or_default();
+        if mode != LockMode::Shared {
+            line.last_writer = state.last_number;
+        }
+        if line.members.is_empty() {
             first.cancel();
         }
-        let number = line.last_key_value().map_or(0, |(last, _)| last + 1);
-        line.insert(number, first.clone());
+        let member = Member {
+            first: first.clone(),
+            step: None,
+        };
+        line.members.insert(state.last_number, member);
         Place {
-            order: self.clone(),
+            lines: self.clone(),
             line: id,
-            number,
+            mode,
+            number: state.last_number,
             first,
         }
+    }
+
+    /// Runs the steps at the front of a line, up to the first request that is not ready.
+    fn advance(&self, line: &LineId) {
+        while let Some((number, step)) = self.take_first_step(line)
+            && step()
+        {
+            self.remove(line, number);
+        }
+    }
+
+    fn take_first_step(&self, line: &LineId) -> Option<(u64, Step)> {
+        let mut state = locked(&self.0);
+        let (number, member) = state.lines.get_mut(line)?.members.iter_mut().next()?;
+        Some((*number, member.step.take()?))
+    }
+
+    fn remove(&self, id: &LineId, number: u64) {
+        let mut state = locked(&self.0);
+        let Some(line) = state.lines.get_mut(id) else {
+            return;
+        };
+        let member = line.members.remove(&number);
+        let next = line.members.values().next().map(|it| it.first.clone());
+        if next.is_none() {
+            state.lines.remove(id);
+        }
+        // The mutex is unlocked first, because dropping a step can block while a runtime shuts
+        // down.
+        drop(state);
+        next.inspect(CancellationToken::cancel);
+        drop(member);
     }
 }
 
@@ -74,46 +129,98 @@ fn line_of(name: &LockName) -> LineId {
 }
 
 impl Place {
-    pub(in crate::clerk) fn is_first(&self) -> bool {
+    /// The lock of its request, and the mode.
+    pub(super) fn request(&self) -> (LockName, LockMode) {
+        (self.line.1.clone(), self.mode)
+    }
+
+    pub(super) fn is_among_readers(&self) -> bool {
+        let state = locked(&self.lines.0);
+        let line = state.lines.get(&self.line);
+        line.is_some_and(|it| it.members.keys().next() > Some(&it.last_writer))
+    }
+
+    pub(super) fn is_first(&self) -> bool {
         self.first.is_cancelled()
     }
 
-    /// Waits until all earlier requests have left the line.
-    pub(in crate::clerk) async fn first(&self) {
-        self.first.cancelled().await;
+    pub(super) fn is_last(&self) -> bool {
+        let state = locked(&self.lines.0);
+        let line = state.lines.get(&self.line);
+        line.and_then(|it| it.members.keys().next_back()) == Some(&self.number)
     }
 
-    /// Runs `call`, and leaves the line once it is sent. On an open connection, the first poll
-    /// sends a call. Otherwise only its answer shows that it was sent.
-    pub(in crate::clerk) async fn leave_once_sent<F: Future>(
-        self,
-        servers: &ServerList,
-        call: F,
-    ) -> F::Output {
-        let is_connected = servers.route().is_some();
-        let mut place = Some(self);
-        let mut call = pin!(call);
-        poll_fn(|cx| {
-            let polled = call.as_mut().poll(cx);
-            place.take_if(|_| is_connected);
-            polled
-        })
-        .await
+    /// Runs `step` once all earlier requests have left the line. If the step succeeds, this request
+    /// leaves too. Otherwise it stays the first.
+    ///
+    /// # Cancel safety
+    ///
+    /// The step may run until the place is dropped. Its result is then dropped.
+    pub(super) async fn in_turn<T: Send + 'static, E: Send + 'static>(
+        &self,
+        step: impl FnOnce() -> Result<T, E> + Send + 'static,
+    ) -> Result<T, E> {
+        let (finish, mut finished) = oneshot::channel();
+        let span = Span::current();
+        self.set_step(Box::new(move || {
+            let result = span.in_scope(step);
+            let leaves = result.is_ok();
+            let _ = finish.send(result);
+            leaves
+        }));
+        let result = tokio::select! {
+            biased;
+            result = &mut finished => result,
+            () = self.first.cancelled() => {
+                self.lines.advance(&self.line);
+                finished.await
+            }
+        };
+        result.expect("a step stays in its line until it runs")
+    }
+
+    fn set_step(&self, step: Step) {
+        let mut state = locked(&self.lines.0);
+        let line = state.lines.get_mut(&self.line);
+        let member = line.and_then(|it| it.members.get_mut(&self.number));
+        member.expect("a place is for one step").step = Some(step);
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut lines = locked(&self.order.lines);
-        let Some(line) = lines.get_mut(&self.line) else {
-            return;
-        };
-        line.remove(&self.number);
-        let Some(next) = line.values().next().cloned() else {
-            lines.remove(&self.line);
-            return;
-        };
-        drop(lines);
-        next.cancel();
+        self.lines.remove(&self.line, self.number);
+    }
+}
+
+impl fmt::Debug for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Member").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::poll;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn one_poll_of_the_first_request_runs_the_ready_steps_in_order_up_to_one_that_fails() {
+        let lines = Arc::new(Lines::default());
+        let name = LockName::new("x").expect("a name");
+        let places = [0, 1, 2, 3].map(|_| lines.join(&name, LockMode::Shared));
+        let (note, notes) = std::sync::mpsc::sync_channel(places.len());
+        let mut turns = [3, 2, 1, 0].map(|number| {
+            let note = note.clone();
+            Box::pin(places[number].in_turn(move || {
+                note.send(number).expect("there is room");
+                if number == 2 { Err(()) } else { Ok(()) }
+            }))
+        });
+        for turn in &mut turns {
+            let _ = poll!(turn);
+        }
+        assert_eq!(Vec::from_iter(notes.try_iter()), [0, 1, 2]);
     }
 }

@@ -11,9 +11,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::acquisitions::{Acquisition, GrantTerms, Known};
 use super::current::SessionHandle;
 use super::order::Place;
-use super::{GuardState, Kind, LeasedSession};
+use super::{GuardState, GuardView, Kind, LeasedSession};
 use crate::clerk::call::driven::{Driven, expect_runtime};
-use crate::clerk::call::{AskError, BacklogEntry, Call, TimeLimit, typed};
+use crate::clerk::call::{AskError, BacklogEntry, Call, NumberedCall, TimeLimit, typed};
 use crate::clerk::error::{AcquireError, LossReason, ReleaseError};
 use crate::clerk::shared::Shared;
 use crate::config::WAITER_LEASE;
@@ -32,6 +32,8 @@ pub(in crate::clerk) struct PendingAcquisition {
     released_in: Option<View>,
     /// The entry's weight, while a guard owns the entry.
     held: Option<u32>,
+    /// Whether the entry has had to wait for other holders.
+    pub(in crate::clerk) was_queued: bool,
     /// The blocking task that has acquired the lock, if any. No shutdown drops such a task.
     pub(in crate::clerk) blocking_task: Option<task::Id>,
 }
@@ -63,32 +65,37 @@ impl PendingAcquisition {
         place: Option<Place>,
         limit: &mut TimeLimit,
     ) -> Result<Option<AcquireAnswer>, AcquireError> {
-        let session = &*handle.session;
+        let session = handle.session.clone();
         let servers = &session.shared.servers;
         let after = limit.after;
         let failed = |error: AskError| error.unavailable(after);
         session.shared.released(name, limit).await.map_err(failed)?;
-        if let Some(place) = place.as_ref().filter(|it| !it.is_first()) {
-            let first = servers.wait_queued(place.first(), limit);
-            first.await.map_err(failed)?;
-        }
-        let backlog = BacklogEntry::new(servers);
-        let permit = backlog.acquire_permit(limit).await.map_err(failed)?;
-        let number = session.opened.next_number(limit).await.map_err(failed)?;
-        let pending = Self::new(handle.clone(), number.seq, name.clone(), terms);
-        let id = number.id(session.client);
-        let view = pending.view();
-        let call = Call {
-            request: Request::acquire(id, name.clone(), options, attributes.clone()),
-            permit,
-            number,
-            limit: *limit,
-            unless: || async move { granted(&view.session, &view.acquisition).await },
+        let lock = name.clone();
+        let attributes = attributes.clone();
+        let send = move |number: NumberedCall, permit, limit| {
+            let id = number.id(handle.session.client);
+            let pending = Self::new(handle, number.seq, lock.clone(), terms);
+            let view = pending.view();
+            let call = Call {
+                request: Request::acquire(id, lock, options, attributes),
+                permit,
+                number,
+                limit,
+                unless: || async move { granted(&view.session, &view.acquisition).await },
+            };
+            // A cancellation drops the call first, so that no retry follows the entry's release.
+            (call.send(), pending)
         };
-        let asked = match place {
-            Some(place) => place.leave_once_sent(servers, call.send()).await,
-            None => call.send().await,
+        let mut backlog = BacklogEntry::new(servers);
+        let ((reply, pending), place) = if let Some(place) = place {
+            let sent = session.send_in_order(place, &mut backlog, limit, send);
+            Box::pin(sent).await.map_err(failed)?
+        } else {
+            let (number, permit) = session.begin_call(servers, limit).await.map_err(failed)?;
+            (send(number, permit, *limit), None)
         };
+        let asked = reply.await;
+        drop(place);
         if !matches!(asked, Ok(Err(AskError::Unanswered(_)))) {
             backlog.answered();
         }
@@ -123,6 +130,7 @@ impl PendingAcquisition {
             acquisition,
             released_in: None,
             held: None,
+            was_queued: false,
             blocking_task: None,
         };
         pending.start_hold_timer();
@@ -168,7 +176,8 @@ impl PendingAcquisition {
         }
     }
 
-    fn answered(self, answer: Known) -> AcquireAnswer {
+    fn answered(mut self, answer: Known) -> AcquireAnswer {
+        self.was_queued = answer == Known::Queued;
         let acquisitions = &self.session().acquisitions;
         match acquisitions.answered(self.acquisition.acquired, answer) {
             Known::Granted(token) => AcquireAnswer::Granted(self, token),
@@ -413,8 +422,8 @@ impl PendingAcquisition {
             session: self.session_id(),
             from: self.acquisition.acquired,
         };
-        let TimeLimit { now, deadline, .. } = TimeLimit::new(shared.timeout);
-        let page: Box<InView<Holdings>> = match shared.servers.ask(&request, now, deadline).await {
+        let limit = TimeLimit::new(shared.timeout);
+        let page: Box<InView<Holdings>> = match shared.servers.ask(&request, limit).await {
             Ok(answer) => typed(answer),
             Err(AskError::Refused(..)) => return Err(ReleaseError::Lost(LossReason::SessionLost)),
             Err(error) => {
@@ -490,39 +499,6 @@ impl Drop for PendingAcquisition {
             }
             // For a ticket, the release stays pending until the ticket's session is closed.
             _ => self.session().acquisitions.release(acquired),
-        }
-    }
-}
-
-/// What other tasks can see of a guard. It keeps neither the lock nor the session.
-#[derive(Debug)]
-pub(in crate::clerk) struct GuardView {
-    session: Arc<LeasedSession>,
-    acquisition: Arc<Acquisition>,
-}
-
-impl GuardView {
-    pub(in crate::clerk) fn name(&self) -> &LockName {
-        &self.acquisition.name
-    }
-
-    pub(in crate::clerk) fn state(&self) -> GuardState {
-        if self.acquisition.loss().is_some() || self.acquisition.is_over() {
-            return GuardState::Lost;
-        }
-        self.session.lease.guard_state()
-    }
-
-    /// Waits until the guard is lost, released or dropped. Returns why it is lost.
-    ///
-    /// # Cancel safety
-    ///
-    /// Safe.
-    pub(in crate::clerk) async fn lost(&self) -> Option<LossReason> {
-        tokio::select! {
-            biased;
-            reason = self.acquisition.lost_or_over() => reason,
-            reason = self.session.lease.lost() => Some(reason),
         }
     }
 }

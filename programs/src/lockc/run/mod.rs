@@ -130,9 +130,12 @@ async fn connect_and_run(
     let begun = Instant::now();
     let mut builder = cluster
         .clerk()
-        .timeout(timeout)
         .lease(terms.lease)
         .name(session_name(cluster, &options.command()[0]));
+    // Only a timeout that the user has set may end the wait for a job's record.
+    if options.request.has_timeout {
+        builder = builder.timeout(timeout);
+    }
     if let Some(outer) = options.request.outer() {
         builder = builder.inside(outer);
     }

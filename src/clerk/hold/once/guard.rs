@@ -1,6 +1,10 @@
 //! The guard of a job that is due.
 
 use std::ops::Deref;
+use std::pin::pin;
+
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 
 use super::record::Record;
 use crate::clerk::Clerk;
@@ -52,7 +56,9 @@ impl OnceGuard {
     ///
     /// During an outage it retries until a server answers, even beyond the lease, because servers
     /// that were down still have the lock. It gives up after the time for which the success would
-    /// be remembered, or after a day.
+    /// be remembered, or after a day. If you have set the clerk's
+    /// [`timeout`](crate::clerk::ClerkBuilder::timeout), it gives up once both that timeout and the
+    /// lease have ended.
     ///
     /// # Errors
     ///
@@ -98,6 +104,28 @@ impl OnceGuard {
         // An error of the release is ignored, because the job's own error is more informative.
         let _ = self.release().await;
         Ok(())
+    }
+
+    /// Starts [`finish`](Self::finish) on the background runtime, and blocks until it is done or
+    /// the lease has ended.
+    ///
+    /// The shutdown of the caller's runtime waits for this thread. So a job that outlasts `main`
+    /// gets its record, and an outage still cannot keep the process from exiting.
+    pub(super) fn finish_on_thread(self, has_succeeded: bool) -> JoinHandle<Result<(), OnceError>> {
+        let runtime = self.acquisition.background().clone();
+        let view = self.acquisition.view();
+        let (blocks, unblocked) = oneshot::channel::<()>();
+        let finishing = runtime.spawn(async move {
+            let mut finished = pin!(self.finish(has_succeeded));
+            tokio::select! {
+                biased;
+                result = &mut finished => return result,
+                _ = view.lease_lost() => drop(blocks),
+            }
+            finished.await
+        });
+        let _ = unblocked.blocking_recv();
+        finishing
     }
 }
 

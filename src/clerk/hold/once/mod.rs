@@ -20,8 +20,7 @@ mod recording;
 
 use std::time::{Duration, SystemTime};
 
-use futures::FutureExt as _;
-use tokio::sync::oneshot;
+use futures::TryFutureExt as _;
 use tokio::time::{sleep, timeout};
 
 pub use self::guard::{Once, OnceGuard};
@@ -245,7 +244,8 @@ impl OnceRequest {
     /// # Cancel safety
     ///
     /// Safe: before the grant the request leaves the queue. After it the job runs to its end under
-    /// the lock, and a success is recorded.
+    /// the lock, and a success is recorded. In an outage, the runtime's shutdown waits for that
+    /// until the lease ends.
     pub async fn with_guard_blocking<T: Send + 'static, E: Send + 'static>(
         self,
         job: impl FnOnce(&OnceGuard) -> Result<T, E> + Send + 'static,
@@ -253,19 +253,16 @@ impl OnceRequest {
         let Once::Due(guard) = self.begin().await? else {
             return Ok(Ok(None));
         };
-        blocking(move || {
+        let ended = blocking(move || {
             guard.begin_on_thread()?;
             let output = job(&guard);
-            // The job is finished on the background runtime, because the caller's runtime may be
-            // shutting down. That shutdown waits for this blocking thread.
-            let runtime = guard.acquisition.background().clone();
-            let (tell, told) = oneshot::channel();
-            runtime.spawn(guard.finish(output.is_ok()).map(|it| tell.send(it)));
-            let finished = told.blocking_recv();
-            finished.unwrap_or(Err(OnceError::Lost(LossReason::Closed)))?;
-            Ok(output.map(Some))
-        })
-        .await
+            let finishing = guard.finish_on_thread(output.is_ok());
+            Ok::<_, OnceError>((output, finishing))
+        });
+        let (output, finishing) = ended.await?;
+        let finished = finishing.await;
+        finished.unwrap_or(Err(OnceError::Lost(LossReason::Closed)))?;
+        Ok(output.map(Some))
     }
 
     /// Like [`with_guard`](Self::with_guard), but returns none if the job was done. Prefer
@@ -290,7 +287,12 @@ impl OnceRequest {
     }
 
     async fn decide(self, waits: bool) -> Result<TryAcquired<Once>, OnceError> {
-        let decided = Driven::call(self.candidate()?.decide(waits)).await?;
+        let candidate = self.candidate()?;
+        let request = candidate.request.clone();
+        let decided = candidate
+            .decide(waits)
+            .map_err(move |error| request.true_cause(error));
+        let decided = Driven::call(decided).await?;
         // The caller may not have polled for longer than a lease, so the guard may be lost.
         if let TryAcquired::Acquired(Once::Due(guard)) = &decided
             && let Some(reason) = guard.loss()
@@ -334,7 +336,7 @@ impl Candidate {
         };
         // The job may have succeeded while this candidate waited behind the run of another key.
         if matches!(lock, Err(AcquireError::TimedOut { .. }))
-            && self.is_recorded(TimeLimit::new(LAST_READ)).await == Ok(true)
+            && self.is_recorded(TimeLimit::fixed(LAST_READ)).await == Ok(true)
         {
             return Ok(DONE);
         }
@@ -397,10 +399,14 @@ impl Candidate {
     /// A grant may come just before the time limit ends, and the read after it still needs time.
     fn last_read_limit(&self) -> TimeLimit {
         let limit = self.request.answer_limit();
-        if limit.deadline < limit.now + LAST_READ {
-            return TimeLimit::new(LAST_READ);
+        if limit.deadline >= limit.now + LAST_READ {
+            return limit;
         }
-        limit
+        let last = TimeLimit::new(LAST_READ);
+        let Some(outer) = self.request.limit else {
+            return last;
+        };
+        last.within(TimeLimit::between(outer.now, outer.deadline + LAST_READ))
     }
 
     fn call_limit(&self) -> TimeLimit {

@@ -41,6 +41,9 @@ impl OnceGuard {
                 biased;
                 () = self.clerk.shared.closed() => Err(OnceError::Lost(LossReason::Closed)),
                 record = self.record_with_retries() => record,
+                reason = self.timed_out(), if self.clerk.shared.is_timeout_set => {
+                    Err(OnceError::Lost(reason))
+                }
             }?;
             drop(open_session);
             // Errors are ignored, because the record is already retained, and a failed release is
@@ -69,6 +72,13 @@ impl OnceGuard {
             }
             sleep(RETRY_DELAY_MAX).await;
         }
+    }
+
+    /// Waits until both the clerk's timeout and the lease have ended. A short timeout alone must
+    /// not make a job run again after a mere failover.
+    async fn timed_out(&self) -> LossReason {
+        sleep(self.clerk.shared.timeout).await;
+        self.lock.lost().await
     }
 
     /// How long to retry the recording. A record is of no use after its lifetime.

@@ -1,0 +1,181 @@
+//! Requests with a time limit are served if they can be, and otherwise end on time with the true
+//! cause, in whichever queue they wait. The clock is paused.
+
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::join_all;
+use lockservice::clerk::ClerkBuilder;
+use lockservice::config::{CALLS_IN_FLIGHT, LEASE};
+use lockservice::{AcquireError, Clerk, Error, LossReason, OnceError};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::alone::Alone;
+use crate::link::Link;
+
+const ROUND_TRIP: Duration = Duration::from_millis(40);
+
+/// Starts tasks that cycle locks of their own, so that a call takes `round_trips`.
+async fn batch(clerk: &Clerk, round_trips: usize) -> JoinSet<()> {
+    let cycle = |task: usize| {
+        let request = clerk.request(format!("batch/{task}"));
+        async move { while request.clone().with_lock(async {}).await.is_ok() {} }
+    };
+    let tasks = (0..round_trips * CALLS_IN_FLIGHT).map(cycle).collect();
+    sleep(ROUND_TRIP * 2).await;
+    tasks
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_of_one_free_lock_pass_a_full_send_queue_together() {
+    let server = Alone::start().await;
+    let (_, clerk) = Link::clerk(&server, ROUND_TRIP).await;
+    let _batch = batch(&clerk, 3).await;
+    let read = |number| {
+        let request = clerk.request("x").shared().timeout(ROUND_TRIP * 5);
+        sleep(ROUND_TRIP / 10 * number).then(|()| request.with_lock(async {}))
+    };
+    let readers: JoinSet<_> = (0..50).map(read).collect();
+    let results = readers.join_all().await;
+    assert_eq!(results.iter().filter(|it| it.is_ok()).count(), 50);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_time_limit_that_ends_behind_the_clerks_own_requests_does_not_blame_the_servers() {
+    let server = Alone::start().await;
+    let (link, clerk) = Link::clerk(&server, ROUND_TRIP).await;
+    let _batch = batch(&clerk, 6).await;
+    let cause = async |limit| {
+        let begun = Instant::now();
+        let failed = clerk.request("x").timeout(limit).acquire().await;
+        assert_eq!(begun.elapsed(), limit);
+        failed.expect_err("it is too short").to_string()
+    };
+    // The first limit ends in the queue, and the second one between the request and its reply.
+    for limit in [ROUND_TRIP * 3, ROUND_TRIP * 11 / 2] {
+        let cause = cause(limit).await;
+        assert!(cause.contains("earlier requests"), "{limit:?}: {cause}");
+    }
+    link.cut();
+    let cause = cause(ROUND_TRIP * 3).await;
+    assert!(cause.contains("no server answered"), "{cause}");
+}
+
+/// These requests read before or after they acquire, and the queue fills between their steps.
+#[tokio::test(start_paused = true)]
+async fn a_request_of_several_steps_ends_on_time_if_the_queue_fills_before_a_read() {
+    const SLOW: Duration = Duration::from_millis(1_200);
+    const PROMISED: Duration = Duration::from_secs(3);
+    for steps in 1..=2 {
+        let server = Alone::start().await;
+        let _held = server.clerk().await.acquire("x").await.expect("free");
+        let (_, clerk) = Link::clerk(&server, SLOW).await;
+        let _session = clerk.acquire("other").await.expect("free");
+        let limit = SLOW * (steps + 1) + SLOW / 6;
+        let any = clerk.request_any(["x", "y"]).timeout(limit).acquire();
+        let job = |name| clerk.once(name, "key").timeout(limit);
+        // The next step of each is a read. An acquire that gave up would make the batch give way.
+        let requests = if steps == 1 {
+            [
+                any.map(drop).boxed(),
+                job("long").remember_forever().begin().map(drop).boxed(),
+            ]
+        } else {
+            ["x", "free"].map(|name| job(name).begin().map(drop).boxed())
+        };
+        let begun = Instant::now();
+        let ends = join_all(requests.map(|it| it.map(|()| begun.elapsed())));
+        let fill = sleep(SLOW * steps - SLOW / 2).then(|()| batch(&clerk, 7));
+        let (ends, _batch) = tokio::join!(ends, fill);
+        assert!(ends.iter().all(|it| *it <= limit + PROMISED), "{ends:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_for_all_names_what_has_used_up_its_time() {
+    let server = Alone::start().await;
+    let held = server.clerk().await.acquire("a").await.expect("free");
+    let (link, clerk) = Link::clerk(&server, ROUND_TRIP).await;
+    let limit = ROUND_TRIP * 21 / 2;
+    let all = tokio::spawn(clerk.request_all(["a", "b"]).timeout(limit).acquire());
+    sleep(limit - ROUND_TRIP).await;
+    drop(held);
+    let error = all.await.expect("no panic").expect_err("too late for b");
+    let names_a = matches!(&error, AcquireError::TimedOut { name, .. } if name.as_str() == "a");
+    assert!(names_a, "{error}");
+
+    let many = clerk.request_all((0..20).map(|it| it.to_string()));
+    let many = many.timeout(limit);
+    let error = many.clone().acquire().await.expect_err("too many");
+    assert!(error.to_string().contains("earlier requests"), "{error}");
+    let cut = sleep(ROUND_TRIP * 3).map(|()| link.cut());
+    let error = tokio::join!(many.acquire(), cut).0.expect_err("cut off");
+    assert!(error.to_string().contains("no server answered"), "{error}");
+}
+
+/// Asks for the lock `name` in every way, with a time limit of zero.
+async fn ask_without_waiting(clerk: &Clerk, name: &str) -> Vec<Result<(), Error>> {
+    let one = || clerk.request(name).timeout(Duration::ZERO);
+    let any = clerk.request_any(["held", name]).timeout(Duration::ZERO);
+    let all = clerk.request_all(["a", name]).timeout(Duration::ZERO);
+    let job = clerk.once(name, "key").timeout(Duration::ZERO);
+    vec![
+        one().acquire().await.map(drop).map_err(Into::into),
+        one().campaign().await.map(drop).map_err(Into::into),
+        any.acquire().await.map(drop).map_err(Into::into),
+        all.acquire().await.map(drop).map_err(Into::into),
+        job.begin().await.map(drop).map_err(Into::into),
+        (one().acquire_ticket(LEASE).await.map(drop)).map_err(Into::into),
+    ]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_time_limit_of_zero_makes_a_try() {
+    let server = Alone::start().await;
+    let held = server.clerk().await.acquire("held").await.expect("free");
+    let (link, clerk) = Link::clerk(&server, ROUND_TRIP * 5).await;
+    for result in ask_without_waiting(&clerk, "free").await {
+        result.expect("it is free");
+    }
+    let results = tokio::select! {
+        () = held.contended() => panic!("a try has joined the queue"),
+        results = ask_without_waiting(&clerk, "held") => results,
+    };
+    for result in results {
+        let error = result.expect_err("it is held").to_string();
+        assert_eq!(error, "\"held\" was still held by others after 0s");
+    }
+    link.cut();
+    let begun = Instant::now();
+    let tried = clerk.request("y").timeout(Duration::ZERO).acquire().await;
+    assert!(matches!(tried, Err(AcquireError::Unavailable(_))));
+    assert_eq!(begun.elapsed(), Duration::from_secs(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_timeout_that_was_set_ends_the_wait_for_a_record_and_no_sooner_than_the_lease() {
+    let server = Alone::start().await;
+    let short = Duration::from_secs(1);
+    for (set, ends) in [
+        (Some(short), Some(LEASE)),
+        (Some(LEASE * 3), Some(LEASE * 3)),
+        (None, None),
+    ] {
+        let (link, builder) = Link::builder(&server, ROUND_TRIP);
+        let builder = set.into_iter().fold(builder, ClerkBuilder::timeout);
+        let clerk = builder.connect().await.expect("it answers");
+        let once = clerk.once(format!("{set:?}"), "key").begin().await;
+        let job = once.expect("free").due().expect("not done");
+        link.cut();
+        let begun = Instant::now();
+        let recorded = timeout(LEASE * 10, job.succeed()).await.ok();
+        let lost = Err(OnceError::Lost(LossReason::Expired));
+        assert_eq!(recorded, ends.map(|_| lost), "{set:?}");
+        let elapsed = begun.elapsed();
+        assert!(
+            ends.is_none_or(|it| elapsed.abs_diff(it) < short),
+            "{elapsed:?}"
+        );
+    }
+}
