@@ -1,6 +1,6 @@
 /**
- * The API of every release: 0.4.0. Programs depend on it, so add to this file, and remove nothing.
- * `tsc` checks the types, and the tests check what exists at run time.
+ * The API of every release up to 0.5.0. Programs depend on it, so add to this file, and remove
+ * nothing. `tsc` checks the types, and the tests check what exists at run time.
  */
 
 import assert from "node:assert/strict";
@@ -33,6 +33,7 @@ type LockOptions = Optional<{
   permits: number;
   weight: number;
   value: string;
+  atMostMs: number;
 }>;
 type WaitingLockOptions = LockOptions & Optional<{ ifAvailable: false }>;
 type ObserveOptions = Optional<{ signal: AbortSignal }>;
@@ -52,7 +53,7 @@ interface Holder {
   sessionName: string | undefined;
 }
 
-interface Client {
+interface Client extends AsyncDisposable {
   request: {
     <T>(name: string, callback: Callback<Lock, T>): Promise<T>;
     <T>(name: string, options: WaitingLockOptions, callback: Callback<Lock, T>): Promise<T>;
@@ -63,6 +64,7 @@ interface Client {
     (name: string, options: LockOptions): Promise<Lock | null>;
   };
   observe: (name: string, options?: ObserveOptions) => AsyncGenerator<Holder[], void>;
+  close: () => Promise<void>;
 }
 
 interface Module {
@@ -104,7 +106,7 @@ for (const [way, { Client, LockError }] of Object.entries(MODULES)) {
       observe: () => [200, `{"version": "1", "holders": [${holder}]}`],
     });
     const { signal } = t;
-    const locks = new Client({
+    await using locks = new Client({
       urls: [url],
       leaseMs: 600_000,
       timeoutMs: 60_000,
@@ -117,13 +119,15 @@ for (const [way, { Client, LockError }] of Object.entries(MODULES)) {
     assert.ok(lock.signal instanceof AbortSignal);
     await lock.release();
     assert.equal(await locks.request("a", ({ mode }) => mode), "exclusive");
-    const options = { mode: "shared", ifAvailable: true } as const;
+    const options = { mode: "shared", ifAvailable: true, atMostMs: 600_000 } as const;
     assert.equal(await locks.request("a", options, (it) => it?.mode), "shared");
     const { value: holders } = await locks.observe("a", { signal }).next();
     assert.deepEqual(holders, [{ token: 7n, value: "v", sessionName: "n" }]);
+    await locks.close();
 
     const error = new LockError("lost", "m", { mayHaveHappened: true, cause: 1 });
     assert.ok(error instanceof Error);
+    assert.ok(error instanceof imported.LockError);
     assert.deepEqual(
       [error.name, error.code, error.message, error.mayHaveHappened, error.cause],
       ["LockError", "lost", "m", true, 1],
