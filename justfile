@@ -108,6 +108,18 @@ upgrade +RELEASES="f754903 0497d3d 03f1a81 3858a5b0 ba4d9c61":
         scripts/upgrade "$old/target/debug" "$target/debug"
     done
 
+# Run the tests of the release at COMMIT against this code: all, or some SUITES (needs the git history)
+released-tests COMMIT *SUITES:
+    scripts/check-released-tests {{ COMMIT }} {{ SUITES }}
+
+# Run the stress test's bystanders with the clients of the release at COMMIT, and with these
+compare-release COMMIT *SEEDS:
+    scripts/compare-release {{ COMMIT }} {{ SEEDS }}
+
+# Run tests/shapes with the newest Tokio, and leave Cargo.lock as it is
+newest-tokio *FILTER:
+    scripts/check-newest-tokio {{ FILTER }}
+
 # Build the Debian package
 deb:
     packaging/debian/build
