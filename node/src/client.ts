@@ -165,7 +165,8 @@ export class Client {
     if (known !== undefined) return known;
     const queue: LocalQueue = new LocalQueue(
       this.#timing,
-      (terms) => this.#tasks.start({ type: "acquire", settings: this.#settings, terms }),
+      (terms, waited) =>
+        this.#tasks.start({ type: "acquire", settings: this.#settings, terms, waited }),
       () => this.#queues.get(name) === queue && this.#queues.delete(name),
     );
     this.#queues.set(name, queue);

@@ -36,13 +36,13 @@ const MAX_RENEWALS_PER_SECOND = 400;
 /** How long a request waits for a lock of its own client before a deadlock is suspected. */
 const SELF_WAIT_MS = 5000;
 
+/** Older news that the lock is held does not show that the servers are still there. */
+const FRESH_MS = 250;
+
 const BUSY: Outcome = { type: "busy" };
 
-const TOO_LATE: Failure = {
-  type: "failed",
-  code: "unavailable",
-  message: "the time limit ended before a server granted it, or said that others hold it",
-};
+const TOO_LATE = "the time limit ended before a server granted it, or said that others hold it";
+const SILENT = "no server responded";
 
 interface Caller {
   terms: Terms;
@@ -61,11 +61,13 @@ interface Place {
 
 export class LocalQueue {
   readonly #timing: Timing;
-  readonly #start: (terms: Terms) => Task;
+  readonly #start: (terms: Terms, waited: number) => Task;
   readonly #onEmpty: () => void;
-  readonly #holders = new Set<HeldLock>();
-  /** The latest grant, while it is held and no waiter has warned of it. */
-  #suspect: HeldLock | undefined;
+  /** Each with the number of its grant. */
+  readonly #holders = new Map<HeldLock, number>();
+  #grants = 0;
+  /** The number of the last grant that a warning has covered. */
+  #warnedOf = 0;
   #places: Place[] = [];
   #lostPlaces = 0;
   #sharedPlaces = SHARED_PLACES;
@@ -76,11 +78,13 @@ export class LocalQueue {
   readonly #passedOver = new Map<Caller, NodeJS.Timeout>();
   /** When the lock was last known to be held. */
   #heldAt = -Infinity;
-  /** The tasks of the places, also of cancelled ones, that no server has answered yet. */
+  /** The tasks of the places, also of cancelled ones, that await a response or were probed. */
   readonly #unanswered = new Set<Task>();
+  /** Since when those have had no response. */
+  #silentSince: number | undefined;
   readonly #onAnswer: (() => void)[] = [];
 
-  constructor(timing: Timing, start: (terms: Terms) => Task, onEmpty: () => void) {
+  constructor(timing: Timing, start: (terms: Terms, waited: number) => Task, onEmpty: () => void) {
     this.#timing = timing;
     this.#start = start;
     this.#onEmpty = onEmpty;
@@ -88,14 +92,14 @@ export class LocalQueue {
 
   acquire(terms: Terms, signal: AbortSignal | undefined): Promise<HeldLock | Outcome> {
     return new Promise((resolve) => {
-      const suspicion = terms.waits ? this.#suspectSelfWait() : undefined;
+      let timer = terms.waits ? this.#suspectSelfWait(terms) : undefined;
       const giveUp = () => {
         const outcome = this.#withdraw(caller);
-        settle(hasTimedOut(signal) ? this.#explainTimeout(terms, outcome) : outcome);
+        settle(hasTimedOut(signal) ? this.#explainTimeout(caller, outcome) : outcome);
         this.#advance();
       };
       const settle: Caller["settle"] = (result) => {
-        clearTimeout(suspicion);
+        clearTimeout(timer);
         signal?.removeEventListener("abort", giveUp);
         this.#backlog.delete(caller);
         this.#tries.delete(caller);
@@ -108,6 +112,7 @@ export class LocalQueue {
       this.#backlog.add(caller);
       if (!terms.waits) this.#tries.add(caller);
       this.#advance();
+      if (this.#tries.has(caller)) timer = this.#limitTry(caller);
     });
   }
 
@@ -130,17 +135,43 @@ export class LocalQueue {
       this.#tries.delete(caller);
       this.#addPlace(caller);
     }
-    if (room <= 0 || this.#places.some((place) => place.isQueued)) {
+    if (room <= 0 || (this.#tries.size > 0 && this.#isStillQueued())) {
       for (const caller of this.#tries) caller.settle(BUSY);
     }
     if (this.#backlog.size === 0) this.#lostPlaces = 0;
     if (this.#places.length + this.#holders.size + this.#passedOver.size === 0) this.#onEmpty();
   }
 
+  /** Returns whether a server has just said that a place is queued. Asks if that is longer ago. */
+  #isStillQueued(): boolean {
+    if (now() - this.#heldAt < FRESH_MS) return this.#places.some((place) => place.isQueued);
+    this.#probe();
+    return false;
+  }
+
+  #probe(): void {
+    const task = this.#places.find((place) => place.isQueued)?.task;
+    if (task === undefined || this.#unanswered.has(task)) return;
+    task.send("probe");
+    this.#expectAnswer(task);
+  }
+
+  /** The waiters in front of a try outlast a longer outage than it may. */
+  #limitTry(caller: Caller): NodeJS.Timeout {
+    return setTimeout(() => {
+      const waiter = this.#places.find((place) => place.isQueued);
+      // The event loop may have been blocked.
+      waiter?.task.drain();
+      if (waiter && this.#tries.has(caller)) caller.settle(unavailable(SILENT));
+    }, this.#timing.timeout);
+  }
+
   #addPlace(caller: Caller): void {
-    const place = { task: this.#start(caller.terms), caller, since: now(), isQueued: false };
+    const since = now();
+    const waited = since - Math.max(caller.since, this.#silentSince ?? since);
+    const place = { task: this.#start(caller.terms, waited), caller, since, isQueued: false };
     this.#places.push(place);
-    this.#unanswered.add(place.task);
+    this.#expectAnswer(place.task);
     place.task.listener = (report) => {
       this.#receive(place, report);
     };
@@ -158,7 +189,7 @@ export class LocalQueue {
     }
     const isUncontended = report.type === "held" && !place.isQueued;
     this.#sharedPlaces = isUncontended ? UNCONTENDED_PLACES : SHARED_PLACES;
-    this.#noteAnswer(place.task);
+    this.#noteAnswer(place.task, report.type === "ended" ? report.outcome : undefined);
     this.#advance();
   }
 
@@ -171,22 +202,19 @@ export class LocalQueue {
     }
   }
 
-  #grant({ task, caller }: Place, grant: Grant): void {
+  #grant({ task, caller, isQueued }: Place, grant: Grant): void {
     const lock = new HeldLock(task, caller.terms, grant, () => {
-      if (this.#suspect === lock) this.#suspect = undefined;
-      this.#holders.delete(lock);
+      if (this.#holders.delete(lock) && lock.mode === "exclusive") this.#heldAt = now();
       this.#advance();
     });
-    this.#holders.add(lock);
+    this.#holders.set(lock, ++this.#grants);
     this.#lostPlaces = Math.max(this.#lostPlaces - 1, 0);
-    this.#suspect = lock;
-    if (lock.mode === "exclusive") this.#heldAt = now();
+    if (isQueued) this.#heldAt = now();
     caller.settle(lock);
   }
 
   /** Ends the caller of a place, and those of the backlog for which the outcome is true too. */
   #refuse(place: Place, outcome: Outcome): void {
-    place.caller.settle(outcome);
     if (outcome.type === "busy") {
       for (const caller of this.#tries) {
         if (caller.since > place.since) break;
@@ -199,7 +227,13 @@ export class LocalQueue {
         if (caller.since > latest) break;
         caller.settle(outcome);
       }
+      // The timeout was that of the caller from which this one has inherited the place.
+      if (place.caller.since > Math.max(latest, place.since)) {
+        this.#addPlace(place.caller);
+        return;
+      }
     }
+    place.caller.settle(outcome);
   }
 
   /** Takes a caller's place away, if it has one. */
@@ -258,43 +292,72 @@ export class LocalQueue {
     task.listener = undefined;
     const outcome = await task.end("cancel");
     if (outcome.type === "busy") this.#heldAt = now();
-    this.#noteAnswer(task);
+    this.#noteAnswer(task, outcome);
     return outcome;
   }
 
   /** Decides whether a time limit has ended because the lock is held, or for lack of a server. */
-  async #explainTimeout(terms: Terms, withdrawal: Promise<Outcome>): Promise<Outcome> {
-    // A waiter hears of each renewal, so older news means that the servers have gone silent.
-    const wasHeld = () => now() - this.#heldAt < 2 * this.#timing.renewalInterval;
-    const [holder] = this.#holders;
-    const hadHolder = holder !== undefined && [holder.mode, terms.mode].includes("exclusive");
+  async #explainTimeout({ terms, since }: Caller, withdrawal: Promise<Outcome>): Promise<Outcome> {
+    const freshFrom = Math.max(since, now() - FRESH_MS);
+    const isKeptOut = () => {
+      const [holder] = this.#holders.keys();
+      return holder !== undefined && excludes(holder, terms);
+    };
+    const hadHolder = isKeptOut();
     const deadline = now() + CLEANUP_MS;
     const outcome = await withdrawal;
     if (outcome.type !== "cancelled") return outcome;
-    while (!hadHolder && !wasHeld()) {
+    while (!hadHolder && !isKeptOut() && this.#heldAt < freshFrom) {
+      this.#probe();
       const timeLeft = deadline - now();
-      if (this.#unanswered.size === 0 || timeLeft <= 0) return TOO_LATE;
+      if (this.#unanswered.size === 0 || timeLeft <= 0) {
+        const isSilent = now() - (this.#silentSince ?? Infinity) > CLEANUP_MS / 2;
+        const cause =
+          outcome.cause ?? (isSilent ? "the requests before it have had no response" : undefined);
+        return unavailable(cause === undefined ? TOO_LATE : `${TOO_LATE}: ${cause}`);
+      }
       await within(timeLeft, new Promise<void>((resolve) => this.#onAnswer.push(resolve)));
     }
     return BUSY;
   }
 
-  #noteAnswer(task: Task): void {
+  #expectAnswer(task: Task): void {
+    this.#unanswered.add(task);
+    this.#silentSince ??= now();
+  }
+
+  #noteAnswer(task: Task, outcome: Outcome | undefined): void {
     this.#unanswered.delete(task);
+    const isFromServer =
+      outcome?.type === "failed" ? outcome.code !== "unavailable" : outcome?.type !== "cancelled";
+    if (isFromServer || this.#backlog.size === 0) {
+      this.#silentSince = this.#unanswered.size > 0 ? now() : undefined;
+    }
     for (const resolve of this.#onAnswer.splice(0)) resolve();
   }
 
   /** Warns, once for each grant, if a request waits long for a grant that is older than itself. */
-  #suspectSelfWait(): NodeJS.Timeout | undefined {
-    const own = this.#suspect;
-    if (own === undefined) return undefined;
+  #suspectSelfWait(terms: Terms): NodeJS.Timeout | undefined {
+    if (this.#holders.size === 0) return undefined;
+    const grants = this.#grants;
     return setTimeout(() => {
-      if (this.#suspect !== own) return;
-      this.#suspect = undefined;
+      const [own] =
+        Array.from(this.#holders).find(([, it]) => it > this.#warnedOf && it <= grants) ?? [];
+      // A pool whose other permits change hands is only busy.
+      if (own === undefined || (this.#grants > grants && !excludes(own, terms))) return;
+      this.#warnedOf = grants;
       warn(
         `a request has waited ${SELF_WAIT_MS / 1000} s for "${own.name}", which its client ` +
           "holds. Locks are not reentrant: if the holder awaits this request, it waits for itself.",
       );
     }, SELF_WAIT_MS);
   }
+}
+
+function excludes(holder: HeldLock, terms: Terms): boolean {
+  return holder.mode === "exclusive" || terms.mode === "exclusive";
+}
+
+function unavailable(message: string): Failure {
+  return { type: "failed", code: "unavailable", message };
 }

@@ -24,7 +24,8 @@ export interface Terms {
 
 /** Starts a task. `settings` are the client's `Settings` as JSON, which is cheap to send. */
 export type Order =
-  | { type: "acquire"; settings: string; terms: Terms }
+  /** `waited` is how long the caller has already waited for a response, behind other requests. */
+  | { type: "acquire"; settings: string; terms: Terms; waited: number }
   /** `version` is the one that the observer knows, and is empty at first. */
   | { type: "observe"; settings: string; name: string; version: string };
 
@@ -32,8 +33,9 @@ export type Order =
  * - `release`: frees the lock, and reports whether it was held to the end.
  * - `cancel`: ends the task, and frees whatever it has.
  * - `expire`: the holder was told that its lease has ended, and may still be stopping its work.
+ * - `probe`: makes a waiter report `queued` again, as soon as a server responds.
  */
-export type Command = "release" | "cancel" | "expire";
+export type Command = "release" | "cancel" | "expire" | "probe";
 
 /** `stop` closes all sessions, and ends the worker. */
 export type ToWorker = [task: number, message: Order | Command] | "stop";
@@ -63,7 +65,7 @@ export type Outcome =
   /** Others held the lock: at a try, or when the wait was cancelled. */
   | { type: "busy" }
   /** The request was cancelled, and no server had said that others hold the lock. */
-  | { type: "cancelled" }
+  | { type: "cancelled"; cause?: string }
   | { type: "released" }
   | { type: "observed"; version: string; holders: Holder[] }
   | Failure;

@@ -35,7 +35,7 @@ function worker(t: TestContext, urls: string, timing: Partial<Timing> = {}) {
       atMostMs: Infinity,
     } as const;
     const hold = new Hold(pool, contenders, { ...all, ...terms }, (it) => reports.push(it));
-    void hold.run();
+    void hold.run(0);
     t.after(() => {
       // The cleanup would go on for a lease after the mock has closed.
       servers.timing.lease = 0;
@@ -123,6 +123,58 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     await handler.is("queued");
     isFree = true;
     await handler.is("held");
+    await until(() => server.count("renew"));
+  },
+
+  async "a request ends on time behind requests that may wait longer"(t) {
+    const server = await mock(t, { try: () => undefined });
+    const { servers, start } = worker(t, server.url);
+    for (let name = 0; name < 8; name++) start(`${name}`);
+    servers.timing.timeout = 1;
+    for (const name of ["0", "behind the lane"]) {
+      assert.match(JSON.stringify(await start(name).outcome()), /no server took the request/);
+    }
+  },
+
+  async "a request that was never sent says what it has waited for"(t) {
+    const server = await mock(t, {
+      try: (_, it) => (it.get("name") === "a" ? undefined : GRANTED),
+    });
+    const { start } = worker(t, server.url);
+    const cause = async () => {
+      const request = start("a");
+      request.hold.command("cancel");
+      return JSON.stringify(await request.outcome());
+    };
+    start("a");
+    assert.match(await cause(), /behind other requests.*no server/);
+    await start("b").is("held");
+    assert.match(await cause(), /behind other requests.*are answering/);
+  },
+
+  async "a withdrawal behind others does not blame the servers"(t) {
+    const server = await mock(t, {
+      try: () => QUEUED,
+      wait: () => undefined,
+      close: () => undefined,
+    });
+    const { servers, start } = worker(t, server.url, { lease: 2000 });
+    const waiter = start("a");
+    await waiter.is("queued");
+    servers.releasedAt = Infinity;
+    waiter.hold.command("cancel");
+    assert.deepEqual(await waiter.outcome(), { type: "busy" });
+  },
+
+  async "a probe renews the session of a waiter"(t) {
+    const server = await mock(t, {
+      try: () => QUEUED,
+      wait: () => undefined,
+      renew: () => NO_TOKENS,
+    });
+    const waiter = worker(t, server.url).start("a");
+    await waiter.is("queued");
+    waiter.hold.command("probe");
     await until(() => server.count("renew"));
   },
 };

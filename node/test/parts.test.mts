@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { now } from "../src/clock";
 import { LocalQueue } from "../src/local-queue";
@@ -38,9 +39,9 @@ function fakeTask() {
 }
 
 function queueOf(count: number, termsOf: (index: number) => Partial<Terms>, timeoutMs = 600_000) {
-  const places: (ReturnType<typeof fakeTask> & { terms: Terms })[] = [];
-  const start = (terms: Terms) => {
-    const place = { ...fakeTask(), terms };
+  const places: (ReturnType<typeof fakeTask> & { terms: Terms; waited: number })[] = [];
+  const start = (terms: Terms, waited: number) => {
+    const place = { ...fakeTask(), terms, waited };
     places.push(place);
     return place.task;
   };
@@ -54,7 +55,7 @@ function queueOf(count: number, termsOf: (index: number) => Partial<Terms>, time
     };
     return { result, timeOut };
   });
-  return { places, callers };
+  return { queue, places, callers };
 }
 
 test("a holder is told although the worker says nothing", PATIENCE, async () => {
@@ -93,6 +94,45 @@ test("a timeout in the backlog says that the lock is held only if a server has",
   await new Promise(setImmediate);
   places[0]?.report({ type: "queued" });
   assert.deepEqual(await outcome, { type: "busy" });
+});
+
+test("old news that the lock is held explains no timeout, and answers no try", async () => {
+  const { queue, places, callers } = queueOf(10, () => ({}), 1);
+  const attempt = () => queue.acquire({ ...TERMS, waits: false }, undefined) as Promise<Outcome>;
+  places[0]?.report({ type: "queued" });
+  await sleep(300);
+  assert.equal((await attempt()).type, "failed");
+  assert.equal((await callers[8]?.timeOut())?.type, "failed");
+  assert.deepEqual(places[0]?.sent, ["probe"]);
+  const outcomes = [attempt(), callers[9]?.timeOut()];
+  places[0].report({ type: "queued" });
+  for (const outcome of outcomes) assert.deepEqual(await outcome, { type: "busy" });
+});
+
+test("the time in the backlog counts against the timeout, while no server responds", async () => {
+  const { places } = queueOf(10, () => ({}));
+  await sleep(20);
+  places[0]?.report({
+    type: "ended",
+    outcome: { type: "failed", code: "unavailable", message: "" },
+  });
+  assert.ok(Number(places[8]?.waited) > 10);
+  const start = now();
+  places[1]?.report(GRANT);
+  assert.ok(Number(places[9]?.waited) <= now() - start);
+});
+
+test("a caller inherits a place, but not its timeout", async () => {
+  const { queue, places, callers } = queueOf(8, () => ({}));
+  await sleep(2);
+  const heir = queue.acquire(TERMS, undefined);
+  void callers[7]?.timeOut();
+  places[7]?.report({
+    type: "ended",
+    outcome: { type: "failed", code: "unavailable", message: "" },
+  });
+  places[8]?.report({ type: "ended", outcome: { type: "busy" } });
+  assert.deepEqual(await heir, { type: "busy" });
 });
 
 test("a holder that admits the caller does not explain its timeout", async () => {

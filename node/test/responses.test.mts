@@ -341,6 +341,18 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     assert.equal(own().length, 1);
   },
 
+  async "a reader that waits for itself is warned, also after another reader has left"(t) {
+    const server = await mock(t, {
+      try: (_, it) => (it.has("mode") ? GRANTED : QUEUED),
+      wait: () => undefined,
+    });
+    await using locks = client(server.url);
+    await locks.acquire("read", { mode: "shared" });
+    await locks.request("read", { mode: "shared" }, () => undefined);
+    void locks.acquire("read").catch(() => undefined);
+    await until(() => warnings.some((it) => it.includes('"read", which its client holds')));
+  },
+
   async "an observer yields no unchanged state, and fails without servers"(t) {
     const state = (version: number) => `{"version": "${version}", "holders": []}`;
     const server = await mock(t, {

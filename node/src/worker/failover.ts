@@ -69,11 +69,11 @@ export class Servers {
   readonly reclaimers = new Set<() => void>();
   /** When an acquire was last answered. */
   acquiredAt = -Infinity;
-  /** When a release was last confirmed. */
+  /** When a release or a withdrawal was last confirmed. */
   releasedAt = -Infinity;
   /** Until when the servers are taken for those of 0.4.0. */
   legacyUntil = -Infinity;
-  /** What each server did when a call last failed, for the calls that waited behind it. */
+  /** What each server did when a call last failed or stalled, for the calls that waited behind it. */
   lastCauses = "";
   /** Begins with the server to which a call has last failed over. */
   #all: Server[];
@@ -221,7 +221,8 @@ class Failover {
     const sentAt = now();
     const sends = budget.spend(sentAt);
     this.#hedgeIn(timing.hedgeDelay / (isUrgent || !sends ? URGENT_HEDGES_PER_DELAY : 1));
-    onStall?.(unavailable(this.#describe()).message);
+    this.#servers.lastCauses = this.#describe();
+    onStall?.(unavailable(this.#servers.lastCauses).message);
     if (!sends) return;
     const server = this.#server(++this.#hedges);
     const reuse = this.#openAt(server).length > 0 ? "none" : "any";
@@ -272,6 +273,6 @@ class Failover {
   }
 }
 
-function unavailable(causes: string): LockError {
+export function unavailable(causes: string): LockError {
   return new LockError("unavailable", `no server took the request in time${causes}`);
 }

@@ -6,6 +6,7 @@ import type { Command, Failure, Outcome, Report, Terms } from "../messages";
 import { AT_MOST_MARGIN_MS, CLEANUP_MS } from "../timing";
 import { join } from "./acquire";
 import type { Contender, Contenders } from "./contenders";
+import { unavailable } from "./failover";
 import type { SessionPool } from "./pool";
 import { LimitError } from "./server";
 import type { Entry, Session } from "./session";
@@ -39,6 +40,7 @@ export class Hold implements Entry, Contender {
   #waiter: Waiter | undefined;
   /** Whether a server has told the current session that others hold the lock. */
   #isContended = false;
+  #pendingTimer: NodeJS.Timeout | undefined;
   #isCancelled = false;
   #loss: Failure | undefined;
   /** Ends the state `holding`. */
@@ -75,9 +77,9 @@ export class Hold implements Entry, Contender {
   }
 
   /** Reports each step, and returns when nothing is left to free. */
-  async run(): Promise<void> {
+  async run(waited: number): Promise<void> {
     try {
-      const { session, token } = await this.#acquire();
+      const { session, token } = await this.#acquire(waited);
       if (token === undefined) this.#end({ type: "busy" });
       else if ((await this.#hold(session, token)) === "cancel") await this.#withdraw();
       else await this.#release(session, token);
@@ -96,6 +98,7 @@ export class Hold implements Entry, Contender {
 
   command(command: Command): void {
     if (command === "expire") this.#lose("its lease was not renewed in time");
+    else if (command === "probe") this.#session?.renewNow();
     else if (this.#leave !== undefined) this.#leave(command);
     else this.#cancel();
   }
@@ -119,11 +122,11 @@ export class Hold implements Entry, Contender {
   }
 
   /** Has no token if a try has failed. */
-  async #acquire(): Promise<Joined> {
+  async #acquire(waited: number): Promise<Joined> {
     const { timeout, waiterTimeout } = this.#pool.servers.timing;
     // Behind a waiter, it is one too, and may have waited in the local queue for hours.
     const isWaiter = this.terms.waits && this.#contenders.hasWaiter;
-    for (let deadline = now() + (isWaiter ? waiterTimeout : timeout); ;) {
+    for (let deadline = now() - waited + (isWaiter ? waiterTimeout : timeout); ;) {
       try {
         const { session, token: immediate } = await this.#join(deadline);
         if (immediate === undefined && !this.terms.waits) return { session, token: undefined };
@@ -142,24 +145,52 @@ export class Hold implements Entry, Contender {
     }
   }
 
-  #join(deadline: number): Promise<Joined> {
+  async #join(deadline: number): Promise<Joined> {
     const { signal } = this.#aborter;
     const send = (yieldsToLimit: boolean) =>
       this.#pool.servers.lanes.acquire.run(() => this.#send(deadline, yieldsToLimit), signal);
     const retryAtLimit = (error: unknown) => {
       if (!(error instanceof LimitError) || this.#isCancelled) throw error;
       this.#state = "pending";
+      this.#pool.servers.lastCauses = `; ${error.message}`;
+      this.#limitPending(deadline);
       return this.#contenders.atLimit.run(() => send(false), signal);
     };
     const hasCompany = this.terms.mode !== "exclusive";
-    return this.#contenders.inTurn(this, () => send(hasCompany).catch(retryAtLimit), signal);
+    const joined = this.#contenders.inTurn(
+      this,
+      () => send(hasCompany).catch(retryAtLimit),
+      signal,
+    );
+    this.#limitPending(deadline);
+    try {
+      return await joined;
+    } finally {
+      clearTimeout(this.#pendingTimer);
+    }
   }
 
-  async #send(earliestDeadline: number, yieldsToLimit: boolean): Promise<Joined> {
+  /** Ends the wait behind other requests at the deadline, as theirs may be much later. */
+  #limitPending(deadline: number): void {
+    clearTimeout(this.#pendingTimer);
+    if (this.#state !== "pending") return;
+    const timeLeft = Math.ceil(this.#extend(deadline) - now());
+    if (timeLeft <= 0) this.#aborter.abort(unavailable(this.#pool.servers.lastCauses));
+    else
+      this.#pendingTimer = setTimeout(() => {
+        this.#limitPending(deadline);
+      }, timeLeft);
+  }
+
+  /** The time behind other requests does not count while the servers are answering those. */
+  #extend(deadline: number): number {
+    const { acquiredAt, timing } = this.#pool.servers;
+    return Math.max(deadline, acquiredAt + timing.timeout);
+  }
+
+  async #send(deadline: number, yieldsToLimit: boolean): Promise<Joined> {
     const { servers } = this.#pool;
-    // The time behind other requests does not count while the servers are answering those.
-    const deadline = Math.max(earliestDeadline, servers.acquiredAt + servers.timing.timeout);
-    const limits = { deadline, signal: this.#aborter.signal };
+    const limits = { deadline: this.#extend(deadline), signal: this.#aborter.signal };
     this.#state = "joining";
     const session = await this.#pool.assign(this.#name, this, limits, yieldsToLimit);
     this.#session = session;
@@ -258,12 +289,26 @@ export class Hold implements Entry, Contender {
 
   /** Ends a request that was cancelled, or whose lock was lost. */
   async #withdraw(): Promise<void> {
-    const outcome: Outcome = { type: this.#isContended ? "busy" : "cancelled" };
+    const outcome = this.#explainCancel();
     const freed = this.#free();
     // If a wait cannot be withdrawn, its servers have failed since they said that the lock is held.
-    const isFreed = await within(CLEANUP_MS, freed);
-    this.#end(this.#loss ?? (isFreed ? outcome : SILENT));
+    // But a withdrawal may also be behind others, which the servers are confirming.
+    const isAnswered =
+      (await within(CLEANUP_MS, freed)) ?? now() - this.#pool.servers.releasedAt < CLEANUP_MS / 2;
+    this.#end(this.#loss ?? (isAnswered ? outcome : SILENT));
     await freed;
+  }
+
+  #explainCancel(): Outcome {
+    if (this.#isContended) return { type: "busy" };
+    if (this.#state !== "pending") return { type: "cancelled" };
+    const { acquiredAt, timing } = this.#pool.servers;
+    const isAnswering = now() - acquiredAt < timing.hedgeDelay;
+    const others = isAnswering ? "the servers are answering" : "no server has taken";
+    return {
+      type: "cancelled",
+      cause: `it waited behind other requests of this process, which ${others}`,
+    };
   }
 
   /** Returns whether the servers have confirmed it. */
@@ -271,6 +316,7 @@ export class Hold implements Entry, Contender {
     this.#state = "leaving";
     try {
       await this.#session?.withdraw(this.#name);
+      if (this.#session) this.#pool.servers.releasedAt = now();
       return true;
     } catch {
       return false;

@@ -4,7 +4,7 @@ import tls from "node:tls";
 import { workerData } from "node:worker_threads";
 
 import { adoptClock } from "../clock";
-import type { Command, FromWorker, Order, Report, Terms, ToWorker } from "../messages";
+import type { Command, FromWorker, Order, Report, ToWorker } from "../messages";
 import type { Settings } from "../settings";
 import type { WorkerData } from "../thread";
 import { Contenders } from "./contenders";
@@ -64,19 +64,23 @@ function start(number: number, order: Order): void {
   const client = clientOf(order.settings);
   const task =
     order.type === "acquire"
-      ? startHold(client, order.terms, report)
+      ? startHold(client, order, report)
       : startObserver(client, order, report);
   tasks.set(number, task);
   void task.done.then(() => tasks.delete(number));
 }
 
-function startHold({ service, pool }: Client, terms: Terms, report: (it: Report) => void): Task {
+function startHold(
+  { service, pool }: Client,
+  { terms, waited }: Order & { type: "acquire" },
+  report: (it: Report) => void,
+): Task {
   const { name } = terms.parameters;
   const contenders = service.locks.get(name) ?? new Contenders();
   service.locks.set(name, contenders);
   contenders.requests++;
   const hold = new Hold(pool, contenders, terms, report);
-  const done = hold.run().then(() => {
+  const done = hold.run(waited).then(() => {
     if (--contenders.requests === 0) service.locks.delete(name);
   });
   return { pool, command: hold.command.bind(hold), done };
