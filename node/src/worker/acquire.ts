@@ -49,7 +49,7 @@ async function pollOr(
 ): Promise<bigint | undefined> {
   if (session.servers.areLegacy) return legacy();
   try {
-    return await send(session, { ...parameters, poll: "true" }, limits);
+    return await send(session, { poll: "true", ...parameters }, limits);
   } catch (error) {
     if (!hasCode(error, "invalid") || error.message !== "unknown parameter `poll`") throw error;
     session.servers.legacyUntil = now() + LEGACY_MS;
@@ -69,9 +69,15 @@ function ignoreSilence(error: unknown): undefined {
 }
 
 async function send(session: Session, parameters: Parameters, limits: Limits) {
-  const request = { method: "POST", path: "/v1/locks/acquire", parameters } as const;
+  const request: Call = {
+    method: "POST",
+    path: "/v1/locks/acquire",
+    parameters,
+    expects: ["token", "queued"],
+    ...limits,
+  };
   try {
-    const reply = await session.call({ ...request, ...limits, expects: ["token", "queued"] });
+    const reply = await session.call(request);
     if (reply.isRepeated) session.taint(parameters.name);
     return reply.body.token === undefined ? undefined : BigInt(reply.body.token);
   } catch (error) {

@@ -8,6 +8,7 @@
 
 import type { Terms } from "../messages";
 import { capacityOf, isAlike } from "../terms";
+import type { Signal } from "./aborter";
 import { Semaphore } from "./semaphore";
 
 export interface Contender {
@@ -42,7 +43,7 @@ export class Contenders {
   }
 
   /** Calls `join` in its turn. Rejects with the reason of `signal` if that aborts before. */
-  async inTurn<T>(contender: Contender, join: () => Promise<T>, signal: AbortSignal): Promise<T> {
+  async inTurn<T>(contender: Contender, join: () => Promise<T>, signal: Signal): Promise<T> {
     try {
       if (this.#pending.size === 0 && this.#admits(contender)) this.#joining.add(contender);
       else await this.#wait(contender, signal);
@@ -106,7 +107,7 @@ export class Contenders {
     }
   }
 
-  async #wait(contender: Contender, signal: AbortSignal): Promise<void> {
+  async #wait(contender: Contender, signal: Signal): Promise<void> {
     signal.throwIfAborted();
     await new Promise<void>((resolve) => {
       const resume = () => {

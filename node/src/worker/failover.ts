@@ -8,6 +8,7 @@ import { loadToken, reloading, tlsLoader } from "../credentials";
 import { LockError, messageOf } from "../errors";
 import type { Settings } from "../settings";
 import type { Timing } from "../timing";
+import type { Signal } from "./aborter";
 import { HedgeBudget } from "./hedge-budget";
 import { Semaphore } from "./semaphore";
 import { type Body, LimitError, type Request, type Reuse, Server } from "./server";
@@ -16,7 +17,7 @@ export interface Call extends Request {
   /** When to give up, as a time of `now()`. */
   deadline: number;
   /** Gives up earlier. */
-  signal?: AbortSignal | undefined;
+  signal?: Signal | undefined;
   /** Asks on after a denial, as one server may not have reloaded its access policy yet. */
   retriesDenied?: boolean;
   /** Hedges more often, and may take the reserved connection, as a lease depends on it. */

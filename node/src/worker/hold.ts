@@ -4,6 +4,7 @@ import { now, setAlarm, within } from "../clock";
 import { hasCode, heldTooLong, LockError, messageOf } from "../errors";
 import type { Command, Failure, Outcome, Report, Terms } from "../messages";
 import { AT_MOST_MARGIN_MS, CLEANUP_MS } from "../timing";
+import { Aborter } from "./aborter";
 import { join } from "./acquire";
 import type { Contender, Contenders } from "./contenders";
 import { unavailable } from "./failover";
@@ -34,7 +35,7 @@ export class Hold implements Entry, Contender {
   readonly #name: string;
   readonly #report: (report: Report) => void;
   /** Ends the steps before the wait in the queue. */
-  readonly #aborter = new AbortController();
+  readonly #aborter = new Aborter();
   #state: "pending" | "joining" | "waiting" | "holding" | "leaving" = "pending";
   #session: Session | undefined;
   #waiter: Waiter | undefined;
@@ -146,7 +147,7 @@ export class Hold implements Entry, Contender {
   }
 
   async #join(deadline: number): Promise<Joined> {
-    const { signal } = this.#aborter;
+    const signal = this.#aborter;
     const send = (yieldsToLimit: boolean) =>
       this.#pool.servers.lanes.acquire.run(() => this.#send(deadline, yieldsToLimit), signal);
     const retryAtLimit = (error: unknown) => {
@@ -190,7 +191,7 @@ export class Hold implements Entry, Contender {
 
   async #send(deadline: number, yieldsToLimit: boolean): Promise<Joined> {
     const { servers } = this.#pool;
-    const limits = { deadline: this.#extend(deadline), signal: this.#aborter.signal };
+    const limits = { deadline: this.#extend(deadline), signal: this.#aborter };
     this.#state = "joining";
     const session = await this.#pool.assign(this.#name, this, limits, yieldsToLimit);
     this.#session = session;
@@ -214,7 +215,7 @@ export class Hold implements Entry, Contender {
   /** After a pause or an outage, little may be left of the lease of a grant. */
   async #confirmIfOld(session: Session, token: bigint): Promise<void> {
     const { lanes, timing } = session.servers;
-    const { signal } = this.#aborter;
+    const signal = this.#aborter;
     if (now() > session.renewedAt + timing.lease / 2) {
       const deadline = now() + timing.waiterTimeout;
       await lanes.check.run(() => session.confirm(token, { deadline, signal }), signal);

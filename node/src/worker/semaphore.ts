@@ -1,4 +1,5 @@
 import { now } from "../clock";
+import type { Signal } from "./aborter";
 
 /** How long a semaphore counts as overloaded after a waiter has given up. */
 const OVERLOAD_MS = 1000;
@@ -53,7 +54,7 @@ export class Semaphore {
   }
 
   /** Rejects with the reason of `signal` if that aborts before `operation` has begun. */
-  async run<T>(operation: () => Promise<T>, signal?: AbortSignal): Promise<T> {
+  async run<T>(operation: () => Promise<T>, signal?: Signal): Promise<T> {
     signal?.throwIfAborted();
     if (this.hasPermit) this.#running++;
     else await this.#wait(signal);
@@ -64,7 +65,7 @@ export class Semaphore {
     }
   }
 
-  #wait(signal: AbortSignal | undefined): Promise<void> {
+  #wait(signal: Signal | undefined): Promise<void> {
     return new Promise((resolve, reject) => {
       const giveUp = () => {
         waiter.admit = undefined;
@@ -83,9 +84,11 @@ export class Semaphore {
   }
 
   #handOver(): void {
-    const isLifo = ++this.#handovers % FIFO_SHARE !== 0 && now() < this.#overloadedUntil;
     this.#running--;
-    if (this.#waiters.length > 0 && now() >= this.#throttledUntil) {
+    if (this.#waiters.length === 0) return;
+    const time = now();
+    const isLifo = ++this.#handovers % FIFO_SHARE !== 0 && time < this.#overloadedUntil;
+    if (time >= this.#throttledUntil) {
       this.#permits = Math.min(this.#permits + GROWTH, this.#maxPermits);
     }
     while (this.#waiters.length > 0 && this.hasPermit) {

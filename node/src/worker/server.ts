@@ -2,6 +2,7 @@
 
 import { connect, isIP, type Socket } from "node:net";
 import { connect as connectTls, type SecureContext } from "node:tls";
+import { toUSVString } from "node:util";
 
 import { LockError } from "../errors";
 import type { Parameters } from "../messages";
@@ -104,20 +105,16 @@ export class Server {
   }
 
   #encode({ method, path, session, parameters, wait }: Request): string {
-    const form = new URLSearchParams(parameters);
-    if (wait) form.set("wait", `${wait}ms`);
-    const query = method === "GET" ? `?${form.toString()}` : "";
-    const content = method === "POST" ? form.toString() : "";
+    const form = encodeForm(wait ? { ...parameters, wait: `${wait}ms` } : parameters);
+    const query = method === "GET" ? `?${form}` : "";
     const prefix = this.#base.pathname === "/" ? "" : this.#base.pathname;
     const token = this.#credentials.token();
-    const lines = [`${method} ${prefix}${path}${query} HTTP/1.1`, `host: ${this.#base.host}`];
-    if (session !== undefined) lines.push(`lock-session: ${session}`);
-    if (token !== undefined) lines.push(`authorization: Bearer ${token}`);
-    if (method === "POST") {
-      lines.push("content-type: application/x-www-form-urlencoded");
-      lines.push(`content-length: ${content.length}`);
-    }
-    return `${lines.join("\r\n")}\r\n\r\n${content}`;
+    let head = `${method} ${prefix}${path}${query} HTTP/1.1\r\nhost: ${this.#base.host}\r\n`;
+    if (session !== undefined) head += `lock-session: ${session}\r\n`;
+    if (token !== undefined) head += `authorization: Bearer ${token}\r\n`;
+    if (method !== "POST") return `${head}\r\n`;
+    head += "content-type: application/x-www-form-urlencoded\r\n";
+    return `${head}content-length: ${form.length}\r\n\r\n${form}`;
   }
 
   #connect(): Connection {
@@ -142,6 +139,13 @@ export class Server {
       rejectUnauthorized: true,
     });
   }
+}
+
+/** As `URLSearchParams` does, but faster. */
+function encodeForm(parameters: Parameters = {}): string {
+  return Object.entries(parameters)
+    .map(([key, value]) => `${key}=${encodeURIComponent(toUSVString(value))}`)
+    .join("&");
 }
 
 function interpret({ expects }: Request, { status, content }: Response): Body {

@@ -9,6 +9,7 @@
 
 import { now } from "../clock";
 import type { Terms } from "../messages";
+import { Aborter } from "./aborter";
 import { poll } from "./acquire";
 import type { Session } from "./session";
 
@@ -21,7 +22,7 @@ const UNWATCHED_DELAY = 1 / 10;
 export class Waiter {
   readonly #session: Session;
   readonly #terms: Terms;
-  readonly #aborter = new AbortController();
+  readonly #aborter = new Aborter();
   #mustAsk = false;
   #resume: (() => void) | undefined;
 
@@ -46,7 +47,7 @@ export class Waiter {
 
   async #wait(isNext: () => boolean): Promise<bigint> {
     const { lanes, timing } = this.#session.servers;
-    const { signal } = this.#aborter;
+    const signal = this.#aborter;
     let nextSince: number | undefined;
     // A server of 0.4.0 confirms no place, so the first poll is sent in any case.
     const isUnconfirmed = this.#session.servers.areLegacy;
@@ -117,7 +118,7 @@ export class Waiter {
   }
 
   #ask(wait: number): Promise<bigint | undefined> {
-    const { signal } = this.#aborter;
+    const signal = this.#aborter;
     signal.throwIfAborted();
     const deadline = now() + wait + this.#session.servers.timing.timeout;
     this.#mustAsk = false;
