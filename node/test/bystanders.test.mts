@@ -166,6 +166,14 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     assert.deepEqual(await waiter.outcome(), { type: "busy" });
   },
 
+  async "a holder learns why a renewal is late that began before its grant"(t) {
+    const server = await mock(t, {
+      try: (): Promise<typeof GRANTED> => until(() => server.count("renew") > 2 && GRANTED),
+      renew: () => undefined,
+    });
+    await worker(t, server.url, { renewalInterval: 1, hedgeDelay: 200 }).start("a").is("stalled");
+  },
+
   async "a probe renews the session of a waiter"(t) {
     const server = await mock(t, {
       try: () => QUEUED,

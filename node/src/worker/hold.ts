@@ -43,6 +43,8 @@ export class Hold implements Entry, Contender {
   #isContended = false;
   #pendingTimer: NodeJS.Timeout | undefined;
   #isCancelled = false;
+  /** What the holder was last told of a late renewal. */
+  #stall: string | undefined;
   #loss: Failure | undefined;
   /** Ends the state `holding`. */
   #leave: ((command: "release" | "cancel") => void) | undefined;
@@ -109,12 +111,15 @@ export class Hold implements Entry, Contender {
   }
 
   onRenewed(safeUntil: number): void {
+    this.#stall = undefined;
     if (this.#state === "waiting") this.#report({ type: "queued" });
     if (this.#state === "holding") this.#report({ type: "renewed", safeUntil });
   }
 
   onStall(message: string): void {
-    if (this.#state === "holding") this.#report({ type: "stalled", message });
+    if (this.#state !== "holding" || message === this.#stall) return;
+    this.#stall = message;
+    this.#report({ type: "stalled", message });
   }
 
   onEnd(error: LockError): void {

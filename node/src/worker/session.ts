@@ -236,7 +236,6 @@ export class Session {
   async #renew(start: number): Promise<void> {
     // The response need not have a token that is granted after this moment.
     const before = Array.from(this.#entries.values(), (entry) => ({ entry, token: entry.token }));
-    let lastStall = "";
     const tokens = await this.#tokens({
       deadline: start + this.servers.timing.waiterTimeout,
       signal: this.#ended.signal,
@@ -244,8 +243,7 @@ export class Session {
       onStall: (message) => {
         // The servers may be slow because of this client's other requests.
         this.servers.lanes.acquire.throttle(this.servers.timing.renewalInterval);
-        if (message !== lastStall) for (const { entry } of before) entry.onStall(message);
-        lastStall = message;
+        for (const entry of this.#entries.values()) entry.onStall(message);
       },
     });
     for (const { entry, token } of before) {
