@@ -24,9 +24,6 @@ const PLACES = 8;
 /** The same for callers that can hold the lock together, and so get in together after a writer. */
 const SHARED_PLACES = 64;
 
-/** The same while the lock is granted at once. More would delay the requests for other locks. */
-const UNCONTENDED_PLACES = 256;
-
 /** The queue sheds load when it has lost this many more places than it was granted. */
 const MAX_LOST_PLACES = 2 * PLACES;
 
@@ -70,7 +67,6 @@ export class LocalQueue {
   #warnedOf = 0;
   #places: Place[] = [];
   #lostPlaces = 0;
-  #sharedPlaces = SHARED_PLACES;
   #backlog = new Set<Caller>();
   /** The callers of the backlog that do not wait. */
   readonly #tries = new Set<Caller>();
@@ -129,7 +125,7 @@ export class LocalQueue {
     const maxHolders = (MAX_RENEWALS_PER_SECOND * this.#timing.renewalInterval) / 1000;
     const room = maxHolders - this.#holders.size;
     for (const caller of this.#backlog) {
-      const fitting = Math.min(capacityOf(caller.terms) - this.#holders.size, this.#sharedPlaces);
+      const fitting = Math.min(capacityOf(caller.terms) - this.#holders.size, SHARED_PLACES);
       if (this.#places.length >= Math.min(Math.max(fitting, PLACES), room)) break;
       this.#backlog.delete(caller);
       this.#tries.delete(caller);
@@ -187,8 +183,6 @@ export class LocalQueue {
       if (report.type === "held") this.#grant(place, report);
       else this.#refuse(place, report.outcome);
     }
-    const isUncontended = report.type === "held" && !place.isQueued;
-    this.#sharedPlaces = isUncontended ? UNCONTENDED_PLACES : SHARED_PLACES;
     this.#noteAnswer(place.task, report.type === "ended" ? report.outcome : undefined);
     this.#advance();
   }

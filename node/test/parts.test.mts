@@ -184,6 +184,17 @@ test("an overloaded lane serves the newest first, and now and then the oldest", 
   assert.equal(await served(true), "0 11 10 9 8 7 6 5 2 4 3");
 });
 
+test("followers and other requests take turns, whichever came first", async () => {
+  for (const calls of ["offfoooooo", "ooooooofff"]) {
+    const lane = new Semaphore(1);
+    let order = "";
+    const run = (kind: string) =>
+      lane.run(() => Promise.resolve((order += kind)), undefined, kind === "f");
+    await Promise.all(Array.from(calls, run));
+    assert.equal(order, "ofoofoofoo");
+  }
+});
+
 test("an adaptive lane starts with 8 permits, and grows unless it is throttled", async () => {
   const lane = new Semaphore(32, "adaptive");
   const peak = async (count: number) => {

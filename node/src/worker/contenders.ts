@@ -64,6 +64,12 @@ export class Contenders {
     if (this.#joined.delete(contender)) this.wakeNext();
   }
 
+  /** Whether it is sent together with an earlier request. */
+  isFollower(contender: Contender): boolean {
+    const [first] = this.#joining;
+    return first !== contender;
+  }
+
   /** Whether it is a waiter that could be granted now. */
   isNext(contender: Contender): boolean {
     const earliest = this.#joined.get(contender)?.earliest ?? Infinity;

@@ -154,7 +154,11 @@ export class Hold implements Entry, Contender {
   async #join(deadline: number): Promise<Joined> {
     const signal = this.#aborter;
     const send = (yieldsToLimit: boolean) =>
-      this.#pool.servers.lanes.acquire.run(() => this.#send(deadline, yieldsToLimit), signal);
+      this.#pool.servers.lanes.acquire.run(
+        () => this.#send(deadline, yieldsToLimit),
+        signal,
+        this.#contenders.isFollower(this),
+      );
     const retryAtLimit = (error: unknown) => {
       if (!(error instanceof LimitError) || this.#isCancelled) throw error;
       this.#state = "pending";

@@ -7,6 +7,9 @@ const OVERLOAD_MS = 1000;
 /** Under overload, one of this many permits still goes to the oldest waiter, so none starves. */
 const FIFO_SHARE = 8;
 
+/** While others wait too, followers get one of this many permits. */
+const FOLLOWER_SHARE = 3;
+
 /** The permits of a semaphore that is throttled. */
 const THROTTLED_PERMITS = 4;
 
@@ -26,16 +29,21 @@ interface Waiter {
  *
  * An adaptive one has a slow start, as in TCP. It also serves the newest first while waiters are
  * giving up: the oldest is then about to reach its time limit too, and would waste the permit.
+ *
+ * Followers, such as further readers of one lock, have a line of their own. So a crowd at one lock
+ * and a batch of many locks never wait for the end of each other.
  */
 export class Semaphore {
   readonly #isAdaptive: boolean;
   readonly #waiters: Waiter[] = [];
+  readonly #followers: Waiter[] = [];
   readonly #maxPermits: number;
   #permits: number;
   #running = 0;
   #throttledUntil = -Infinity;
   #overloadedUntil = -Infinity;
   #handovers = 0;
+  #admissions = 0;
 
   constructor(permits: number, kind: "fixed" | "adaptive" = "fixed") {
     this.#isAdaptive = kind === "adaptive";
@@ -54,10 +62,10 @@ export class Semaphore {
   }
 
   /** Rejects with the reason of `signal` if that aborts before `operation` has begun. */
-  async run<T>(operation: () => Promise<T>, signal?: Signal): Promise<T> {
+  async run<T>(operation: () => Promise<T>, signal?: Signal, isFollower = false): Promise<T> {
     signal?.throwIfAborted();
     if (this.hasPermit) this.#running++;
-    else await this.#wait(signal);
+    else await this.#wait(isFollower ? this.#followers : this.#waiters, signal);
     try {
       return await operation();
     } finally {
@@ -65,7 +73,7 @@ export class Semaphore {
     }
   }
 
-  #wait(signal: Signal | undefined): Promise<void> {
+  #wait(line: Waiter[], signal: Signal | undefined): Promise<void> {
     return new Promise((resolve, reject) => {
       const giveUp = () => {
         waiter.admit = undefined;
@@ -79,22 +87,28 @@ export class Semaphore {
         },
       };
       signal?.addEventListener("abort", giveUp);
-      this.#waiters.push(waiter);
+      line.push(waiter);
     });
+  }
+
+  get #nextLine(): Waiter[] {
+    const isDue = this.#admissions % FOLLOWER_SHARE === 0 || this.#waiters.length === 0;
+    return isDue && this.#followers.length > 0 ? this.#followers : this.#waiters;
   }
 
   #handOver(): void {
     this.#running--;
-    if (this.#waiters.length === 0) return;
+    if (this.#nextLine.length === 0) return;
     const time = now();
     const isLifo = ++this.#handovers % FIFO_SHARE !== 0 && time < this.#overloadedUntil;
     if (time >= this.#throttledUntil) {
       this.#permits = Math.min(this.#permits + GROWTH, this.#maxPermits);
     }
-    while (this.#waiters.length > 0 && this.hasPermit) {
-      const waiter = isLifo ? this.#waiters.pop() : this.#waiters.shift();
+    while (this.#nextLine.length > 0 && this.hasPermit) {
+      const waiter = isLifo ? this.#nextLine.pop() : this.#nextLine.shift();
       if (waiter?.admit === undefined) continue;
       this.#running++;
+      this.#admissions++;
       waiter.admit();
     }
   }
