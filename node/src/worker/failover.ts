@@ -74,7 +74,7 @@ export class Servers {
   releasedAt = -Infinity;
   /** Until when the servers are taken for those of 0.4.0. */
   legacyUntil = -Infinity;
-  /** What each server did when a call last failed or stalled, for the calls that waited behind it. */
+  /** What each server did when a call last failed or stalled, for the calls behind it. */
   lastCauses = "";
   /** Begins with the server to which a call has last failed over. */
   #all: Server[];

@@ -78,7 +78,7 @@ export class Semaphore {
       const giveUp = () => {
         waiter.admit = undefined;
         if (this.#isAdaptive) this.#overloadedUntil = now() + OVERLOAD_MS;
-        reject(signal?.reason as Error);
+        if (signal?.reason) reject(signal.reason);
       };
       const waiter: Waiter = {
         admit() {
