@@ -68,3 +68,31 @@ async fn standbys_take_over_after_an_outage_that_outlasts_their_lease_and_timeou
     let runs = fs::read_to_string(group.path().join("runs"));
     assert_eq!(runs.expect("it has run"), "ran\n");
 }
+
+#[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+async fn only_a_timeout_that_was_set_ends_the_wait_for_a_record() {
+    on_both_engines(async |group| {
+        let start = |name: &str| {
+            let run = "unset LOCK_TIMEOUT; exec lockc run -q --lease 5s --once key";
+            group.start_script(&format!("{run} {name} -- sh -c 'echo begun; cat'"))
+        };
+        let mut patient = start("a");
+        // This timeout outlasts the default one, which must not end the other job's wait.
+        let mut limited = start("--timeout 13s b");
+        assert_eq!(patient.line().await, "begun");
+        assert_eq!(limited.line().await, "begun");
+        (0..group.size()).for_each(|it| group.signal(it, Signal::STOP));
+        patient.close_stdin();
+        Ended::of(limited)
+            .await
+            .expect(75, "before the success was recorded");
+        patient.send(Signal::TERM);
+        let ended = Ended::of(patient).await;
+        assert!(
+            ended.err.contains("its record was not confirmed"),
+            "{ended:?}"
+        );
+    })
+    .await;
+}
