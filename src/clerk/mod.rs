@@ -122,12 +122,11 @@ impl Clerk {
         !self.shared.exit.releases.is_empty()
     }
 
-    /// The reason why a time limit has ended `after` so long, if that is the clerk's own queue: the
-    /// servers have answered queued calls for most of that time.
+    /// The reason why a time limit has ended `after` so long, if that is the clerk's own queue.
     #[doc(hidden)]
     #[must_use]
     pub fn backlog(&self, after: Duration) -> Option<Unavailable> {
-        let is_backlogged = self.shared.servers.was_backlogged_within(after / 2);
+        let is_backlogged = self.shared.servers.was_backlogged_for(after);
         is_backlogged.then_some(Unavailable::Backlogged { after })
     }
 

@@ -42,6 +42,24 @@ async fn readers_of_one_free_lock_pass_a_full_send_queue_together() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_crowd_for_one_lock_does_not_hold_up_a_request_for_another() {
+    let server = Alone::start().await;
+    let (_, clerk) = Link::clerk(&server, ROUND_TRIP).await;
+    let _held = clerk.acquire("hot").await.expect("free");
+    let crowd = (0..5 * CALLS_IN_FLIGHT).map(|_| clerk.request("hot").try_acquire());
+    let crowd: JoinSet<_> = crowd.collect();
+    let begun = Instant::now();
+    sleep(ROUND_TRIP / 2).await;
+    let other = clerk.request("other").timeout(ROUND_TRIP * 2);
+    let _other = other.acquire().await.expect("it is free");
+    assert!(crowd.join_all().await.iter().all(Result::is_ok));
+    assert!(
+        begun.elapsed() < ROUND_TRIP * 7,
+        "the crowd uses all permits"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_time_limit_that_ends_behind_the_clerks_own_requests_does_not_blame_the_servers() {
     let server = Alone::start().await;
     let (link, clerk) = Link::clerk(&server, ROUND_TRIP).await;
@@ -58,6 +76,12 @@ async fn a_time_limit_that_ends_behind_the_clerks_own_requests_does_not_blame_th
         assert!(cause.contains("earlier requests"), "{limit:?}: {cause}");
     }
     link.cut();
+    let during_a_pause = cause(ROUND_TRIP * 3).await;
+    assert!(
+        during_a_pause.contains("earlier requests"),
+        "{during_a_pause}"
+    );
+    sleep(Duration::from_secs(1)).await;
     let cause = cause(ROUND_TRIP * 3).await;
     assert!(cause.contains("no server answered"), "{cause}");
 }

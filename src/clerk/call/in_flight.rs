@@ -14,6 +14,10 @@ use super::single_flight::locked;
 use super::{AskError, TimeLimit};
 use crate::config::{CALLS_IN_FLIGHT, RELEASES_IN_FLIGHT};
 
+/// A shorter silence of the servers is not reported as an outage while calls are queued. 1 s: a
+/// runtime with thousands of busy tasks can be that late to read a reply.
+const SHORTEST_OUTAGE: Duration = Duration::from_secs(1);
+
 /// A permit for one call in flight. Dropping it admits the next call.
 #[derive(Debug)]
 pub(in crate::clerk) struct CallPermit(Arc<ServerList>);
@@ -71,9 +75,10 @@ impl ServerList {
         limit.resume(*locked(&self.progress));
     }
 
-    /// Whether calls may have been queued in the last `time`, while the servers answered others.
-    pub(in crate::clerk) fn was_backlogged_within(&self, time: Duration) -> bool {
-        locked(&self.progress).is_some_and(|at| at.elapsed() < time)
+    /// Whether the servers have answered queued calls for most of the last `time`.
+    pub(in crate::clerk) fn was_backlogged_for(&self, time: Duration) -> bool {
+        let silence = SHORTEST_OUTAGE.max(time / 2);
+        locked(&self.progress).is_some_and(|at| at.elapsed() < silence)
     }
 
     /// Waits for an `event` that depends on earlier calls. Each reply to those restarts the

@@ -144,6 +144,16 @@ impl Place {
         self.first.is_cancelled()
     }
 
+    /// Waits until all earlier requests have left the line.
+    pub(super) async fn first(&self) {
+        self.first.cancelled().await;
+    }
+
+    pub(super) fn line_length(&self) -> usize {
+        let state = locked(&self.lines.0);
+        state.lines.get(&self.line).map_or(0, |it| it.members.len())
+    }
+
     pub(super) fn is_last(&self) -> bool {
         let state = locked(&self.lines.0);
         let line = state.lines.get(&self.line);
@@ -171,7 +181,7 @@ impl Place {
         let result = tokio::select! {
             biased;
             result = &mut finished => result,
-            () = self.first.cancelled() => {
+            () = self.first() => {
                 self.lines.advance(&self.line);
                 finished.await
             }

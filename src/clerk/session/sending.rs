@@ -10,14 +10,18 @@
 //! 2. It is sent. The next request does not wait for the answer, so they share a round trip. The
 //!    price is that retries, as in a failover, have no order.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use super::LeasedSession;
 use super::order::{Lines, Place};
 use crate::clerk::call::{AskError, BacklogEntry, CallPermit, NumberedCall, TimeLimit};
+use crate::config::CALLS_IN_FLIGHT;
 use crate::service::LockMode;
 use crate::types::LockName;
+
+/// How many requests for one lock queue for permits together. Half of the permits: a crowd for one
+/// lock then delays the requests for other locks by at most half a round trip.
+const MAX_QUEUED_PER_LOCK: usize = CALLS_IN_FLIGHT / 2;
 
 /// The requests of a clerk that are not sent yet.
 #[derive(Debug, Default)]
@@ -87,14 +91,24 @@ impl LeasedSession {
             let line = name.clone();
             let turn = to_queue.in_turn(move || {
                 let to_send = shared.order.to_send.join(&line, mode);
-                Ok::<_, Infallible>((shared.servers.queue_for_permit(), to_send))
+                if to_send.line_length() > MAX_QUEUED_PER_LOCK {
+                    return Err(to_send);
+                }
+                Ok((shared.servers.queue_for_permit(), to_send))
             });
-            let Ok((permit, to_send)) = servers.wait_queued(turn, limit).await?;
+            let (permit, to_send) = match servers.wait_queued(turn, limit).await? {
+                Ok(queued) => queued,
+                Err(to_send) => {
+                    servers.wait_queued(to_send.first(), limit).await?;
+                    (servers.queue_for_permit(), to_send)
+                }
+            };
+            drop(to_queue);
             let permit = servers.wait_queued(permit, limit).await?;
             if !backlog.defers() {
                 return Ok((permit, to_send));
             }
-            // A request goes to the back only if no request that conflicts with it would overtake it.
+            // A request goes to the back only if no conflicting request would overtake it.
             to_queue = self.shared.order.join(&name, mode);
             let is_last = to_queue.is_first() && to_send.is_last();
             let is_among_readers = to_queue.is_among_readers() && to_send.is_among_readers();
