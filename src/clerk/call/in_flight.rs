@@ -44,8 +44,13 @@ impl ServerList {
     /// clock.
     pub(super) fn note_answer(&self) {
         if self.permits.available_permits() <= CALLS_IN_FLIGHT - RELEASES_IN_FLIGHT {
-            *locked(&self.progress) = Some(Instant::now());
+            self.note_progress();
         }
+    }
+
+    /// Records the time of a reply that other calls have waited behind.
+    pub(in crate::clerk) fn note_progress(&self) {
+        *locked(&self.progress) = Some(Instant::now());
     }
 
     /// Waits for a permit, first come, first served.

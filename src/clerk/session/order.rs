@@ -1,7 +1,7 @@
 //! Lines in which the requests for one lock take a step in the order of the program.
 //!
 //! A runtime wakes waiting requests in any order. So a request that is ready before its turn leaves
-//! its step in the line, and the first request runs all the steps that are ready behind its own
+//! its step in the line, and the first request runs the steps that are ready behind its own
 //! (flat combining). If each request woke the next instead, a line would advance by only one
 //! request for each pass of a busy runtime over its tasks.
 
@@ -19,6 +19,10 @@ use crate::clerk::call::driven::expect_runtime;
 use crate::clerk::call::single_flight::locked;
 use crate::service::LockMode;
 use crate::types::LockName;
+
+/// How many steps one request runs before it wakes the next. 8: a line then advances by hundreds a
+/// second on a busy runtime, and a crowd for one lock does not fill that runtime's queue of tasks.
+const STEPS_IN_ONE_POLL: usize = 8;
 
 /// Each runtime has its own lines, so one that is blocked holds up no other.
 type LineId = (runtime::Id, LockName);
@@ -93,9 +97,13 @@ impl Lines {
 
     /// Runs the steps at the front of a line, up to the first request that is not ready.
     fn advance(&self, line: &LineId) {
-        while let Some((number, step)) = self.take_first_step(line)
-            && step()
-        {
+        for _ in 0..STEPS_IN_ONE_POLL {
+            let Some((number, step)) = self.take_first_step(line) else {
+                return;
+            };
+            if !step() {
+                return;
+            }
             self.remove(line, number);
         }
     }
@@ -215,22 +223,28 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn one_poll_of_the_first_request_runs_the_ready_steps_in_order_up_to_one_that_fails() {
+    /// Polls each of 20 requests once, from the last to the first. Returns the steps that have run.
+    async fn steps_if_one_fails(failing: usize) -> Vec<usize> {
         let lines = Arc::new(Lines::default());
         let name = LockName::new("x").expect("a name");
-        let places = [0, 1, 2, 3].map(|_| lines.join(&name, LockMode::Shared));
+        let places = [(); 20].map(|()| lines.join(&name, LockMode::Shared));
         let (note, notes) = std::sync::mpsc::sync_channel(places.len());
-        let mut turns = [3, 2, 1, 0].map(|number| {
+        let mut turns = Vec::new();
+        for (number, place) in places.iter().enumerate().rev() {
             let note = note.clone();
-            Box::pin(places[number].in_turn(move || {
+            let mut turn = Box::pin(place.in_turn(move || {
                 note.send(number).expect("there is room");
-                if number == 2 { Err(()) } else { Ok(()) }
-            }))
-        });
-        for turn in &mut turns {
-            let _ = poll!(turn);
+                if number == failing { Err(()) } else { Ok(()) }
+            }));
+            let _ = poll!(&mut turn);
+            turns.push(turn);
         }
-        assert_eq!(Vec::from_iter(notes.try_iter()), [0, 1, 2]);
+        notes.try_iter().collect()
+    }
+
+    #[tokio::test]
+    async fn one_poll_runs_some_ready_steps_in_order_and_none_behind_one_that_fails() {
+        assert_eq!(steps_if_one_fails(2).await, [0, 1, 2]);
+        assert_eq!(steps_if_one_fails(19).await, Vec::from_iter(0..8));
     }
 }

@@ -87,6 +87,7 @@ impl PendingAcquisition {
             (call.send(), pending)
         };
         let mut backlog = BacklogEntry::new(servers);
+        let was_in_line = place.is_some();
         let ((reply, pending), place) = if let Some(place) = place {
             let sent = session.send_in_order(place, &mut backlog, limit, send);
             Box::pin(sent).await.map_err(failed)?
@@ -98,6 +99,9 @@ impl PendingAcquisition {
         drop(place);
         if !matches!(asked, Ok(Err(AskError::Unanswered(_)))) {
             backlog.answered();
+        }
+        if was_in_line && matches!(asked, Ok(Ok(_))) && session.shared.order.has_unsent(name) {
+            servers.note_progress();
         }
         if let Some(reason) = session.lease.loss() {
             session.lease.end(reason);
