@@ -8,13 +8,14 @@ import { Client, type Lock, LockError, type LockOptions } from "lockservice";
 
 interface Request {
   id: number;
-  way: "guard" | "closure";
-  names: [string];
+  way: "guard" | "closure" | "batch";
+  names: [string, ...string[]];
   shared: boolean;
   wait_ms: number | null;
   cancel_ms: number | null;
   at_most_ms: number | null;
   work_ms: number;
+  running: string | null;
   conduct: "succeed" | "panic" | "hang";
 }
 
@@ -60,12 +61,17 @@ async function work(request: Request, lock: Lock | null, cancel: AbortSignal): P
 }
 
 function optionsOf(request: Request, cancel: AbortSignal): LockOptions {
+  const limit = request.wait_ms === 0 ? (request.cancel_ms ?? TRY_MS) : request.wait_ms;
   return {
     mode: request.shared ? "shared" : "exclusive",
     ifAvailable: request.wait_ms === 0,
-    signal: request.wait_ms === null ? cancel : AbortSignal.timeout(request.wait_ms || TRY_MS),
+    signal: limit === null ? cancel : AbortSignal.timeout(limit),
     ...(request.at_most_ms === null ? {} : { atMostMs: request.at_most_ms }),
   };
+}
+
+async function cycle(name: string, running: string | null): Promise<void> {
+  while (running !== null && existsSync(running)) await client.request(name, () => undefined);
 }
 
 async function hold(request: Request): Promise<string> {
@@ -78,6 +84,10 @@ async function hold(request: Request): Promise<string> {
   const [name] = request.names;
   const options = optionsOf(request, cancel.signal);
   report(request, "asked");
+  if (request.way === "batch") {
+    await Promise.all(request.names.map((it) => cycle(it, request.running)));
+    return "done";
+  }
   if (request.way === "closure") {
     return client.request(name, options, (lock) => work(request, lock, cancel.signal));
   }
@@ -103,6 +113,8 @@ async function attempt(request: Request): Promise<void> {
 }
 
 for await (const line of createInterface(process.stdin)) {
+  // A wait keeps a process alive, so a program that ends calls `process.exit` too.
+  if (line === "") break;
   for (const request of JSON.parse(line) as Request[]) void attempt(request);
 }
 process.exit();

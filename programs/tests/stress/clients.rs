@@ -16,12 +16,13 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
+use tokio::time::timeout;
 
 use crate::driver;
 use crate::history::{Attempt, Client, Grant, History};
 use crate::protocol::{Event, Outcome, Report, Request, Time, now};
 use crate::settings::{Settings, root};
-use crate::wait::Verdict;
+use crate::wait::{Verdict, ensure, until};
 use crate::ways::Language;
 
 /// More lines than a client has callers, each of which waits for its last line.
@@ -136,6 +137,12 @@ impl Driver {
         })
     }
 
+    /// Returns the ids that the next `count` requests get.
+    pub(crate) fn next_ids(&self, count: usize) -> Vec<usize> {
+        let first = self.recorder.history.borrow().attempts.len();
+        (first..first + count).collect()
+    }
+
     /// Has the driver start these requests at once. They run on if the receivers are dropped.
     pub(crate) fn submit(&self, mut requests: Vec<Request>) -> Vec<oneshot::Receiver<Outcome>> {
         let attempts = &mut self.recorder.history.borrow_mut().attempts;
@@ -154,13 +161,16 @@ impl Driver {
                 .insert(request.id, caller);
             outcomes.push(outcome);
         }
-        let line = serde_json::to_string(&requests).expect("requests are plain data") + "\n";
+        self.send(serde_json::to_string(&requests).expect("requests are plain data"));
+        outcomes
+    }
+
+    fn send(&self, line: String) {
         self.process
             .borrow()
             .stdin
-            .try_send(line)
+            .try_send(line + "\n")
             .expect("the backlog has room");
-        outcomes
     }
 
     pub(crate) async fn call(&self, request: Request) -> Outcome {
@@ -176,6 +186,27 @@ impl Driver {
         let next = Group::spawn(self.client, &mut self.command.borrow_mut(), &self.recorder)?;
         drop(self.process.replace(next));
         self.recorder.finish_all(self.client, &Outcome::Killed);
+        Ok(())
+    }
+
+    /// Has the program end by itself, and kills it if that takes longer than `limit`.
+    pub(crate) async fn end(&self, limit: Duration) -> Verdict {
+        self.ensure_running()?;
+        // What a request reports while its runtime shuts down reaches no caller.
+        self.recorder.finish_all(self.client, &Outcome::Killed);
+        self.send(String::new());
+        let exit = until("an exit", async || Ok(self.ensure_running().is_err()));
+        if timeout(limit, exit).await.is_err() {
+            self.signal(Signal::KILL);
+            return Ok(());
+        }
+        let status = self.process.borrow_mut().leader.try_wait()?;
+        let has_succeeded = status.is_some_and(|it| it.success());
+        ensure!(
+            has_succeeded,
+            "{} has crashed at its exit: {status:?}",
+            self.client
+        );
         Ok(())
     }
 
@@ -230,6 +261,8 @@ impl Drop for Group {
 /// Returns the command that starts a driver, but for the variables that name the servers.
 pub(crate) fn command(client: Client, settings: &Settings, dir: &Path) -> Verdict<Command> {
     let mut command = Command::new(match client.language {
+        // The rival is a control, so it always has today's library.
+        Language::Rust if client.index > 0 => settings.rust_driver.clone(),
         Language::Rust | Language::Lockc => current_exe()?,
         Language::Python => settings.python.clone(),
         Language::Node => "node".into(),
@@ -237,9 +270,7 @@ pub(crate) fn command(client: Client, settings: &Settings, dir: &Path) -> Verdic
     match client.language {
         Language::Rust if client.index.is_multiple_of(2) => command.env(driver::ROLE, "rust"),
         Language::Rust => command.env(driver::ROLE, "rust-with-workers"),
-        Language::Lockc => command
-            .env(driver::ROLE, "lockc")
-            .arg(settings.programs.join("lockc")),
+        Language::Lockc => command.env(driver::ROLE, "lockc").arg(&settings.lockc),
         Language::Python => command
             .arg("-B")
             .arg(root().join("python/tests/stress/stress_driver.py")),

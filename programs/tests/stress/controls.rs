@@ -11,7 +11,7 @@ use crate::load::WATCHED;
 use crate::stage::Stage;
 use crate::wait::Verdict;
 
-const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 const LISTING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The prefix of the controls' own locks.
@@ -51,7 +51,11 @@ async fn probe(
 
 async fn watch(stage: &Stage) -> Verdict {
     loop {
-        stage.drivers.iter().try_for_each(Driver::ensure_running)?;
+        stage
+            .drivers
+            .iter()
+            .chain(&stage.quiet)
+            .try_for_each(Driver::ensure_running)?;
         let asked = stage.now();
         for grant in grants(stage).await {
             stage
@@ -91,8 +95,8 @@ pub(crate) async fn leftovers(stage: &Stage) -> Vec<String> {
         .drivers
         .iter()
         .map(|it| it.client.language.idle_sessions());
-    // The test's own clerk has a session too.
-    let allowed = idle.sum::<u64>() + 1;
+    // The test's own clerk has a session too, and so may each quiet client.
+    let allowed = idle.sum::<u64>() + 1 + stage.quiet.len() as u64;
     let reports = stage.clerk.status().await.into_iter();
     let sessions = reports.filter_map(|it| Some(it.status.ok()?.clients)).max();
     if sessions.is_none_or(|it| it > allowed) {

@@ -137,7 +137,7 @@ fn record_effects(stage: &Stage, from: Time, fault: ServerFault) {
     if fault == ServerFault::Hang && stage.nginx.is_some() {
         // A clerk that reaches only a load balancer loses 2 s each time it is routed to the hung
         // server, and nothing bounds how often that happens.
-        let confined = stage.subjects().iter().filter(|it| !it.proxies.is_empty());
+        let confined = stage.proxied_subjects();
         for driver in confined.filter(|it| it.client.language != Language::Node) {
             stage.record(from, Effect::Disconnected(driver.client));
         }

@@ -16,11 +16,18 @@ pub(crate) struct History {
     pub(crate) disturbances: Vec<Disturbance>,
     pub(crate) controls: Controls,
     pub(crate) comparisons: Vec<Comparison>,
+    pub(crate) bystanders: Vec<Bystander>,
     /// When a listing that was requested then last showed each grant.
     pub(crate) listed: BTreeMap<Grant, Time>,
     /// What the servers still had long after the last request.
     pub(crate) leftovers: Vec<String>,
     pub(crate) end: Time,
+}
+
+impl History {
+    pub(crate) fn select(&self, ids: &[usize]) -> impl Iterator<Item = &Attempt> {
+        ids.iter().map(|id| &self.attempts[*id])
+    }
 }
 
 /// A driver process, and those that replace it after a kill.
@@ -41,6 +48,8 @@ pub(crate) struct Grant {
 pub(crate) struct Attempt {
     pub(crate) client: Client,
     pub(crate) request: Request,
+    /// When the test sent the request to the driver.
+    pub(crate) submitted: Time,
     pub(crate) asked: Time,
     pub(crate) grants: Vec<Grant>,
     pub(crate) began: Option<Time>,
@@ -58,6 +67,7 @@ impl Attempt {
         Self {
             client,
             request,
+            submitted: asked,
             asked,
             grants: Vec::new(),
             began: None,
@@ -132,7 +142,55 @@ pub(crate) struct Round {
     pub(crate) baseline: usize,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// An ordinary program in one client.
+#[derive(Debug, Clone)]
+pub(crate) struct Bystander {
+    pub(crate) client: Client,
+    pub(crate) program: Program,
+    /// For the reader only: the rules are the same under all conditions.
+    conditions: String,
+    pub(crate) samples: Vec<Sample>,
+}
+
+impl Bystander {
+    pub(crate) fn new(client: Client, program: Program, conditions: &str) -> Self {
+        Self {
+            client,
+            program,
+            conditions: conditions.to_owned(),
+            samples: Vec::new(),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Program {
+    /// Many callers ask for one free shared lock at once.
+    Readers,
+    /// Callers arrive steadily, and each takes a free lock of its own.
+    Handlers,
+    /// Callers arrive steadily, and take one free shared lock.
+    SharedHandlers,
+    /// The locks come free within the time limit.
+    Waiters,
+    /// Tries for held locks and for free ones.
+    Tries,
+    /// The program ends, with requests pending.
+    Exit,
+}
+
+/// One execution of a bystander's program. It names requests by their ids.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Sample {
+    pub(crate) span: Span,
+    pub(crate) requests: Vec<usize>,
+    /// The same requests of the same client at the same time, each for a free lock of its own.
+    pub(crate) controls: Vec<usize>,
+    /// The rival's requests that hold some of the locks.
+    pub(crate) holders: Vec<usize>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Span {
     pub(crate) from: Time,
     pub(crate) to: Time,
@@ -179,6 +237,12 @@ impl Display for Span {
 impl Display for Client {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.language.name(), self.index)
+    }
+}
+
+impl Display for Bystander {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {:?} {}", self.client, self.program, self.conditions)
     }
 }
 

@@ -19,7 +19,7 @@ use crate::ways::{Language, Way};
 pub(crate) const WATCHED: &str = "watched/";
 
 /// Work of this length lasts until the end of the run.
-const WHOLE_RUN_MS: u64 = 600_000;
+pub(crate) const WHOLE_RUN_MS: u64 = 600_000;
 
 /// How many locks each client holds for the whole run.
 const LEADERS: usize = 2;
@@ -83,6 +83,7 @@ fn draw(stage: &Stage, driver: &Driver, rng: &mut Rng) -> Request {
         cancel_ms: (one_in(4, rng) && way.can_cancel()).then_some(rng.u64(..2 * work_ms + 30)),
         at_most_ms: is_limited.then_some(rng.u64(1..2 * work_ms + 30)),
         work_ms,
+        running: None,
         conduct: if one_in(6, rng) {
             Conduct::Panic
         } else {
@@ -206,10 +207,32 @@ pub(crate) async fn hang(stage: &Stage, driver: &Driver, mut rng: Rng) {
     join(hung, compete).await;
 }
 
-/// Waits for the requests as long as they make progress. The judge reports any that never end.
-pub(crate) async fn settle(driver: &Driver, requests: Vec<Request>) {
+/// Waits for the requests as long as they make progress, and returns their ids. The judge reports
+/// any that never end.
+pub(crate) async fn settle(driver: &Driver, requests: Vec<Request>) -> Vec<usize> {
+    let ids = driver.next_ids(requests.len());
     let mut outcomes: FuturesUnordered<_> = driver.submit(requests).into_iter().collect();
     while let Ok(Some(_)) = timeout(PATIENCE, outcomes.next()).await {}
+    ids
+}
+
+/// Waits until the work of all requests has begun, and returns their ids.
+pub(crate) async fn await_work(
+    stage: &Stage,
+    driver: &Driver,
+    requests: Vec<Request>,
+) -> Vec<usize> {
+    let ids = driver.next_ids(requests.len());
+    driver.submit(requests);
+    // If the wait times out, the judge reports the requests.
+    let _ = until("the work", async || {
+        let history = stage.recorder.history.borrow();
+        Ok(history
+            .select(&ids)
+            .all(|it| it.began.or(it.finished).is_some()))
+    })
+    .await;
+    ids
 }
 
 pub(crate) fn draw_way(driver: &Driver, rng: &mut Rng, suits: impl Fn(Way) -> bool) -> Way {

@@ -3,6 +3,7 @@
 //! A [`run`] starts real [`servers`] and [`clients`]. Each client is a driver, which executes the
 //! requests of the [`protocol`] and reports on them. A seed draws the [`load`] and the [`faults`].
 //! All that happens is recorded in a [`history`], which the [`judge`] reads at the end.
+//! Ordinary programs run beside the load as [`bystanders`], by which we also [`compare`] releases.
 //!
 //! A seed repeats what is drawn, but not the timing. [`settings`] has the variables.
 //!
@@ -11,7 +12,9 @@
 //! STRESS_SEEDS=7 STRESS_LANGUAGES=rust,lockc cargo test --test stress -- seeds::cluster
 //! ```
 
+mod bystanders;
 mod clients;
+mod compare;
 mod controls;
 mod driver;
 mod faults;
@@ -45,8 +48,11 @@ fn main() -> ExitCode {
     let mut tests = judge::tests::all();
     tests.extend(seeds::tests());
     for engine in [Engine::Pair, Engine::Cluster] {
-        let test = move || seeds::run(engine, &Settings::from_env()?);
+        let test = move || seeds::run(engine, &Settings::from_env()?, seeds::judge_seed);
         tests.push(Trial::test(format!("seeds::{engine}"), test));
+        // It needs the release that `scripts/compare-release` builds.
+        let test = move || seeds::run(engine, &Settings::from_env()?, compare::judge_seed);
+        tests.push(Trial::test(format!("compare::{engine}"), test).with_ignored_flag(true));
     }
     libtest_mimic::run(&Arguments::from_args(), tests).exit_code()
 }

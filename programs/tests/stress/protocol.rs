@@ -2,7 +2,8 @@
 //!
 //! A line on a driver's stdin is an array of [`Request`]s, which it starts in that order, all at
 //! once. A line on its stdout is a [`Report`]. A driver draws nothing and judges nothing, and it
-//! exits at the end of stdin.
+//! exits at the end of stdin. At an empty line, it ends as an ordinary program does, with all the
+//! cleanup of its library.
 //!
 //! The *work* under a lock only waits. It asks its guard whether the lock is held when it begins,
 //! every [`CHECK_INTERVAL`], and when it ends. Work on a thread stops if not. Async work goes on
@@ -46,6 +47,8 @@ pub(crate) struct Request {
     pub(crate) cancel_ms: Option<u64>,
     pub(crate) at_most_ms: Option<u64>,
     pub(crate) work_ms: u64,
+    /// A file that replaces [`RUNNING`], for a batch and for work in Rust.
+    pub(crate) running: Option<String>,
     pub(crate) conduct: Conduct,
 }
 

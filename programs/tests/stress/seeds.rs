@@ -7,11 +7,10 @@ use std::time::Instant;
 
 use libtest_mimic::Trial;
 use rustix::process::{Resource, getrlimit, setrlimit};
-use tokio::runtime::Builder;
-use tokio::task::LocalSet;
 
 use crate::history::{Attempt, History};
 use crate::judge::{self, Finding, Ruling};
+use crate::run::Course;
 use crate::servers::Engine;
 use crate::settings::Settings;
 use crate::wait::{Verdict, ensure};
@@ -20,9 +19,12 @@ use crate::wait::{Verdict, ensure};
 const SPARE_RUNS: usize = 3;
 
 /// How many findings on one promise are printed.
-const SHOWN: usize = 3;
+const SHOWN: usize = 5;
 
-pub(crate) fn run(engine: Engine, settings: &Settings) -> Verdict {
+/// Runs a seed in a directory, and returns the ruling and its reasons.
+type Judge = fn(Engine, u64, &Settings, &Path) -> Verdict<(Ruling, String)>;
+
+pub(crate) fn run(engine: Engine, settings: &Settings, judge: Judge) -> Verdict {
     let mut descriptors = getrlimit(Resource::Nofile);
     descriptors.current = descriptors.maximum;
     setrlimit(Resource::Nofile, descriptors)?;
@@ -31,7 +33,7 @@ pub(crate) fn run(engine: Engine, settings: &Settings) -> Verdict {
     let wanted = settings.seeds.clone().count();
     let has_time = || start.elapsed() < settings.duration;
     let tally = draw(settings.seeds.start, wanted, has_time, |seed| {
-        run_seed(engine, seed, settings)
+        run_seed(engine, seed, settings, judge)
     });
     let summary = format!(
         "{engine}: {} seeds passed; failed: {:?}; without a verdict: {:?}",
@@ -83,18 +85,17 @@ fn draw(
     tally
 }
 
-fn run_seed(engine: Engine, seed: u64, settings: &Settings) -> Ruling {
+fn run_seed(engine: Engine, seed: u64, settings: &Settings, judge: Judge) -> Ruling {
     // The data is kept in memory if possible, because a sync on a busy disk can stall a cluster for
     // a whole lease.
     let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
     let dir = dir.expect("a temporary directory");
-    let (ruling, mut text) =
-        judge_seed(engine, seed, settings, dir.path()).unwrap_or_else(|error| {
-            (
-                Ruling::Failed,
-                error.message().unwrap_or_default().to_owned(),
-            )
-        });
+    let (ruling, mut text) = judge(engine, seed, settings, dir.path()).unwrap_or_else(|error| {
+        (
+            Ruling::Failed,
+            error.message().unwrap_or_default().to_owned(),
+        )
+    });
     if ruling != Ruling::Passed {
         let logs = keep_logs(dir.path(), &format!("{engine}-{seed}")).expect("the logs are copied");
         text = format!("{text}\n  the logs are in {}", logs.display());
@@ -105,39 +106,51 @@ fn run_seed(engine: Engine, seed: u64, settings: &Settings) -> Ruling {
     } else {
         ""
     };
-    println!("{engine}, seed {seed}{tls}{nginx}: {ruling:?}: {text}");
+    let old = settings
+        .old_servers(seed)
+        .map_or("", |_| ", servers of the release");
+    println!("{engine}, seed {seed}{tls}{nginx}{old}: {ruling:?}: {text}");
     ruling
 }
 
-fn judge_seed(
+pub(crate) fn judge_seed(
     engine: Engine,
     seed: u64,
     settings: &Settings,
     dir: &Path,
 ) -> Verdict<(Ruling, String)> {
-    let runtime = Builder::new_current_thread().enable_all().build()?;
-    let run = crate::run::run(engine, seed, settings, dir);
-    let (history, journal) = LocalSet::new().block_on(&runtime, run)?;
+    let (history, journal) = crate::run::run(Course::Whole, engine, seed, settings, dir)?;
     let findings = judge::examine(&history);
     let mut lines = vec![summarize(&history, journal.len())];
     if !findings.is_empty() {
         lines.extend(excerpt(&findings));
         lines.extend(journal);
-        let attempts: Vec<_> = history.attempts.iter().map(Attempt::to_string).collect();
-        fs::write(dir.join("attempts.log"), attempts.join("\n"))?;
-        fs::write(dir.join("controls.log"), format!("{:#?}", history.controls))?;
+        write_logs(&history, dir)?;
     }
     Ok((judge::rule(&findings), lines.join("\n  ")))
+}
+
+pub(crate) fn write_logs(history: &History, dir: &Path) -> Verdict {
+    let attempts: Vec<_> = history.attempts.iter().map(Attempt::to_string).collect();
+    fs::write(dir.join("attempts.log"), attempts.join("\n"))?;
+    fs::write(dir.join("controls.log"), format!("{:#?}", history.controls))?;
+    Ok(())
 }
 
 fn summarize(history: &History, faults: usize) -> String {
     let count =
         |counts: fn(&Attempt) -> bool| history.attempts.iter().filter(|it| counts(it)).count();
     format!(
-        "{} requests, {} granted, {} lost, {faults} faults, {:.0?}",
+        "{} requests, {} granted, {} lost, {faults} faults, {} bystanders ({} repeated), {:.0?}",
         history.attempts.len(),
         count(|it| it.began.is_some()),
         count(Attempt::is_lost),
+        history.bystanders.len(),
+        history
+            .bystanders
+            .iter()
+            .filter(|it| it.samples.len() > 1)
+            .count(),
         history.end
     )
 }

@@ -1,6 +1,6 @@
 //! The environment variables that select what runs. Relative paths begin at the repository's root.
 
-use std::env::split_paths;
+use std::env::{current_exe, split_paths};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -24,10 +24,16 @@ pub(crate) struct Settings {
     pub(crate) has_at_most: bool,
     /// `STRESS_PROGRAMS`: the directory of `lockd` and `lockc`.
     pub(crate) programs: PathBuf,
+    /// The `lockc` under test.
+    pub(crate) lockc: PathBuf,
+    /// The driver with the Rust library under test.
+    pub(crate) rust_driver: PathBuf,
     /// `STRESS_PYTHON`: an interpreter that has the package.
     pub(crate) python: PathBuf,
     /// `STRESS_NODE_PACKAGE`: the directory of a built package.
     pub(crate) node_package: PathBuf,
+    /// `STRESS_RELEASE`: the tree of a release, as `scripts/compare-release` builds it.
+    release: Option<PathBuf>,
 }
 
 impl Settings {
@@ -42,6 +48,7 @@ impl Settings {
         let languages = parsed("STRESS_LANGUAGES", "some of rust,lockc,python,node", |it| {
             it.split(',').map(Language::parse).collect()
         })?;
+        let programs = path("STRESS_PROGRAMS", built);
         Ok(Self {
             seeds: parsed("STRESS_SEEDS", "a seed or FROM..TO", seeds)?.unwrap_or(1..3),
             duration: duration.unwrap_or_default(),
@@ -49,10 +56,31 @@ impl Settings {
             tls: flag("STRESS_TLS")?,
             nginx: flag("STRESS_NGINX")?,
             has_at_most: flag("STRESS_AT_MOST")?.unwrap_or(true),
-            programs: path("STRESS_PROGRAMS", built),
+            lockc: programs.join("lockc"),
+            programs,
+            rust_driver: current_exe()?,
             python: path("STRESS_PYTHON", venv),
             node_package: path("STRESS_NODE_PACKAGE", "node".into()),
+            release: variable("STRESS_RELEASE").map(|it| root().join(it)),
         })
+    }
+
+    pub(crate) fn with_clients_of_release(&self) -> Verdict<Self> {
+        let release = self.release.as_ref();
+        let release = release.ok_or("STRESS_RELEASE must be set: run `scripts/compare-release`")?;
+        Ok(Self {
+            lockc: release.join("target/debug/lockc"),
+            rust_driver: release.join("target/debug/examples/stress-driver"),
+            python: release.join("target/python/venv/bin/python"),
+            node_package: release.join("node"),
+            ..self.clone()
+        })
+    }
+
+    /// Returns the directory of the release's programs, on four of eight seeds.
+    pub(crate) fn old_servers(&self, seed: u64) -> Option<PathBuf> {
+        let release = self.release.as_ref().filter(|_| seed & 4 != 0)?;
+        Some(release.join("target/debug"))
     }
 
     /// Any four consecutive seeds have all combinations of TLS and nginx.

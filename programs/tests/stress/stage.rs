@@ -22,6 +22,10 @@ use crate::ways::Language;
 pub(crate) struct Stage {
     /// The rival, and then two clients of each language: a direct one, and one behind proxies.
     pub(crate) drivers: Vec<Driver>,
+    /// A client of each library that makes no request for most of the run.
+    pub(crate) quiet: Vec<Driver>,
+    /// A client of each library whose program ends early in the run.
+    pub(crate) ending: Vec<Driver>,
     /// The test's own client. It has proxies too, so that the controls notice if those are slow.
     pub(crate) clerk: Clerk,
     _proxies: Vec<Proxy>,
@@ -32,7 +36,7 @@ pub(crate) struct Stage {
     pub(crate) journal: RefCell<Vec<String>>,
     pub(crate) has_at_most: bool,
     names: Cell<u64>,
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
 }
 
 impl Stage {
@@ -46,8 +50,9 @@ impl Stage {
         if settings.languages.contains(&Language::Node) {
             clients::install_node_driver(&settings.node_package, dir)?;
         }
-        let servers =
-            Servers::start(engine, settings.has_tls(seed), &settings.programs, dir).await?;
+        let old = settings.old_servers(seed);
+        let programs = old.as_ref().unwrap_or(&settings.programs);
+        let servers = Servers::start(engine, settings.has_tls(seed), programs, dir).await?;
         servers.whole().await?;
         let (proxies, addresses) = proxies_for(&servers.ports.rpc).await?;
         let history = History {
@@ -56,6 +61,8 @@ impl Stage {
         };
         let mut stage = Self {
             drivers: Vec::new(),
+            quiet: Vec::new(),
+            ending: Vec::new(),
             clerk: servers.clerk(&addresses)?,
             _proxies: proxies,
             nginx: None,
@@ -66,23 +73,37 @@ impl Stage {
             names: Cell::new(0),
             dir: dir.to_owned(),
         };
-        stage.add_driver(Language::Rust, false, settings).await?;
+        let rival = stage.start_driver(Language::Rust, false, settings).await?;
+        stage.drivers.push(rival);
         if settings.has_nginx(seed) {
             stage.nginx = Some(Nginx::start(&stage.servers, dir).await?);
         }
         for &language in &settings.languages {
-            stage.add_driver(language, false, settings).await?;
-            stage.add_driver(language, true, settings).await?;
+            for is_proxied in [false, true] {
+                let subject = stage.start_driver(language, is_proxied, settings).await?;
+                stage.drivers.push(subject);
+            }
+        }
+        // Each `lockc` ends with its request, so it is never quiet, and leaves nothing pending.
+        for &language in settings
+            .languages
+            .iter()
+            .filter(|it| **it != Language::Lockc)
+        {
+            let quiet = stage.start_driver(language, false, settings).await?;
+            stage.quiet.push(quiet);
+            let ending = stage.start_driver(language, true, settings).await?;
+            stage.ending.push(ending);
         }
         Ok(stage)
     }
 
-    async fn add_driver(
-        &mut self,
+    async fn start_driver(
+        &self,
         language: Language,
         is_proxied: bool,
         settings: &Settings,
-    ) -> Verdict {
+    ) -> Verdict<Driver> {
         let ports = self
             .nginx
             .as_ref()
@@ -98,18 +119,12 @@ impl Stage {
             (Vec::new(), direct.clone())
         };
         let client = Client {
-            index: self.drivers.len(),
+            index: self.drivers.len() + self.quiet.len() + self.ending.len(),
             language,
         };
         let mut command = clients::command(client, settings, &self.dir)?;
         command.envs(self.servers.variables(&addresses, !is_proxied));
-        self.drivers.push(Driver::start(
-            client,
-            command,
-            proxies,
-            Rc::clone(&self.recorder),
-        )?);
-        Ok(())
+        Driver::start(client, command, proxies, Rc::clone(&self.recorder))
     }
 
     /// A Rust client that competes with the others by plain guards. No fault is aimed at it.
@@ -120,6 +135,14 @@ impl Stage {
     /// The clients under test.
     pub(crate) fn subjects(&self) -> &[Driver] {
         &self.drivers[1..]
+    }
+
+    pub(crate) fn direct_subjects(&self) -> impl Iterator<Item = &Driver> {
+        self.subjects().iter().filter(|it| it.proxies.is_empty())
+    }
+
+    pub(crate) fn proxied_subjects(&self) -> impl Iterator<Item = &Driver> {
+        self.subjects().iter().filter(|it| !it.proxies.is_empty())
     }
 
     pub(crate) fn fresh_name(&self, prefix: &str) -> String {

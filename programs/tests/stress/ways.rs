@@ -82,11 +82,16 @@ pub(crate) enum Way {
     Ticket,
     /// `with_guard_blocking`.
     OnThread,
+    /// `with_guard_blocking` of a job. Only a program that ends uses it.
+    OnceOnThread,
     /// The blocking client, on a thread for each request.
     Blocking,
     BlockingOnce,
     /// An async generator yields under the lock, and its consumer abandons it.
     Generator,
+    /// A task for each name takes and releases it again and again, while `running` exists. The
+    /// cycles are not reported, as the reports would be the bottleneck.
+    Batch,
 }
 
 impl Way {
@@ -100,7 +105,7 @@ impl Way {
     }
 
     pub(crate) const fn is_job(self) -> bool {
-        matches!(self, Self::Once | Self::BlockingOnce)
+        matches!(self, Self::Once | Self::OnceOnThread | Self::BlockingOnce)
     }
 
     pub(crate) const fn can_share(self) -> bool {

@@ -17,6 +17,7 @@ import lockservice
 
 CHECK_SECONDS = 0.2
 LEASE_SECONDS = 10
+MAX_LINE_BYTES = 16 * 1024 * 1024  # a burst is one line
 
 blocking_client = lockservice.Client()
 async_client = lockservice.asyncio.Client()
@@ -34,6 +35,7 @@ class Request:
     cancel_ms: int | None
     at_most_ms: int | None
     work_ms: int
+    running: str | None
     conduct: str
 
     def report(self, event: object) -> None:
@@ -145,7 +147,16 @@ async def rows(request: Request) -> AsyncIterator[Any]:
             yield held
 
 
+async def cycle(name: str, running: str | None) -> None:
+    while running and os.path.exists(running):
+        async with async_client.lock(name):
+            pass
+
+
 async def hold_in_task(request: Request) -> str:
+    if request.way == "batch":
+        await asyncio.gather(*(cycle(name, request.running) for name in request.names))
+        return "done"
     if request.way == "generator":
         generator = rows(request)
         async for held in generator:
@@ -186,7 +197,13 @@ def start(requests: list[Request]) -> None:
 
 
 async def main() -> None:
-    while line := await asyncio.to_thread(sys.stdin.readline):
+    # A thread would hand over only one line for each turn of a busy event loop.
+    stdin = asyncio.StreamReader(limit=MAX_LINE_BYTES)
+    protocol = asyncio.StreamReaderProtocol(stdin)
+    await asyncio.get_running_loop().connect_read_pipe(lambda: protocol, sys.stdin)
+    async for line in stdin:
+        if line.isspace():
+            return
         start([Request(**fields) for fields in json.loads(line)])
     os._exit(0)
 

@@ -40,6 +40,9 @@ fn block_on(runtime: &mut Builder, main: impl Future<Output = ()>) {
 async fn serve<F: Future<Output = Outcome> + 'static>(attempt: impl Fn(Request) -> F) {
     let mut lines = BufReader::new(stdin()).lines();
     while let Ok(Some(line)) = lines.next_line().await {
+        if line.is_empty() {
+            return;
+        }
         for request in serde_json::from_str::<Vec<Request>>(&line).expect("requests") {
             let id = request.id;
             let attempt = attempt(request);

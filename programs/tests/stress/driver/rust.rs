@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use lockservice::{
     Clerk, ClerkBuilder, CohortMutex, GuardState, LockGuard, LossReason, Token, blocking,
 };
 use tokio::runtime::Builder;
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinSet, spawn_blocking};
 
 use super::work::Work;
 use super::{after, block_on, report, serve};
@@ -109,12 +110,37 @@ impl Program {
                     .with_guard_blocking(move |guard| begin(&it, guard).run_on_thread())
                     .await?)
             }
+            Way::OnceOnThread => {
+                let job = limited!(self.clerk.once(it.names[0].as_str(), &it.key), it);
+                let it = it.clone();
+                let ran = job.with_guard_blocking(move |job| -> Attempted {
+                    begin(&it, job).run_on_thread();
+                    Ok(())
+                });
+                ran.await??.ok_or(Outcome::Skipped)
+            }
+            Way::Batch => self.batch(it).await,
             Way::Blocking | Way::BlockingOnce => {
                 let it = it.clone();
                 spawn_blocking(move || hold_blocking(&it)).await?
             }
             Way::Generator => panic!("Rust has no generators"),
         }
+    }
+
+    async fn batch(&self, it: &Request) -> Attempted {
+        let running = PathBuf::from(it.running.as_ref().expect("a batch has a file"));
+        let mut tasks = JoinSet::new();
+        for name in it.names.clone() {
+            let (clerk, running) = (self.clerk.clone(), running.clone());
+            tasks.spawn(async move {
+                while running.exists() {
+                    clerk.acquire(name.as_str()).await?.release().await?;
+                }
+                Ok(())
+            });
+        }
+        tasks.join_all().await.into_iter().collect()
     }
 
     fn mutex(&self, name: &str) -> CohortMutex {

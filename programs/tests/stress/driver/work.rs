@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::panic::resume_unwind;
-use std::path::Path;
+use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,7 @@ pub(super) struct Work<F: Fn() -> bool> {
     id: usize,
     conduct: Conduct,
     end: Instant,
+    running: PathBuf,
     is_lost: F,
     held: Option<u64>,
     has_succeeded: bool,
@@ -29,6 +30,7 @@ impl<F: Fn() -> bool> Work<F> {
             id: request.id,
             conduct: request.conduct,
             end: Instant::now() + length,
+            running: request.running.as_deref().unwrap_or(RUNNING).into(),
             is_lost,
             held: None,
             has_succeeded: false,
@@ -61,9 +63,7 @@ impl<F: Fn() -> bool> Work<F> {
 
     fn next_step(&self) -> Option<Duration> {
         let rest = self.end.checked_duration_since(Instant::now())?;
-        Path::new(RUNNING)
-            .exists()
-            .then_some(rest.min(CHECK_INTERVAL))
+        self.running.exists().then_some(rest.min(CHECK_INTERVAL))
     }
 
     fn check(&mut self) -> bool {

@@ -94,6 +94,13 @@ impl History {
             || span.covered_by(delays(&self.controls.cycles)) >= CONTROL_FAILURE
     }
 
+    /// A stricter test than for a stall, for bounds that have only about a second to spare.
+    pub(super) fn was_interrupted(&self, span: Span) -> bool {
+        let mut all =
+            interruptions(&self.controls.timers).chain(interruptions(&self.controls.cycles));
+        all.any(|it| it.overlaps(span)) || self.has_service_stalled(span)
+    }
+
     fn absences(&self, client: Client) -> impl Iterator<Item = Span> {
         self.spans(Effect::Disconnected(client))
             .chain(self.spans(Effect::Suspended(client)))

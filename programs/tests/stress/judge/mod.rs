@@ -4,9 +4,11 @@
 //! nothing. If it depends on time, and a control was late too, it is *inconclusive*. Otherwise it
 //! is a violation.
 
+pub(crate) mod bystanders;
 mod circumstances;
 mod holding;
 mod liveness;
+pub(crate) mod regressions;
 mod safety;
 pub(crate) mod tests;
 
@@ -16,7 +18,8 @@ use std::fmt::{self, Display, Formatter};
 pub(crate) use self::liveness::is_steady;
 use crate::history::{Attempt, History};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// From the best to the worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Ruling {
     Passed,
     NoVerdict,
@@ -69,6 +72,7 @@ pub(crate) fn examine(history: &History) -> Vec<Finding> {
         holding::freed,
         holding::nothing_left,
         liveness::steady,
+        bystanders::served,
     ];
     let of_each = [
         holding::kept,

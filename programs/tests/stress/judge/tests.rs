@@ -36,8 +36,11 @@ macro_rules! trials {
     };
 }
 
+// It follows the macro, which it uses.
+mod bystanders;
+
 pub(crate) fn all() -> Vec<Trial> {
-    trials![
+    let mut tests = trials![
         work_overlaps_only_after_a_break_or_a_loss_of_state,
         a_stall_explains_an_overlap_only_of_a_command_or_on_a_pair,
         readers_overlap_each_other_but_no_writer,
@@ -54,7 +57,9 @@ pub(crate) fn all() -> Vec<Trial> {
         a_wait_ends_on_time_even_without_servers,
         short_delays_of_a_control_add_up,
         a_rate_must_be_half_of_a_valid_baseline_in_one_round,
-    ]
+    ];
+    tests.extend(bystanders::all());
+    tests
 }
 
 fn work_overlaps_only_after_a_break_or_a_loss_of_state() {
