@@ -7,6 +7,7 @@ use futures::future::join;
 use lockservice::testkit::Direction;
 use tempfile::NamedTempFile;
 
+use super::has_costly_callers;
 use super::programs::fresh_names;
 use crate::clients::Driver;
 use crate::history::Effect;
@@ -39,7 +40,8 @@ enum Load {
 impl Conditions {
     /// The libraries take turns at the batch, as one can saturate a processor. The periods of load
     /// and distance are coprime to each other and to those of TLS and nginx, so all of them meet.
-    pub(super) fn draw(language: Language, turn: usize) -> Self {
+    pub(super) fn draw(stage: &Stage, driver: &Driver, turn: usize) -> Self {
+        let language = driver.client.language;
         let turn = turn
             + match language {
                 Language::Rust | Language::Lockc => 0,
@@ -47,6 +49,7 @@ impl Conditions {
                 Language::Node => 2,
             };
         let load = [Some(Load::Batch), Some(Load::LongWaiters), None][turn % 3];
+        let load = load.filter(|_| !has_costly_callers(stage, driver));
         Self {
             is_distant: turn % 5 < 3,
             // Each `lockc` is a client of its own, which shares no queue with a load.

@@ -21,7 +21,7 @@ use crate::judge::bystanders::is_served;
 use crate::load::settle;
 use crate::protocol::{Request, Time};
 use crate::stage::Stage;
-use crate::ways::Way;
+use crate::ways::{Language, Way};
 
 /// A bystander that fails is repeated. Noise then fades, but a fault of the client stays.
 const SAMPLES: usize = 3;
@@ -31,7 +31,7 @@ const QUIET_SPELL: Duration = Duration::from_secs(31);
 
 /// Runs the bystanders of all clients behind proxies. A batch comes last, as it delays the others.
 pub(crate) async fn all_under_conditions(stage: &Stage, turn: usize) {
-    let has_batch = |it: &&Driver| Conditions::draw(it.client.language, turn).has_batch();
+    let has_batch = |it: &&Driver| Conditions::draw(stage, it, turn).has_batch();
     let (last, first): (Vec<_>, Vec<_>) = stage.proxied_subjects().partition(has_batch);
     for drivers in [first, last] {
         join_all(drivers.iter().map(|it| under_conditions(stage, it, turn))).await;
@@ -41,7 +41,7 @@ pub(crate) async fn all_under_conditions(stage: &Stage, turn: usize) {
 /// Runs all programs in a client behind proxies, under the conditions that `turn` selects.
 pub(crate) async fn under_conditions(stage: &Stage, driver: &Driver, turn: usize) {
     let programs = [Readers, Handlers, SharedHandlers, Waiters, Tries];
-    let conditions = Conditions::draw(driver.client.language, turn);
+    let conditions = Conditions::draw(stage, driver, turn);
     run(stage, driver, &programs, conditions).await;
 }
 
@@ -71,6 +71,11 @@ async fn run(stage: &Stage, driver: &Driver, programs: &[Program], conditions: C
     }
     let mut history = stage.recorder.history.borrow_mut();
     history.bystanders.extend(bystanders);
+}
+
+/// Whether each caller costs a TLS handshake. Hundreds of those would saturate a busy machine.
+fn has_costly_callers(stage: &Stage, driver: &Driver) -> bool {
+    driver.client.language == Language::Node && stage.servers.has_tls
 }
 
 /// Uses each quiet client once, and returns when their quiet spell ends.

@@ -2,6 +2,7 @@
 
 use futures::future::{join, join_all};
 
+use super::has_costly_callers;
 use crate::clients::Driver;
 use crate::history::{Bystander, Program, Sample, Span};
 use crate::load::{await_work, pause, settle};
@@ -29,9 +30,11 @@ pub(super) async fn sample(stage: &Stage, driver: &Driver, bystander: &mut Bysta
     // Each request of `lockc` takes three processes.
     let is_command = driver.client.language == Language::Lockc;
     let names = |count| fresh_names(stage, if is_command { 2 } else { count });
-    // Node needs a connection for each caller, and more handshakes would saturate a processor.
-    let has_handshakes = driver.client.language == Language::Node && stage.servers.has_tls;
-    let crowd = if has_handshakes { 12 } else { 60 };
+    let crowd = if has_costly_callers(stage, driver) {
+        12
+    } else {
+        60
+    };
     let from = stage.now();
     let mut holders = Vec::new();
     let (requests, controls) = match bystander.program {
