@@ -84,7 +84,7 @@ export class Thread {
 
   private constructor() {
     const { port1, port2 } = new MessageChannel();
-    const worker = withoutPreloads(() => startWorker(port2, this.#stopped));
+    const worker = withoutPreloads((env) => startWorker(port2, this.#stopped, env));
     this.#port = port1;
     this.#exited = new Promise((resolve) => worker.once("exit", resolve));
     port1.on("message", (message: FromWorker) => {
@@ -166,7 +166,7 @@ export class Thread {
   };
 }
 
-function startWorker(port: MessagePort, stopped: Int32Array): Worker {
+function startWorker(port: MessagePort, stopped: Int32Array, env: NodeJS.ProcessEnv): Worker {
   const minTlsVersion = tls.DEFAULT_MIN_VERSION;
   const workerData: WorkerData = { port, clock: shareClock(), stopped, minTlsVersion };
   return new Worker(WORKER_SOURCE, {
@@ -174,6 +174,7 @@ function startWorker(port: MessagePort, stopped: Int32Array): Worker {
     name: "lockservice",
     // The worker would otherwise run the application's loaders and preloaded modules again.
     execArgv: [],
+    env,
     workerData,
     transferList: [port],
   });

@@ -37,15 +37,16 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     assert.equal(await program.finish(), "ran");
   },
 
-  async "the other NODE_OPTIONS apply in the worker"(t) {
+  async "only the other NODE_OPTIONS apply in the worker, also if process.env is a copy"(t) {
     const directory = temporaryDirectory();
     const preload = join(directory, "pre load.cjs");
     writeFileSync(preload, `require("assert")(require("worker_threads").isMainThread)`);
     // Node 20 lacks `--use-system-ca`. A profile shows each thread that got its option.
     const NODE_OPTIONS =
-      `-r "${preload}" --heap-prof --import="${preload}" --heap-prof-dir "${directory}" ` +
-      "--input_type module --use-openssl-ca";
+      `-r "${preload}" --title a --v8_pool_size=2 --heap-prof --import="${preload}" ` +
+      `--heap-prof-dir "${directory}" --input_type module --use-openssl-ca`;
     const source = `import { Client } from "lockservice";
+      process.env = { ...process.env };
       const locks = new Client({ timeoutMs: 60_000 });
       await locks.request("a", () => console.log(process.env.NODE_OPTIONS));
       await locks.close();`;
