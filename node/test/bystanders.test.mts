@@ -45,20 +45,20 @@ function worker(t: TestContext, urls: string, timing: Partial<Timing> = {}) {
     const outcome = async () => ((await is("ended")) as { outcome: Outcome }).outcome;
     return { hold, is, outcome };
   };
-  return { servers, start };
+  return { servers, pool, start };
 }
 
 const reader = (value: string) => ({ mode: "shared", parameters: { name: "a", value } }) as const;
 
 const CASES: Record<string, (t: TestContext) => Promise<void>> = {
   async "requests that fit a lock together are sent together, and served in order"(t) {
-    for (const options of [{ mode: "shared" }, { permits: 8 }] satisfies LockOptions[]) {
+    for (const options of [{ mode: "shared" }, { permits: 7 }] satisfies LockOptions[]) {
       const order: number[] = [];
       const server = await mock(t, {
         async try(count) {
           // The last request is answered first.
           await until(
-            () => (order.length > 0 || server.sessions.size >= 8) && order.length >= 8 - count,
+            () => (order.length > 0 || server.sessions.size >= 7) && order.length >= 7 - count,
           );
           return GRANTED;
         },
@@ -66,9 +66,34 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
       await using locks = client(server.url);
       const take = (_: unknown, index: number) =>
         locks.acquire("a", options).then(() => order.push(index));
-      await Promise.all(Array.from({ length: 8 }, take));
-      assert.deepEqual(order, [0, 1, 2, 3, 4, 5, 6, 7]);
+      await Promise.all(Array.from({ length: 7 }, take));
+      assert.deepEqual(order, [0, 1, 2, 3, 4, 5, 6]);
     }
+  },
+
+  async "the acquires of a crowd of readers leave a permit for another lock"(t) {
+    const server = await mock(t, {
+      try: (_, it) => (it.get("name") === "a" ? undefined : GRANTED),
+    });
+    const { servers, start } = worker(t, server.url);
+    for (let count = 0; count < 40; count++) start("a", reader(""));
+    assert.ok(servers.lanes.acquire.hasPermit);
+    await start("b").is("held");
+  },
+
+  async "the releases of a crowd of readers leave a permit for another lock"(t) {
+    const server = await mock(t);
+    const { servers, pool, start } = worker(t, server.url);
+    const readers = Array.from({ length: 40 }, () => start("a", reader("")));
+    for (const { is } of readers) await is("held");
+    for (const { hold } of readers) hold.command("release");
+    // The releases have then begun, and no response can have been read.
+    await new Promise((resolve) => {
+      process.nextTick(resolve);
+    });
+    assert.ok(servers.lanes.release.hasPermit);
+    for (const { outcome } of readers) assert.deepEqual(await outcome(), { type: "released" });
+    await pool.close();
   },
 
   async "60 readers queue behind a writer together"(t) {

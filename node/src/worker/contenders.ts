@@ -31,6 +31,8 @@ export class Contenders {
   requests = 0;
   /** How many have ever joined. */
   joins = 0;
+  /** How many are being released. */
+  releases = 0;
   /** Each with the function that admits it. */
   readonly #pending = new Map<Contender, () => void>();
   readonly #joining = new Set<Contender>();

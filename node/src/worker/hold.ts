@@ -282,8 +282,10 @@ export class Hold implements Entry, Contender {
 
   async #release(session: Session, token: bigint): Promise<void> {
     this.#state = "leaving";
+    const isFollower = this.#contenders.releases++ > 0;
     const released = session
-      .release(this.#name, token)
+      .release(this.#name, token, isFollower)
+      .finally(() => this.#contenders.releases--)
       .then((): Outcome => ({ type: "released" }), failure);
     const { servers } = session;
     let outcome: Outcome | undefined;

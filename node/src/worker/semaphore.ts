@@ -10,6 +10,9 @@ const FIFO_SHARE = 8;
 /** While others wait too, followers get one of this many permits. */
 const FOLLOWER_SHARE = 3;
 
+/** Followers leave this many permits: one for the request that they follow, and one for others. */
+const RESERVED_PERMITS = 2;
+
 /** The permits of a semaphore that is throttled. */
 const THROTTLED_PERMITS = 4;
 
@@ -31,7 +34,8 @@ interface Waiter {
  * giving up: the oldest is then about to reach its time limit too, and would waste the permit.
  *
  * Followers, such as further readers of one lock, have a line of their own. So a crowd at one lock
- * and a batch of many locks never wait for the end of each other.
+ * and a batch of many locks never wait for the end of each other. Followers also never hold all
+ * permits, as a request for another lock would then wait up to a round trip for one.
  */
 export class Semaphore {
   readonly #isAdaptive: boolean;
@@ -40,6 +44,7 @@ export class Semaphore {
   readonly #maxPermits: number;
   #permits: number;
   #running = 0;
+  #runningFollowers = 0;
   #throttledUntil = -Infinity;
   #overloadedUntil = -Infinity;
   #handovers = 0;
@@ -64,13 +69,23 @@ export class Semaphore {
   /** Rejects with the reason of `signal` if that aborts before `operation` has begun. */
   async run<T>(operation: () => Promise<T>, signal?: Signal, isFollower = false): Promise<T> {
     signal?.throwIfAborted();
-    if (this.hasPermit) this.#running++;
+    if (this.hasPermit && (!isFollower || this.#admitsFollower)) this.#take(isFollower);
     else await this.#wait(isFollower ? this.#followers : this.#waiters, signal);
     try {
       return await operation();
     } finally {
+      if (isFollower) this.#runningFollowers--;
       this.#handOver();
     }
+  }
+
+  get #admitsFollower(): boolean {
+    return this.#runningFollowers + 1 <= Math.max(this.#permits - RESERVED_PERMITS, 1);
+  }
+
+  #take(isFollower: boolean): void {
+    this.#running++;
+    if (isFollower) this.#runningFollowers++;
   }
 
   #wait(line: Waiter[], signal: Signal | undefined): Promise<void> {
@@ -93,21 +108,23 @@ export class Semaphore {
 
   get #nextLine(): Waiter[] {
     const isDue = this.#admissions % FOLLOWER_SHARE === 0 || this.#waiters.length === 0;
-    return isDue && this.#followers.length > 0 ? this.#followers : this.#waiters;
+    const isReady = this.#followers.length > 0 && this.#admitsFollower;
+    return isDue && isReady ? this.#followers : this.#waiters;
   }
 
   #handOver(): void {
     this.#running--;
-    if (this.#nextLine.length === 0) return;
+    if (this.#waiters.length + this.#followers.length === 0) return;
     const time = now();
     const isLifo = ++this.#handovers % FIFO_SHARE !== 0 && time < this.#overloadedUntil;
     if (time >= this.#throttledUntil) {
       this.#permits = Math.min(this.#permits + GROWTH, this.#maxPermits);
     }
     while (this.#nextLine.length > 0 && this.hasPermit) {
-      const waiter = isLifo ? this.#nextLine.pop() : this.#nextLine.shift();
+      const line = this.#nextLine;
+      const waiter = isLifo ? line.pop() : line.shift();
       if (waiter?.admit === undefined) continue;
-      this.#running++;
+      this.#take(line === this.#followers);
       this.#admissions++;
       waiter.admit();
     }
