@@ -53,6 +53,7 @@ pub(super) async fn sample(stage: &Stage, driver: &Driver, bystander: &mut Bysta
             join(take(&held), take(&free)).await
         }
         Program::Tries => {
+            let controls = limited(&fresh_names(stage, 1), 0);
             let names = names(4);
             holders = held_by_rival(stage, &names[..names.len() / 2], LIMIT_MS).await;
             let tries = names.iter().map(|it| Request {
@@ -60,7 +61,7 @@ pub(super) async fn sample(stage: &Stage, driver: &Driver, bystander: &mut Bysta
                 cancel_ms: Some(TRY_MS),
                 ..Request::new(Way::Closure, it, 0)
             });
-            (settle(driver, tries.collect()).await, Vec::new())
+            join(settle(driver, tries.collect()), settle(driver, controls)).await
         }
         Program::Exit => panic!("an exit needs a process of its own"),
     };

@@ -174,7 +174,9 @@ fn has_control(history: &History, program: Program, sample: &Sample) -> bool {
                     .zip(history.select(&sample.holders))
                     .all(is_freed)
         }
-        Program::Handlers | Program::Tries | Program::Exit => is_calm,
+        // A try passes through the same queue as the client's other requests.
+        Program::Tries => is_calm && controls.all(|it| wait(it) < SLACK),
+        Program::Handlers | Program::Exit => is_calm,
     }
 }
 

@@ -96,9 +96,9 @@ fn check_repetition(history: &History, first: &Attempt, second: &Attempt) -> Opt
         && !first.is_lost()
         && first.outcome != Some(Outcome::Killed)
         && !history.has(Effect::Suspended(first.client), span)
-// An `at_most` limit may have expired just after the work last checked its lock.
-&& first.request.at_most_ms.is_none()
-&& health != Health::Exempt;
+        // An `at_most` limit may have expired just after the work last checked its lock.
+        && first.request.at_most_ms.is_none()
+        && health != Health::Exempt;
     let is_exempt = history.has(Effect::StateLost, span.and_before(LEASE))
         || history.first_break(first).is_some()
         || history.first_break(second).is_some();

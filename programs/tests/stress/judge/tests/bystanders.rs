@@ -65,6 +65,9 @@ fn a_try_ends_on_time_with_the_true_cause() {
     held(refused(1).ending(Outcome::Unavailable(String::new()))).breaks("served");
     sampled(Program::Tries, [granted(1)], []).passes();
     sampled(Program::Tries, [refused(1)], []).breaks("served");
+    let beside = |it| sampled(Program::Tries, [refused(3_000)], [it]).held_until(4_000);
+    beside(granted(999)).breaks("served");
+    beside(granted(1_000)).has_no_verdict();
 }
 
 fn a_program_exits_promptly() {
