@@ -12,6 +12,7 @@ mod mutex;
 mod names;
 mod overload;
 mod partitions;
+mod recording;
 mod tarpc_facts;
 mod threads;
 mod time_limits;

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::join_all;
-use lockservice::clerk::ClerkBuilder;
 use lockservice::config::{CALLS_IN_FLIGHT, LEASE};
-use lockservice::{AcquireError, Clerk, Error, LossReason, OnceError};
+use lockservice::{AcquireError, Clerk, Error};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::alone::Alone;
 use crate::link::Link;
@@ -175,31 +174,4 @@ async fn a_time_limit_of_zero_makes_a_try() {
     let tried = clerk.request("y").timeout(Duration::ZERO).acquire().await;
     assert!(matches!(tried, Err(AcquireError::Unavailable(_))));
     assert_eq!(begun.elapsed(), Duration::from_secs(2));
-}
-
-#[tokio::test(start_paused = true)]
-async fn only_a_timeout_that_was_set_ends_the_wait_for_a_record_and_no_sooner_than_the_lease() {
-    let server = Alone::start().await;
-    let short = Duration::from_secs(1);
-    for (set, ends) in [
-        (Some(short), Some(LEASE)),
-        (Some(LEASE * 3), Some(LEASE * 3)),
-        (None, None),
-    ] {
-        let (link, builder) = Link::builder(&server, ROUND_TRIP);
-        let builder = set.into_iter().fold(builder, ClerkBuilder::timeout);
-        let clerk = builder.connect().await.expect("it answers");
-        let once = clerk.once(format!("{set:?}"), "key").begin().await;
-        let job = once.expect("free").due().expect("not done");
-        link.cut();
-        let begun = Instant::now();
-        let recorded = timeout(LEASE * 10, job.succeed()).await.ok();
-        let lost = Err(OnceError::Lost(LossReason::Expired));
-        assert_eq!(recorded, ends.map(|_| lost), "{set:?}");
-        let elapsed = begun.elapsed();
-        assert!(
-            ends.is_none_or(|it| elapsed.abs_diff(it) < short),
-            "{elapsed:?}"
-        );
-    }
 }

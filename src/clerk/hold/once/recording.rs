@@ -104,6 +104,11 @@ impl OnceGuard {
             Err(_) => return Err(OnceError::Lost(LossReason::SessionLost)),
         };
         let record = record.ok_or_else(|| OnceError::RecordHeld(name.clone()))?;
+        // A record in the lock's own session shows that this session still lived. Otherwise the
+        // lock may have expired since its confirmation, and the next candidate may be running.
+        if record.session() != self.lock.session() {
+            self.lock.confirm().await.map_err(not_recorded)?;
+        }
         let retained = record.retain(lifetime.retention(lifetime.duration())).await;
         retained.map(|()| record).map_err(not_recorded)
     }
