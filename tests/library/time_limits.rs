@@ -109,7 +109,7 @@ async fn a_request_of_several_steps_ends_on_time_if_the_queue_fills_before_a_rea
         };
         let begun = Instant::now();
         let ends = join_all(requests.map(|it| it.map(|()| begun.elapsed())));
-        let fill = sleep(SLOW * steps - SLOW / 2).then(|()| batch(&clerk, 7));
+        let fill = sleep(SLOW * (2 * steps - 1) / 2).then(|()| batch(&clerk, 7));
         let (ends, _batch) = tokio::join!(ends, fill);
         assert!(ends.iter().all(|it| *it <= limit + PROMISED), "{ends:?}");
     }
@@ -122,7 +122,7 @@ async fn a_request_for_all_names_what_has_used_up_its_time() {
     let (link, clerk) = Link::clerk(&server, ROUND_TRIP).await;
     let limit = ROUND_TRIP * 21 / 2;
     let all = tokio::spawn(clerk.request_all(["a", "b"]).timeout(limit).acquire());
-    sleep(limit - ROUND_TRIP).await;
+    sleep(ROUND_TRIP * 19 / 2).await;
     drop(held);
     let error = all.await.expect("no panic").expect_err("too late for b");
     let names_a = matches!(&error, AcquireError::TimedOut { name, .. } if name.as_str() == "a");

@@ -89,8 +89,8 @@ impl PendingAcquisition {
         let mut backlog = BacklogEntry::new(servers);
         let was_in_line = place.is_some();
         let ((reply, pending), place) = if let Some(place) = place {
-            let sent = session.send_in_order(place, &mut backlog, limit, send);
-            Box::pin(sent).await.map_err(failed)?
+            let ordered = session.send_in_order(place, &mut backlog, limit, send);
+            Box::pin(ordered).await.map_err(failed)?
         } else {
             let (number, permit) = session.begin_call(servers, limit).await.map_err(failed)?;
             (send(number, permit, *limit), None)

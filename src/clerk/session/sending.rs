@@ -67,12 +67,12 @@ impl LeasedSession {
             }
         });
         match servers.wait_queued(turn, limit).await? {
-            Ok(sent) => Ok((sent, None)),
+            Ok(call) => Ok((call, None)),
             Err((send, permit)) => {
                 let number = self.opened.next_number(limit).await?;
                 let is_connected = servers.route().is_some();
-                let sent = send(number, permit, *limit);
-                Ok((sent, (!is_connected).then_some(place)))
+                let call = send(number, permit, *limit);
+                Ok((call, (!is_connected).then_some(place)))
             }
         }
     }
