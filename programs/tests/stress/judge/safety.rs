@@ -3,7 +3,7 @@
 use super::circumstances::Health;
 use super::{Finding, grouped};
 use crate::history::{Attempt, Effect, History, Span};
-use crate::protocol::{Conduct, LEASE, Outcome};
+use crate::protocol::{Conduct, LEASE, Outcome, Time};
 use crate::ways::Way;
 
 /// No work begins while conflicting work is still assured of its lock, and tokens rise.
@@ -132,13 +132,25 @@ fn check_order(history: &History, first: &Attempt, second: &Attempt) -> Option<F
     }
     // A request that has to be retried loses its place in the order.
     let span = Span::new(second.asked, first.began?).and_before(LEASE);
-    let is_exempt = history.is_disturbed(first.client, span);
+    let is_exempt = history.is_disturbed(first.client, span)
+        || has_unreported_break(history, second, first.began?);
     let finding = Finding::new(
         "in order",
         "a request overtook an earlier one",
         &[first, second],
     );
     (!is_exempt).then(|| finding.inconclusive_if(history.has_service_stalled(span)))
+}
+
+/// Whether a grant of the `waiter`'s lock was broken `before` that time, and no program has seen
+/// that grant. It may have been the waiter's, whose client has then queued it again.
+fn has_unreported_break(history: &History, waiter: &Attempt, before: Time) -> bool {
+    let is_reported = |grant| history.attempts.iter().any(|it| it.grants.contains(grant));
+    history.disturbances.iter().any(|it| {
+        it.span.overlaps(Span::new(waiter.asked, before))
+            && matches!(&it.effect, Effect::Broken(grant)
+                if waiter.request.names.contains(&grant.name) && !is_reported(grant))
+    })
 }
 
 /// Checks each holder against the conflicting ones before it, back to the last exclusive one.

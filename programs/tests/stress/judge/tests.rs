@@ -152,6 +152,10 @@ fn a_request_does_not_overtake_one_of_its_own_client() {
     };
     overtaken(ONE).breaks("in order");
     overtaken(OTHER).passes();
+    let with_break = |token, at| overtaken(ONE).with(Effect::Broken(grant(token)), at, at + 1);
+    with_break(0, 50).passes();
+    with_break(0, 150).breaks("in order");
+    with_break(1, 50).breaks("in order");
     overtaken(ONE).with(Effect::Degraded, 0, 50).passes();
     overtaken(ONE)
         .with(Effect::Occupied(ONE), 0, 400)
