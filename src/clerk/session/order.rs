@@ -245,6 +245,6 @@ mod tests {
     #[tokio::test]
     async fn one_poll_runs_some_ready_steps_in_order_and_none_behind_one_that_fails() {
         assert_eq!(steps_if_one_fails(2).await, [0, 1, 2]);
-        assert_eq!(steps_if_one_fails(19).await, Vec::from_iter(0..8));
+        assert_eq!(steps_if_one_fails(19).await, [0, 1, 2, 3, 4, 5, 6, 7]);
     }
 }
