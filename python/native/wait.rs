@@ -73,7 +73,9 @@ impl Wait {
     ) -> Result<T, Failure> {
         if let Some(wait) = self.short() {
             let limit = wait + SHORTEST_REPLY_TIMEOUT;
-            return timeout(limit, work).await.map_err(|_| unanswered(&clerk, limit))?;
+            return timeout(limit, work)
+                .await
+                .map_err(|_| unanswered(&clerk, limit))?;
         }
         match (self, names.first()) {
             (Self::AtMost(Duration::ZERO), Some(name)) => tokio::select! {
