@@ -47,7 +47,8 @@ pub(super) async fn sample(stage: &Stage, driver: &Driver, bystander: &mut Bysta
             (arrive(driver, requests, HANDLER_MS).await, Vec::new())
         }
         Program::Waiters => {
-            let (held, free) = (names(6), names(6));
+            let held = names(6);
+            let free = names(6);
             holders = held_by_rival(stage, &held, HELD_MS).await;
             let take = |names| settle(driver, limited(names, 0));
             join(take(&held), take(&free)).await

@@ -132,7 +132,8 @@ impl Program {
         let running = PathBuf::from(it.running.as_ref().expect("a batch has a file"));
         let mut tasks = JoinSet::new();
         for name in it.names.clone() {
-            let (clerk, running) = (self.clerk.clone(), running.clone());
+            let clerk = self.clerk.clone();
+            let running = running.clone();
             tasks.spawn(async move {
                 while running.exists() {
                     clerk.acquire(name.as_str()).await?.release().await?;

@@ -53,7 +53,8 @@ impl Display for Score {
         self.failures
             .iter()
             .try_for_each(|it| write!(f, ", {it:?}"))?;
-        let (latency, control) = (self.latency.as_millis(), self.control.as_millis());
+        let latency = self.latency.as_millis();
+        let control = self.control.as_millis();
         write!(f, ", {latency} ms (control {control} ms)")
     }
 }
