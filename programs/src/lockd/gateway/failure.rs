@@ -32,8 +32,8 @@ pub(super) enum Failure {
     Rejected(#[from] Rejection),
     #[error("{0}")]
     Session(#[from] GatewayError),
-    /// A release has not found its grant. Unless a lock of the session is `broken`, an earlier
-    /// release has succeeded.
+    /// A release has not found its grant. Unless it may have been `broken`, an earlier release has
+    /// succeeded.
     #[error("{}", GatewayError::NotHeld)]
     NotReleased { broken: bool },
     /// The request was interrupted. The client's next request shows whether it is still authorized.

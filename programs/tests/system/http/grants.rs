@@ -37,6 +37,8 @@ async fn a_repeated_release_with_a_token_spares_the_next_grant_and_reports_a_bre
                 (404, json!(true))
             );
         }
+        // The break of one grant is no news about another.
+        assert_eq!(release(&form).await, (404, json!(false)));
     }
 }
 
