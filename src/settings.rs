@@ -53,8 +53,20 @@ pub fn span(text: &str) -> Result<Duration, DurationError> {
     }
     match text.parse() {
         Ok(seconds) => Duration::try_from_secs_f64(seconds).map_err(|_| DurationError::OutOfRange),
+        Err(_) if overflows(text) => Err(DurationError::OutOfRange),
         Err(_) => Ok(humantime::parse_duration(text)?),
     }
+}
+
+/// Whether the terms of a text such as `1m 30s` add up to more than a duration can hold. humantime
+/// panics if the carry from the nanoseconds causes that.
+fn overflows(text: &str) -> bool {
+    let characters: Vec<_> = text.chars().collect();
+    let terms = characters.chunk_by(|one, next| !one.is_alphabetic() || next.is_alphabetic());
+    let mut durations = terms.flat_map(|it| humantime::parse_duration(&String::from_iter(it)));
+    durations
+        .try_fold(Duration::ZERO, Duration::checked_add)
+        .is_none()
 }
 
 /// A string is not a valid value of a switch.
@@ -161,6 +173,18 @@ mod tests {
         }
         for text in ["0s", "0", "999us", "366days", "inf", "nan", "1e99"] {
             assert_eq!(duration(text), Err(DurationError::OutOfRange));
+        }
+    }
+
+    #[test]
+    fn a_sum_that_overflows_is_out_of_range() {
+        for text in [
+            "18446744073709551615s 1000000000ns",
+            "18446744073709551615s1000000µs !",
+            "18446744073709551615.5s 0.5s",
+            "500ms 307445734561825860m 15s 500ms",
+        ] {
+            assert_eq!(span(text), Err(DurationError::OutOfRange), "{text}");
         }
     }
 
