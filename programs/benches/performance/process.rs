@@ -41,6 +41,19 @@ pub(crate) fn start(name: &str, command: &Command, directory: &Path) -> Process 
     Process::start(name, program.as_ref(), command.get_args(), log).expect("setpriv is installed")
 }
 
+/// Lets a process, and all that it starts later, run only on one CPU.
+pub(crate) fn pin(pid: u32, cpu: usize) {
+    let mut taskset = Command::new("taskset");
+    taskset.args([
+        "--all-tasks",
+        "--cpu-list",
+        "--pid",
+        &cpu.to_string(),
+        &pid.to_string(),
+    ]);
+    output(&mut taskset).expect("two CPUs");
+}
+
 /// Runs a command that must succeed.
 pub(crate) fn run(command: &mut Command) {
     let status = command.status().expect("the program is installed");

@@ -1,5 +1,6 @@
 //! Starts servers and the processes of their [`holders`](super::holders), and questions those.
 
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -10,7 +11,7 @@ use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::{sleep, timeout};
 
 use super::holders::{Arrival, Order, Report};
-use super::{Setup, network};
+use super::{Addresses, Setup, network};
 use crate::deployment::Deployment;
 use crate::{TIMEOUT, process};
 
@@ -29,21 +30,33 @@ pub(super) struct Fleet {
     /// The servers, with the initial leader listed first, so that all holders connect to it.
     servers: Servers,
     lease: Duration,
-    nice: u8,
+    program: HostProgram,
+}
+
+/// How to run a process of holders.
+#[derive(Clone)]
+pub(super) struct HostProgram {
+    pub(super) path: PathBuf,
+    pub(super) nice: u8,
+    pub(super) cpu: Option<usize>,
 }
 
 impl Fleet {
     /// Starts servers without holders.
     pub(super) async fn empty(setup: &Setup) -> Self {
         let deployment = setup.plan.clone().start().await;
+        let mut servers = deployment.leader_first().await;
+        if setup.addresses == Addresses::One {
+            servers = Servers::of([servers.addresses()[0].clone()]).expect("an address");
+        }
         let pids = deployment.pids().into_iter();
         Self {
             hosts: Vec::new(),
             empty_bytes: pids.map(process::resident_bytes).collect(),
-            servers: deployment.leader_first().await,
+            servers,
             deployment,
             lease: setup.lease,
-            nice: setup.nice,
+            program: setup.host.clone(),
         }
     }
 
@@ -58,7 +71,7 @@ impl Fleet {
 
     /// Adds clerks on new hosts, and returns how they fared. `at_once` is per host.
     pub(super) async fn arrive(&mut self, clerks: usize, at_once: usize) -> Report {
-        let hosts = (0..clerks.div_ceil(CLERKS_PER_HOST)).map(|_| Host::start(self.nice));
+        let hosts = (0..clerks.div_ceil(CLERKS_PER_HOST)).map(|_| Host::start(&self.program));
         let mut hosts = join_all(hosts).await;
         let reports = hosts.iter_mut().enumerate().map(|(index, host)| {
             host.ask(Order::Arrive(Arrival {
@@ -114,10 +127,10 @@ struct Host {
 }
 
 impl Host {
-    async fn start(nice: u8) -> Self {
+    async fn start(program: &HostProgram) -> Self {
         let mut child = Command::from(process::command("nice"))
-            .args(["-n", &nice.to_string(), "unshare", "--net"])
-            .arg(process::this_program())
+            .args(["-n", &program.nice.to_string(), "unshare", "--net"])
+            .arg(&program.path)
             .arg("holders")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -129,7 +142,11 @@ impl Host {
         // The first report proves that the child process has entered its network namespace.
         let since = SystemTime::now();
         host.ask(Order::Report { since }).await;
-        network::link(host.child.id().expect("it runs"));
+        let pid = host.child.id().expect("it runs");
+        network::link(pid);
+        if let Some(cpu) = program.cpu {
+            process::pin(pid, cpu);
+        }
         host
     }
 

@@ -5,30 +5,51 @@ mod failover;
 pub(crate) mod holders;
 mod hosts;
 mod network;
+mod restart;
 mod sessions;
 
 use std::fmt;
+use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
 use lockservice::config::{LEASE, RENEWALS_IN_LEASE};
 use lockservice::service::ServerStatus;
 use tokio::time::sleep;
 
-use self::hosts::Fleet;
+use self::hosts::{Fleet, HostProgram};
 use crate::calls::Bystander;
 use crate::deployment::{Fault, Plan};
-use crate::process::{CpuMeter, resident_bytes};
+use crate::process::{CpuMeter, pin, resident_bytes, this_program};
 use crate::{Common, name, wait_for};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Options {
     /// What to measure
     #[arg(long, value_delimiter = ',')]
-    #[arg(default_value = "cost,failover,expiry,arrival,max-clients,max-connections,sessions")]
+    #[arg(default_values = [
+        "cost,failover,restart,expiry",
+        "arrival,max-clients,max-connections,sessions",
+    ])]
     only: Vec<Scenario>,
     /// What happens to the leader in `failover`
     #[arg(long, value_delimiter = ',', default_value = "kill,hang,term")]
     fault: Vec<Fault>,
+    /// Which addresses the clerks know in `restart`
+    #[arg(long, value_delimiter = ',', default_value = "all,one")]
+    addresses: Vec<Addresses>,
+    /// How long `restart` waits after the servers are whole again
+    #[arg(long, value_delimiter = ',', default_value = "0s")]
+    #[arg(value_parser = lockservice::settings::span)]
+    pause: Vec<Duration>,
+    /// Run all servers on the first CPU, and all clerks on the second
+    #[arg(long)]
+    pin: bool,
+    /// The directory with `lockd` and `lockc` of another release
+    #[arg(long)]
+    programs: Option<PathBuf>,
+    /// This benchmark's executable from another release, whose clerks hold the locks
+    #[arg(long)]
+    clerks: Option<PathBuf>,
     /// How many clerks hold a lock [default: 10,000]
     #[arg(long)]
     holders: Option<usize>,
@@ -42,7 +63,7 @@ pub(crate) struct Options {
     #[arg(long)]
     tls: bool,
     /// The lease of the holders [default: 10s, and 30s with TLS]
-    #[arg(long, value_parser = humantime::parse_duration)]
+    #[arg(long, value_parser = lockservice::settings::span)]
     lease: Option<Duration>,
     #[arg(long, hide = true)]
     isolated: bool,
@@ -54,6 +75,8 @@ enum Scenario {
     Cost,
     /// The leader fails
     Failover,
+    /// Each server is restarted in turn, the leader last
+    Restart,
     /// All holders die at once
     Expiry,
     /// Nearly twice as many holders arrive at empty servers, 64 of each thousand at a time
@@ -66,12 +89,20 @@ enum Scenario {
     Sessions,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Addresses {
+    All,
+    /// Only that of the first leader
+    One,
+}
+
 #[derive(Clone)]
 struct Setup {
     plan: Plan,
     holders: usize,
     lease: Duration,
-    nice: u8,
+    addresses: Addresses,
+    host: HostProgram,
 }
 
 impl Setup {
@@ -95,18 +126,29 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
         return network::run_isolated();
     }
     network::set_up();
+    if options.pin {
+        // The servers inherit this.
+        pin(std::process::id(), 0);
+    }
     let lease = if options.tls { LEASE * 3 } else { LEASE };
     let (holders, lease) = common.scale((10_000, lease), (24, LEASE / 2));
     for &engine in &common.engine {
+        let plan = Plan::new(engine);
         let setup = Setup {
             plan: Plan {
                 host: network::SERVERS,
                 has_tls: options.tls,
-                ..Plan::new(engine)
+                programs: options.programs.clone().unwrap_or(plan.programs),
+                ..plan
             },
             holders: options.holders.unwrap_or(holders),
             lease: options.lease.unwrap_or(lease),
-            nice: options.nice,
+            addresses: Addresses::All,
+            host: HostProgram {
+                path: options.clerks.clone().unwrap_or_else(this_program),
+                nice: options.nice,
+                cpu: options.pin.then_some(1),
+            },
         };
         Box::pin(run_scenarios(&setup, options, common.runs(5))).await;
     }
@@ -125,6 +167,21 @@ async fn run_scenarios(setup: &Setup, options: &Options, runs: u32) {
         }
         if wants(Scenario::Expiry) {
             expiry(setup, fleet).await;
+        }
+    }
+    for &addresses in options
+        .addresses
+        .iter()
+        .filter(|_| wants(Scenario::Restart))
+    {
+        let setup = Setup {
+            addresses,
+            ..setup.clone()
+        };
+        for &pause in &options.pause {
+            for _ in 0..runs {
+                restart::measure(&setup, pause).await;
+            }
         }
     }
     if wants(Scenario::Arrival) {
