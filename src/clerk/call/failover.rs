@@ -304,10 +304,8 @@ impl<'a> Failover<'a> {
         // An advertised address may lead to an unrelated server, whose rejection is not final.
         let permanent = error.permanent().filter(|_| !server.is_unproven());
         let pause = jittered(self.policy.retry_pause);
-        let grace = self.policy.dial_grace(self.servers.given.len());
-        let grace = grace * u32::from(!self.running.is_empty());
         let backoff = server.retry_at(now);
-        let retry = Retry::after(&self.policy, &error, now, backoff, pause, grace);
+        let retry = Retry::after(&error, now, backoff, pause);
         self.paused_until = retry.any_server.unwrap_or(self.paused_until);
         if retry_policy::asks_for_members(&error, report.attempts) {
             self.servers.learn_from(server);

@@ -107,6 +107,32 @@ fn a_running_attempt_delays_the_next_server_by_what_reaching_that_one_takes() {
 }
 
 #[test]
+fn a_holder_dials_one_server_at_a_time_and_only_once_a_connected_one_keeps_refusing() {
+    let now = Instant::now();
+    let server = |attempt, reach| Candidate {
+        attempt,
+        tries: 0,
+        reach,
+        is_unproven: false,
+    };
+    let dials = |policy: RetryPolicy| {
+        let later = Attempt::Idle(now + LEASE);
+        let refusing = server(later, Reach::Connected);
+        let dialling = server(policy.connecting(now), Reach::NeedsDial);
+        let dead = server(later, Reach::NeedsDial);
+        [refusing, dialling, dead].map(|other| {
+            let servers = [other, server(Attempt::Idle(now), Reach::NeedsDial)];
+            let (at, _) = policy.next_attempt(&servers, 0, now).expect("one is idle");
+            (at - now).as_millis()
+        })
+    };
+    let renewal = |state| RetryPolicy::renewal(HEDGE_DELAY, state, now);
+    assert_eq!(dials(renewal(holder(now))), [2_500, 2_800, 0]);
+    assert_eq!(dials(renewal(holder(now - ms(3_000)))), [800, 800, 0]);
+    assert_eq!(dials(call(now)), [0, 300, 0]);
+}
+
+#[test]
 fn the_least_tried_server_comes_first_then_a_connected_one_then_the_preferred_one() {
     use Reach::{Connected, NeedsDial};
     let now = Instant::now();
@@ -134,7 +160,7 @@ fn the_least_tried_server_comes_first_then_a_connected_one_then_the_preferred_on
 fn a_failure_pauses_the_other_servers_only_if_it_has_cost_them_work() {
     let now = Instant::now();
     let after = |error: AttemptError| {
-        let retry = Retry::after(&call(now), &error, now, now + ms(5), ms(100), ms(0));
+        let retry = Retry::after(&error, now, now + ms(5), ms(100));
         (retry.same_server - now, retry.any_server.map(|it| it - now))
     };
     let refused = DialError::Refused(io::ErrorKind::ConnectionRefused.into());
@@ -142,7 +168,7 @@ fn a_failure_pauses_the_other_servers_only_if_it_has_cost_them_work() {
     assert_eq!(after(AttemptError::NoConnection), (ms(0), None));
     assert_eq!(
         after(AttemptError::Dial(Arc::new(refused))),
-        (ms(605), None)
+        (ms(105), None)
     );
     let full = AttemptError::Dial(Arc::new(DialError::Rejected(Rejection::Busy)));
     assert_eq!(after(full), (ms(105), None));
@@ -151,15 +177,11 @@ fn a_failure_pauses_the_other_servers_only_if_it_has_cost_them_work() {
 }
 
 #[test]
-fn a_holder_with_several_addresses_dials_no_dead_server_while_it_awaits_another() {
+fn only_a_holder_with_several_addresses_gives_a_slow_dial_more_time() {
     let now = Instant::now();
     let policy = RetryPolicy::renewal(HEDGE_DELAY, holder(now), now);
     assert_eq!([1, 2].map(|it| policy.dial_grace(it)), [ms(0), ms(2_500)]);
     assert_eq!(call(now).dial_grace(2), ms(0));
-    let refused = DialError::Refused(io::ErrorKind::ConnectionRefused.into());
-    let error = AttemptError::Dial(Arc::new(refused));
-    let retry = Retry::after(&policy, &error, now, now, ms(100), policy.dial_grace(2));
-    assert_eq!(retry.same_server - now, ms(2_500));
 }
 
 #[test]
