@@ -220,8 +220,9 @@ number! {
     /// earlier ones, so a resource can refuse a holder that has lost its lock ("sequencer" in
     /// Chubby, Burrows 2006). See [`fencing`](crate::fencing).
     ///
-    /// This holds across failovers, and also after both servers were lost, unless a server's clock
-    /// was set back meanwhile: a new pair starts at the time of day.
+    /// This holds across failovers, whatever the clocks do. Tokens also keep up with the leader's
+    /// clock, in microseconds. So with correct clocks, they rise even if the state is lost or
+    /// restored from a backup. Every token is below 2^53, and thus exact in JSON.
     ///
     /// Even two partitioned servers never give the same token. A token's remainder, when divided by
     /// the number of servers, identifies the primary that granted it. After the partition has
@@ -239,6 +240,24 @@ impl TryFrom<Token> for i64 {
 }
 
 impl Token {
+    /// The highest number above which an operator can raise tokens. It leaves 10^15 numbers below
+    /// 2^53, up to which JSON parsers are exact.
+    #[doc(hidden)]
+    pub const MAX_RAISED: Self = Self(8_000_000_000_000_000);
+
+    /// The highest number to which a clock can raise tokens: a time in the year 2191. An operator
+    /// can still exceed every token that was granted under such a clock.
+    #[cfg(feature = "server")]
+    pub(crate) const MAX_BY_CLOCK: Self = Self(7_000_000_000_000_000);
+
+    /// The number that tokens exceed from `time` on: the microseconds since 1970.
+    #[cfg(feature = "server")]
+    pub(crate) fn floor_at(time: SystemTime) -> Self {
+        let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let micros = u64::try_from(since.as_micros()).unwrap_or(u64::MAX);
+        Self(micros).min(Self::MAX_BY_CLOCK)
+    }
+
     /// Creates a token from a number that was stored, or sent by another process.
     #[must_use]
     pub const fn new(number: u64) -> Self {
@@ -252,8 +271,8 @@ impl Token {
     }
 }
 
-/// A time by the wall clock of a server, in whole seconds since 1970. It is for people to read; no
-/// decision depends on it.
+/// A time by the wall clock of a server, in whole seconds since 1970. It dates grants and raises
+/// tokens; no timeout depends on it.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

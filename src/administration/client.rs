@@ -64,12 +64,12 @@ pub(crate) async fn find(
     member: MemberId,
     address: &Addr,
     deadline: Instant,
-) -> Result<Description, ReachError> {
-    let (_, it) = describe(network, address, deadline).await?;
+) -> Result<(Client, Description), ReachError> {
+    let (client, it) = describe(network, address, deadline).await?;
     if it.member != member {
         return Err(ReachError::OtherMember(it.member));
     }
-    Ok(it)
+    Ok((client, it))
 }
 
 /// Checks that a server, which was asked at `address`, is also at the address that it advertises.

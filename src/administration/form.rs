@@ -60,9 +60,9 @@ pub enum FormError {
     Indirect(Addr),
     /// A server belongs to a cluster already. Nothing was changed.
     #[error(
-        "the server at {address} already belongs to cluster {cluster}; nothing was changed. Add \
-         servers to that cluster with `lockc members add`, or initialize a new one with an empty \
-         data directory for each server"
+        "the server at {address} already belongs to cluster {cluster}; nothing was changed. If its \
+         members have moved, list only those that still have their data. Add other servers with \
+         `lockc members add`. A new cluster needs an empty data directory for each server"
     )]
     Belongs {
         /// The server.

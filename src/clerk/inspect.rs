@@ -128,6 +128,21 @@ impl Clerk {
         self.shared.ask(request, &limit).await.map_err(failed)
     }
 
+    /// Raises later tokens above a number, for `lockc raise-tokens`. It is safe to repeat.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub async fn raise_tokens(&self, above: Token) -> Result<(), CallError> {
+        let limit = TimeLimit::new(self.shared.timeout);
+        let raised = self
+            .shared
+            .ask(&Request::RaiseTokens { above }, &limit)
+            .await;
+        raised.map(drop).map_err(|error| CallError::Unavailable {
+            may_have_happened: error.may_have_happened(),
+            reason: error.unavailable(limit.after),
+        })
+    }
+
     /// Takes the lock `name` from the holder that has it by `token`.
     ///
     /// That holder is notified, and the lock is granted to the next waiter. The servers log

@@ -61,6 +61,13 @@ pub struct Timing {
     /// How long a graceful stop waits for outstanding answers. Default 5 s: they take milliseconds,
     /// or a `peer_timeout` or two if the peer hangs.
     pub stop_timeout: Duration,
+    /// How long a server with hundreds of clients may take to move them to other servers, one by
+    /// one, before it stops.
+    ///
+    /// Too low: thousands of clients reconnect at once, and may lose their locks. Too high: a
+    /// service manager kills the server. Default zero, so that a stop takes at most
+    /// [`Self::stop_timeout`]; `lockd` uses 4 s.
+    pub drain_timeout: Duration,
     /// How long the thread polls for the next message before it parks. Default zero: not at all.
     ///
     /// Polling saves a wake-up for each message, but keeps a core busy, so it pays only if the
@@ -93,6 +100,7 @@ impl Default for Timing {
             session_time_to_live: Duration::from_mins(10),
             preface_timeout: Duration::from_secs(5),
             stop_timeout: Duration::from_secs(5),
+            drain_timeout: Duration::ZERO,
             busy_poll: Duration::ZERO,
             slow_request: None,
             election_timeout: Duration::from_secs(1),

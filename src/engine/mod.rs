@@ -20,6 +20,7 @@ mod quorum;
 mod report;
 mod requests;
 mod trace;
+mod wall_clock;
 
 use std::sync::Arc;
 
@@ -43,6 +44,7 @@ pub use self::quorum::simulated;
 pub(crate) use self::quorum::{MemberConfig, QuorumHandle, Storage};
 pub(crate) use self::requests::Requests;
 pub(crate) use self::trace::RequestTrace;
+pub use self::wall_clock::WallClock;
 use crate::config::{Limits, Timing};
 use crate::metrics::Metrics;
 use crate::rpc::{Purpose, Rejection, RunId};
@@ -77,6 +79,7 @@ pub(crate) struct PairConfig {
     pub(crate) timing: Timing,
     pub(crate) limits: Limits,
     pub(crate) network: Arc<dyn Network>,
+    pub(crate) wall_clock: WallClock,
     /// Throttles warnings that repeat.
     pub(crate) warnings: Arc<Warnings>,
     pub(crate) metrics: Arc<Metrics>,

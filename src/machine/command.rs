@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{BreakNote, footprint};
+use super::{BreakNote, CLOCK_TOKENS_VERSION, footprint};
 use crate::service::{
     AcquireAttributes, AcquireOptions, Acquired, CallId, Refusal, SessionTerms, Verb,
 };
@@ -77,7 +77,8 @@ pub enum Command {
         seen: Seq,
     },
     /// Sets the wall clock of the primary. Later grants store it, for people to read. Issued before
-    /// a command that may grant a lock, if the time has changed.
+    /// a command that may grant a lock, if the time has changed. Once `RaiseTokens` was applied, it
+    /// acts as `Tick`.
     Clock {
         /// The time.
         time: UnixTime,
@@ -120,15 +121,28 @@ pub enum Command {
         /// The new value.
         value: LockValue,
     },
+    /// `Clock`, which also raises later tokens above the time. It leaves a state that every release
+    /// can keep, so a pair's primary may issue it whenever its current backup can apply it.
+    Tick {
+        /// The time.
+        time: UnixTime,
+    },
+    /// Raises later tokens above a number, and makes them follow the clock for good.
+    RaiseTokens {
+        /// The number, of which at most [`Token::MAX_RAISED`] counts.
+        above: Token,
+    },
 }
 
 impl Command {
-    /// The protocol version that a server needs to apply it; `None` if every release can.
+    /// The protocol version that every server needs once it is applied; `None` if any will do.
     #[must_use]
     pub const fn required_version(&self) -> Option<u16> {
         match self {
             Self::AcquireWith { .. } | Self::SetValue { .. } => Some(13),
-            Self::OpenSession { .. }
+            Self::RaiseTokens { .. } => Some(CLOCK_TOKENS_VERSION),
+            Self::Tick { .. }
+            | Self::OpenSession { .. }
             | Self::Call { .. }
             | Self::Acquire { .. }
             | Self::Release { .. }
@@ -155,6 +169,8 @@ impl Command {
             | Self::CloseSession { .. }
             | Self::Expire { .. }
             | Self::Clock { .. }
+            | Self::Tick { .. }
+            | Self::RaiseTokens { .. }
             | Self::Elapse { .. } => None,
         }
     }
@@ -186,7 +202,9 @@ impl Command {
             | Self::Release { .. }
             | Self::CloseSession { .. }
             | Self::Expire { .. }
-            | Self::Clock { .. } => ENTRY,
+            | Self::Clock { .. }
+            | Self::Tick { .. }
+            | Self::RaiseTokens { .. } => ENTRY,
         }
     }
 
@@ -213,7 +231,9 @@ impl Command {
             | Self::CloseSession { .. }
             | Self::Expire { .. }
             | Self::Elapse { .. }
-            | Self::Clock { .. } => NUMBERS,
+            | Self::Clock { .. }
+            | Self::Tick { .. }
+            | Self::RaiseTokens { .. } => NUMBERS,
         }
     }
 }
@@ -231,7 +251,7 @@ pub enum Outcome {
     /// Of `CloseSession` and `Expire`: whether the session was open. Of `Elapse`: whether the lock
     /// was retained.
     Dropped(bool),
-    /// Of `Clock`.
+    /// Of `Clock`, `Tick` and `RaiseTokens`.
     Noted,
     /// Of a call: it was not executed. The reason depends on the state alone, so every replica
     /// finds the same.

@@ -2,8 +2,9 @@
 //!
 //! Two equal machines that apply the same commands in the same order return the same outcomes and
 //! stay equal, on every server. So nothing here uses a clock, a socket, a task or a random number.
-//! The time comes as a command, and decides nothing. (The tables hash with a random seed, against
-//! clients that choose colliding names. No order, outcome or digest depends on it.)
+//! The time comes as a command, and only dates grants and raises tokens. (The tables hash with a
+//! random seed, against clients that choose colliding names. No order, outcome or digest depends on
+//! it.)
 //!
 //! **Exactly once**, as in RIFL (Lee et al. 2015): the outcome of a call is stored in the same step
 //! as its effect, in the client's session, and is part of every [`Snapshot`]. A repeated call gets
@@ -33,6 +34,7 @@ mod shards;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod usage;
 mod values;
 
@@ -58,6 +60,7 @@ pub use history::{HistorySettings, Unlogged};
 pub(crate) use locks::Queue;
 pub use session::{DuplicateLookup, SessionInfo};
 pub use snapshot::{Chunk, Snapshot, SnapshotError, SnapshotReceiver};
+pub(crate) use tokens::CLOCK_TOKENS_VERSION;
 
 /// The lock table and the client table, at one point in the order of commands.
 ///
@@ -233,10 +236,12 @@ impl Machine {
                 self.close(*session, is_silent, GrantEnd::Expired, step)
             }
             Command::Elapse { token, left } => self.elapse(*token, *left, step),
-            Command::Clock { time } => {
+            Command::Clock { time } if !self.tokens_follow_clock() => {
                 self.clock = *time;
                 Outcome::Noted
             }
+            Command::Clock { time } | Command::Tick { time } => self.tick(*time),
+            Command::RaiseTokens { above } => self.raise_tokens(*above),
         }
     }
 

@@ -345,7 +345,9 @@ impl Machine {
             Command::OpenSession { .. }
             | Command::Retain { .. }
             | Command::SetValue { .. }
-            | Command::Clock { .. } => false,
+            | Command::Clock { .. }
+            | Command::Tick { .. }
+            | Command::RaiseTokens { .. } => false,
         }
     }
 

@@ -104,7 +104,7 @@ impl Default for Metrics {
             log_writes: Histogram::of_calls(),
             tls_handshakes: Histogram::of_calls(),
             refused_connections: Counters::new(&["busy", "quota", "tls", "version", "other"]),
-            denials: Counters::new(&["lock", "look", "break", "unknown_client"]),
+            denials: Counters::new(&["lock", "look", "break", "admin", "unknown_client"]),
             grant_log: OnceLock::new(),
         }
     }
@@ -137,6 +137,7 @@ impl Metrics {
             Denial::Lacks(Right::Lock) => "lock",
             Denial::Lacks(Right::Look) => "look",
             Denial::Lacks(Right::Break) => "break",
+            Denial::NotAdmin => "admin",
         });
     }
 

@@ -25,7 +25,6 @@ use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
 use serde::Serialize;
 use tarpc::server::Serve;
 use tarpc::{ClientMessage, Request, Response, ServerError};
-use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::admission::{AdmissionControl, PendingRequests};
 pub(crate) use self::idle::Idle;
@@ -73,7 +72,7 @@ pub(crate) fn answer_requests<S>(
     most: usize,
     pending: PendingRequests,
     idle: Idle,
-    stopping: &CancellationToken,
+    stopping: impl Future<Output = ()>,
 ) -> impl Future<Output = ()>
 where
     S: Serve + Clone,
@@ -95,7 +94,7 @@ where
         answered: VecDeque::new(),
     };
     async move {
-        let mut stopping = pin!(stopping.cancelled());
+        let mut stopping = pin!(stopping);
         let mut is_stopping = false;
         // Each handler is boxed, because even an empty `FuturesUnordered` allocates the memory of
         // one future.

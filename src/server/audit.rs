@@ -51,6 +51,17 @@ pub(super) fn exceeded(caller: &Caller, client: &ClientAddress, why: Refusal) {
     }
 }
 
+/// Logs a request to raise tokens when it is admitted, as it may take effect without an answer.
+pub(super) fn raising_tokens(caller: Option<&Caller>, client: &ClientAddress, above: Token) {
+    tracing::info!(
+        target: AUDIT,
+        who = client.as_str(),
+        identity = caller.and_then(Caller::name),
+        above = above.0,
+        "asked to raise tokens"
+    );
+}
+
 /// A request to break a lock, which is logged when it is answered. Without an answer, the client
 /// asks again.
 #[derive(Debug)]

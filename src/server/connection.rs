@@ -239,7 +239,7 @@ async fn serve_client(
         biased;
         Ok(_) = cluster.wait_for(is_another) => {}
         why = ends => tracing::info!("closed the connection of a client: {why}"),
-        () = answer_requests(transport, rpc, cost, most, pending, idle, &shared.stopping) => {}
+        () = answer_requests(transport, rpc, cost, most, pending, idle, shared.drain.turn()) => {}
     }
 }
 

@@ -10,7 +10,7 @@ use tokio::task::spawn_blocking;
 pub use self::builder::MemberBuilder;
 use super::{BindError, Observer, Server, Trust, listen};
 use crate::config::{Limits, Timing};
-use crate::engine::{EngineConfig, MemberConfig, Storage};
+use crate::engine::{EngineConfig, MemberConfig, Storage, WallClock};
 use crate::transport::{Addr, Network, SystemNetwork};
 
 /// The options of a member, for the programs and tests.
@@ -34,6 +34,8 @@ pub struct MemberOptions {
     pub limits: Limits,
     /// The network. Default: [`SystemNetwork`].
     pub network: Arc<dyn Network>,
+    /// The time of day. Default: the system's.
+    pub wall_clock: WallClock,
     /// How connections are authenticated and authorized. Default: not at all.
     pub trust: Trust,
 }
@@ -51,6 +53,7 @@ impl MemberOptions {
             timing: Timing::default(),
             limits: Limits::default(),
             network: Arc::new(SystemNetwork::default()),
+            wall_clock: WallClock::default(),
             trust: Trust::default(),
         }
     }
@@ -147,6 +150,7 @@ impl Server {
                 timing: options.timing,
                 limits,
                 network,
+                wall_clock: options.wall_clock,
                 metrics: observer.metrics().clone(),
             })),
             timing: options.timing,

@@ -9,6 +9,7 @@ mod audit;
 mod builder;
 mod client_hosts;
 mod connection;
+mod drain;
 #[cfg(feature = "tls")]
 mod gateway;
 mod greeting;
@@ -48,6 +49,7 @@ pub use self::access::{Access, IdentityUsage};
 #[doc(hidden)]
 pub use self::audit::{AUDIT, AUDITED};
 use self::client_hosts::ClientHosts;
+use self::drain::Drain;
 #[cfg(feature = "tls")]
 #[doc(hidden)]
 pub use self::gateway::{
@@ -61,6 +63,8 @@ pub use self::policy::{Credential, Identity, Policy, PolicyError};
 use self::scheduler::Scheduler;
 #[doc(hidden)]
 pub use self::trust::Trust;
+#[doc(hidden)]
+pub use crate::engine::WallClock;
 use crate::engine::{Budget, Engine, EngineConfig, PairConfig};
 use crate::metrics::Metrics;
 use crate::rpc::RunId;
@@ -93,6 +97,8 @@ pub struct ServerConfig {
     pub limits: Limits,
     /// The network. Default: [`SystemNetwork`].
     pub network: Arc<dyn Network>,
+    /// The time of day. Default: the system's.
+    pub wall_clock: WallClock,
     /// How connections are authenticated and authorized. Default: not at all.
     pub trust: Trust,
 }
@@ -110,6 +116,7 @@ impl ServerConfig {
             timing: Timing::default(),
             limits: Limits::default(),
             network: Arc::new(SystemNetwork::default()),
+            wall_clock: WallClock::default(),
             trust: Trust::default(),
         }
     }
@@ -124,6 +131,7 @@ impl ServerConfig {
             timing: self.timing,
             limits: self.limits,
             network: self.network.clone(),
+            wall_clock: self.wall_clock,
             warnings: warnings.clone(),
             metrics: metrics.clone(),
         }
@@ -300,7 +308,8 @@ impl Server {
     /// and stops listening.
     ///
     /// Clients switch to the peer immediately, even if they wait here. Stopping takes at most
-    /// [`Timing::stop_timeout`], and 5 s more for a member whose disk stalls.
+    /// [`Timing::stop_timeout`], and 5 s more for a member whose disk stalls. A
+    /// [`Timing::drain_timeout`] comes before that.
     ///
     /// # Errors
     ///
@@ -331,6 +340,7 @@ impl Server {
             #[cfg(feature = "tls")]
             handing_over: handing_over.clone(),
             stopping: stopping.clone(),
+            drain: Drain::new(),
             started: Instant::now(),
             metrics: self.observer.metrics().clone(),
             slow_requests: Warnings::default(),
@@ -346,7 +356,7 @@ impl Server {
             let report = |turns, wait| overload.end_slice(turns, wait);
             match scheduled.scheduler.run(report).await {}
         });
-        let mut acceptor = Acceptor::new(self.listener, shared);
+        let mut acceptor = Acceptor::new(self.listener, shared.clone());
         tokio::select! {
             biased;
             ended = tasks.join_next() => return Err(match ended {
@@ -356,6 +366,7 @@ impl Server {
             () = stop => {}
             () = acceptor.run() => {}
         }
+        acceptor.accept_until(shared.shed_clients()).await;
         tracing::info!("stopping: handing over, and answering what is in flight");
         let stop = async {
             handing_over.send_replace(true);
@@ -365,6 +376,7 @@ impl Server {
             acceptor.accept_until(async { _ = closed.await }).await;
             acceptor.accept_until(engine.hand_over()).await;
             stopping.cancel();
+            shared.drain.finish();
             acceptor.drain().await;
         };
         if timeout(stop_timeout, stop).await.is_err() {
@@ -401,6 +413,7 @@ struct Shared {
     handing_over: watch::Sender<bool>,
     /// Cancelled after the handover.
     stopping: CancellationToken,
+    drain: Drain,
     started: Instant,
     metrics: Arc<Metrics>,
     /// Throttles the log of slow requests. Apart from other warnings, which they would crowd out.

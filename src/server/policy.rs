@@ -64,7 +64,7 @@ pub struct Identity {
     pub looks: LockPatterns,
     /// The locks that it may take from their holders.
     pub breaks: LockPatterns,
-    /// Whether it may create clusters, and change their members.
+    /// Whether it may create clusters, change their members, and raise tokens.
     pub is_admin: bool,
     /// What all its clients may use together.
     pub quotas: Quotas,
@@ -124,6 +124,9 @@ impl Identity {
     pub(super) fn check(&self, request: &mut Request) -> Result<(), Denial> {
         if let Some(visible) = request.visible_mut() {
             *visible = (!self.looks.is_all()).then(|| self.looks.clone());
+        }
+        if matches!(request, Request::RaiseTokens { .. }) && !self.is_admin {
+            return Err(Denial::NotAdmin);
         }
         match request.right() {
             Some((right, name)) if !self.may(right, name) => Err(Denial::Lacks(right)),

@@ -142,6 +142,9 @@ impl RequestHandler for ClientHandler {
             self.authorize(&mut request)?;
             self.attach_caller(&mut request);
             breaks.extend(audit::Break::of(&request).map(|broken| (index, broken)));
+            if let Request::RaiseTokens { above } = request {
+                audit::raising_tokens(self.caller.as_deref(), &self.address, above);
+            }
             Ok(request)
         };
         let batch = requests.into_iter().enumerate().map(admit).collect();

@@ -45,6 +45,9 @@ pub enum Denial {
     /// The client lacks a right.
     #[error("the access policy of the server gives this client no right to `{0}` here")]
     Lacks(Right),
+    /// The request is only for administrators.
+    #[error("the access policy of the server must give this client `admin = true` for that")]
+    NotAdmin,
 }
 
 /// The access policy of a server, as a client sees it.

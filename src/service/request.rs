@@ -227,6 +227,12 @@ pub enum Request {
         /// The first call to include.
         from: Seq,
     },
+    /// Raises later tokens above a number, and makes them follow the clock for good. Only an
+    /// administrator may send it. Repeating it does no harm.
+    RaiseTokens {
+        /// The number, of which at most 8 * 10^15 counts.
+        above: Token,
+    },
 }
 
 /// What [`Request::ChangeEntry`] does with a queue entry.
@@ -338,7 +344,7 @@ pub enum Answer {
     Lock(Box<LockInfo>),
     /// To `List`.
     Page(Box<Page>),
-    /// To `KeepAlive`, `CloseSession` and `CheckRecords`.
+    /// To `KeepAlive`, `CloseSession`, `CheckRecords` and `RaiseTokens`.
     Done,
     /// To `Holdings`.
     Holdings(Box<InView<Holdings>>),

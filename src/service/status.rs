@@ -136,6 +136,10 @@ pub struct ServerStatus {
     /// that does not report it.
     #[serde(default)]
     pub connection_limit_reached: Option<u64>,
+    /// Whether the tokens that it grants keep up with its clock. `None` unless it leads, and from a
+    /// release that does not report it.
+    #[serde(default)]
+    pub tokens_follow_clock: Option<bool>,
 }
 
 impl ServerStatus {
@@ -199,6 +203,7 @@ impl ServerStatus {
             reason: None,
             peers: Vec::new(),
             connection_limit_reached: None,
+            tokens_follow_clock: None,
         }
     }
 }

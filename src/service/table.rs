@@ -124,6 +124,9 @@ table! {
         14     "history"        Call      Large  History        history.scope.right();
     Self::CheckRecords => Anyone,
         14     "check_records"  Call      Small  Done           None;
+    // It concerns no lock: the access policy requires an administrator instead of a right.
+    Self::RaiseTokens { .. } => Anyone,
+        16     "raise_tokens"   Call      Small  Done           None;
 }
 
 /// The part of a request that depends on who sends it. The client's server overwrites it.
@@ -134,7 +137,7 @@ enum Sender<'a> {
     Client(&'a mut ClientId),
     /// A read of many locks, restricted to those that the caller may see.
     Reader(&'a mut Option<LockPatterns>),
-    /// A read of at most one lock, which needs no session.
+    /// A request about at most one lock, which needs no session.
     Anyone,
 }
 
@@ -223,6 +226,7 @@ mod tests {
                 13..=17 => 13,
                 18..=21 => 14,
                 22..=24 => 15,
+                25 => 16,
                 index => panic!("which version added variant {index}?"),
             };
             assert_eq!(request.since(), added_in, "{request:?}");

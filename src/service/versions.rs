@@ -14,6 +14,7 @@
 //!   every server, learners included, spoke that version on its last connection. Applying it
 //!   records the version in the replicated state, which enables the feature for good. So there is
 //!   no separate step that a crash could interrupt, and a rollback is possible until first use.
+//!   `Tick` is the exception: a pair keeps no log, so only its current backup must know it.
 //!
 //! A member that was never seen counts as old. A pair's primary that has never met its peer was
 //! started to serve alone, and does not wait for it.
@@ -59,9 +60,10 @@ impl Versions {
     /// range. Version 13 adds batches, values, weights, pushed changes and `LongPoll`. Version 14
     /// adds the reads `IsHeld`, `HeldName`, `History` and `CheckRecords`, and the notes of breaks.
     /// Version 15 adds the gateway's `AcquireEntry`, `ChangeEntry` and `Grants`, and no command.
+    /// Version 16 adds `RaiseTokens`, and tokens that follow the clock.
     pub const OURS: Self = Self {
         oldest: 11,
-        newest: 15,
+        newest: 16,
     };
 
     /// Returns the newest version that both sides speak, if there is one.

@@ -584,10 +584,7 @@ fn a_server_reads_the_wall_clock_when_it_starts_and_to_say_what_time_it_is() {
         [
             // The caller's wall clock determines a job's period.
             "src/clerk/hold/once/mod.rs",
-            "src/engine/pair/driver.rs",
-            "src/engine/pair/mod.rs",
-            "src/engine/quorum/driver.rs",
-            "src/engine/quorum/reconfiguration.rs",
+            "src/engine/wall_clock.rs",
             // Certificates expire by the wall clock.
             "src/transport/tls/loaded.rs",
         ],

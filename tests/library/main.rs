@@ -5,6 +5,7 @@ mod alone;
 mod at_most;
 mod blocking;
 mod demand;
+mod drain;
 mod fence;
 mod leader_example;
 mod link;

@@ -142,6 +142,7 @@ fn default_pair() -> Software {
     Rc::new(|context, network, me, stop| {
         let mut config = ServerConfig::new(context.servers(), me);
         config.network = network;
+        config.wall_clock = super::clocks::CLOCK;
         let gateways = context.gateways();
         let serving = async move {
             let server = Server::bind(config).await.map_err(|it| it.to_string())?;

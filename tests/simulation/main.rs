@@ -6,6 +6,7 @@
 
 mod breaks;
 mod clients;
+mod clocks;
 mod context;
 mod counting;
 mod distance;
@@ -27,6 +28,7 @@ mod run;
 mod silent_waiters;
 mod simulated_host;
 mod slowness;
+mod tokens;
 
 use std::ops::Range;
 use std::sync::Mutex;
@@ -73,6 +75,7 @@ fn real(seed: u64) -> RunSpec {
         software: std::rc::Rc::new(move |context, network, me, stop| {
             let mut config = ServerConfig::new(context.servers(), me);
             config.network = network;
+            config.wall_clock = clocks::CLOCK;
             config.timing.peer_timeout = context.peer_timeout();
             config.timing.session_time_to_live = Duration::from_millis(time_to_live);
             config.limits.calls_per_connection = calls_per_connection;

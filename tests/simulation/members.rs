@@ -133,6 +133,7 @@ impl Members {
             let listen = context.servers().address(me).clone();
             let mut options = MemberOptions::new("unused".into(), listen);
             options.network = network;
+            options.wall_clock = super::clocks::CLOCK;
             if let Some(timeout) = members.conditions.election_timeout {
                 options.timing.election_timeout = timeout;
             }
@@ -152,6 +153,11 @@ impl Members {
 
     pub(crate) fn disk(&self, server: ServerId) -> SimulatedDisk {
         self.slots.borrow()[server.index()].disk.clone()
+    }
+
+    /// Gives a member that does not run a copy of `backup` as its disk.
+    pub(crate) fn restore(&self, server: ServerId, backup: &SimulatedDisk) {
+        self.slots.borrow_mut()[server.index()].disk = backup.copy();
     }
 
     /// Begins the cluster.

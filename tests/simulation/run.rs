@@ -13,6 +13,7 @@ use lockservice::types::ServerId;
 use tokio::sync::oneshot;
 
 use super::clients::{self, Workload};
+use super::clocks;
 use super::context::{Context, HostAction};
 use super::fault_scheduler::{self, FaultPlan};
 use super::lock_model::Ownership;
@@ -89,6 +90,10 @@ pub(crate) fn run(seed: u64, spec: &RunSpec) -> Result<Run, String> {
 fn perform(seed: u64, spec: &RunSpec, context: &Context) -> Result<Duration, String> {
     let mut rng = Rng::new(seed);
     let mut simulation = Simulation::new(seed, spec, context);
+    let mut skews = Rng::new(!seed).fork();
+    for server in context.servers().ids() {
+        clocks::skew(server, skews.pick(clocks::SKEWS));
+    }
     simulation.add_clients(spec, &mut rng);
     simulation.add_owners(spec, &mut rng);
     let scheduling = fault_scheduler::schedule(context.clone(), spec.plan.clone(), rng.fork());
@@ -148,6 +153,7 @@ struct ServerSlot {
 
 impl Simulation {
     fn new(seed: u64, spec: &RunSpec, context: &Context) -> Self {
+        clocks::correct_all();
         let mut sim = turmoil::Builder::new()
             .rng_seed(seed)
             .tick_duration(spec.tick)
@@ -215,6 +221,7 @@ impl Simulation {
             let Some(process) = &mut slot.process else {
                 continue;
             };
+            clocks::enter(server, self.sim.elapsed());
             process.pass(self.tick);
             let Some(end) = process.end() else { continue };
             match end {
@@ -258,6 +265,7 @@ impl Simulation {
 
     fn with_process(&mut self, server: ServerId, act: impl FnOnce(&mut Process)) {
         if let Some(process) = &mut self.servers[server.index()].process {
+            clocks::enter(server, self.sim.elapsed());
             act(process);
         }
     }

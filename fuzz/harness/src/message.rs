@@ -636,7 +636,10 @@ impl AnyCommand {
                 client: known.client,
                 session,
             },
-            Command::Elapse { .. } | Command::Clock { .. } => Request::KeepAlive {
+            Command::Elapse { .. }
+            | Command::Clock { .. }
+            | Command::Tick { .. }
+            | Command::RaiseTokens { .. } => Request::KeepAlive {
                 client: known.client,
                 session: known.session,
             },

@@ -23,7 +23,7 @@ use super::ticket::{AcquireOptions, TicketOptions};
 use super::top::TopOptions;
 use crate::cluster::{ClientOptions, ClientTlsOptions};
 use crate::options::{self, ClusterOptions};
-use lockservice::types::LockName;
+use lockservice::types::{LockName, Token};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -303,6 +303,17 @@ pub(super) enum Command {
     Health(HealthOptions),
     /// Initialize a cluster and change its members
     Members(MembersOptions),
+    /// Raise all later fencing tokens above a number
+    ///
+    /// Use it if a resource has seen a higher token than the servers grant, as after a wrong clock.
+    /// It also makes tokens follow the clock in a cluster that was created before 0.6.0. Held locks
+    /// keep their tokens, and it is safe to repeat. It cannot be undone, and servers before 0.6.0
+    /// can no longer join. Under an access policy, it needs `admin = true`.
+    RaiseTokens {
+        /// The highest token that any resource has seen
+        #[arg(default_value = "0", value_parser = super::tokens::floor)]
+        above: Token,
+    },
     /// Print this client's identity in the access policy
     ///
     /// Prints the name of its identity. Exit code 0; 1 if the policy does not know it; 69 if no

@@ -21,6 +21,7 @@ mod session_name;
 mod shell;
 mod survey;
 mod ticket;
+mod tokens;
 mod top;
 mod torture;
 mod waiting;
@@ -102,6 +103,7 @@ async fn run(cli: Cli) -> Exit {
         Command::Health(options) => health::health(&client.cluster, &tls, timeout, options).await,
         Command::Top(options) => top::top(client, &options).await,
         Command::Members(options) => members::run(client.cluster, client.timeout, options).await,
+        Command::RaiseTokens { above } => tokens::raise(client.reader(), above).await,
         Command::Access(options) => access::run(options).await,
         Command::Whoami => access::whoami(client).await,
         Command::Cert(options) => cert::run(&client.cluster.servers, options).await,

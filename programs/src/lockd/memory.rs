@@ -4,6 +4,20 @@ use bytesize::ByteSize;
 
 use lockservice::config::MIN_MEMORY;
 
+/// The smallest limit that a member keeps when it is full, as `programs/tests/memory` checks. Raft
+/// needs memory of its own, which only a larger limit has to spare.
+const MIN_MEMBER_MEMORY: ByteSize = ByteSize::mib(64);
+
+/// Warns if a member may exceed its limit.
+pub(super) fn check_member_limit(limit: Option<ByteSize>) {
+    if let Some(limit) = limit.filter(|it| *it < MIN_MEMBER_MEMORY) {
+        tracing::warn!(
+            "a member may exceed a memory limit of {limit}, and be killed for that: give it at \
+             least {MIN_MEMBER_MEMORY}"
+        );
+    }
+}
+
 /// How much memory a server may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MaxMemory {

@@ -269,6 +269,7 @@ async fn bind(servers: Vec<ServerOptions>) -> Result<Vec<Server>, BindError> {
                 (Server::bind(config).await?, name)
             }
             ServerOptions::Member(options) => {
+                memory::check_member_limit(memory);
                 let name = format!("the member with its data in {}", options.data_dir.display());
                 (Server::bind_member(options).await?, name)
             }

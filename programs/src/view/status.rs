@@ -47,6 +47,9 @@ pub(crate) struct ClusterStatus {
     /// Whether the servers have different access policies, or only some have one.
     #[serde(skip_serializing_if = "Not::not")]
     different_access_policies: bool,
+    /// Whether tokens keep up with the clock, if a leader has said so.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tokens_follow_clock: Option<bool>,
     servers: Vec<ServerLine>,
     /// Why servers did not answer.
     #[serde(skip)]
@@ -193,6 +196,7 @@ impl ClusterStatus {
             mixed_clusters: mix.map(|mix| mix.to_string()),
             different_limits: reports.iter().find_map(different_limits),
             different_access_policies: have_different_policies(reports),
+            tokens_follow_clock: servers.iter().filter_map(|it| it.tokens_follow_clock).min(),
             servers: reports.iter().map(line).collect(),
             errors: errors.cloned().collect(),
             followers: leader.map(|it| it.peers.clone()).unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! A pair of processes, each in a control group of its own.
+//! The servers of a pair or a cluster, each in a control group of its own.
 
 use std::time::Duration;
 
@@ -18,26 +18,33 @@ pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Fixture {
     /// Dropped first, because a group with processes cannot be removed.
     testbed: Testbed,
-    groups: [Group; 2],
+    groups: Vec<Group>,
 }
 
 layer!(Fixture);
 
 impl Fixture {
-    /// Starts both servers, each with `bytes` of memory.
+    /// Starts a pair, each server with `bytes` of memory.
     pub(crate) async fn new(bytes: u64) -> Result<Self, String> {
+        Self::of(&["a", "b"], bytes).await
+    }
+
+    pub(crate) async fn of(servers: &[&str], bytes: u64) -> Result<Self, String> {
+        let groups: Result<_, _> = servers.iter().map(|_| Group::new(bytes)).collect();
         let mut fixture = Self {
-            testbed: Testbed::on_sockets(&["a", "b"]),
-            groups: [Group::new(bytes)?, Group::new(bytes)?],
+            testbed: Testbed::on_sockets(servers),
+            groups: groups?,
         };
-        fixture.start(0);
-        fixture.start(1);
+        (0..servers.len()).for_each(|server| fixture.start(server));
         fixture.until_whole().await;
         Ok(fixture)
     }
 
     pub(crate) fn start(&mut self, server: usize) {
-        let lockd = self.lockd(server).after(self.groups[server].join());
+        let mut lockd = self.lockd(server).after(self.groups[server].join());
+        if self.size() > 2 {
+            lockd = lockd.args(["--bootstrap", "--servers", &self.list()]);
+        }
         self.spawn(server, lockd);
     }
 
@@ -52,7 +59,7 @@ impl Fixture {
             let waited = started.elapsed();
             assert!(
                 waited < TIMEOUT,
-                "the pair is not whole after {waited:?}: {reports:?}"
+                "the servers are not whole after {waited:?}: {reports:?}"
             );
         }
     }

@@ -4,6 +4,7 @@
 //! Where control groups cannot be made, as without root, each test is reported as ignored, with the
 //! reason.
 
+mod compacted;
 mod fixture;
 mod group;
 #[expect(dead_code, reason = "the system tests use the rest")]
@@ -25,6 +26,9 @@ fn main() -> ExitCode {
 
 fn trials() -> Vec<Trial> {
     vec![
+        trial!(compacted::a_small_member_keeps_its_log_within_its_limit),
+        trial!(compacted::a_member_of_the_manifest_keeps_its_log_within_its_limit)
+            .with_ignored_flag(std::env::var_os("LONG_TESTS").is_none()),
         trial!(refused::a_client_that_locks_for_ever_is_refused_and_costs_no_server),
         trial!(synced::a_lone_primary_near_its_limit_survives_the_return_of_its_backup),
     ]

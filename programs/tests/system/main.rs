@@ -13,6 +13,8 @@ mod faults;
 mod hostile;
 mod http;
 mod locks;
+#[cfg(target_os = "linux")] // Each server needs a loopback address of its own.
+mod operate;
 #[path = "../../../tests/scenarios/suite/mod.rs"]
 mod suite;
 mod support;

@@ -409,6 +409,7 @@ impl Fake {
             | Request::IsHeld { .. }
             | Request::History(_)
             | Request::CheckRecords
+            | Request::RaiseTokens { .. }
             | Request::AcquireEntry { .. }
             | Request::ChangeEntry { .. }
             | Request::Grants { .. }
@@ -619,6 +620,7 @@ fn kind_of(request: &Request) -> Option<Kind> {
         | Request::Watch(_)
         | Request::History(_)
         | Request::CheckRecords
+        | Request::RaiseTokens { .. }
         | Request::AcquireEntry { .. }
         | Request::ChangeEntry { .. }
         | Request::Grants { .. }

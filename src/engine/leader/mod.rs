@@ -217,7 +217,9 @@ impl<T> Leader<T> {
             | Command::SetValue { .. }
             | Command::Break { .. }
             | Command::Elapse { .. }
-            | Command::Clock { .. } => {}
+            | Command::Clock { .. }
+            | Command::Tick { .. }
+            | Command::RaiseTokens { .. } => {}
         }
         answer(outcome)
     }
@@ -278,7 +280,9 @@ impl<T> Leader<T> {
             | Command::Release { .. }
             | Command::Break { .. }
             | Command::CloseSession { .. }
-            | Command::Clock { .. } => {}
+            | Command::Clock { .. }
+            | Command::Tick { .. }
+            | Command::RaiseTokens { .. } => {}
         }
     }
 

@@ -165,6 +165,7 @@ impl<T> Leader<T> {
             } => self.list(context, prefix, visible.as_ref(), from),
             Request::History(it) => Plan::Read(Ok(Answer::History(machine.history(it).into()))),
             Request::CheckRecords => Plan::Read(context.all_speak(request.since())),
+            &Request::RaiseTokens { above } => Plan::Propose(Command::RaiseTokens { above }),
             Request::Watch(request) => self.watch(context, request),
             Request::Poll {
                 client,

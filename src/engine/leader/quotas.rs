@@ -81,7 +81,9 @@ impl QuotaTable {
             | Command::CloseSession { .. }
             | Command::Expire { .. }
             | Command::Elapse { .. }
-            | Command::Clock { .. } => None,
+            | Command::Clock { .. }
+            | Command::Tick { .. }
+            | Command::RaiseTokens { .. } => None,
         }
     }
 }

@@ -83,7 +83,7 @@ pub(crate) struct Core<T> {
     dropped: Option<Dropped>,
     /// The view of the peer's last loss that was reported.
     peer_dropped: Option<View>,
-    /// The wall clock, used only for [`Command::Clock`](crate::machine::Command::Clock).
+    /// The wall clock, used only for [`Command::Tick`](crate::machine::Command::Tick).
     clock: UnixTime,
 }
 
@@ -118,7 +118,7 @@ impl<T> Core<T> {
         }
     }
 
-    /// Sets the wall clock, which is only shown to people. Decisions depend on `now` alone.
+    /// Sets the wall clock, which dates grants and raises tokens. Timeouts depend on `now` alone.
     pub(crate) const fn tell_time(&mut self, clock: UnixTime) {
         self.clock = clock;
     }
@@ -299,6 +299,10 @@ impl<T> Core<T> {
             state_bytes: machine.map_or(0, Machine::footprint),
             state_limit: limits.memory.map(|_| limits.lock_bytes()),
             usage: machine.map(limit_usage),
+            tokens_follow_clock: match &self.role {
+                Role::Primary(primary) => Some(primary.tokens_follow_clock(&self.settings)),
+                Role::Starting(_) | Role::Backup(_) | Role::Retired(_) => None,
+            },
             ..ServerStatus::blank()
         }
     }

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, yield_now};
@@ -28,12 +28,12 @@ use super::peer::Peer;
 use super::probe::{self, ProbeRequest};
 use super::relay::RelayQueue;
 use super::report::Reporter;
-use crate::engine::Now;
 use crate::engine::busy_poll::busy_poll;
 use crate::engine::history::HistoryKeeper;
 use crate::engine::inbox::{ClientInbox, LINGER, MAX_ROUND, YIELDS};
 use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo, ReplicationClient};
 use crate::engine::requests::{FromClient, ReplyTo};
+use crate::engine::{Now, WallClock};
 use crate::rpc::without_deadline;
 use crate::service::Request;
 use crate::types::{ClusterId, OpNumber, View};
@@ -42,6 +42,7 @@ pub(super) struct Driver {
     core: Core<ReplyTo>,
     effects: Vec<Effect<ReplyTo>>,
     clock: Clock,
+    wall_clock: WallClock,
     clients: ClientInbox,
     peers: mpsc::Receiver<FromPeer>,
     inbox: PeerInbox,
@@ -70,6 +71,7 @@ impl Driver {
         peers: mpsc::Receiver<FromPeer>,
         inbox: PeerInbox,
         cluster: watch::Sender<Option<ClusterId>>,
+        wall_clock: WallClock,
     ) -> Self {
         let relay_capacity = settings.limits.relays();
         Self {
@@ -81,6 +83,7 @@ impl Driver {
             core: Core::new(settings, Now::default()),
             effects: Vec::new(),
             clock: Clock::start(),
+            wall_clock,
             clients: ClientInbox::new(clients),
             peers,
             inbox,
@@ -140,7 +143,11 @@ impl Driver {
     async fn receive(&mut self, timer: Pin<&mut Sleep>, poll_window: Duration) {
         tokio::select! {
             biased;
-            Some(message) = self.peers.recv() => self.take_from_peer(message),
+            Some(message) = self.peers.recv() => {
+                // The message may cause a takeover, which grants locks at once.
+                self.core.tell_time(self.wall_clock.seconds());
+                self.take_from_peer(message);
+            }
             true = self.clients.wait() => {}
             () = timer => {}
             never = busy_poll(poll_window) => match never {},
@@ -165,7 +172,7 @@ impl Driver {
 
     fn take_what_is_ready(&mut self) {
         self.clock.notice_suspension();
-        self.core.tell_time(SystemTime::now().into());
+        self.core.tell_time(self.wall_clock.seconds());
         for _ in 0..MAX_ROUND {
             let Ok(message) = self.peers.try_recv() else {
                 break;

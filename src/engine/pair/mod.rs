@@ -36,7 +36,6 @@ mod versions;
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -95,6 +94,7 @@ impl PairHandle {
             from_peers,
             peers.clone(),
             announce,
+            config.wall_clock,
         );
         let pair = Self {
             requests,
@@ -168,9 +168,7 @@ impl PairHandle {
 }
 
 fn settings(config: &PairConfig) -> Settings {
-    let clock = SystemTime::now().duration_since(UNIX_EPOCH);
-    let started_at = clock.map_or(0, |since| since.as_micros());
-    let started_at = u64::try_from(started_at).unwrap_or(u64::MAX);
+    let started_at = config.wall_clock.first_op().0;
     Settings {
         cluster_seed: Uuid::new_v4().as_u64_pair().0,
         ..Settings::new(

@@ -56,7 +56,7 @@ pub(super) async fn serve(
                 PEER_REQUESTS,
                 pending,
                 idle,
-                stopping,
+                stopping.cancelled(),
             ) => {}
         }
     }

@@ -182,7 +182,7 @@ impl Shared {
             let deadline = Instant::now() + self.timeouts.reach;
             let others = others.iter();
             let asked = others.map(|(member, at)| find(&self.network, *member, at, deadline));
-            for it in join_all(asked).await.into_iter().flatten() {
+            for (_, it) in join_all(asked).await.into_iter().flatten() {
                 let member = it.member;
                 let address = it.address;
                 if let Some(bootstrap) = it.bootstrap {

@@ -3,17 +3,22 @@
 //! A snapshot writes the whole state. At fixed intervals, a growing state would cost a quadratic
 //! number of bytes. So a snapshot is due only when the log has grown by the size of the last
 //! snapshot.
+//!
+//! The log is also kept in memory, and its sizes here are those in memory. It has the budget that a
+//! pair has for unacknowledged commands: a quarter for entries before the snapshot, a half for
+//! those after it, and a quarter for those that arrive while the next snapshot is written.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
-use tokio::time::interval;
+use tokio::time::timeout;
 
 use super::Shared;
 use super::disk::SnapshotFile;
 use super::raft::{Consensus, Progress, Stopped};
 use crate::config::Limits;
 
-/// How often to check the size of the log. Often enough to keep the members' [`SHARES`] apart.
+/// How often to check a log that hardly grows, as a snapshot may have been completed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// By how much a large state may lengthen the log, which a member replays when it starts.
@@ -33,12 +38,10 @@ struct Trigger {
 
 impl Trigger {
     fn new(min_bytes: u64, limits: &Limits) -> Self {
-        // The log is also kept in memory, where it gets the budget that a pair has for
-        // unacknowledged commands.
-        let budget = limits.unacked_bytes();
+        let max_bytes = (limits.unacked_bytes() / 2).min(min_bytes * MAX_GROWTH);
         Self {
-            min_bytes,
-            max_bytes: budget.clamp(min_bytes, min_bytes * MAX_GROWTH),
+            min_bytes: min_bytes.min(max_bytes),
+            max_bytes,
         }
     }
 
@@ -57,22 +60,25 @@ pub(super) async fn compact(
     member: &Shared,
     (log_bytes, kept_entries): (u64, u64),
     limits: &Limits,
-) -> Stopped {
+) -> Result<Infallible, Stopped> {
     let trigger = Trigger::new(log_bytes, limits);
-    let mut checks = interval(CHECK_INTERVAL);
+    let budget = limits.unacked_bytes();
+    let kept_bytes = log_bytes.min(budget / 4);
     loop {
-        checks.tick().await;
+        let _ = timeout(CHECK_INTERVAL, consensus.log_grown()).await;
         let progress = consensus.progress();
-        if let Some(last) =
-            purge_by_bytes(&progress, log_bytes).max(purge_by_count(&progress, kept_entries))
-            && let Err(stopped) = consensus.purge(last).await
-        {
-            return stopped;
+        let by_bytes = progress
+            .snapshot
+            .and_then(|last| consensus.excess(last, kept_bytes));
+        if let Some(last) = by_bytes.max(purge_by_count(&progress, kept_entries)) {
+            consensus.purge(last).await?;
+            if consensus.log_memory(..) > budget {
+                consensus.disconnect_members_before(last);
+            }
         }
-        if bytes_after_snapshot(&progress) >= threshold_of(member, trigger)
-            && let Err(stopped) = consensus.compact().await
-        {
-            return stopped;
+        let after_snapshot = progress.snapshot.map_or(0, |last| last + 1);
+        if consensus.log_memory(after_snapshot..) >= threshold_of(member, trigger) {
+            consensus.compact().await?;
         }
     }
 }
@@ -84,46 +90,10 @@ fn threshold_of(member: &Shared, trigger: Trigger) -> u64 {
     trigger.threshold(snapshot.as_ref().map_or(0, SnapshotFile::bytes), rank)
 }
 
-/// Returns how many bytes of the log the last snapshot does not include.
-///
-/// Some entries before the snapshot stay, for members that lag behind a little, so the total size
-/// of the log is not the answer. Its size at the last snapshot is forgotten when the member
-/// restarts.
-fn bytes_after_snapshot(progress: &Progress) -> u64 {
-    let after = entries_up_to(progress.last).saturating_sub(entries_up_to(progress.snapshot));
-    bytes(progress, after)
-}
-
-/// Returns the last entry to remove, so that the log before the snapshot has at most `most` bytes.
-fn purge_by_bytes(progress: &Progress, most: u64) -> Option<u64> {
-    let before = entries_up_to(progress.snapshot).saturating_sub(entries_up_to(progress.purged));
-    let bytes = bytes(progress, before);
-    if bytes <= most {
-        return None;
-    }
-    let kept = u128::from(before) * u128::from(most) / u128::from(bytes);
-    let kept = u64::try_from(kept).unwrap_or(before);
-    progress.snapshot.map(|last| last.saturating_sub(kept))
-}
-
 /// Returns the last entry to remove, so that at most `most` entries stay before the snapshot.
 fn purge_by_count(progress: &Progress, most: u64) -> Option<u64> {
     let last = progress.snapshot?.checked_sub(most);
     last.filter(|_| last > progress.purged)
-}
-
-const fn entries_up_to(index: Option<u64>) -> u64 {
-    match index {
-        Some(index) => index + 1,
-        None => 0,
-    }
-}
-
-/// Returns the size of `entries` of the log, as if all were equally long.
-fn bytes(progress: &Progress, entries: u64) -> u64 {
-    let stored = entries_up_to(progress.last).saturating_sub(entries_up_to(progress.purged));
-    let bytes = u128::from(progress.log_bytes) * u128::from(entries) / u128::from(stored.max(1));
-    u64::try_from(bytes).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
@@ -174,25 +144,13 @@ mod tests {
     fn the_log_grows_only_as_far_as_memory_and_restart_time_allow() {
         let longest = |memory| trigger(memory).threshold(u64::MAX, 0) / MIB;
         assert_eq!(longest(None), 512);
-        assert_eq!(longest(Some(1_036 * MIB)), 128 - 16, "less the history");
-        assert_eq!(longest(Some(512 * MIB)), 64);
-    }
-
-    #[test]
-    fn only_what_comes_after_the_snapshot_counts() {
-        let mut progress = Progress::default();
-        assert_eq!(bytes_after_snapshot(&progress), 0, "before it is known");
-        progress.last = Some(999);
-        progress.log_bytes = 8_000;
-        assert_eq!(bytes_after_snapshot(&progress), 8_000, "without a snapshot");
-        progress.snapshot = Some(749);
-        assert_eq!(bytes_after_snapshot(&progress), 2_000);
-        progress.purged = Some(499);
-        progress.log_bytes = 4_000;
-        assert_eq!(bytes_after_snapshot(&progress), 2_000, "after a purge");
-        progress.snapshot = progress.last;
-        progress.purged = progress.last;
-        assert_eq!(bytes_after_snapshot(&progress), 0, "after all of it");
+        assert_eq!(
+            longest(Some(1_036 * MIB)),
+            (128 - 16) / 2,
+            "less the history"
+        );
+        assert_eq!(longest(Some(512 * MIB)), 27);
+        assert_eq!(trigger(Some(64 * MIB)).threshold(0, 0) / MIB, 2);
     }
 
     #[test]
@@ -204,21 +162,5 @@ mod tests {
         assert_eq!(purge_by_count(&progress, 100), Some(699));
         progress.purged = Some(699);
         assert_eq!(purge_by_count(&progress, 100), None, "after that");
-    }
-
-    #[test]
-    fn long_entries_before_the_snapshot_are_removed() {
-        let mut progress = Progress {
-            last: Some(999),
-            log_bytes: 8_000,
-            ..Progress::default()
-        };
-        assert_eq!(purge_by_bytes(&progress, 1), None, "without a snapshot");
-        progress.snapshot = Some(799);
-        assert_eq!(purge_by_bytes(&progress, 6_400), None);
-        assert_eq!(purge_by_bytes(&progress, 800), Some(699));
-        progress.purged = Some(699);
-        progress.log_bytes = 2_400;
-        assert_eq!(purge_by_bytes(&progress, 800), None, "after that");
     }
 }

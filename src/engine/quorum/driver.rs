@@ -7,7 +7,7 @@
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use tokio::sync::{SetOnce, mpsc, oneshot, watch};
 use tokio::task::yield_now;
@@ -18,13 +18,13 @@ use super::entry::Round;
 use super::metadata::{ClusterIdentity, KnownVersions};
 use super::raft::{Consensus, FromLog, Stopped};
 use super::raft_state::{RaftRole, RaftState};
-use crate::engine::Now;
 use crate::engine::busy_poll::busy_poll;
 use crate::engine::history::HistoryKeeper;
 use crate::engine::inbox::{ClientInbox, LINGER, MAX_ROUND, YIELDS};
 use crate::engine::leader::limit_usage;
 use crate::engine::report::report_leader;
 use crate::engine::requests::{FromClient, ReplyTo};
+use crate::engine::{Now, WallClock};
 use crate::metrics::Metrics;
 use crate::service::ServerStatus;
 use crate::types::{OpNumber, Term};
@@ -40,6 +40,7 @@ pub(super) struct Sources {
     pub(super) checkpoints: mpsc::Receiver<oneshot::Sender<()>>,
     /// Set once the member takes part in consensus.
     pub(super) consensus: Arc<SetOnce<Consensus>>,
+    pub(super) wall_clock: WallClock,
 }
 
 pub(super) struct Driver {
@@ -84,7 +85,7 @@ impl Driver {
             metrics: metrics.clone(),
         };
         let mut core = Core::new(settings);
-        core.set_wall_clock(SystemTime::now().into());
+        core.set_wall_clock(sources.wall_clock.seconds());
         history.attend(|settings| core.keep_history(settings));
         Self {
             core,
@@ -168,7 +169,7 @@ impl Driver {
             () = timer, if has_timer => {}
             never = busy_poll(self.poll_window) => match never {},
         }
-        self.core.set_wall_clock(SystemTime::now().into());
+        self.core.set_wall_clock(self.sources.wall_clock.seconds());
         Ok(())
     }
 
@@ -206,6 +207,10 @@ impl Driver {
                 }
             }
             FromLog::Freeze { to } => drop(to.send(self.core.machine().snapshot())),
+            FromLog::Discard { done } => {
+                self.core.discard(&mut self.effects);
+                let _ = done.send(());
+            }
             FromLog::Restore { machine, term } => self.core.restore(*machine, term),
         }
         Ok(())
@@ -215,6 +220,7 @@ impl Driver {
         let membership = &self.sources.raft_state.borrow().membership;
         let versions = self.sources.versions.borrow();
         self.core.set_oldest(versions.oldest(membership));
+        self.core.set_oldest_seen(versions.oldest_seen(membership));
         let now = self.now();
         let unseen = versions.unseen(membership);
         self.core.set_unseen_members(now, unseen);
@@ -342,6 +348,10 @@ impl Driver {
             waiters: machine.waiters(),
             state_bytes: machine.footprint(),
             usage: Some(limit_usage(machine)),
+            tokens_follow_clock: self
+                .core
+                .is_leading()
+                .then(|| machine.tokens_follow_clock()),
             ..ServerStatus::blank()
         }
     }

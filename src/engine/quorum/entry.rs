@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::machine::{BreakNotes, Command};
+use crate::machine::{BreakNotes, CLOCK_TOKENS_VERSION, Command};
 use crate::transport::Addr;
 use crate::types::{ClusterId, Digest, MemberId, OpNumber, UnixTime};
 
@@ -26,6 +26,8 @@ pub(super) enum Entry {
     Genesis { cluster: ClusterId, base: OpNumber },
     /// Commands of a leader.
     Batch(Batch),
+    /// `Genesis` of a state whose tokens follow the clock.
+    ClockedGenesis { cluster: ClusterId, base: OpNumber },
 }
 
 /// Commands that a leader proposed together.
@@ -101,9 +103,16 @@ impl Entry {
     pub(super) fn encode(&self) -> Bytes {
         let commands = match self {
             Self::Batch(batch) => batch.commands.as_slice(),
-            Self::Blank | Self::Membership(_) | Self::Genesis { .. } => &[],
+            Self::Blank
+            | Self::Membership(_)
+            | Self::Genesis { .. }
+            | Self::ClockedGenesis { .. } => &[],
         };
-        let bytes = match commands.iter().filter_map(Command::required_version).max() {
+        let required = match self {
+            Self::ClockedGenesis { .. } => Some(CLOCK_TOKENS_VERSION),
+            _ => commands.iter().filter_map(Command::required_version).max(),
+        };
+        let bytes = match required {
             Some(version) => postcard::to_stdvec(&(REQUIRES, version, self)),
             None => postcard::to_stdvec(self),
         };
@@ -113,7 +122,11 @@ impl Entry {
             Some(notes) => bytes.and_then(|bytes| postcard::to_extend(&notes, bytes)),
             None => bytes,
         };
-        bytes.expect("memory takes everything").into()
+        // The log keeps the entry in memory, where spare capacity would not be counted.
+        bytes
+            .expect("memory takes everything")
+            .into_boxed_slice()
+            .into()
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, UnreadableEntry> {

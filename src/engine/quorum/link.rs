@@ -6,6 +6,7 @@
 //! others.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
@@ -80,6 +81,7 @@ impl Links {
             state: watch::Sender::new(State::Dialing),
             health: Mutex::default(),
             dial_error: watch::Sender::new(None),
+            reset: Notify::new(),
         });
         let task = tokio::spawn(peer.clone().maintain(self.refused.clone())).abort_handle();
         Link(Arc::new(Handle { peer, task }))
@@ -98,6 +100,12 @@ impl Links {
     /// Why the last dial of the shared connection to a member failed, if it did.
     pub(super) fn dial_error(&self, member: MemberId) -> Option<String> {
         self.shared(member)?.peer.dial_error.borrow().clone()
+    }
+
+    /// Fails the calls on the shared connection to a member, which then reconnects.
+    pub(super) fn reset(&self, member: MemberId) {
+        self.shared(member)
+            .inspect(|it| it.peer.reset.notify_waiters());
     }
 
     /// Whether a member has replied lately.
@@ -196,6 +204,8 @@ struct Peer {
     health: Mutex<Health>,
     /// Why the last dial failed, if it did.
     dial_error: watch::Sender<Option<String>>,
+    /// Ends the connection or the dial.
+    reset: Notify,
 }
 
 #[derive(Debug)]
@@ -271,7 +281,13 @@ impl Peer {
             cluster: config.cluster,
         };
         let dialing = dial_for_relay(&*config.network, address, purpose);
-        let result = timeout(config.timeouts.reply, dialing).await;
+        let result = tokio::select! {
+            biased;
+            result = timeout(config.timeouts.reply, dialing) => result,
+            () = self.reset.notified() => {
+                return Err(DialError::Unreachable(io::ErrorKind::TimedOut.into()));
+            }
+        };
         result.unwrap_or_else(|late| Err(DialError::Unreachable(late.into())))
     }
 
@@ -286,6 +302,7 @@ impl Peer {
             biased;
             () = self.probe(&client) => {}
             () = self.until_silent() => {}
+            () = self.reset.notified() => {}
             _ = dispatch => {}
         }
     }

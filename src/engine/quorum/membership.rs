@@ -71,7 +71,7 @@ impl Shared {
             let is_removed = answer == Err(Refused::Unknown(self.me));
             self.is_removed.store(is_removed, Ordering::Relaxed);
             let refused = answer.err();
-            if let Some(copied @ Refused::Copied { .. }) = refused {
+            if let Some(copied @ (Refused::Copied { .. } | Refused::StaleCopy(_))) = refused {
                 return EngineFailure(copied.to_string());
             }
             if refused != logged {

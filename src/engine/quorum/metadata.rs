@@ -75,6 +75,12 @@ impl KnownVersions {
         members.min_by_key(|it| it.version)
     }
 
+    /// The oldest version among the members that were seen.
+    pub(super) fn oldest_seen(&self, membership: &Membership) -> Option<u16> {
+        let members = membership.members.keys();
+        members.filter_map(|it| self.seen.get(it)).copied().min()
+    }
+
     /// How many members were never seen.
     pub(super) fn unseen(&self, membership: &Membership) -> usize {
         let members = membership.members.keys();

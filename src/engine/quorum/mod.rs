@@ -17,8 +17,8 @@
 //! - Data: [`storage`] opens the data directory, [`metadata`] holds the cluster id and the protocol
 //!   versions, and [`compaction`] decides when a snapshot replaces the log.
 //! - Members: [`bootstrap`] initializes a cluster unattended, [`reconfiguration`] adds and removes
-//!   members, [`membership`] verifies that this server still is a member, and [`authorization`]
-//!   decides which servers it trusts. All read the [`raft_state`].
+//!   members, [`relocation`] checks their moves, [`membership`] verifies that this server still is
+//!   a member, and [`authorization`] decides which servers it trusts. All read the [`raft_state`].
 //! - Monitoring: [`status`] diagnoses this member and its peers, and [`report`] logs the changes.
 
 mod authorization;
@@ -37,6 +37,7 @@ mod raft;
 mod raft_state;
 mod reconfiguration;
 mod relay;
+mod relocation;
 mod report;
 mod serve;
 mod status;
@@ -65,7 +66,7 @@ use self::storage::Compaction;
 pub(crate) use self::storage::Storage;
 use super::inbox::ClientInbox;
 use super::requests::Requests;
-use super::{Dialer, EngineFailure, QuotaTable};
+use super::{Dialer, EngineFailure, QuotaTable, WallClock};
 use crate::config::{Limits, Timing};
 use crate::metrics::Metrics;
 use crate::rpc::{Purpose, Rejection};
@@ -89,6 +90,7 @@ pub(crate) struct MemberConfig {
     pub(crate) timing: Timing,
     pub(crate) limits: Limits,
     pub(crate) network: Arc<dyn Network>,
+    pub(crate) wall_clock: WallClock,
     pub(crate) metrics: Arc<Metrics>,
 }
 
@@ -102,6 +104,7 @@ struct Shared {
     me: MemberId,
     address: Addr,
     network: Arc<dyn Network>,
+    wall_clock: WallClock,
     requests: Requests,
     /// Asks the driver to prepare for a handover.
     checkpoints: mpsc::Sender<oneshot::Sender<()>>,
@@ -179,6 +182,7 @@ impl QuorumHandle {
             identity: identities.clone(),
             versions: metadata.subscribe(),
             checkpoints: asked_checkpoints,
+            wall_clock: config.wall_clock,
             consensus: consensus.clone(),
         };
         let addresses = Addresses::new(raft_state.clone());
@@ -186,6 +190,7 @@ impl QuorumHandle {
             me,
             address: config.address,
             network: config.network.clone(),
+            wall_clock: config.wall_clock,
             requests,
             checkpoints,
             metrics: config.metrics.clone(),
@@ -239,7 +244,7 @@ impl QuorumHandle {
                 error = disk.failed() => EngineFailure(error.to_string()),
                 error = metadata.keep_stored() => EngineFailure(error.to_string()),
                 stopped = joined.run(&tell_raft_state) => EngineFailure(stopped.to_string()),
-                stopped = compacting => EngineFailure(stopped.to_string()),
+                Err(stopped) = compacting => EngineFailure(stopped.to_string()),
             }
         });
         (handle, tasks)

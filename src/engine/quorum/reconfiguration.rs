@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use tarpc::context::Context;
 use tokio::sync::{SemaphorePermit, oneshot};
@@ -31,7 +31,7 @@ use crate::rpc::{
     DialError, Purpose, Rejection, dial_for_relay, server_transport, welcome, without_deadline,
 };
 use crate::transport::{Addr, Stream};
-use crate::types::{ClusterId, MemberId, OpNumber};
+use crate::types::{ClusterId, MemberId};
 
 /// How long a new member may take to catch up. Ten minutes: it copies the state and the log.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(10);
@@ -71,7 +71,7 @@ pub(super) async fn serve(
         most,
         pending,
         idle,
-        &closing
+        closing.cancelled()
     ));
     tokio::select! {
         biased;
@@ -351,14 +351,12 @@ impl Administrator {
 
 impl Administration for Administrator {
     async fn describe(self, _: Context) -> Description {
-        let time = SystemTime::now().duration_since(UNIX_EPOCH);
-        let micros = time.map_or(0, |time| time.as_micros());
         let identity = self.0.identity.borrow().clone();
         Description {
             member: self.0.me,
             address: self.0.address.clone(),
             cluster: identity.as_ref().map(|it| it.cluster),
-            base: OpNumber(u64::try_from(micros).unwrap_or(u64::MAX / 2)),
+            base: self.0.wall_clock.first_op(),
             bootstrap: identity.and_then(|it| it.bootstrap),
         }
     }
@@ -405,6 +403,10 @@ impl Administration for Administrator {
 
     async fn roster(self, _: Context) -> Roster {
         self.0.roster()
+    }
+
+    async fn last_index(self, _: Context) -> Option<u64> {
+        self.0.consensus.get()?.progress().last
     }
 
     async fn members(self, _: Context) -> Result<Vec<MemberInfo>, Refused> {
@@ -505,22 +507,9 @@ impl Administration for Administrator {
             None => return Err(Refused::Unknown(member)),
             Some(known) if *known == address => return self.check_version(member, known),
             Some(known) => {
-                let network = &self.0.network;
-                let deadline = Instant::now() + self.0.timeouts.reach;
-                let (found, old) = tokio::join!(
-                    administration::find(network, member, &address, deadline),
-                    administration::find(network, member, known, deadline),
-                );
-                // A server that has several addresses advertises the same address at each. So a
-                // server at the old address that advertises a different address is a copy.
-                if old.is_ok_and(|it| it.address != address) {
-                    let address = known.clone();
-                    return Err(Refused::Copied { member, address });
-                }
-                found.map_err(|why| Refused::Unreachable {
-                    address: address.clone(),
-                    why: why.to_string(),
-                })?;
+                self.0
+                    .check_move(consensus, member, known, &address)
+                    .await?
             }
         }
         self.await_change(consensus.relocate(member, address)).await

@@ -58,7 +58,7 @@ pub(super) async fn serve(
         most,
         pending,
         idle,
-        stopping,
+        stopping.cancelled(),
     )
     .await;
 }

@@ -31,7 +31,7 @@ pub(crate) struct Storage {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Compaction {
     /// The size of the log at which a snapshot of a small state is due, in bytes. Up to as many
-    /// bytes of log may be kept before the snapshot.
+    /// bytes of log may be kept before the snapshot. A memory limit can lower both.
     pub(super) log_bytes: u64,
     /// The most entries to keep after a snapshot, for members that lag behind a little.
     pub(super) kept_entries: u64,
@@ -40,8 +40,8 @@ pub(super) struct Compaction {
 impl Default for Compaction {
     fn default() -> Self {
         Self {
-            // 64 MiB of log hold a minute of the heaviest load, or a quarter of an hour at 1,000
-            // calls a second, and take a second to read.
+            // 64 MiB of log hold a minute of the heaviest load, or some minutes at 1,000 calls a
+            // second, and take a second to read.
             log_bytes: 64 << 20,
             // Each entry is a batch of commands, and has a few KiB under load.
             kept_entries: 4_096,
@@ -98,7 +98,7 @@ impl Storage {
     pub(crate) fn simulated(disk: &SimulatedDisk) -> Result<Self, OpenError> {
         let (dir, identity) = disk::DataDir::on(Arc::new(disk.clone()))?;
         let compaction = Compaction {
-            log_bytes: 32 << 10,
+            log_bytes: 64 << 10,
             kept_entries: 16,
         };
         Self::read(dir, &identity, 16 << 10, compaction, |wal| {

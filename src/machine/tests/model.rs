@@ -14,6 +14,7 @@ use crate::types::LockValue;
 pub(super) struct Model {
     op: u64,
     revision: u64,
+    follows_clock: bool,
     issuer: Option<ServerId>,
     clock: UnixTime,
     locks: BTreeMap<LockName, ModelLock>,
@@ -108,11 +109,14 @@ impl ModelLock {
     }
 }
 
+/// The microseconds in a second.
+const MICROS: u64 = 1_000_000;
+
 /// The next revision above `revision`, from `op` on, that `issuer` may make: an even one for A, an
 /// odd one for B.
 fn next_revision(op: u64, revision: u64, issuer: Option<ServerId>) -> u64 {
     let is_odd = issuer == Some(ServerId::B);
-    let mut numbers = (op..).filter(|number| *number > revision && (number % 2 == 1) == is_odd);
+    let mut numbers = (op.max(revision + 1)..).filter(|number| (number % 2 == 1) == is_odd);
     numbers.next().expect("numbers do not end")
 }
 
@@ -176,9 +180,26 @@ impl Model {
             } => self.drop_if(*session_id, |r| r.info().next_seq == *seen),
             Command::Clock { time } => {
                 self.clock = *time;
-                Outcome::Noted
+                self.raise(if self.follows_clock {
+                    time.0 * MICROS
+                } else {
+                    0
+                })
+            }
+            Command::Tick { time } => {
+                self.clock = *time;
+                self.raise(time.0 * MICROS)
+            }
+            Command::RaiseTokens { above } => {
+                self.follows_clock = true;
+                self.raise(above.0.max(self.clock.0 * MICROS))
             }
         }
+    }
+
+    fn raise(&mut self, floor: u64) -> Outcome {
+        self.revision = self.revision.max(floor);
+        Outcome::Noted
     }
 
     fn open(&mut self, client: ClientId, session: Option<SessionTerms>) -> Outcome {

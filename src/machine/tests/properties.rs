@@ -30,7 +30,9 @@ fn id_of(command: &Command) -> Option<&CallId> {
         | Command::CloseSession { .. }
         | Command::Expire { .. }
         | Command::Elapse { .. }
-        | Command::Clock { .. } => None,
+        | Command::Clock { .. }
+        | Command::Tick { .. }
+        | Command::RaiseTokens { .. } => None,
     }
 }
 
@@ -114,7 +116,10 @@ proptest! {
     ) {
         let mut machine = Machine::default();
         let mut other = Machine::default();
-        for command in &commands {
+        // These give both machines the same revision, whoever issues them.
+        let raises = |it: &Command|
+            matches!(it, Command::Tick { .. } | Command::RaiseTokens { .. });
+        for command in commands.iter().filter(|it| !raises(it)) {
             machine.apply(command, ServerId::A);
             other.apply(command, ServerId::B);
             let same = machine.revision == other.revision;

@@ -78,6 +78,8 @@ enum Step {
         seen: u64,
     },
     Clock(u64),
+    Tick(u64),
+    RaiseTokens(Token),
     Elapse(Token, Retention),
 }
 
@@ -167,6 +169,10 @@ impl Step {
                 session: find(session, Sender::Owner).0,
                 seen: Seq(seen),
             },
+            Self::Tick(time) => Command::Tick {
+                time: UnixTime(time),
+            },
+            Self::RaiseTokens(above) => Command::RaiseTokens { above },
             Self::Clock(time) => Command::Clock {
                 time: UnixTime(time),
             },
@@ -202,7 +208,11 @@ fn step() -> impl Strategy<Value = Step> {
         }),
         1 => (session.clone(), sender)
             .prop_map(|(session, sender)| Step::Close { session, sender }),
-        1 => (0..4_u64).prop_map(Step::Clock),
+        1 => prop_oneof![
+            6 => (0..4_u64).prop_map(Step::Clock),
+            1 => (0..4_u64).prop_map(Step::Tick),
+            1 => (0..99_u64).prop_map(|above| Step::RaiseTokens(Token(above))),
+        ],
         1 => (session, number()).prop_map(|(session, seen)| Step::Expire { session, seen }),
     ]
 }

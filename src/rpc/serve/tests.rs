@@ -10,6 +10,7 @@ use tokio::io::duplex;
 use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::config::{HALF_CLOSED_TIMEOUT, LONGEST_WAIT, MAX_FRAME_BYTES};
@@ -33,7 +34,7 @@ async fn a_handler_that_panics_returns_an_error_and_disturbs_no_other_call() {
             10,
             pending,
             Idle::new(LONGEST_WAIT),
-            &CancellationToken::new(),
+            std::future::pending(),
         )
         .await;
     });
@@ -75,7 +76,16 @@ fn gated(
         });
         let stopping = CancellationToken::new();
         let idle = Idle::new(IDLE);
-        answer_requests(transport, handler, cost, 1_000, pending, idle, &stopping).await;
+        answer_requests(
+            transport,
+            handler,
+            cost,
+            1_000,
+            pending,
+            idle,
+            stopping.cancelled(),
+        )
+        .await;
     });
     let transport = client_transport(Stream::new(near), MAX_FRAME_BYTES);
     let client = client::new(client::Config::default(), transport).spawn();
@@ -205,7 +215,7 @@ fn sleepy(most: usize) -> (ClientTransport<u64, u64>, JoinHandle<()>) {
             most,
             pending,
             idle,
-            &stop,
+            stop.cancelled(),
         )
         .await;
     });

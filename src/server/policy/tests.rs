@@ -50,6 +50,12 @@ fn each_request_needs_its_right_to_its_lock() {
                     Request::IsHeld { .. } => "IsHeld",
                     Request::CheckRecords => "CheckRecords",
                     Request::HeldName { .. } => "HeldName",
+                    Request::RaiseTokens { .. } => {
+                        assert_eq!(having(right).check(&mut request), Err(Denial::NotAdmin));
+                        let admin = Identity::new("admin".to_owned(), [], true);
+                        assert_eq!(admin.check(&mut request), Ok(()));
+                        continue;
+                    }
                     Request::AcquireEntry { .. } => "Acquire",
                     Request::ChangeEntry { .. } => "Release",
                     Request::Grants { .. } => "Holdings",

@@ -254,6 +254,7 @@ pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
         held_name(name.clone()),
         history(name.clone()),
         (Request::CheckRecords, Answer::Done),
+        (Request::RaiseTokens { above: Token(7) }, Answer::Done),
         (Request::Show { name }, Answer::Lock(free("x").into())),
         (list, Answer::Page(page.into())),
         polled,

@@ -12,6 +12,10 @@ use lockservice::server::ServerConfig;
 use lockservice::transport::Servers;
 use lockservice::types::ServerId;
 
+/// How long a stopping server may take to move its clients. With the 5 s for the stop itself, 4 s
+/// fit Docker's default of 10 s. With 5 s more for a stalled disk, they fit our unit's 15 s.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
+
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Timing and limits")]
 pub(super) struct TuningOptions {
@@ -166,6 +170,7 @@ impl LimitOptions {
     pub(super) const fn apply(&self, timing: &mut Timing, limits: &mut Limits) {
         timing.session_time_to_live = self.session_ttl;
         timing.slow_request = self.slow;
+        timing.drain_timeout = DRAIN_TIMEOUT;
         limits.connections = self.max_connections;
         limits.calls = self.max_calls;
         limits.clients = self.max_clients;

@@ -77,8 +77,20 @@ impl ClusterStatus {
             let advice = "The access policies of the servers differ: give them the same file.";
             lines.push(advice.to_owned());
         }
+        if self.tokens_follow_clock == Some(false) {
+            lines.push(self.token_advice().to_owned());
+        }
         lines.push(self.verdict());
         lines
+    }
+
+    fn token_advice(&self) -> &'static str {
+        if self.has_members() {
+            "Tokens do not follow the clock, so a restore from a backup would repeat them. Run \
+             `lockc raise-tokens` once you need no rollback to 0.5.0."
+        } else {
+            "Tokens do not follow the clock until the backup is upgraded."
+        }
     }
 
     /// Whether the service is whole and serves, in one or two sentences.

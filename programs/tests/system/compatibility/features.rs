@@ -18,7 +18,7 @@ use lockservice::service::{CallId, LockServiceClient, Request, RoleName, ServerS
 use lockservice::testkit::wait_until;
 use lockservice::transport::{BoxFuture, Listener, Stream};
 use lockservice::types::{ClientId, Seq};
-use lockservice::{Addr, MemoryNetwork, Network, Server, ServerId, Servers};
+use lockservice::{Addr, Clerk, MemoryNetwork, Network, Server, ServerId, Servers};
 use tarpc::{client, context};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional, duplex};
@@ -73,7 +73,7 @@ struct Site {
 }
 
 impl Site {
-    /// Starts a pair or a cluster of new servers.
+    /// Starts a pair or a cluster of old servers, and upgrades them.
     async fn start(servers: &str) -> Self {
         let mut site = Self {
             network: Arc::new(MemoryNetwork::new()),
@@ -83,10 +83,16 @@ impl Site {
             gateways: Default::default(),
             directory: tempfile::tempdir().expect("a directory"),
         };
-        for index in 0..site.servers.addresses().len() {
-            site.run(index, Release::New).await;
+        for release in [Release::Old, Release::New] {
+            let servers = 0..site.servers.addresses().len();
+            for index in servers.clone() {
+                site.kill(index).await;
+            }
+            for index in servers {
+                site.run(index, release).await;
+            }
+            site.wait_whole().await;
         }
-        site.wait_whole().await;
         site
     }
 
@@ -218,6 +224,21 @@ async fn a_pair_waits_for_its_old_server_and_later_carries_on_without_it() {
     assert_eq!(site.new_command().await, Ok(()));
     site.run(1, Release::New).await;
     site.wait_whole().await;
+}
+
+#[tokio::test]
+async fn the_tokens_of_a_pair_follow_the_clock_except_beside_an_old_backup() {
+    let mut site = Site::start("memory:a,memory:b").await;
+    for (release, follows) in [(Release::New, true), (Release::Old, false)] {
+        site.run(1, release).await;
+        site.wait_whole().await;
+        let primary = site.status(0).await.expect("it runs");
+        assert_eq!(primary.tokens_follow_clock, Some(follows));
+        let clerk = Clerk::builder(site.servers.clone()).network(site.network.clone());
+        let clerk = clerk.connect().await.expect("it answers");
+        let guard = clerk.acquire("a").await.expect("it is free");
+        guard.release().await.expect("it was held");
+    }
 }
 
 #[tokio::test]

@@ -82,6 +82,28 @@ async fn assert_opens_whole(release: Release) {
     }
 }
 
+#[tokio::test]
+async fn an_upgraded_cluster_says_that_its_tokens_lag_until_they_are_raised() {
+    let release = Release::all().next().expect("a release");
+    let mut site = Site::member(release).await;
+    let output = |site: &Site, line| {
+        let ran = site.lockc(line).assert().success();
+        String::from_utf8_lossy(&ran.get_output().stdout).into_owned()
+    };
+    let now = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs() * 1_000_000;
+    let token = |site: &Site| -> u64 {
+        let token = output(site, "run fenced -- /usr/bin/printenv LOCK_TOKEN");
+        token.trim().parse().expect("a token")
+    };
+    let recorded = assert_has_released_locks(&site, release).await;
+    assert!(token(&site) < recorded + 1_000_000);
+    assert!(output(&site, "status").contains("Run `lockc raise-tokens`"));
+    output(&site, "raise-tokens");
+    site.restart(&["--config member.toml"]).await;
+    assert!(token(&site) > now);
+    assert!(output(&site, "status --json").contains(r#""tokens_follow_clock": true"#));
+}
+
 fn assert_ticket_works(site: &Site, source: &str, ticket: &str) {
     let rival = format!("acquire -n {source}/ticket");
     for (line, code) in [

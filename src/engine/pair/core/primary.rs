@@ -15,7 +15,7 @@ use crate::engine::leader::{
     Leader, LeaderEvent, PendingRequest, Plan, PlanContext, Poll, poll_answer,
 };
 use crate::engine::pair::protocol::Dropped;
-use crate::machine::{Command, Machine};
+use crate::machine::{CLOCK_TOKENS_VERSION, Command, Machine};
 use crate::service::{Answer, Refusal, Resource};
 use crate::types::{OpNumber, UnixTime, View};
 
@@ -90,7 +90,7 @@ impl<T> Primary<T> {
         match self.leader.plan(context, &pending.request) {
             Plan::Propose(command) => {
                 let broken = LeaderEvent::of_break(&pending.request, &self.machine);
-                let result = self.propose(now, command);
+                let result = self.propose(now, settings, command);
                 let broken = broken.filter(|_| result == Ok(Answer::Call(true)));
                 self.note_usage(settings, None, effects);
                 effects.extend(broken.map(Event::from).map(Effect::Event));
@@ -120,13 +120,30 @@ impl<T> Primary<T> {
         }
     }
 
-    /// Appends a command. If the command may grant a lock and the wall clock has changed, a
-    /// [`Command::Clock`] goes first.
-    fn propose(&mut self, now: Now, command: Command) -> Result<Answer, Refusal> {
-        if self.clock != self.machine.clock() && self.machine.may_grant(&command) {
-            let _ = self.append(now, Command::Clock { time: self.clock });
+    /// Appends a command. If the command may grant a lock and the wall clock has changed, the time
+    /// goes first.
+    fn propose(
+        &mut self,
+        now: Now,
+        settings: &Settings,
+        command: Command,
+    ) -> Result<Answer, Refusal> {
+        let time = self.clock;
+        if time != self.machine.clock() && self.machine.may_grant(&command) {
+            let clock = if self.tokens_follow_clock(settings) {
+                Command::Tick { time }
+            } else {
+                Command::Clock { time }
+            };
+            let _ = self.append(now, clock);
         }
         self.append(now, command)
+    }
+
+    /// Whether no server that gets the commands is too old for [`Command::Tick`].
+    pub(super) fn tokens_follow_clock(&self, settings: &Settings) -> bool {
+        let receiver = settings.peer_version.filter(|_| self.queue().is_some());
+        receiver.is_none_or(|it| it.version >= CLOCK_TOKENS_VERSION)
     }
 
     /// Applies a command, which gives it the next op number, and queues it for forwarding. This is
@@ -221,11 +238,17 @@ impl<T> Primary<T> {
 
     /// Closes sessions that have expired and ends retentions, by commands like any other, and
     /// answers the polls and watches that have waited long enough.
-    pub(super) fn wake(&mut self, now: Now, next_frame: FrameNumber, effects: &mut Vec<Effect<T>>) {
+    pub(super) fn wake(
+        &mut self,
+        now: Now,
+        settings: &Settings,
+        next_frame: FrameNumber,
+        effects: &mut Vec<Effect<T>>,
+    ) {
         let expired = self.leader.expired(now, &self.machine);
         for command in expired.commands {
             // No client waits for the result.
-            let _ = self.propose(now, command);
+            let _ = self.propose(now, settings, command);
         }
         self.answer_notified_polls(effects);
         while let Some(poll) = self.leader.pop_due_poll(now) {
@@ -239,10 +262,10 @@ impl<T> Primary<T> {
     }
 
     /// Appends the remaining time of all retentions, for the next primary.
-    pub(super) fn checkpoint(&mut self, now: Now) {
+    pub(super) fn checkpoint(&mut self, now: Now, settings: &Settings) {
         for command in self.leader.checkpoint(now, &self.machine) {
             // No client waits for the result.
-            let _ = self.propose(now, command);
+            let _ = self.propose(now, settings, command);
         }
     }
 

@@ -315,7 +315,8 @@ impl<T> Core<T> {
         if self.is_handing_over()
             && let Role::Primary(primary) = &mut self.role
         {
-            primary.checkpoint(now);
+            primary.clock = self.clock;
+            primary.checkpoint(now, &self.settings);
         }
     }
 

@@ -68,7 +68,7 @@ impl<T> Core<T> {
             }
             Role::Primary(primary) => {
                 primary.clock = self.clock;
-                primary.wake(now, self.next_frame, effects);
+                primary.wake(now, &self.settings, self.next_frame, effects);
                 match &primary.mode {
                     ReplicationMode::Standalone {
                         sync: Some(queue), ..

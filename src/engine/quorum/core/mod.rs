@@ -36,7 +36,7 @@ use super::entry::{Entry, Round, UnreadableEntry};
 use crate::config::Limits;
 use crate::engine::leader::LeaderEvent;
 use crate::engine::{Now, QuotaTable};
-use crate::machine::{Command, HistorySettings, Machine, Unlogged};
+use crate::machine::{CLOCK_TOKENS_VERSION, Command, HistorySettings, Machine, Unlogged};
 use crate::service::{Answer, PeerVersion, Refusal, Request};
 use crate::types::{ClusterId, Digest, OpNumber, ServerId, Term, UnixTime, View};
 
@@ -73,6 +73,18 @@ pub(super) struct Settings {
 pub(super) struct Genesis {
     pub(super) cluster: ClusterId,
     pub(super) base: OpNumber,
+}
+
+impl Genesis {
+    /// Tokens follow the clock unless a member is known to be too old for that. A member that
+    /// cannot be reached must not leave a new cluster with the weaker guarantee.
+    fn entry(self, oldest_seen: Option<u16>) -> Entry {
+        let Self { cluster, base } = self;
+        if oldest_seen.is_some_and(|version| version < CLOCK_TOKENS_VERSION) {
+            return Entry::Genesis { cluster, base };
+        }
+        Entry::ClockedGenesis { cluster, base }
+    }
 }
 
 /// An input of [`Core::step`]. `T` is where the answer to a request goes.
@@ -153,6 +165,8 @@ pub(super) struct Core<T> {
     role: Role<T>,
     /// How many members have an unknown version, because no link has reached them yet.
     unseen_members: usize,
+    /// The oldest version among the members that were seen.
+    oldest_seen: Option<u16>,
     /// When [`FIRST_CONTACT`] ends for the newest member of unknown version.
     first_contact_until: Now,
 }
@@ -181,6 +195,7 @@ impl<T> Core<T> {
             digests: RecentDigests::default(),
             role: Role::Following,
             unseen_members: 0,
+            oldest_seen: None,
             first_contact_until: Now::default(),
         }
     }
@@ -188,6 +203,15 @@ impl<T> Core<T> {
     /// The state after all committed entries.
     pub(super) const fn machine(&self) -> &Machine {
         &self.machine
+    }
+
+    /// Drops the state before a snapshot is read. A member that still leads was deposed, as the
+    /// snapshot comes from a later leader. One that was elected since serves after the snapshot.
+    pub(super) fn discard(&mut self, effects: &mut Vec<Effect<T>>) {
+        if self.is_leading() {
+            self.depose(effects);
+        }
+        self.restore(Machine::default(), Term(0));
     }
 
     /// Replaces the state by that of a snapshot, whose last entry is of `term`.
@@ -207,7 +231,7 @@ impl<T> Core<T> {
         self.settings.genesis = Some(genesis);
     }
 
-    /// Sets the wall clock. It only dates grants for display, and decides nothing.
+    /// Sets the wall clock. It dates grants and raises tokens, and no timeout depends on it.
     pub(super) const fn set_wall_clock(&mut self, time: UnixTime) {
         self.clock = time;
     }
@@ -215,6 +239,11 @@ impl<T> Core<T> {
     /// Sets the member with the oldest release.
     pub(super) const fn set_oldest(&mut self, oldest: Option<PeerVersion>) {
         self.settings.oldest = oldest;
+    }
+
+    /// Sets the oldest version among the members that were seen.
+    pub(super) const fn set_oldest_seen(&mut self, version: Option<u16>) {
+        self.oldest_seen = version;
     }
 
     /// Sets the number of members whose version is unknown.
@@ -375,11 +404,14 @@ impl<T> Core<T> {
             let time_to_live = self.settings.session_time_to_live;
             let leadership = Leadership::begin(term, &self.machine, time_to_live, now);
             self.role = Role::Leading(Box::new(leadership));
+        } else if self.unseen_members > 0 && now < self.first_contact_until {
+            // The form of the genesis depends on the versions of the members.
+            *genesis_at = genesis_at.map(|_| now.after(GENESIS_RETRY_DELAY));
         } else if genesis_at.take_if(|at| *at <= now).is_some()
-            && let Some(Genesis { cluster, base }) = self.settings.genesis
+            && let Some(genesis) = self.settings.genesis
         {
             let round = Round::default();
-            let entry = Entry::Genesis { cluster, base }.encode();
+            let entry = genesis.entry(self.oldest_seen).encode();
             effects.push(Effect::Propose { term, round, entry });
         }
     }
@@ -387,6 +419,13 @@ impl<T> Core<T> {
     fn depose(&mut self, effects: &mut Vec<Effect<T>>) {
         if let Role::Leading(leadership) = std::mem::replace(&mut self.role, Role::Following) {
             leadership.end(effects);
+        }
+    }
+
+    /// Applies a genesis. Successive leaders may each propose one, and only the first counts.
+    fn begin(&mut self, machine: Machine) {
+        if self.machine.cluster() == ClusterId::default() {
+            self.machine.replace_state(machine);
         }
     }
 
@@ -404,12 +443,9 @@ impl<T> Core<T> {
                     leadership.members_changed(&self.machine, effects);
                 }
             }
-            // Successive leaders may each propose a genesis. Only the first counts.
-            Entry::Genesis { cluster, base } => {
-                if self.machine.cluster() == ClusterId::default() {
-                    self.machine
-                        .replace_state(Machine::new(base).of_cluster(cluster));
-                }
+            Entry::Genesis { cluster, base } => self.begin(Machine::new(base).of_cluster(cluster)),
+            Entry::ClockedGenesis { cluster, base } => {
+                self.begin(Machine::new(base).of_cluster(cluster).following_clock());
             }
             Entry::Batch(batch) => {
                 self.digests.compare(batch.checkpoint)?;

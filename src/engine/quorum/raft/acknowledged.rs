@@ -43,9 +43,9 @@ impl Acknowledged {
             }
             if !std::mem::replace(&mut state.is_lost, true) {
                 tracing::error!(
-                    "member {member} has lost what it had on disk, and gets nothing more: stop \
-                     it, remove it with `lockc members remove {member}`, and add it with an empty \
-                     data directory"
+                    "member {member} has lost what it had on disk, and gets nothing more: it \
+                     runs on an older copy of its data. Start it on its current data. Only if that \
+                     is lost, run `lockc members remove {member}`, and add an empty server"
                 );
             }
             true

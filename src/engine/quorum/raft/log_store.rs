@@ -1,15 +1,17 @@
 //! openraft's log storage. Entries stay in memory until they are purged, and the log's writer
 //! thread makes them durable.
 
-use std::collections::VecDeque;
+mod entries;
+
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::RangeBounds;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
+use self::entries::Entries;
 use super::types::{RaftEntry, RaftLogId, RaftVote, Types, body_of, entry_of};
 use crate::engine::quorum::disk::{Change, DiskError, LogEntry, LogPosition, LogWriter, Recovered};
 use crate::engine::quorum::entry::Entry;
@@ -17,12 +19,17 @@ use crate::engine::quorum::metadata::MetadataStore;
 use crate::engine::quorum::protocol::{Position, Vote};
 use crate::types::Term;
 
+/// After how many more bytes the growth of the log is announced. 128 KiB: a tenth of the smallest
+/// budget for it.
+const GROWTH_STEP: u64 = 128 << 10;
+
 /// The log of this member. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct LogStore {
     kept: Arc<Mutex<Kept>>,
     disk: Arc<dyn LogWriter>,
     versions: Arc<MetadataStore>,
+    grown: Arc<Notify>,
 }
 
 /// The part of the log in memory.
@@ -34,22 +41,7 @@ struct Kept {
     purged: Option<RaftLogId>,
     /// The entries, without a gap. After a purge, they begin with the first entry that was not
     /// purged.
-    entries: VecDeque<RaftEntry>,
-}
-
-impl Kept {
-    fn first_index(&self) -> u64 {
-        let next = || self.purged.map_or(0, |purged| purged.index + 1);
-        self.entries
-            .front()
-            .map_or_else(next, |entry| entry.log_id.index)
-    }
-
-    /// The position in `entries` of an index, or the nearest one.
-    fn place_of(&self, index: u64) -> usize {
-        let place = index.saturating_sub(self.first_index());
-        usize::try_from(place).map_or(self.entries.len(), |place| place.min(self.entries.len()))
-    }
+    entries: Entries,
 }
 
 impl LogStore {
@@ -63,8 +55,11 @@ impl LogStore {
         disk: Arc<dyn LogWriter>,
         versions: Arc<MetadataStore>,
     ) -> io::Result<Self> {
-        let entry = |LogEntry { at, body }| entry_of(at.into(), body).map_err(io::Error::other);
-        let entries: io::Result<_> = recovered.entries.into_iter().map(entry).collect();
+        let mut entries = Entries::default();
+        for LogEntry { at, body } in recovered.entries {
+            let bytes = body.len();
+            entries.push(entry_of(at.into(), body).map_err(io::Error::other)?, bytes);
+        }
         let vote = recovered
             .vote
             .map(|vote| postcard::from_bytes::<Vote>(&vote));
@@ -73,12 +68,13 @@ impl LogStore {
             vote: latest_vote.map(Into::into),
             latest_vote,
             purged: recovered.purged.map(|at| Position::from(at).into()),
-            entries: entries?,
+            entries,
         };
         Ok(Self {
             kept: Arc::new(Mutex::new(kept)),
             disk,
             versions,
+            grown: Arc::default(),
         })
     }
 
@@ -90,6 +86,18 @@ impl LogStore {
     /// that helps another leader waits for such a write.
     pub(super) fn follows(&self, leader: Vote) -> bool {
         leader.is_elected && self.kept().latest_vote == Some(leader)
+    }
+
+    pub(super) fn memory_of(&self, indices: impl RangeBounds<u64>) -> u64 {
+        self.kept().entries.memory_of(indices)
+    }
+
+    pub(super) fn excess(&self, through: u64, bytes: u64) -> Option<u64> {
+        self.kept().entries.excess(through, bytes)
+    }
+
+    pub(super) async fn grown(&self) {
+        self.grown.notified().await;
     }
 
     /// Makes a change durable.
@@ -107,18 +115,21 @@ impl RaftLogReader<Types> for LogStore {
     where
         R: RangeBounds<u64> + Clone + Debug + Send,
     {
-        let kept = self.kept();
-        let begin = match range.start_bound() {
-            Bound::Included(index) => kept.place_of(*index),
-            Bound::Excluded(index) => kept.place_of(index + 1),
-            Bound::Unbounded => 0,
-        };
-        let end = match range.end_bound() {
-            Bound::Included(index) => kept.place_of(index + 1),
-            Bound::Excluded(index) => kept.place_of(*index),
-            Bound::Unbounded => kept.entries.len(),
-        };
-        Ok(kept.entries.range(begin..end.max(begin)).cloned().collect())
+        Ok(self.kept().entries.read(range))
+    }
+
+    /// A replication task that openraft has closed may still read while the log is purged. It would
+    /// send the rest of its range as if nothing were missing, so it gets no entry at all.
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> io::Result<Vec<RaftEntry>> {
+        let entries = &self.kept().entries;
+        if entries.first().is_some_and(|it| it.log_id.index > start) {
+            return Ok(Vec::new());
+        }
+        Ok(entries.read(start..end))
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<RaftVote>> {
@@ -131,7 +142,7 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let kept = self.kept();
-        let last = kept.entries.back().map(|entry| entry.log_id);
+        let last = kept.entries.last().map(|entry| entry.log_id);
         Ok(LogState {
             last_purged_log_id: kept.purged,
             last_log_id: last.or(kept.purged),
@@ -169,11 +180,12 @@ impl RaftLogStorage<Types> for LogStore {
             if let version @ Some(_) = Entry::required_version(&body) {
                 self.versions.require(version).await?;
             }
-            written.push(LogEntry {
-                at: Position::from(entry.log_id).into(),
-                body,
-            });
-            self.kept().entries.push_back(entry);
+            let at = Position::from(entry.log_id).into();
+            let offsets = self.kept().entries.push(entry, body.len());
+            if offsets.start / GROWTH_STEP < offsets.end / GROWTH_STEP {
+                self.grown.notify_one();
+            }
+            written.push(LogEntry { at, body });
         }
         let done = |result: Result<_, DiskError>| {
             callback.io_completed(result.map_err(io::Error::other));
@@ -184,19 +196,16 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<RaftLogId>) -> io::Result<()> {
         let last = last.map(|last| last.index);
-        {
-            let mut kept = self.kept();
-            let end = last.map_or(0, |last| kept.place_of(last + 1));
-            kept.entries.truncate(end);
-        }
+        self.kept()
+            .entries
+            .truncate(last.map_or(0, |last| last + 1));
         self.write(Change::TruncateAfter(last)).await
     }
 
     async fn purge(&mut self, through: RaftLogId) -> io::Result<()> {
         {
             let mut kept = self.kept();
-            let end = kept.place_of(through.index + 1);
-            kept.entries.drain(..end);
+            kept.entries.purge(through.index);
             kept.purged = kept.purged.max(Some(through));
         }
         // openraft does nothing else until `purge` returns, so `purge` does not wait for the disk.

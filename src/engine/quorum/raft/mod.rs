@@ -4,12 +4,14 @@
 //! The configuration differs from openraft's defaults; `config` says why.
 
 mod acknowledged;
+mod compaction;
 mod config;
 mod contact;
 mod election;
 mod heartbeat;
 mod log_store;
 mod network;
+mod read_ahead;
 mod runtime;
 mod state_machine;
 #[cfg(test)]
@@ -187,7 +189,13 @@ impl Consensus {
             _open = others
                 .map(|(id, address)| self.link_to(*id, address))
                 .collect();
-            raft_state.send_replace(state);
+            let members = state.membership.members.clone();
+            // A stale copy of a member that has moved may keep the old connection alive.
+            for (id, old) in raft_state.send_replace(state).membership.members {
+                if members.get(&id).is_some_and(|new| *new != old) {
+                    self.links.reset(id);
+                }
+            }
             if metrics.changed().await.is_err() {
                 let ended = self.raft.metrics().borrow_watched().running_state.clone();
                 let why = ended.err().map(|fatal| fatal.to_string());
@@ -258,14 +266,15 @@ impl Consensus {
         }
     }
 
-    /// Writes a snapshot, and then removes the log before it.
-    pub(super) async fn compact(&self) -> Result<(), Stopped> {
-        Ok(self.raft.trigger().snapshot().await?)
-    }
-
-    /// Removes the log up to the entry `last`, which a snapshot includes.
-    pub(super) async fn purge(&self, last: u64) -> Result<(), Stopped> {
-        Ok(self.raft.trigger().purge_log(last).await?)
+    /// The last entry that a member has acknowledged to this leader.
+    pub(super) fn matched(&self, member: MemberId) -> Option<u64> {
+        let metrics = self.raft.data_metrics();
+        let metrics = metrics.borrow_watched();
+        metrics
+            .replication
+            .as_ref()?
+            .get(&member)?
+            .map(|at| at.index)
     }
 
     /// Starts a new cluster with `membership`. Call it only on a member without a log.

@@ -9,6 +9,7 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, S
 use openraft::{EntryPayload, StoredMembership};
 use tokio::sync::{mpsc, oneshot};
 
+use super::read_ahead::read_ahead;
 use super::types::{RaftLogId, RaftMembership, RaftSnapshotMeta, Types, body_of};
 use crate::config::MAX_PAYLOAD_BYTES;
 use crate::engine::quorum::disk::{SnapshotFile, SnapshotStore};
@@ -28,6 +29,8 @@ pub(in crate::engine::quorum) enum FromLog {
     Freeze {
         to: oneshot::Sender<crate::machine::Snapshot>,
     },
+    /// Drops the state, because `Restore` will follow, and then notifies.
+    Discard { done: oneshot::Sender<()> },
     /// Replaces the state by one whose last entry is of `term`.
     Restore { machine: Box<Machine>, term: Term },
 }
@@ -106,8 +109,11 @@ impl RaftStateMachine<Types> for StateMachine {
         meta: &RaftSnapshotMeta,
         file: SnapshotFile,
     ) -> io::Result<()> {
-        let disk = file.disk().clone();
-        let machine = disk.run(move || read(&file)).await??;
+        // The memory limit has no room for two states.
+        let (done, discarded) = oneshot::channel();
+        self.tell(FromLog::Discard { done }).await?;
+        discarded.await.map_err(io::Error::other)?;
+        let machine = read(file).await?;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         let term = Term(meta.last_log_id.map_or(0, |last| last.leader_id.term));
@@ -128,10 +134,12 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 }
 
-/// Reads the state from a file.
-fn read(file: &SnapshotFile) -> io::Result<Machine> {
+/// Reads the state from a file. No blocking thread builds it, because an allocator would not reuse
+/// there what the driver's thread has freed.
+async fn read(file: SnapshotFile) -> io::Result<Machine> {
     let mut receiver = SnapshotReceiver::new();
-    for chunk in file.chunks() {
+    let mut chunks = read_ahead(file);
+    while let Some(chunk) = chunks.recv().await {
         let chunk: Chunk = postcard::from_bytes(&chunk?).map_err(io::Error::other)?;
         if let Some(machine) = receiver.add(chunk).map_err(io::Error::other)? {
             return Ok(machine);

@@ -150,7 +150,10 @@ pub(super) fn entry_of(at: Position, body: Bytes) -> Result<RaftEntry, Unreadabl
     let payload = if Entry::concerns_consensus(&body) {
         match Entry::decode(&body)? {
             Entry::Membership(membership) => EntryPayload::Membership(membership.try_into()?),
-            Entry::Blank | Entry::Genesis { .. } | Entry::Batch(_) => EntryPayload::Blank,
+            Entry::Blank
+            | Entry::Genesis { .. }
+            | Entry::ClockedGenesis { .. }
+            | Entry::Batch(_) => EntryPayload::Blank,
         }
     } else {
         EntryPayload::Normal(Data(body))

@@ -39,7 +39,7 @@ fn newer(data: &Path) {
 fn set_format(data: &Path, format: u32) {
     let identity = data.join("identity");
     let text = fs::read_to_string(&identity).expect("it is text");
-    let text = text.replace("format 2", &format!("format {format}"));
+    let text = text.replace("format 3", &format!("format {format}"));
     fs::write(identity, text).expect("it is written");
 }
 
@@ -167,6 +167,18 @@ async fn members_restart_on_volumes_that_the_kubelet_has_mounted_again() {
     cluster.start_all().await;
     cluster.wait_until_whole();
     cluster.lockc(&["lock", "a"]).assert().code(1);
+}
+
+#[tokio::test]
+async fn a_memory_limit_that_a_member_cannot_keep_gets_a_warning() {
+    let mut cluster = Cluster::new();
+    for (member, limit, warns) in [(0, "63MiB", true), (1, "64MiB", false)] {
+        cluster.start_as(member, &["--max-memory", limit]).await;
+        assert_eq!(
+            cluster.log(member).contains("may exceed a memory limit"),
+            warns
+        );
+    }
 }
 
 /// What the first files of a data directory take, in KiB: a log, an identity, and a lock.

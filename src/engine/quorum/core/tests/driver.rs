@@ -32,6 +32,19 @@ fn a_restored_member_has_the_state_and_the_term_of_the_snapshot() {
 }
 
 #[test]
+fn a_member_without_its_state_neither_leads_nor_proposes_a_genesis() {
+    let mut world = holding_x();
+    let core = world.core(A);
+    let effects = &mut Vec::new();
+    core.discard(effects);
+    assert!(!core.is_leading());
+    let term = Term(7);
+    core.step(Now::default(), Input::Elected { term }, effects)
+        .expect("no fault");
+    assert_eq!((core.next_wake(), effects.len()), (None, 0));
+}
+
+#[test]
 fn the_first_leader_proposes_its_genesis() {
     let mut world = World::new();
     let cluster = ClusterId(77);
@@ -40,6 +53,36 @@ fn the_first_leader_proposes_its_genesis() {
     world.elect(A);
     world.settle();
     assert_eq!(world.cluster_of(C), Some(cluster));
+}
+
+#[test]
+fn a_new_clusters_tokens_follow_the_clock_unless_a_member_turns_out_to_be_too_old() {
+    let proposal = |core: &mut Core<()>, millis, input| {
+        let mut effects = Vec::new();
+        let now = Now(Duration::from_millis(millis));
+        core.step(now, input, &mut effects).expect("no fault");
+        effects.into_iter().find_map(|effect| match effect {
+            Effect::Propose { entry, .. } => Some(Entry::required_version(&entry)),
+            _ => None,
+        })
+    };
+    // Each case has the oldest version that is seen, the members that stay unseen, the time of the
+    // proposal, and the version that the proposal requires.
+    for (oldest, unseen, millis, required) in [
+        (16, 0, 20, Some(16)),
+        (15, 0, 20, None),
+        (16, 1, 4_000, Some(16)),
+    ] {
+        let core = &mut Core::new(settings(A));
+        let term = Term(1);
+        let entry = Entry::Blank.encode();
+        core.set_unseen_members(Now::default(), 1);
+        assert_eq!(proposal(core, 0, Input::Elected { term }), None);
+        assert_eq!(proposal(core, 0, Input::Committed { term, entry }), None);
+        core.set_oldest_seen(Some(oldest));
+        core.set_unseen_members(Now::default(), unseen);
+        assert_eq!(proposal(core, millis, Input::Wake), Some(required));
+    }
 }
 
 #[test]
@@ -73,7 +116,7 @@ fn the_leaders_clock_is_replicated_before_a_grant_also_if_it_is_set_back() {
 
 #[test]
 fn the_leader_refuses_by_the_oldest_release_and_by_the_quotas_that_it_is_told() {
-    let mut world = World::begun_by(A);
+    let mut world = World::begun_in(Versions::OURS.oldest, A);
     let (session, seq) = world.open_leased(A, LEASE);
     let server = Outdated::Member(MemberId(2));
     let version = Versions::OURS.oldest;
@@ -107,7 +150,7 @@ fn the_leader_refuses_by_the_oldest_release_and_by_the_quotas_that_it_is_told() 
 
 #[test]
 fn an_unseen_member_is_reported_as_outdated_only_after_four_seconds() {
-    let mut world = World::begun_by(A);
+    let mut world = World::begun_in(Versions::OURS.oldest, A);
     let (session, seq) = world.open_leased(A, LEASE);
     let server = Outdated::Member(MemberId(2));
     let version = Versions::OURS.oldest;

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::unfold;
-use tokio::sync::mpsc;
 use tokio::task::unconstrained;
 use tokio::time::timeout;
 
 use super::{RaftError, unreachable};
-use crate::engine::quorum::disk::{DiskError, SnapshotFile};
+use crate::engine::quorum::disk::SnapshotFile;
 use crate::engine::quorum::link::Link;
 use crate::engine::quorum::protocol::{Installed, SnapshotMeta, SnapshotPart, Vote};
+use crate::engine::quorum::raft::read_ahead::read_ahead;
 use crate::rpc::without_deadline;
 
 /// The most parts in flight: 6 MiB, the largest TCP window of Linux by default.
@@ -19,9 +19,6 @@ const WINDOW: usize = 128;
 
 /// How long a member may take for one part. A minute: after the last one it installs some 100 MB.
 const INSTALL_TIMEOUT: Duration = Duration::from_mins(1);
-
-/// The number of parts to read ahead.
-const PARTS_AHEAD: usize = 4;
 
 /// Returns the member's vote once it has installed the snapshot.
 pub(super) async fn send(
@@ -87,23 +84,4 @@ async fn send_parts(
         }
     }
     Err(unreachable("the snapshot ended too soon"))
-}
-
-/// Reads the chunks of a snapshot while earlier ones are sent.
-fn read_ahead(file: SnapshotFile) -> mpsc::Receiver<Result<Vec<u8>, DiskError>> {
-    let (parts, read) = mpsc::channel(PARTS_AHEAD);
-    tokio::spawn(async move {
-        let mut chunks = file.chunks();
-        loop {
-            let next = move || (chunks.next(), chunks);
-            let Ok((Some(chunk), rest)) = file.disk().run(next).await else {
-                return;
-            };
-            if parts.send(chunk).await.is_err() {
-                return;
-            }
-            chunks = rest;
-        }
-    });
-    read
 }

@@ -184,7 +184,7 @@ async fn serve(mut stream: Stream, recorder: Recorder) {
         usize::MAX,
         pending,
         idle,
-        &stopping,
+        stopping.cancelled(),
     )
     .await;
 }

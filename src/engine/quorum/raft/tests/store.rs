@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use openraft::StorageError;
-use openraft::storage::RaftLogStorage as _;
+use openraft::storage::{
+    RaftLogReader as _, RaftLogStorage as _, RaftLogStorageExt as _, RaftSnapshotBuilder as _,
+    RaftStateMachine as _, StorageHelper,
+};
 use openraft::testing::log::{StoreBuilder, Suite};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
@@ -14,11 +17,12 @@ use tokio::time::Instant;
 use super::super::config::config;
 use super::super::log_store::LogStore;
 use super::super::state_machine::{FromLog, StateMachine};
-use super::super::types::{RaftVote, Types};
+use super::super::types::{RaftEntry, RaftVote, Types, entry_of};
 use crate::config::Timing;
 use crate::engine::quorum::core::Timeouts;
 use crate::engine::quorum::disk::simulated::{SimulatedDisk, SimulatedWriter};
 use crate::engine::quorum::disk::{DataDir, SnapshotStore, Wal};
+use crate::engine::quorum::entry::Entry;
 use crate::engine::quorum::metadata::tests::store_on;
 use crate::engine::quorum::protocol::{Position, Vote};
 use crate::machine::Machine;
@@ -94,6 +98,7 @@ async fn drive(mut entries: mpsc::Receiver<FromLog>) {
         match message {
             FromLog::Committed(_) => {}
             FromLog::Freeze { to } => drop(to.send(machine.snapshot())),
+            FromLog::Discard { done } => _ = done.send(()),
             FromLog::Restore { machine: other, .. } => machine = *other,
         }
     }
@@ -103,6 +108,56 @@ async fn drive(mut entries: mpsc::Receiver<FromLog>) {
 async fn the_store_passes_the_tests_of_openraft() {
     let tested = Suite::test_all(Stores(Mutex::new(no_snapshots()))).await;
     tested.expect("no test fails");
+}
+
+fn blank(index: u64) -> RaftEntry {
+    entry_of(
+        Position {
+            term: Term(1),
+            index,
+        },
+        Entry::Blank.encode(),
+    )
+    .expect("an entry")
+}
+
+/// The pinned openraft lets a purge overtake the read of a replication task that it has closed.
+#[tokio::test(start_paused = true)]
+async fn replication_reads_no_entries_after_a_gap() {
+    let mut log = log_on(SimulatedDisk::new(7));
+    log.blocking_append((0..9).map(blank))
+        .await
+        .expect("written");
+    log.purge(blank(4).log_id).await.expect("purged");
+    for (start, count) in [(4, 0), (5, 4)] {
+        let read = log.limited_get_log_entries(start, 9).await;
+        assert_eq!(read.expect("no error").len(), count);
+    }
+}
+
+/// The pinned openraft acknowledges a snapshot of entries that it has, even before those are
+/// durable. That loses nothing, because a member stores each snapshot before openraft sees it.
+#[tokio::test(start_paused = true)]
+async fn a_stored_snapshot_stands_in_for_entries_that_a_crash_has_lost() {
+    let disk = SimulatedDisk::default();
+    let snapshots = || SnapshotStore::open(Arc::new(disk.clone())).expect("a sound disk");
+    let (driver, entries) = mpsc::channel(1);
+    let _driving = Guard(tokio::spawn(drive(entries)).abort_handle());
+    let mut machine = StateMachine::new(driver.clone(), snapshots());
+    let applied = futures::stream::iter([Ok((blank(9), None))]);
+    machine.apply(applied).await.expect("applied");
+    let mut builder = machine.get_snapshot_builder().await;
+    builder.build_snapshot().await.expect("stored");
+
+    let mut log = log_on(SimulatedDisk::new(7));
+    log.blocking_append((0..3).map(blank))
+        .await
+        .expect("written");
+    let mut machine = StateMachine::new(driver, snapshots());
+    let mut restart = StorageHelper::new(&mut log, &mut machine).with_id(MemberId(1));
+    restart.get_initial_state().await.expect("it starts");
+    let state = log.get_log_state().await.expect("no error");
+    assert_eq!(state.last_log_id, Some(blank(9).log_id));
 }
 
 /// A leader whose disk was busy removing its old log would call nobody, and be replaced.

@@ -1,0 +1,68 @@
+//! Decides whether a member has moved, or whether a second server runs on a copy of its data.
+//!
+//! Two copies would cast conflicting votes, so only one may run. A copy that lacks entries which
+//! the member has acknowledged to this leader is stale, and always gives way. Otherwise the server
+//! at the listed address stays.
+
+use tokio::time::{Instant, timeout_at};
+
+use super::Shared;
+use super::raft::Consensus;
+use crate::administration::{self, ReachError, Refused};
+use crate::rpc::without_deadline;
+use crate::transport::Addr;
+use crate::types::MemberId;
+
+/// A server that runs on the data of a member.
+struct Claimant {
+    advertised: Addr,
+    is_stale: bool,
+}
+
+impl Shared {
+    /// Checks that the server at `to` may replace the one at the member's listed address.
+    pub(super) async fn check_move(
+        &self,
+        consensus: &Consensus,
+        member: MemberId,
+        listed: &Addr,
+        to: &Addr,
+    ) -> Result<(), Refused> {
+        // This is read before the logs, because a running member keeps acknowledging entries.
+        let matched = consensus.matched(member);
+        let (new, old) = tokio::join!(
+            self.claimant(member, to, matched),
+            self.claimant(member, listed, matched),
+        );
+        // A server that has several addresses advertises the same address at each. So a server at
+        // the old address that advertises a different address is a copy.
+        if old.is_ok_and(|it| it.advertised != *to && !it.is_stale) {
+            let address = listed.clone();
+            return Err(Refused::Copied { member, address });
+        }
+        let new = new.map_err(|why| Refused::Unreachable {
+            address: to.clone(),
+            why: why.to_string(),
+        })?;
+        if new.is_stale {
+            return Err(Refused::StaleCopy(member));
+        }
+        Ok(())
+    }
+
+    async fn claimant(
+        &self,
+        member: MemberId,
+        address: &Addr,
+        matched: Option<u64>,
+    ) -> Result<Claimant, ReachError> {
+        let deadline = Instant::now() + self.timeouts.reach;
+        let (client, it) = administration::find(&self.network, member, address, deadline).await?;
+        let last = timeout_at(deadline, client.last_index(without_deadline())).await?;
+        Ok(Claimant {
+            advertised: it.address,
+            // A server of an older release does not answer, and must still be able to move.
+            is_stale: last.is_ok_and(|last| last.is_some() && last < matched),
+        })
+    }
+}
