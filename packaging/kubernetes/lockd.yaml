@@ -1,4 +1,5 @@
-# A cluster of three. It needs the secret lockd-tls: see docs/kubernetes.md.
+# A cluster of three. It needs the secret lockd-tls and cluster/rollout-policy.yaml: see
+# docs/kubernetes.md.
 
 # For clients: LOCK_SERVERS=lockservice:5100 reaches a member that is ready.
 apiVersion: v1
@@ -40,9 +41,9 @@ spec:
   serviceName: lockd
   replicas: 3
   podManagementPolicy: Parallel # the bootstrap needs all members
-  # After a change, run `rollout` in this directory. With parallel pods, Kubernetes' rolling update
-  # would stop a member while another one is down. The null clears that field in an existing object.
-  updateStrategy: { type: OnDelete, rollingUpdate: null }
+  # The default is RollingUpdate, which cluster/rollout-policy.yaml pauses while a member is down.
+  # Naming the type would drop the default partition, and a deleted pod could come back outdated.
+  updateStrategy: {}
   minReadySeconds: 10 # for clients to reconnect before the next member stops
   selector:
     matchLabels: { app: lockd }
