@@ -39,6 +39,10 @@ const LATENCY_MARGIN: u32 = 2;
 /// A retry pause is at most a 20th of the lease, which leaves time for several retries.
 const RETRY_PAUSES_IN_LEASE: u32 = 20;
 
+/// A renewal waits this many retry pauses before it dials a server again, as a dial costs a clerk
+/// as much as several requests. Without the wait, a fleet dials a dead server three times as often.
+const RETRY_PAUSES_PER_DIAL: u32 = 6;
+
 /// After a failover, a clerk lets a follower relay its renewals for up to this many retry pauses
 /// before it dials the leader. That is 6 s with the default lease; by then the fleet has renewed.
 const RETRY_PAUSES_RELAYED: u32 = 12;
@@ -70,8 +74,6 @@ pub(in crate::clerk) struct RetryPolicy {
     pub(in crate::clerk) retry_pause: Duration,
     /// How long a reply may take before it causes hedges and probes. Zero for a call.
     grace: Duration,
-    /// Until when a connected server is asked again, rather than another one dialled.
-    first_dial: Option<Instant>,
     urgency: Urgency,
 }
 
@@ -153,7 +155,6 @@ impl RetryPolicy {
             attempt_timeout: ATTEMPT_TIMEOUT,
             retry_pause: Duration::ZERO,
             grace: Duration::ZERO,
-            first_dial: None,
             urgency: Urgency::HalfwayTo(deadline),
         }
     }
@@ -184,7 +185,6 @@ impl RetryPolicy {
             attempt_timeout,
             retry_pause: retry_pause.min(state.lease / RETRY_PAUSES_IN_LEASE),
             grace,
-            first_dial: Some(urgent_at.min(now + grace)),
             urgency: Urgency::At(urgent_at),
         }
     }
@@ -261,26 +261,18 @@ impl RetryPolicy {
 
     /// Until when the attempt at the server `running` delays an attempt at the server `next`.
     fn hedge(&self, running: &Candidate, next: &Candidate) -> Option<Instant> {
+        let (Attempt::Connecting { hedge } | Attempt::Sent { hedge }) = running.attempt else {
+            return None;
+        };
         if running.is_unproven && !next.is_unproven {
             return None;
         }
-        match (running.attempt, next.reach) {
-            // A renewal dials as a last resort, and one server at a time. A connected server that
-            // refuses it is probably waiting for an election, and a slow dial for its handshake.
-            (Attempt::Idle(_), Reach::NeedsDial) if running.reach == Reach::Connected => {
-                self.first_dial
-            }
-            (Attempt::Connecting { hedge }, Reach::NeedsDial) => {
-                Some(self.defer(hedge, hedge + self.grace))
-            }
-            (Attempt::Idle(_), _) => None,
+        Some(match next.reach {
             // A full server will probably refuse the dial, so a hedge there is deferred until time
             // runs short.
-            (Attempt::Connecting { hedge } | Attempt::Sent { hedge }, Reach::Full) => {
-                Some(self.defer(hedge, hedge + self.attempt_timeout))
-            }
-            (Attempt::Connecting { hedge } | Attempt::Sent { hedge }, _) => Some(hedge),
-        }
+            Reach::Full => self.defer(hedge, hedge + self.attempt_timeout),
+            Reach::Connected | Reach::NeedsDial => hedge,
+        })
     }
 
     /// The longest delay between a failover and the search for the leader. Zero for a call.
@@ -340,8 +332,10 @@ impl Retry {
         let (same_server, any_server) = match error {
             // The slow dial continues in the background, and the next attempt waits for that dial.
             AttemptError::NoConnection => (now, None),
+            // The server is up, and a connection slot may become free at any moment.
+            _ if error.is_connection_limit() => (backoff + pause, None),
             // A failed dial has put no load on the other servers, so they need no pause.
-            AttemptError::Dial(_) => (backoff + pause, None),
+            AttemptError::Dial(_) => (backoff + RETRY_PAUSES_PER_DIAL * pause, None),
             // All servers relay to the same overloaded leader, so all of them get the backoff.
             _ if error.overload().is_some() => (backoff, Some(backoff + pause)),
             _ => (backoff, Some(now + pause)),

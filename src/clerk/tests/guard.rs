@@ -443,6 +443,6 @@ async fn a_holder_awaits_a_slow_handshake_instead_of_dialling_again() {
     sleep(2 * LEASE).await;
     assert_eq!(
         (network.dials().len(), guard.state()),
-        (3, GuardState::Held)
+        (4, GuardState::Held)
     );
 }

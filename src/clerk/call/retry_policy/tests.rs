@@ -107,32 +107,6 @@ fn a_running_attempt_delays_the_next_server_by_what_reaching_that_one_takes() {
 }
 
 #[test]
-fn a_holder_dials_one_server_at_a_time_and_only_once_a_connected_one_keeps_refusing() {
-    let now = Instant::now();
-    let server = |attempt, reach| Candidate {
-        attempt,
-        tries: 0,
-        reach,
-        is_unproven: false,
-    };
-    let dials = |policy: RetryPolicy| {
-        let later = Attempt::Idle(now + LEASE);
-        let refusing = server(later, Reach::Connected);
-        let dialling = server(policy.connecting(now), Reach::NeedsDial);
-        let dead = server(later, Reach::NeedsDial);
-        [refusing, dialling, dead].map(|other| {
-            let servers = [other, server(Attempt::Idle(now), Reach::NeedsDial)];
-            let (at, _) = policy.next_attempt(&servers, 0, now).expect("one is idle");
-            (at - now).as_millis()
-        })
-    };
-    let renewal = |state| RetryPolicy::renewal(HEDGE_DELAY, state, now);
-    assert_eq!(dials(renewal(holder(now))), [2_500, 2_800, 0]);
-    assert_eq!(dials(renewal(holder(now - ms(3_000)))), [800, 800, 0]);
-    assert_eq!(dials(call(now)), [0, 300, 0]);
-}
-
-#[test]
 fn the_least_tried_server_comes_first_then_a_connected_one_then_the_preferred_one() {
     use Reach::{Connected, NeedsDial};
     let now = Instant::now();
@@ -168,7 +142,7 @@ fn a_failure_pauses_the_other_servers_only_if_it_has_cost_them_work() {
     assert_eq!(after(AttemptError::NoConnection), (ms(0), None));
     assert_eq!(
         after(AttemptError::Dial(Arc::new(refused))),
-        (ms(105), None)
+        (ms(605), None)
     );
     let full = AttemptError::Dial(Arc::new(DialError::Rejected(Rejection::Busy)));
     assert_eq!(after(full), (ms(105), None));
