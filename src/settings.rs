@@ -53,20 +53,25 @@ pub fn span(text: &str) -> Result<Duration, DurationError> {
     }
     match text.parse() {
         Ok(seconds) => Duration::try_from_secs_f64(seconds).map_err(|_| DurationError::OutOfRange),
-        Err(_) if overflows(text) => Err(DurationError::OutOfRange),
-        Err(_) => Ok(humantime::parse_duration(text)?),
+        Err(_) => {
+            check_sum(text)?;
+            Ok(humantime::parse_duration(text)?)
+        }
     }
 }
 
-/// Whether the terms of a text such as `1m 30s` add up to more than a duration can hold. humantime
-/// panics if the carry from the nanoseconds causes that.
-fn overflows(text: &str) -> bool {
+/// Checks that a duration can hold the sum of the terms of a text such as `1m 30s`. humantime
+/// panics if the carry from the nanoseconds overflows, even in a term that it would then reject.
+fn check_sum(text: &str) -> Result<(), humantime::DurationError> {
     let characters: Vec<_> = text.chars().collect();
-    let terms = characters.chunk_by(|one, next| !one.is_alphabetic() || next.is_alphabetic());
-    let mut durations = terms.flat_map(|it| humantime::parse_duration(&String::from_iter(it)));
-    durations
-        .try_fold(Duration::ZERO, Duration::checked_add)
-        .is_none()
+    let mut sum = Duration::ZERO;
+    for term in characters.chunk_by(|one, next| !one.is_alphabetic() || next.is_alphabetic()) {
+        let term = humantime::parse_duration(&term.iter().collect::<String>())?;
+        sum = sum
+            .checked_add(term)
+            .ok_or(humantime::DurationError::NumberOverflow)?;
+    }
+    Ok(())
 }
 
 /// A string is not a valid value of a switch.
@@ -177,14 +182,20 @@ mod tests {
     }
 
     #[test]
-    fn a_sum_that_overflows_is_out_of_range() {
+    fn a_sum_that_overflows_is_an_error() {
         for text in [
             "18446744073709551615s 1000000000ns",
             "18446744073709551615s1000000µs !",
+            "18446744073709551615s 1000000000.5ns",
+            "18446744073709551615s 1000.0000001ms",
             "18446744073709551615.5s 0.5s",
             "500ms 307445734561825860m 15s 500ms",
         ] {
-            assert_eq!(span(text), Err(DurationError::OutOfRange), "{text}");
+            assert_eq!(
+                span(text),
+                Err(humantime::DurationError::NumberOverflow.into()),
+                "{text}"
+            );
         }
     }
 

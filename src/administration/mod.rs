@@ -47,14 +47,14 @@ pub trait Administration {
     /// Returns the members in this server's log, even without a leader. Release 0.1.0 closes the
     /// connection instead, so call this method on a separate connection.
     async fn roster() -> Roster;
-    /// Returns the index of the last entry in this server's log, if it has loaded one. Releases
-    /// before 0.6.0 close the connection instead.
-    async fn last_index() -> Option<u64>;
+    /// Returns this server's current term and the index of its last entry, once it has loaded its
+    /// log. Releases before 0.6.0 close the connection instead.
+    async fn progress() -> Option<(Term, u64)>;
 }
 
 kinds!(
     AdministrationRequest, AdministrationResponse:
-    Describe, Found, Join, Begin, Meet, Members, Add, Remove, Transfer, Locate, Roster, LastIndex
+    Describe, Found, Join, Begin, Meet, Members, Add, Remove, Transfer, Locate, Roster, Progress
 );
 
 /// The members in the log of one server.
@@ -196,8 +196,8 @@ pub enum Refused {
         /// Where the members know it to be.
         address: Addr,
     },
-    /// A server lacks entries that its member has acknowledged. Only a server that answers
-    /// `last_index` gets this refusal.
+    /// A server lacks a vote or entries that its member had stored. Only a server that answers
+    /// `progress` gets this refusal.
     #[error(
         "this data directory is an older copy of the data of member {0}: start the member on its \
          current data, or replace the member if that is lost"

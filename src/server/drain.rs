@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::Shared;
-use crate::service::RoleName;
+use crate::service::{RoleName, ServerStatus};
 
 /// How many connections may close at once. Their TLS handshakes take a tenth of a second.
 const FEW: usize = 200;
@@ -25,16 +25,22 @@ impl Shared {
     pub(super) async fn shed_clients(&self) {
         let limit = self.timing.drain_timeout;
         let connections = self.clients.taken();
-        if connections <= FEW || limit.is_zero() || self.engine.servers().len() == 1 {
+        if connections <= FEW || limit.is_zero() {
             return;
         }
         let shedding = async {
-            if self.engine.status().await.role != RoleName::Standalone {
+            if has_partner(&self.status(None).await) {
                 self.drain.shed(connections - FEW, limit).await;
             }
         };
         let _ = timeout(limit, shedding).await;
     }
+}
+
+/// Whether another server runs, to which clerks can move.
+fn has_partner(status: &ServerStatus) -> bool {
+    matches!(status.role, RoleName::Primary | RoleName::Backup)
+        || status.peers.iter().any(|peer| peer.is_reachable)
 }
 
 /// Tells connections when to close, the oldest first.

@@ -31,7 +31,7 @@ use crate::rpc::{
     DialError, Purpose, Rejection, dial_for_relay, server_transport, welcome, without_deadline,
 };
 use crate::transport::{Addr, Stream};
-use crate::types::{ClusterId, MemberId};
+use crate::types::{ClusterId, MemberId, Term};
 
 /// How long a new member may take to catch up. Ten minutes: it copies the state and the log.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(10);
@@ -405,8 +405,8 @@ impl Administration for Administrator {
         self.0.roster()
     }
 
-    async fn last_index(self, _: Context) -> Option<u64> {
-        self.0.consensus.get()?.progress().last
+    async fn progress(self, _: Context) -> Option<(Term, u64)> {
+        self.0.consensus.get()?.stored()
     }
 
     async fn members(self, _: Context) -> Result<Vec<MemberInfo>, Refused> {

@@ -1,8 +1,9 @@
 //! Decides whether a member has moved, or whether a second server runs on a copy of its data.
 //!
-//! Two copies would cast conflicting votes, so only one may run. A copy that lacks entries which
-//! the member has acknowledged to this leader is stale, and always gives way. Otherwise the server
-//! at the listed address stays.
+//! Two copies would cast conflicting votes, so only one may run. A copy is stale, and gives way, if
+//! it lacks an entry that the member has acknowledged to this leader, or a term that the member has
+//! led. Otherwise the server at the listed address stays. An old copy that shows neither cannot be
+//! told from a member that was down, and catches up as that would.
 
 use tokio::time::{Instant, timeout_at};
 
@@ -11,7 +12,7 @@ use super::raft::Consensus;
 use crate::administration::{self, ReachError, Refused};
 use crate::rpc::without_deadline;
 use crate::transport::Addr;
-use crate::types::MemberId;
+use crate::types::{MemberId, Term};
 
 /// A server that runs on the data of a member.
 struct Claimant {
@@ -30,9 +31,11 @@ impl Shared {
     ) -> Result<(), Refused> {
         // This is read before the logs, because a running member keeps acknowledging entries.
         let matched = consensus.matched(member);
+        let led = consensus.last_led(member);
+        let is_stale = |(term, last)| Some(term) < led || Some(last) < matched;
         let (new, old) = tokio::join!(
-            self.claimant(member, to, matched),
-            self.claimant(member, listed, matched),
+            self.claimant(member, to, is_stale),
+            self.claimant(member, listed, is_stale),
         );
         // A server that has several addresses advertises the same address at each. So a server at
         // the old address that advertises a different address is a copy.
@@ -54,15 +57,15 @@ impl Shared {
         &self,
         member: MemberId,
         address: &Addr,
-        matched: Option<u64>,
+        is_stale: impl Fn((Term, u64)) -> bool,
     ) -> Result<Claimant, ReachError> {
         let deadline = Instant::now() + self.timeouts.reach;
         let (client, it) = administration::find(&self.network, member, address, deadline).await?;
-        let last = timeout_at(deadline, client.last_index(without_deadline())).await?;
+        let stored = timeout_at(deadline, client.progress(without_deadline())).await?;
         Ok(Claimant {
             advertised: it.address,
             // A server of an older release does not answer, and must still be able to move.
-            is_stale: last.is_ok_and(|last| last.is_some() && last < matched),
+            is_stale: stored.is_ok_and(|stored| stored.is_some_and(is_stale)),
         })
     }
 }

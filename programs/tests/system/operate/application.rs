@@ -4,11 +4,13 @@ use super::site::Site;
 use crate::support::program::Program;
 
 /// The arguments of `lockc run` for each job. The last has text that a shell would interpret.
-const JOBS: [&str; 4] = [
-    "--once v42 --remember forever db/migrate",
-    "--once-per 1h --at 2031-04-05 reports/hourly",
-    "--once-per 30d --remember 30d --at 2031-04-05 reports/monthly",
-    "--once='-x $(false) /.once/ ü\n' --remember 3660d \"it's\n; false\"",
+const JOBS: [&str; 6] = [
+    "--once k -- -hyphen",
+    "--once k/.once-per/5s/7 nested --",
+    "--once v42 --remember forever db/migrate --",
+    "--once-per 1h --at 2031-04-05 reports/hourly --",
+    "--once-per 30d --remember 30d --at 2031-04-05 reports/monthly --",
+    "--once='-x $(false) /.once/ ü\n' --remember 3660d \"it's\n; false\" --",
 ];
 
 pub(super) struct Application {
@@ -60,6 +62,6 @@ impl Application {
 
 fn run_jobs(site: &Site, command: &str) {
     site.sh(&JOBS
-        .map(|job| format!("lockc run {job} -- {command}"))
+        .map(|job| format!("lockc run {job} {command}"))
         .join("\n"));
 }

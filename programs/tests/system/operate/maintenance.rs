@@ -119,6 +119,15 @@ async fn an_old_copy_of_a_member_gives_way_to_the_real_one() {
     site.start_one(0).await;
     assert_eq!(site.process_mut(COPY).wait(TIMEOUT).await.code(), Some(70));
     site.until_whole();
+
+    // The real member leads when it is killed, so it has acknowledged nothing to the next leader.
+    site.sh(&format!("lockc members transfer {}", site.addresses[0]));
+    site.until_whole();
+    site.kill(0);
+    let (_, log) = site.member(COPY, &site.elsewhere(1)).run(site.path()).await;
+    assert!(log.contains("is an older copy"), "{log}");
+    site.start_one(0).await;
+    site.until_whole();
     application.check(&site);
     application.stop().await;
 }

@@ -88,6 +88,10 @@ impl LogStore {
         leader.is_elected && self.kept().latest_vote == Some(leader)
     }
 
+    pub(super) fn term(&self) -> Option<Term> {
+        self.kept().latest_vote.map(|vote| vote.term)
+    }
+
     pub(super) fn memory_of(&self, indices: impl RangeBounds<u64>) -> u64 {
         self.kept().entries.memory_of(indices)
     }

@@ -14,6 +14,7 @@ mod network;
 mod read_ahead;
 mod runtime;
 mod state_machine;
+mod stored;
 #[cfg(test)]
 mod tests;
 mod types;
@@ -64,6 +65,7 @@ pub(super) struct Consensus {
     elections: Arc<Elections>,
     /// The last term in which this member has handed over; 0 for none.
     handed_over: Arc<AtomicU64>,
+    leaders: Arc<stored::Leaders>,
 }
 
 /// The progress of the log.
@@ -137,6 +139,7 @@ impl Consensus {
             links,
             timeouts,
             handed_over: Arc::default(),
+            leaders: Arc::default(),
         })
     }
 
@@ -189,6 +192,7 @@ impl Consensus {
             _open = others
                 .map(|(id, address)| self.link_to(*id, address))
                 .collect();
+            self.leaders.note(&state);
             let members = state.membership.members.clone();
             // A stale copy of a member that has moved may keep the old connection alive.
             for (id, old) in raft_state.send_replace(state).membership.members {
@@ -264,17 +268,6 @@ impl Consensus {
             log_bytes: self.disk.bytes(),
             is_followed,
         }
-    }
-
-    /// The last entry that a member has acknowledged to this leader.
-    pub(super) fn matched(&self, member: MemberId) -> Option<u64> {
-        let metrics = self.raft.data_metrics();
-        let metrics = metrics.borrow_watched();
-        metrics
-            .replication
-            .as_ref()?
-            .get(&member)?
-            .map(|at| at.index)
     }
 
     /// Starts a new cluster with `membership`. Call it only on a member without a log.
