@@ -51,13 +51,11 @@ pub fn span(text: &str) -> Result<Duration, DurationError> {
     if text.starts_with('-') {
         return Err(DurationError::Negative);
     }
-    match text.parse() {
-        Ok(seconds) => Duration::try_from_secs_f64(seconds).map_err(|_| DurationError::OutOfRange),
-        Err(_) => {
-            check_sum(text)?;
-            Ok(humantime::parse_duration(text)?)
-        }
+    if let Ok(seconds) = text.parse() {
+        return Duration::try_from_secs_f64(seconds).map_err(|_| DurationError::OutOfRange);
     }
+    check_sum(text)?;
+    Ok(humantime::parse_duration(text)?)
 }
 
 /// Checks that a duration can hold the sum of the terms of a text such as `1m 30s`. humantime

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use super::Shared;
 use super::disk::SnapshotFile;
 use super::raft::{Consensus, Progress, Stopped};
+use super::storage::Compaction;
 use crate::config::Limits;
 
 /// How often to check a log that hardly grows, as a snapshot may have been completed.
@@ -58,7 +59,10 @@ impl Trigger {
 pub(super) async fn compact(
     consensus: &Consensus,
     member: &Shared,
-    (log_bytes, kept_entries): (u64, u64),
+    Compaction {
+        log_bytes,
+        kept_entries,
+    }: Compaction,
     limits: &Limits,
 ) -> Result<Infallible, Stopped> {
     let trigger = Trigger::new(log_bytes, limits);

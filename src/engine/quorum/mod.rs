@@ -62,7 +62,6 @@ use self::metadata::ClusterIdentity;
 use self::raft::Consensus;
 use self::raft_state::{Addresses, RaftState};
 use self::status::Replicas;
-use self::storage::Compaction;
 pub(crate) use self::storage::Storage;
 use super::inbox::ClientInbox;
 use super::requests::Requests;
@@ -151,11 +150,7 @@ impl QuorumHandle {
             me,
             identity,
             log,
-            compaction:
-                Compaction {
-                    log_bytes,
-                    kept_entries,
-                },
+            compaction,
         } = config.storage;
         let snapshots = dir.snapshots().clone();
         let metadata = dir.metadata.clone();
@@ -230,7 +225,7 @@ impl QuorumHandle {
                 versions: metadata.clone(),
             };
             let disk = log.1.clone();
-            let snapshots = (snapshots, kept_entries);
+            let snapshots = (snapshots, compaction.kept_entries);
             let joined = Consensus::join(link_config, log, snapshots, driver).await;
             let joined = match joined {
                 Ok(joined) => joined,
@@ -238,7 +233,7 @@ impl QuorumHandle {
             };
             // `set` cannot fail, because only this task sets `consensus`.
             let _ = consensus.set(joined.clone());
-            let compacting = compact(&joined, &shared, (log_bytes, kept_entries), &config.limits);
+            let compacting = compact(&joined, &shared, compaction, &config.limits);
             tokio::select! {
                 biased;
                 error = disk.failed() => EngineFailure(error.to_string()),

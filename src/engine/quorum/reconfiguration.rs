@@ -509,7 +509,7 @@ impl Administration for Administrator {
             Some(known) => {
                 self.0
                     .check_move(consensus, member, known, &address)
-                    .await?
+                    .await?;
             }
         }
         self.await_change(consensus.relocate(member, address)).await
