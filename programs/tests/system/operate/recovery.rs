@@ -34,6 +34,9 @@ fn put_back_and_check(site: &Site, mut application: Application) {
     if Command::new("jq").arg("--version").output().is_err() {
         return say_skipped("putting records back needs jq");
     }
+    // A regular save may come between the loss and the repair.
+    site.sh(script("lockc ls --json"));
+    site.sh("set -- locks-*.json; cp $1 locks.json");
     site.sh(script("jq -r"));
     site.sh(script("jq -r"));
     application.check(site);
@@ -62,7 +65,7 @@ async fn a_move_to_servers_that_were_started_before_the_old_ones() {
         let mut old = Site::start(from).await;
         let application = run_and_save(&old).await;
         old.stop_all().await;
-        new.sh(&format!("cp '{}/locks.json' .", old.path().display()));
+        new.sh(&format!("cp '{}'/locks-*.json .", old.path().display()));
         put_back_and_check(&new, application);
     }
 }
