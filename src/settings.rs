@@ -63,11 +63,16 @@ pub fn span(text: &str) -> Result<Duration, DurationError> {
 fn check_sum(text: &str) -> Result<(), humantime::DurationError> {
     let characters: Vec<_> = text.chars().collect();
     let mut sum = Duration::ZERO;
+    let mut offset = 0;
     for term in characters.chunk_by(|one, next| !one.is_alphabetic() || next.is_alphabetic()) {
-        let term = humantime::parse_duration(&term.iter().collect::<String>())?;
+        let term: String = term.iter().collect();
+        // An error names a position, so a term that fails is parsed again at its place in the text.
+        let parsed = humantime::parse_duration(&term)
+            .or_else(|_| humantime::parse_duration(&(" ".repeat(offset) + &term)))?;
         sum = sum
-            .checked_add(term)
+            .checked_add(parsed)
             .ok_or(humantime::DurationError::NumberOverflow)?;
+        offset += term.len();
     }
     Ok(())
 }
@@ -177,6 +182,12 @@ mod tests {
         for text in ["0s", "0", "999us", "366days", "inf", "nan", "1e99"] {
             assert_eq!(duration(text), Err(DurationError::OutOfRange));
         }
+    }
+
+    #[test]
+    fn an_error_names_its_position_in_the_whole_text() {
+        let expected = humantime::DurationError::InvalidCharacter(4);
+        assert_eq!(span("1m 3$"), Err(expected.into()));
     }
 
     #[test]

@@ -105,7 +105,8 @@ async fn an_acquire_needs_either_a_session_or_a_lease() {
 async fn every_wrong_lease_is_told_the_same_range() {
     let api = Api::start(Group::pair()).await;
     for line in ["POST /v1/sessions", "POST /v1/locks/acquire"] {
-        for lease in ["4h", "500ms", "1.5", "0", "soon"] {
+        let overflow = "18446744073709551615s+1000000000ns";
+        for lease in ["4h", "500ms", "1.5", "0", "soon", overflow] {
             let (status, refused) = api.ask(0, line, "", &format!("name=a&lease={lease}")).await;
             let range = "whole number of seconds, from 1 second to 1 hour";
             assert_eq!(status, 400);
