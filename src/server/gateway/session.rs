@@ -12,14 +12,18 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::{GatewayClient, Secret};
 use crate::config::WAITER_LEASE;
 use crate::service::{
-    Answer, CallId, EntryChange, FoundEntry, Holding, HoldingState, Holdings, InView, LockInfo,
-    Notifications, Opened, Refusal, Request, SessionEntry, SessionTerms,
+    Answer, CallId, EndedGrant, EntryChange, FoundEntry, GrantEnd, Holding, HoldingState, Holdings,
+    InView, LockInfo, Notifications, Opened, Refusal, Request, Scope, SessionEntry, SessionTerms,
+    read_own_history,
 };
 use crate::types::{ClientId, LockName, LockValue, Seq, Token};
 
 /// The pause after a poll that returned no change. A session has one poll at a time, so requests
 /// that wait for different locks of one session keep ending each other's polls.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// Among how many ended grants of a lock a repeated release looks for its own.
+const RECENT_GRANTS: usize = 1_000;
 
 /// The session of a client, for one request. Any of its futures may be dropped, and any request
 /// repeated at any server.
@@ -89,14 +93,22 @@ impl<'a> GatewaySession<'a> {
         Ok(tokens_in(&self.all_grants().await?).collect())
     }
 
-    /// Whether any lock of the session was broken. A session does not record which.
+    /// Whether a grant that the session no longer holds may have been broken. A session records
+    /// only that one of its locks was, so the history has to show that this grant was released.
     ///
     /// # Errors
     ///
     /// [`Refusal`], as for every client.
-    pub async fn has_broken_lock(&self) -> Result<bool, Refusal> {
+    pub async fn may_be_broken(&self, name: LockName, token: Token) -> Result<bool, Refusal> {
         let holdings = self.all_grants().await?;
-        Ok(holdings.iter().any(|it| it.state == HoldingState::Broken))
+        if holdings.iter().all(|it| it.state != HoldingState::Broken) {
+            return Ok(false);
+        }
+        // The client needs no right to look for this read.
+        let read = |request| self.client.read(request);
+        let history = read_own_history(read, Scope::Holders(name), RECENT_GRANTS).await;
+        let is_release = |it: &EndedGrant| it.token == token && it.end == GrantEnd::Released;
+        Ok(!history.is_ok_and(|history| history.grants.iter().any(is_release)))
     }
 
     /// Replaces the value of a lock that the session holds. With a `token`, only of that grant.

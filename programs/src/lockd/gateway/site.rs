@@ -17,9 +17,9 @@ use lockservice::config::LONGEST_WAIT;
 use lockservice::server::{
     Gateway, GatewayClient, GatewayConnection, GatewayError, GatewaySession, Grant, Secret,
 };
-use lockservice::service::{self, EndedGrant, GrantEnd, LockInfo, Scope, SessionTerms};
+use lockservice::service::{self, LockInfo, Scope, SessionTerms};
 use lockservice::transport::{Addr, Stream};
-use lockservice::types::{Lease, LockName, LockValue, SessionName, Token};
+use lockservice::types::{Lease, LockValue, SessionName, Token};
 
 const SESSION: HeaderName = HeaderName::from_static("lock-session");
 
@@ -300,20 +300,11 @@ impl LockRequest {
         match (session.release(&name, token).await, token) {
             (Ok(()), _) => Ok(empty()),
             (Err(GatewayError::NotHeld), Some(token)) => {
-                let broken =
-                    session.has_broken_lock().await? && !self.was_released(name, token).await;
+                let broken = session.may_be_broken(name, token).await?;
                 Err(Failure::NotReleased { broken })
             }
             (Err(error), _) => Err(error.into()),
         }
-    }
-
-    /// Whether the history shows that its holder released this grant. A session knows only that
-    /// one of its locks was broken, and not which.
-    async fn was_released(&self, name: LockName, token: Token) -> bool {
-        let history = self.client.history(Scope::Holders(name), MAX_GRANTS).await;
-        let is_release = |it: &EndedGrant| it.token == token && it.end == GrantEnd::Released;
-        history.is_ok_and(|history| history.grants.iter().any(is_release))
     }
 
     async fn list(&self, mut parameters: Parameters) -> Result<Answer, Failure> {

@@ -65,6 +65,29 @@ async fn clients_may_do_what_the_access_policy_says() {
     assert!(!log.contains(&local) && !log.contains(TOKEN), "{log}");
 }
 
+#[tokio::test]
+async fn a_repeated_release_needs_no_right_to_look() {
+    let group = Group::pair();
+    let policy = format!(
+        "[[identity]]\nname = 'local'\nuid = [{}]\nroles = ['local']\n\
+         [role.local]\n'*' = ['lock', 'break']\n",
+        getuid().as_raw()
+    );
+    let file = group.path().join("access.toml");
+    fs::write(&file, policy).expect("a file");
+    let group = group.with(&[format!("--access={}", file.display())]);
+    let api = Api::start_on_sockets(group).await;
+
+    let session = api.open(0, "").await;
+    let form = format!("name=a&token={}", api.acquire(0, &session, "name=a").await);
+    let other = format!("--token={}", api.acquire(0, &session, "name=b").await);
+    let mut breaking = api.group.lockc(&["break", "b", &other, "--reason=test"]);
+    breaking.assert().success();
+    assert_eq!(api.release(0, &session, &form).await, 204);
+    let (status, repeated) = api.ask(0, "POST /v1/locks/release", &session, &form).await;
+    assert_eq!((status, &repeated["broken"]), (404, &false.into()));
+}
+
 /// Also if the page has a name that leads here.
 #[tokio::test]
 async fn a_web_page_cannot_lock() {
