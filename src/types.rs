@@ -8,6 +8,7 @@ mod client;
 mod lifetime;
 mod member;
 mod pattern;
+mod record;
 mod server;
 mod session;
 mod text;
@@ -34,6 +35,8 @@ pub use self::lifetime::Lifetime;
 pub use self::member::{MemberId, MemberIdError, Term};
 #[doc(hidden)]
 pub use self::pattern::{LockPattern, LockPatterns, PatternError};
+#[doc(hidden)]
+pub use self::record::Record;
 pub use self::server::{ServerId, ServerIdError};
 pub use self::session::{ClientAddress, Retention, RetentionError, SessionName, SessionNameError};
 use self::text::text_type;

@@ -1,10 +1,13 @@
 import { inspect } from "node:util";
 
+import { clearTimeout, setTimeout } from "./clock";
 import { checkCredentials } from "./credentials";
-import { hasTimedOut, LockError } from "./errors";
+import { hasTimedOut, LockError, warn } from "./errors";
+import type { Job, JobOutcome, OnceOptions, OncePerOptions, PeriodicJob } from "./job";
+import { jobOf, ONCE_OPTIONS, periodAt, termsOfKey, termsOfPeriod } from "./job";
 import { LocalQueue } from "./local-queue";
 import { HeldLock, type Lock } from "./lock";
-import type { Holder, Outcome, Terms } from "./messages";
+import type { Holder, JobTerms, Outcome, Terms } from "./messages";
 import { checkOptions, type ClientOptions, invalid, settingsOf, text } from "./settings";
 import { Tasks } from "./task";
 import type { Timing } from "./timing";
@@ -75,21 +78,10 @@ export class Client {
   request<T>(name: string, options: WaitingLockOptions, callback: Callback<Lock, T>): Promise<T>;
   request<T>(name: string, options: LockOptions, callback: Callback<Lock | null, T>): Promise<T>;
   async request<T>(name: string, ...rest: unknown[]): Promise<T> {
-    const [options, last] = rest.length > 1 ? rest : [{}, rest[0]];
-    if (typeof last !== "function") throw invalid("the last argument must be a function");
-    const callback = last as Callback<Lock | null, T>;
+    const [options, callback] = optionsAndCallback(rest);
     const lock = await this.acquire(name, options as LockOptions);
-    if (lock === null) return callback(null);
-    let result: T;
-    try {
-      result = await callback(lock);
-    } catch (cause) {
-      await lock[Symbol.asyncDispose]().then(undefined, (loss: unknown) => {
-        const { code, message, mayHaveHappened } = loss as LockError;
-        throw cause === loss ? loss : new LockError(code, message, { mayHaveHappened, cause });
-      });
-      throw cause;
-    }
+    if (lock === null) return callback(null) as T;
+    const result = (await releasingOnError(lock, () => callback(lock))) as T;
     await lock[Symbol.asyncDispose]();
     return result;
   }
@@ -103,19 +95,53 @@ export class Client {
   acquire(name: string, options?: WaitingLockOptions): Promise<Lock>;
   acquire(name: string, options: LockOptions): Promise<Lock | null>;
   async acquire(name: string, options: LockOptions = {}): Promise<Lock | null> {
-    const terms = termsOf(name, options);
-    checkSignal(options.signal);
-    this.#checkOpen();
-    const result = await this.#queueOf(name).acquire(terms, options.signal);
-    if (!(result instanceof HeldLock)) {
-      throwIfFailed(`cannot acquire "${name}"`, result, options.signal);
-      return null;
-    }
-    // The grant is old if the event loop was blocked.
-    const loss = result.check();
-    if (loss === undefined) return result;
-    await result.release().catch(() => undefined);
-    throw new LockError("lost", loss.message);
+    return this.#acquire(termsOf(name, options), options.signal);
+  }
+
+  /**
+   * Runs the job `name`, unless it has succeeded for `key` in any process. The job holds the lock
+   * `name`, so runs never overlap. If `callback` resolves, the servers record the success. If it
+   * throws, or the process dies, the next candidate runs.
+   *
+   * Fails as `request` does. An error whose `mayHaveHappened` is true came after the job began.
+   */
+  once<T>(name: string, key: string, callback: Callback<Job, T>): Promise<JobOutcome<T>>;
+  once<T>(
+    name: string,
+    key: string,
+    options: OnceOptions,
+    callback: Callback<Job, T>,
+  ): Promise<JobOutcome<T>>;
+  async once(name: string, key: string, ...rest: unknown[]): Promise<JobOutcome<unknown>> {
+    const [given, callback] = optionsAndCallback(rest);
+    checkOptions(given, ONCE_OPTIONS);
+    const options = given as OnceOptions;
+    const job = termsOfKey(key, options);
+    return this.#run(name, job, options, (lock) => callback(jobOf(lock, {})));
+  }
+
+  /**
+   * Like `once`, for the current period: whole seconds, up to 366 days. Periods count from the Unix
+   * epoch, by this machine's clock at the call, however long the job then waits.
+   */
+  oncePer<T>(
+    name: string,
+    periodMs: number,
+    callback: Callback<PeriodicJob, T>,
+  ): Promise<JobOutcome<T>>;
+  oncePer<T>(
+    name: string,
+    periodMs: number,
+    options: OncePerOptions,
+    callback: Callback<PeriodicJob, T>,
+  ): Promise<JobOutcome<T>>;
+  async oncePer(name: string, periodMs: number, ...rest: unknown[]): Promise<JobOutcome<unknown>> {
+    const [given, callback] = optionsAndCallback(rest);
+    checkOptions(given, [...ONCE_OPTIONS, "at"]);
+    const options = given as OncePerOptions;
+    const period = periodAt(periodMs, options.at);
+    const job = termsOfPeriod(periodMs, period, options);
+    return this.#run(name, job, options, (lock) => callback(jobOf(lock, { period })));
   }
 
   /**
@@ -156,6 +182,44 @@ export class Client {
     return this.close();
   }
 
+  /** Returns `null` if a try has failed, or a job is done. */
+  async #acquire(terms: Terms, signal: AbortSignal | undefined): Promise<HeldLock | null> {
+    const { name } = terms.parameters;
+    checkSignal(signal);
+    this.#checkOpen();
+    const result = await this.#queueOf(name).acquire(terms, signal);
+    if (!(result instanceof HeldLock)) {
+      if (result.type !== "done") throwIfFailed(`cannot acquire "${name}"`, result, signal);
+      return null;
+    }
+    // The grant is old if the event loop was blocked.
+    const loss = result.check();
+    if (loss === undefined) return result;
+    await result.release().catch(() => undefined);
+    throw new LockError("lost", loss.message);
+  }
+
+  async #run(
+    name: string,
+    job: JobTerms,
+    { signal, atMostMs }: OnceOptions,
+    work: (lock: Lock) => unknown,
+  ): Promise<JobOutcome<unknown>> {
+    const terms = termsOf(name, { atMostMs });
+    const parameters = { ...terms.parameters, ...job.parameters };
+    const lock = await this.#acquire({ ...terms, parameters, job }, signal);
+    if (lock === null) return { ran: false };
+    const value = await releasingOnError(lock, () => work(lock));
+    const message = `the job "${name}" has succeeded, and waits for the servers`;
+    const timer = setTimeout(warn, this.#timing.timeout, message);
+    try {
+      await lock.succeed();
+    } finally {
+      clearTimeout(timer);
+    }
+    return { ran: true, value };
+  }
+
   #checkOpen(): void {
     if (this.#isClosed) throw invalid(CLOSED);
   }
@@ -171,6 +235,25 @@ export class Client {
     );
     this.#queues.set(name, queue);
     return queue;
+  }
+}
+
+function optionsAndCallback(rest: unknown[]): [unknown, (lock: unknown) => unknown] {
+  const [options, last] = rest.length > 1 ? rest : [{}, rest[0]];
+  if (typeof last !== "function") throw invalid("the last argument must be a function");
+  return [options, last as (lock: unknown) => unknown];
+}
+
+/** Runs `work`. If it fails, releases the lock, whose loss then counts for more than that error. */
+async function releasingOnError(lock: Lock, work: () => unknown): Promise<unknown> {
+  try {
+    return await work();
+  } catch (cause) {
+    await lock[Symbol.asyncDispose]().then(undefined, (loss: unknown) => {
+      const { code, message, mayHaveHappened } = loss as LockError;
+      throw cause === loss ? loss : new LockError(code, message, { mayHaveHappened, cause });
+    });
+    throw cause;
   }
 }
 

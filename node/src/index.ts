@@ -9,6 +9,7 @@ export { Client } from "./client";
 export type { LockOptions, ObserveOptions, WaitingLockOptions } from "./client";
 export { LockError } from "./errors";
 export type { LockErrorCode } from "./errors";
+export type { Job, JobOutcome, OnceOptions, OncePerOptions, PeriodicJob } from "./job";
 export type { Lock } from "./lock";
 export type { Holder } from "./messages";
 export type { ClientOptions, TlsOptions } from "./settings";

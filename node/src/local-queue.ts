@@ -14,6 +14,7 @@ import { clearTimeout, now, setTimeout, within } from "./clock";
 import { hasTimedOut, warn } from "./errors";
 import { HeldLock } from "./lock";
 import type { Failure, Grant, Outcome, Report, Terms } from "./messages";
+import { watchRecord } from "./record-watch";
 import type { Task } from "./task";
 import { capacityOf, isAlike } from "./terms";
 import { CLEANUP_MS, type Timing } from "./timing";
@@ -96,6 +97,7 @@ export class LocalQueue {
       };
       const settle: Caller["settle"] = (result) => {
         clearTimeout(timer);
+        endWatch?.();
         signal?.removeEventListener("abort", giveUp);
         this.#backlog.delete(caller);
         this.#tries.delete(caller);
@@ -104,6 +106,7 @@ export class LocalQueue {
         resolve(result);
       };
       const caller: Caller = { terms, mayBeShed: signal !== undefined, since: now(), settle };
+      const endWatch = this.#watchRecord(caller);
       signal?.addEventListener("abort", giveUp);
       this.#backlog.add(caller);
       if (!terms.waits) this.#tries.add(caller);
@@ -118,6 +121,16 @@ export class LocalQueue {
       place.caller.settle(failure);
     }
     for (const caller of [...this.#backlog, ...this.#passedOver.keys()]) caller.settle(failure);
+  }
+
+  #watchRecord(caller: Caller): (() => void) | undefined {
+    const { terms } = caller;
+    if (terms.job === undefined) return undefined;
+    const onDone = () => {
+      caller.settle(this.#withdraw(caller).then(() => ({ type: "done" })));
+      this.#advance();
+    };
+    return watchRecord(terms, terms.job, (attempt) => this.#start(attempt, 0), onDone);
   }
 
   /** Gives the vacant places to the backlog. */

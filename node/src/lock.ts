@@ -79,7 +79,12 @@ export class HeldLock implements Lock {
   }
 
   release(): Promise<void> {
-    return (this.#release ??= this.#startRelease());
+    return (this.#release ??= this.#startRelease("release"));
+  }
+
+  /** Records the success of the job that holds this lock, and releases the lock. */
+  succeed(): Promise<void> {
+    return (this.#release ??= this.#startRelease("succeed"));
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -92,7 +97,7 @@ export class HeldLock implements Lock {
     }
   }
 
-  async #startRelease(): Promise<void> {
+  async #startRelease(command: "release" | "succeed"): Promise<void> {
     const loss = this.check();
     if (loss !== undefined) {
       // After `atMostMs` the lock is still held, and the caller may want to take it again at once.
@@ -100,15 +105,20 @@ export class HeldLock implements Lock {
       else this.#task.send("cancel");
       throw loss;
     }
-    const ending = this.#task.end("release");
+    const ending = this.#task.end(command);
     this.#task.listener = undefined;
     this.#cancelAlarm();
     this.#onEnd();
     const outcome = await ending;
     if (outcome.type !== "failed") return;
     if (outcome.code === "lost") throw this.#lose(outcome.message);
+    const options = { mayHaveHappened: true };
+    if (command === "succeed") {
+      const what = `the job "${this.name}" succeeded, but may run again, as it has no record`;
+      throw new LockError(outcome.code, `${what}: ${outcome.message}`, options);
+    }
     const message = `the release of "${this.name}" is not confirmed: ${outcome.message}`;
-    throw new LockError("unavailable", message, { mayHaveHappened: true });
+    throw new LockError("unavailable", message, options);
   }
 
   #receive(report: Report): void {

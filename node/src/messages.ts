@@ -20,6 +20,15 @@ export interface Terms {
   mode: "exclusive" | "shared" | "permits";
   waits: boolean;
   atMostMs: number;
+  /** Only for a job that succeeds once. */
+  job?: JobTerms;
+}
+
+export interface JobTerms {
+  /** Those of `Terms.parameters` that name the record of a success. */
+  parameters: Parameters;
+  /** How long the servers keep that record at least, but no more than a day. */
+  keptMs: number;
 }
 
 /** Starts a task. `settings` are the client's `Settings` as JSON, which is cheap to send. */
@@ -31,11 +40,14 @@ export type Order =
 
 /**
  * - `release`: frees the lock, and reports whether it was held to the end.
+ * - `succeed`: records the success of a job, and then frees its lock.
  * - `cancel`: ends the task, and frees whatever it has.
  * - `expire`: the holder was told that its lease has ended, and may still be stopping its work.
  * - `probe`: makes a waiter report `queued` again, as soon as a server responds.
  */
-export type Command = "release" | "cancel" | "expire" | "probe";
+export type Command = Ending | "expire" | "probe";
+
+export type Ending = "release" | "succeed" | "cancel";
 
 /** `stop` closes all sessions, and ends the worker. */
 export type ToWorker = [task: number, message: Order | Command] | "stop";
@@ -67,6 +79,8 @@ export type Outcome =
   /** The request was cancelled, and no server had said that others hold the lock. */
   | { type: "cancelled"; cause?: string }
   | { type: "released" }
+  /** The job has succeeded before. */
+  | { type: "done" }
   | { type: "observed"; version: string; holders: Holder[] }
   | Failure;
 

@@ -74,7 +74,7 @@ export function settingsOf(options: ClientOptions, env: Record<string, string | 
     urls: parseUrls(options.urls ?? variable("LOCK_URLS") ?? local, files),
     name: text("name", options.name ?? variable("LOCK_SESSION_NAME") ?? defaultName()),
     files,
-    timing: timing(leaseMs, timeoutMs),
+    timing: timing(leaseMs, timeoutMs, options.timeoutMs !== undefined),
   };
   return settings;
 }

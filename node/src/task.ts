@@ -1,6 +1,6 @@
 /** The application's end of what the worker runs: a request for a lock, or a blocking read. */
 
-import type { Command, Order, Outcome, Report } from "./messages";
+import type { Command, Ending, Order, Outcome, Report } from "./messages";
 import { Thread } from "./thread";
 
 export class Task {
@@ -30,7 +30,7 @@ export class Task {
     return outcome;
   }
 
-  end(command: "release" | "cancel"): Promise<Outcome> {
+  end(command: Ending): Promise<Outcome> {
     this.send(command);
     this.keepAlive(true);
     return this.outcome;

@@ -1,6 +1,6 @@
 import type { Terms } from "./messages";
 
-const PARAMETERS = ["permits", "weight", "value", "mode"];
+const PARAMETERS = ["permits", "weight", "value", "mode", "once", "once_per", "at", "remember"];
 
 /** Whether two requests for one lock can stand in for each other. */
 export function isAlike(one: Terms, other: Terms): boolean {

@@ -9,12 +9,16 @@ export const AT_MOST_MARGIN_MS = 1000;
 /** The longest time between renewals, whatever the lease, since they tell a holder of a break. */
 const MAX_RENEWAL_INTERVAL_MS = 2500;
 
+export const DAY_MS = 86_400_000;
+
 export interface Timing {
   lease: number;
   /** How long a call waits for the servers. */
   timeout: number;
   /** How long a waiter waits for the servers: a failover must not end a wait of hours. */
   waiterTimeout: number;
+  /** How long a job that has succeeded waits for the servers to record that. */
+  recordTimeout: number;
   /** A holder's share of the lease. The rest is for clock drift and late timers. */
   safeFor: number;
   renewalInterval: number;
@@ -24,11 +28,12 @@ export interface Timing {
   observeWait: number;
 }
 
-export function timing(lease: number, timeout: number): Timing {
+export function timing(lease: number, timeout: number, isTimeoutSet = false): Timing {
   return {
     lease,
     timeout,
     waiterTimeout: Math.max(lease, timeout),
+    recordTimeout: isTimeoutSet ? Math.max(lease, timeout) : DAY_MS,
     safeFor: (lease * 15) / 16,
     renewalInterval: Math.min(lease / 4, MAX_RENEWAL_INTERVAL_MS),
     hedgeDelay: Math.min(lease / 10, timeout / 4, 1000),

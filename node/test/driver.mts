@@ -1,9 +1,9 @@
-/** A driver of the contract's table, which holds a lock by `request` or by `await using`. */
+/** A driver of the contract's table, which holds a lock by `request`, `await using` or `once`. */
 
 import { existsSync, writeSync } from "node:fs";
 import { createInterface } from "node:readline";
 
-import { Client, type Lock, LockError, type LockOptions } from "lockservice";
+import { Client, type Job, LockError, type LockOptions } from "lockservice";
 
 const { CONTRACT_LEASE, CONTRACT_NAMES, CONTRACT_UNBLOCK, LOCK_TIMEOUT } = process.env;
 const { CONTRACT_AT_MOST, CONTRACT_HANGS } = process.env;
@@ -14,10 +14,12 @@ const client = new Client({
   timeoutMs: LOCK_TIMEOUT === undefined ? undefined : Number(LOCK_TIMEOUT) * 1000,
 });
 
+const TRY_MS = 1000;
+
 interface Attempt {
   cancel: AbortController;
   /** Set while the work runs. */
-  work?: { lock: Lock; finish: () => void } | undefined;
+  work?: { lock: Job; finish: () => void } | undefined;
 }
 
 let current: Attempt | undefined;
@@ -38,14 +40,20 @@ function spin(): void {
   while (!existsSync(String(CONTRACT_UNBLOCK)) && performance.now() < end);
 }
 
-async function holding(options: LockOptions, work: (lock: Lock | null) => Promise<string>) {
+async function holding(options: LockOptions, work: (lock: Job | null) => Promise<string>) {
+  if (process.argv[2] === "once") {
+    // A job has no try, so a short time limit stands in for it.
+    const signal = options.ifAvailable ? AbortSignal.timeout(TRY_MS) : options.signal;
+    const outcome = await client.once(name, "key", { signal, atMostMs }, work);
+    return outcome.ran ? outcome.value : "failed the job was done";
+  }
   if (process.argv[2] === "request") return client.request(name, options, work);
   await using lock = await client.acquire(name, options);
   return await work(lock);
 }
 
 /** Ends without an error at a loss, which the package has to report. */
-async function work(attempt: Attempt, lock: Lock | null): Promise<string> {
+async function work(attempt: Attempt, lock: Job | null): Promise<string> {
   if (lock === null) return "busy";
   await new Promise<void>((finish) => {
     attempt.work = { lock, finish };

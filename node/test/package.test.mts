@@ -39,7 +39,7 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
   const tarball = await new Program(t, "npm", pack, { cwd }).finish();
   write("package.json", "{}");
   await new Program(t, "npm", ["install", "--offline", `./${tarball}`], { cwd }).finish();
-  for (const tool of ["express", "@types"]) {
+  for (const tool of ["express", "node-cron", "@types"]) {
     symlinkSync(join(PACKAGE, "node_modules", tool), join(cwd, "node_modules", tool));
   }
   copyFileSync(join(PACKAGE, "examples/hello.mjs"), join(cwd, "hello.mjs"));
@@ -140,26 +140,31 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
     },
 
     async "runs the scheduled job once on three replicas, of which the first is killed"(t) {
-      const source = `import { Client } from "lockservice"; const locks = new Client();
-        import { readFileSync, writeFileSync } from "node:fs";
-        Date.now = () => 7_200_000;
-        const store = {
-          lastHour: () => Number(readFileSync("hour")),
-          setLastHour: (hour) => writeFileSync("hour", String(hour)),
-        };
-        async function report(hour) {
-          console.log("report", hour);
-          if (process.argv[2] === "hang") await new Promise(() => process.stdin.resume());
+      // The schedule fires each second, and all its dates are moved into one hour.
+      const recipe = documented("../docs/node.md", "node-cron")
+        .replace('"0 * * * *"', '"* * * * * *"')
+        .replace("at: date", "at: new Date(7_200_000 + date.getSeconds())");
+      const source = `${recipe}
+        async function report(period) {
+          console.log("report", period.getTime());
+          if (process.argv[2] === "hang") await new Promise(() => {});
         }
-        ${documented("../docs/node.md", "reportHourly")}
-        await reportHourly();`;
-      write("hour", "1");
+        const [task] = cron.getTasks().values();
+        task.on("execution:finished", () => process.exit());`;
       const first = run(t, write("hourly.mjs", source), "hang");
-      assert.equal(await first.line(), "report 2");
+      assert.equal(await first.line(), "report 7200000");
       const others = [run(t, "hourly.mjs"), run(t, "hourly.mjs")];
       first.child.kill("SIGKILL");
       const outputs = await Promise.all(others.map((replica) => replica.finish()));
-      assert.deepEqual(outputs.sort(), ["", "report 2"]);
+      // On a busy machine, node-cron warns of the seconds that it has missed.
+      assert.deepEqual(outputs.join("\n").match(/^report.*/gm), ["report 7200000"]);
+    },
+
+    async "runs the migration of the manual"(t) {
+      const source = `import { Client } from "lockservice"; const locks = new Client();
+        const migrate = () => 7; ${documented("../docs/node.md", "db/migrate")}`;
+      assert.equal(await run(t, write("migrate.mjs", source)).finish(), "migrated: 7");
+      assert.equal(await run(t, "migrate.mjs").finish(), "migrated before");
     },
 
     async "runs the Express handler of the manual, also broken and killed"(t) {

@@ -4,13 +4,14 @@ import { existsSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { Client, type Lock, LockError, type LockOptions } from "lockservice";
+import { Client, type Job, LockError, type LockOptions } from "lockservice";
 
 interface Request {
   id: number;
-  way: "guard" | "closure" | "batch";
+  way: "guard" | "closure" | "once" | "batch";
   names: [string, ...string[]];
   shared: boolean;
+  key: string;
   wait_ms: number | null;
   cancel_ms: number | null;
   at_most_ms: number | null;
@@ -36,7 +37,7 @@ function report({ id }: Request, event: unknown): void {
 }
 
 /** Ends without an error at a loss, which the package has to report. */
-async function work(request: Request, lock: Lock | null, cancel: AbortSignal): Promise<string> {
+async function work(request: Request, lock: Job | null, cancel: AbortSignal): Promise<string> {
   if (lock === null) return "busy";
   report(request, { began: { [request.names[0]]: String(lock.token) } });
   let held: number | null = null;
@@ -87,6 +88,12 @@ async function hold(request: Request): Promise<string> {
   if (request.way === "batch") {
     await Promise.all(request.names.map((it) => cycle(it, request.running)));
     return "done";
+  }
+  if (request.way === "once") {
+    const limits = { signal: options.signal, atMostMs: options.atMostMs };
+    const run = (job: Job) => work(request, job, cancel.signal);
+    const outcome = await client.once(name, request.key, limits, run);
+    return outcome.ran ? outcome.value : "skipped";
   }
   if (request.way === "closure") {
     return client.request(name, options, (lock) => work(request, lock, cancel.signal));

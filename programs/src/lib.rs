@@ -15,6 +15,7 @@ mod death;
 mod environment;
 mod escape;
 mod exit;
+mod jobs;
 pub mod lockc;
 pub mod lockd;
 mod manual;

@@ -66,6 +66,7 @@ impl OwnedRequest {
             | Request::Call { .. }
             | Request::ChangeEntry { .. }
             | Request::CheckRecords
+            | Request::IsRecorded { .. }
             | Request::RaiseTokens { .. }
             | Request::CloseSession { .. }
             | Request::FindEntry { .. }

@@ -233,6 +233,12 @@ pub enum Request {
         /// The number, of which at most 8 * 10^15 counts.
         above: Token,
     },
+    /// Returns true if the record of a job exists. If a server could not record a success for the
+    /// HTTP gateway, the refusal names it, so that the job does not begin.
+    IsRecorded {
+        /// The name of the record.
+        name: LockName,
+    },
 }
 
 /// What [`Request::ChangeEntry`] does with a queue entry.
@@ -244,6 +250,8 @@ pub enum EntryChange {
     Withdraw,
     /// Replaces the value of a holder.
     SetValue(LockValue),
+    /// Retains the lock of a holder.
+    Retain(Retention),
 }
 
 #[cfg(feature = "server")]
@@ -256,6 +264,11 @@ impl EntryChange {
                 id,
                 acquired,
                 value: value.clone(),
+            },
+            &Self::Retain(retention) => Request::Retain {
+                id,
+                acquired,
+                retention,
             },
         }
     }
@@ -334,7 +347,7 @@ pub enum Answer {
     /// To `OpenSession`.
     Opened(Opened),
     /// To `Call`: whether it locked or unlocked. To `Release`, `Retain`, `SetValue`, `Break`,
-    /// `ChangeEntry` and `IsHeld`: whether the lock was held.
+    /// `ChangeEntry`, `IsHeld` and `IsRecorded`: whether the lock was held.
     Call(bool),
     /// To `Acquire`, `AcquireWith` and `AcquireEntry`.
     Acquired(Acquired),

@@ -99,6 +99,8 @@ table! {
         15     "holdings"       Exempt    Large  Grants         None;
     Self::Retain { id, .. } => Numbered(id),
         11     "retain"         Call      Small  Call           None;
+    Self::ChangeEntry { id, change: EntryChange::Retain(_), .. } => Client(&mut id.client),
+        16     "retain"         Call      Small  Call           None;
     Self::SetValue { id, .. } => Numbered(id),
         13     "set_value"      Call      Small  Call           None;
     Self::ChangeEntry { id, change: EntryChange::SetValue(_), .. } => Client(&mut id.client),
@@ -118,6 +120,8 @@ table! {
     // A try-acquire would reveal the same, so `IsHeld` needs only the right to lock.
     Self::IsHeld { name } => Anyone,
         14     "is_held"        Call      Small  Call           Some((Right::Lock, name));
+    Self::IsRecorded { name } => Anyone,
+        16     "is_held"        Call      Small  Call           Some((Right::Lock, name));
     Self::HeldName { client, .. } => Client(client),
         14     "held_name"      Exempt    Large  Name           None;
     Self::History(history) => history.scope.sender(),
@@ -225,8 +229,9 @@ mod tests {
                 12 => 12,
                 13..=17 => 13,
                 18..=21 => 14,
+                23 if request.metric() == "retain" => 16,
                 22..=24 => 15,
-                25 => 16,
+                25..=26 => 16,
                 index => panic!("which version added variant {index}?"),
             };
             assert_eq!(request.since(), added_in, "{request:?}");

@@ -60,7 +60,8 @@ impl Versions {
     /// range. Version 13 adds batches, values, weights, pushed changes and `LongPoll`. Version 14
     /// adds the reads `IsHeld`, `HeldName`, `History` and `CheckRecords`, and the notes of breaks.
     /// Version 15 adds the gateway's `AcquireEntry`, `ChangeEntry` and `Grants`, and no command.
-    /// Version 16 adds `RaiseTokens`, and tokens that follow the clock.
+    /// Version 16 adds `RaiseTokens`, tokens that follow the clock, and for the gateway's jobs
+    /// `IsRecorded` and `EntryChange::Retain`.
     pub const OURS: Self = Self {
         oldest: 11,
         newest: 16,

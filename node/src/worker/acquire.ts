@@ -1,5 +1,6 @@
 /**
  * The requests that acquire a lock. Each returns the token, or `undefined` if others hold it.
+ * Each throws `DONE` for a job that has succeeded.
  *
  * A server of 0.4.0 lacks `poll`. There, a request whose `wait` ends gives up its place, but one
  * that the client drops does not. So a poll is the longest wait, which is dropped early.
@@ -9,10 +10,14 @@ import { now } from "../clock";
 import { hasCode } from "../errors";
 import type { Terms } from "../messages";
 import type { Call } from "./failover";
+import { OutdatedError } from "./server";
 import type { Session } from "./session";
 
 type Limits = Pick<Call, "deadline" | "signal" | "wait">;
 type Parameters = Terms["parameters"];
+
+/** The servers have then taken the request out of the queue. */
+export const DONE = new Error("the job has succeeded already");
 
 /** How long it takes until servers of 0.4.0 are asked again whether they were upgraded. */
 const LEGACY_MS = 60_000;
@@ -65,7 +70,7 @@ function legacyPoll(session: Session, parameters: Parameters, { signal, wait = 0
 
 /** The renewals of a waiter's session decide when the servers have been silent for too long. */
 function ignoreSilence(error: unknown): undefined {
-  if (!hasCode(error, "unavailable")) throw error;
+  if (!hasCode(error, "unavailable") || error instanceof OutdatedError) throw error;
 }
 
 async function send(session: Session, parameters: Parameters, limits: Limits) {
@@ -73,12 +78,13 @@ async function send(session: Session, parameters: Parameters, limits: Limits) {
     method: "POST",
     path: "/v1/locks/acquire",
     parameters,
-    expects: ["token", "queued"],
+    expects: ["token", "queued", "done"],
     ...limits,
   };
   try {
     const reply = await session.call(request);
     if (reply.isRepeated) session.taint(parameters.name);
+    if (reply.body.done) throw DONE;
     return reply.body.token === undefined ? undefined : BigInt(reply.body.token);
   } catch (error) {
     session.taint(parameters.name);

@@ -2,13 +2,14 @@
 
 import { now, setAlarm, within } from "../clock";
 import { hasCode, heldTooLong, LockError, messageOf } from "../errors";
-import type { Command, Failure, Outcome, Report, Terms } from "../messages";
+import type { Command, Ending, Failure, JobTerms, Outcome, Report, Terms } from "../messages";
 import { AT_MOST_MARGIN_MS, CLEANUP_MS } from "../timing";
 import { Aborter } from "./aborter";
-import { join } from "./acquire";
+import { DONE, join } from "./acquire";
 import type { Contender, Contenders } from "./contenders";
 import { unavailable } from "./failover";
 import type { SessionPool } from "./pool";
+import { record } from "./record";
 import { LimitError } from "./server";
 import type { Entry, Session } from "./session";
 import { Waiter } from "./waiter";
@@ -47,7 +48,7 @@ export class Hold implements Entry, Contender {
   #stall: string | undefined;
   #loss: Failure | undefined;
   /** Ends the state `holding`. */
-  #leave: ((command: "release" | "cancel") => void) | undefined;
+  #leave: ((command: Ending) => void) | undefined;
   readonly #alarms: (() => void)[] = [];
 
   constructor(
@@ -84,11 +85,13 @@ export class Hold implements Entry, Contender {
     try {
       const { session, token } = await this.#acquire(waited);
       if (token === undefined) this.#end({ type: "busy" });
-      else if ((await this.#hold(session, token)) === "cancel") await this.#withdraw();
-      else await this.#release(session, token);
+      else await this.#finish(session, token, await this.#hold(session, token));
     } catch (error) {
       if (error === CANCELLED) {
         await this.#withdraw();
+      } else if (error === DONE) {
+        this.#pool.servers.acquiredAt = now();
+        this.#end({ type: "done" });
       } else {
         this.#end(failure(error));
         await this.#free();
@@ -204,6 +207,9 @@ export class Hold implements Entry, Contender {
     this.#state = "joining";
     const session = await this.#pool.assign(this.#name, this, limits, yieldsToLimit);
     this.#session = session;
+    // A proxy may repeat the acquire of a job. If that copy comes late and finds the job done, it
+    // frees whatever the session has of the lock by then.
+    if (this.terms.job !== undefined) session.taint(this.#name);
     const position = this.#contenders.joins;
     const token = await join(session, this.terms, limits);
     servers.acquiredAt = now();
@@ -233,7 +239,7 @@ export class Hold implements Entry, Contender {
   }
 
   /** Reports the grant, and returns how to end it. */
-  async #hold(session: Session, token: bigint): Promise<"release" | "cancel"> {
+  async #hold(session: Session, token: bigint): Promise<Ending> {
     if (this.#isCancelled) return "cancel";
     const { atMostMs } = this.terms;
     const endsAt = now() + atMostMs;
@@ -248,7 +254,7 @@ export class Hold implements Entry, Contender {
       };
       this.#alarms.push(setAlarm(endsAt + AT_MOST_MARGIN_MS, end));
     }
-    const command = await new Promise<"release" | "cancel">((resolve) => (this.#leave = resolve));
+    const command = await new Promise<Ending>((resolve) => (this.#leave = resolve));
     return this.#loss === undefined ? command : "cancel";
   }
 
@@ -278,6 +284,25 @@ export class Hold implements Entry, Contender {
     // Even a short time limit should learn whether the lock is held.
     if (this.#state === "joining") this.#alarms.push(setAlarm(now() + CLEANUP_MS, abort));
     else abort();
+  }
+
+  async #finish(session: Session, token: bigint, ending: Ending): Promise<void> {
+    const { job } = this.terms;
+    if (ending === "cancel") return this.#withdraw();
+    if (ending === "succeed" && job !== undefined) return this.#succeed(session, token, job);
+    return this.#release(session, token);
+  }
+
+  async #succeed(session: Session, token: bigint, job: JobTerms): Promise<void> {
+    this.#state = "leaving";
+    // From here on, a cancellation ends the recording.
+    this.#leave = undefined;
+    await record(session, { name: this.#name, token: String(token) }, job, this.#aborter);
+    // The success stands, whatever becomes of the lock.
+    const freed = this.#free();
+    await within(CLEANUP_MS, freed);
+    this.#end({ type: "released" });
+    await freed;
   }
 
   async #release(session: Session, token: bigint): Promise<void> {

@@ -28,6 +28,7 @@ export interface Body {
   token?: string;
   tokens?: string[];
   queued?: boolean;
+  done?: boolean;
   broken?: boolean;
   version?: string;
   holders?: { token: string; value?: string; session_name?: string }[];
@@ -57,6 +58,12 @@ export type Reuse = "any" | "spare" | "none";
 
 /** The server is at a limit or a quota. */
 export class LimitError extends Error {}
+
+/** A server cannot run jobs yet. A retry would only delay the news. */
+export class OutdatedError extends LockError {}
+
+/** How a server before 0.6.0 refuses the acquire of a job. */
+const KNOWS_NO_JOBS = /^unknown parameter `(at|once)`$/;
 
 export class Server {
   readonly url: string;
@@ -89,7 +96,7 @@ export class Server {
     const body = connection.send(message).then((response) => {
       isAnswered = true;
       if (this.#connections.has(connection)) this.#idle.push(connection);
-      return interpret(request, response);
+      return interpret(this.url, request, response);
     });
     const drop = () => {
       if (!isAnswered) connection.close(new Error("no response"));
@@ -148,7 +155,8 @@ function encodeForm(parameters: Parameters = {}): string {
     .join("&");
 }
 
-function interpret({ expects }: Request, { status, content }: Response): Body {
+function interpret(url: string, request: Request, { status, content }: Response): Body {
+  const { expects, parameters = {} } = request;
   if (status === 204 && expects === undefined) return {};
   const body = parseJson(content);
   if (status >= 200 && status < 300) {
@@ -157,6 +165,13 @@ function interpret({ expects }: Request, { status, content }: Response): Body {
     if (isPrintable && expects?.some((field) => field in body)) return body;
   } else if (typeof body.error === "string" && typeof body.message === "string") {
     if (status === 409 || status === 410 || body.error === "not_held") return body;
+    if (status === 400 && KNOWS_NO_JOBS.test(body.message)) {
+      const why = "its release does not support jobs that run once";
+      throw new OutdatedError("unavailable", `the server ${url} must be upgraded first: ${why}`);
+    }
+    if (status === 501 && ("once" in parameters || "once_per" in parameters)) {
+      throw new OutdatedError("unavailable", body.message);
+    }
     if (status === 400) throw new LockError("invalid", body.message);
     if (status === 401 || status === 403) throw new LockError("denied", body.message);
     if (status === 429 || body.error === "overloaded") throw new LimitError(body.message);

@@ -10,7 +10,7 @@ import type { TestContext } from "node:test";
 export type Response = [number, string] | undefined;
 
 /** A `try` is any acquire without a `wait`. */
-export type Step = "open" | "try" | "wait" | "renew" | "release" | "close" | "observe";
+export type Step = "open" | "try" | "wait" | "renew" | "record" | "release" | "close" | "observe";
 
 export const refusal = (status: number, error: string): Response => [
   status,
@@ -32,6 +32,7 @@ const DEFAULTS: Record<Exclude<Step, "open">, Response> = {
   try: GRANTED,
   wait: GRANTED,
   renew: RENEWED,
+  record: DONE,
   release: DONE,
   close: DONE,
   observe: undefined,
@@ -82,6 +83,7 @@ function stepOf({ method, url = "" }: IncomingMessage, body: string): Step {
   if (method === "DELETE") return "close";
   if (method === "GET") return "observe";
   if (url.endsWith("/renew")) return "renew";
+  if (url.endsWith("/record")) return "record";
   if (url.endsWith("/release")) return "release";
   if (url.endsWith("/acquire")) return new URLSearchParams(body).has("wait") ? "wait" : "try";
   return "open";

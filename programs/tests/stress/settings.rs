@@ -22,6 +22,8 @@ pub(crate) struct Settings {
     nginx: Option<bool>,
     /// `STRESS_AT_MOST`: whether the clients can limit the time for which a lock is held.
     pub(crate) has_at_most: bool,
+    /// `STRESS_NODE_JOBS`: whether the Node package and the servers can run jobs.
+    pub(crate) has_node_jobs: bool,
     /// `STRESS_PROGRAMS`: the directory of `lockd` and `lockc`.
     pub(crate) programs: PathBuf,
     /// The `lockc` under test.
@@ -48,6 +50,7 @@ impl Settings {
         let languages = parsed("STRESS_LANGUAGES", "some of rust,lockc,python,node", |it| {
             it.split(',').map(Language::parse).collect()
         })?;
+        let release = variable("STRESS_RELEASE").map(|it| root().join(it));
         let programs = path("STRESS_PROGRAMS", built);
         Ok(Self {
             seeds: parsed("STRESS_SEEDS", "a seed or FROM..TO", seeds)?.unwrap_or(1..3),
@@ -56,12 +59,13 @@ impl Settings {
             tls: flag("STRESS_TLS")?,
             nginx: flag("STRESS_NGINX")?,
             has_at_most: flag("STRESS_AT_MOST")?.unwrap_or(true),
+            has_node_jobs: flag("STRESS_NODE_JOBS")?.unwrap_or(release.is_none()),
             lockc: programs.join("lockc"),
             programs,
             rust_driver: current_exe()?,
             python: path("STRESS_PYTHON", venv),
             node_package: path("STRESS_NODE_PACKAGE", "node".into()),
-            release: variable("STRESS_RELEASE").map(|it| root().join(it)),
+            release,
         })
     }
 

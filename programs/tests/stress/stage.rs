@@ -17,7 +17,7 @@ use crate::protocol::{RUNNING, Time};
 use crate::servers::{Engine, Servers};
 use crate::settings::Settings;
 use crate::wait::Verdict;
-use crate::ways::Language;
+use crate::ways::{Language, Way};
 
 pub(crate) struct Stage {
     /// The rival, and then two clients of each language: a direct one, and one behind proxies.
@@ -35,11 +35,17 @@ pub(crate) struct Stage {
     /// The faults so far, for the reader of a failure.
     pub(crate) journal: RefCell<Vec<String>>,
     pub(crate) has_at_most: bool,
+    has_node_jobs: bool,
     names: Cell<u64>,
     pub(crate) dir: PathBuf,
 }
 
 impl Stage {
+    /// Whether the clients and servers under test have this way of a language.
+    pub(crate) fn has(&self, language: Language, way: Way) -> bool {
+        self.has_node_jobs || language != Language::Node || !way.is_job()
+    }
+
     pub(crate) async fn start(
         engine: Engine,
         seed: u64,
@@ -70,6 +76,7 @@ impl Stage {
             recorder: Rc::new(Recorder::new(history)),
             journal: RefCell::default(),
             has_at_most: settings.has_at_most,
+            has_node_jobs: settings.has_node_jobs,
             names: Cell::new(0),
             dir: dir.to_owned(),
         };

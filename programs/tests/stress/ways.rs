@@ -51,7 +51,7 @@ impl Language {
                 Blocking,
                 BlockingOnce,
             ],
-            Self::Node => &[Guard, Closure],
+            Self::Node => &[Guard, Closure, Once],
         }
     }
 

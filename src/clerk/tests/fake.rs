@@ -409,6 +409,7 @@ impl Fake {
             | Request::IsHeld { .. }
             | Request::History(_)
             | Request::CheckRecords
+            | Request::IsRecorded { .. }
             | Request::RaiseTokens { .. }
             | Request::AcquireEntry { .. }
             | Request::ChangeEntry { .. }
@@ -620,6 +621,7 @@ fn kind_of(request: &Request) -> Option<Kind> {
         | Request::Watch(_)
         | Request::History(_)
         | Request::CheckRecords
+        | Request::IsRecorded { .. }
         | Request::RaiseTokens { .. }
         | Request::AcquireEntry { .. }
         | Request::ChangeEntry { .. }

@@ -62,7 +62,7 @@ impl<T> Leader<T> {
         let entry = found.entry.filter(|entry| entry.acquired == acquired);
         let applies = entry.is_some_and(|entry| match change {
             EntryChange::Withdraw => entry.token.is_none(),
-            EntryChange::Release | EntryChange::SetValue(_) => true,
+            EntryChange::Release | EntryChange::SetValue(_) | EntryChange::Retain(_) => true,
         });
         if !applies {
             return Ok(Plan::Read(Ok(Answer::Call(false))));

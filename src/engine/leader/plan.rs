@@ -52,10 +52,14 @@ pub(crate) struct PlanContext<'a> {
 }
 
 impl PlanContext<'_> {
-    /// The server that could not apply a command. Once the state requires the same version, such a
-    /// server is shut out instead: see `service/versions.rs`.
+    /// The server that could not apply a command.
     fn outdated(&self, command: &Command) -> Option<Outdated> {
-        let required = command.required_version()?;
+        self.older_than(command.required_version()?)
+    }
+
+    /// The server that does not speak a version. Once the state requires that version, such a
+    /// server is shut out instead: see `service/versions.rs`.
+    fn older_than(&self, required: u16) -> Option<Outdated> {
         let is_enabled = self.machine.required_version() >= Some(required);
         let PeerVersion { server, version } = self.oldest?;
         (!is_enabled && version < required).then_some(server)
@@ -165,6 +169,10 @@ impl<T> Leader<T> {
             } => self.list(context, prefix, visible.as_ref(), from),
             Request::History(it) => Plan::Read(Ok(Answer::History(machine.history(it).into()))),
             Request::CheckRecords => Plan::Read(context.all_speak(request.since())),
+            Request::IsRecorded { name } => match context.older_than(request.since()) {
+                Some(server) => refused(server.into()),
+                None => Plan::Read(Ok(Answer::Call(machine.is_owned(name)))),
+            },
             &Request::RaiseTokens { above } => Plan::Propose(Command::RaiseTokens { above }),
             Request::Watch(request) => self.watch(context, request),
             Request::Poll {

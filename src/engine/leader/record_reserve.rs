@@ -5,13 +5,20 @@
 //! While they are exceeded, no further job gets its lock.
 
 use crate::machine::Machine;
-use crate::service::Request;
+use crate::service::{EntryChange, Request};
 use crate::types::{Lifetime, LockName};
 
 /// Whether `request` takes or retains the record of a job whose lock is held.
 pub(super) fn records_running_job(machine: &Machine, request: &Request) -> bool {
     let record = match request {
-        Request::Acquire { name, .. } | Request::AcquireWith { name, .. } => Some(name),
+        Request::Acquire { name, .. }
+        | Request::AcquireWith { name, .. }
+        | Request::AcquireEntry { name, .. }
+        | Request::ChangeEntry {
+            name,
+            change: EntryChange::Retain(_),
+            ..
+        } => Some(name),
         Request::Retain { id, acquired, .. } => machine.name_of(id.session, *acquired),
         _ => None,
     };

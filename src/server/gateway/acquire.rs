@@ -88,7 +88,8 @@ impl GatewaySession<'_> {
         wait: Duration,
     ) -> Result<Grant, GatewayError> {
         let acquisition = Acquisition::admit(self.client, name, mode, attributes, wait)?;
-        acquisition.run(self).await
+        self.unless_done(name, async || acquisition.run(self).await)
+            .await
     }
 
     /// Acquires a lock or queues for it, and returns the grant if the session holds it now.
@@ -115,7 +116,8 @@ impl GatewaySession<'_> {
         if wait.is_zero() {
             acquisition.waiting = Waiting::Deferred;
         }
-        acquisition.poll(self).await
+        self.unless_done(name, async || acquisition.poll(self).await)
+            .await
     }
 }
 
@@ -172,7 +174,7 @@ impl<'a> Acquisition<'a> {
         match self.read(session).await? {
             EntryState::Granted(token) => return Ok(Some(self.grant(token, is_new))),
             EntryState::Queued { found, .. } if Instant::now() < self.deadline => {
-                session.wait(&found, self.deadline).await?;
+                session.wait(&found, self.next_read(session)).await?;
             }
             EntryState::Queued { .. } => {}
             EntryState::Gone => return Err(GatewayError::Withdrawn),
@@ -207,7 +209,8 @@ impl<'a> Acquisition<'a> {
             match self.read(session).await? {
                 EntryState::Granted(token) => return Ok(Some(token)),
                 EntryState::Queued { found, .. } if Instant::now() < self.deadline => {
-                    session.wait(&found, self.deadline).await?;
+                    session.wait(&found, self.next_read(session)).await?;
+                    self.client.check_due(session.job).await?;
                 }
                 EntryState::Queued { found, acquired } => {
                     let withdraw = EntryChange::Withdraw;
@@ -225,6 +228,14 @@ impl<'a> Acquisition<'a> {
             Some(seen) if seen.elapsed() > MAX_SILENCE && session.has_long_lease() => Ok(None),
             Some(_) => Err(GatewayError::Withdrawn),
         }
+    }
+
+    /// When a wait must end at the latest, so that it misses no record of the session's job.
+    fn next_read(&self, session: &GatewaySession<'_>) -> Instant {
+        let Some(record) = session.job else {
+            return self.deadline;
+        };
+        min(self.deadline, Instant::now() + record.read_interval())
     }
 
     /// Reads the session's entry, and confirms its grant.

@@ -6,6 +6,7 @@
 
 mod acquire;
 mod fenced;
+mod job;
 mod secret;
 mod session;
 mod single_lock;

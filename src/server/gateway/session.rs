@@ -16,7 +16,7 @@ use crate::service::{
     InView, LockInfo, Notifications, Opened, Refusal, Request, Scope, SessionEntry, SessionTerms,
     read_own_history,
 };
-use crate::types::{ClientId, LockName, LockValue, Seq, Token};
+use crate::types::{ClientId, LockName, LockValue, Record, Seq, Token};
 
 /// The pause after a poll that returned no change. A session has one poll at a time, so requests
 /// that wait for different locks of one session keep ending each other's polls.
@@ -31,6 +31,8 @@ const RECENT_GRANTS: usize = 1_000;
 pub struct GatewaySession<'a> {
     pub(super) client: &'a GatewayClient,
     pub(super) secret: Secret,
+    /// The record of the job for which the request acquires.
+    pub(super) job: Option<&'a Record>,
 }
 
 /// Why a lock was not acquired or released.
@@ -57,13 +59,32 @@ pub enum GatewayError {
         /// How many may wait.
         limit: usize,
     },
+    /// The job has succeeded already. The session neither holds nor awaits its lock.
+    #[error("the job has succeeded already")]
+    Done,
+    /// Another client uses the name of a job's record as a lock.
+    #[error("the job succeeded, but may run again: {0:?} must not be used as a lock")]
+    RecordHeld(LockName),
+    /// The session cannot run a job, because a clerk has opened it as a ticket.
+    #[error("the `Lock-Session` of a job must be opened over HTTP, but this one is a ticket")]
+    ClerkTicket,
 }
 
 impl<'a> GatewaySession<'a> {
     /// Continues a session.
     #[must_use]
     pub const fn new(client: &'a GatewayClient, secret: Secret) -> Self {
-        Self { client, secret }
+        Self {
+            client,
+            secret,
+            job: None,
+        }
+    }
+
+    /// With a `job`, makes an acquire fail with [`GatewayError::Done`] if that record exists.
+    #[must_use]
+    pub const fn for_job(self, job: Option<&'a Record>) -> Self {
+        Self { job, ..self }
     }
 
     /// Opens a session, and returns its secret.

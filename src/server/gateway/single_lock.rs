@@ -16,13 +16,14 @@ use super::{GatewayClient, Secret};
 use crate::config::{CALL_TIMEOUT, RETRY_DELAY_MAX};
 use crate::server::rpc::ClientHandler;
 use crate::service::{AcquireAttributes, LockMode, Refusal, RequestHandler as _, SessionTerms};
-use crate::types::{LockName, Token};
+use crate::types::{LockName, Record, Token};
 
 /// Sending on it keeps a new session open. Dropping it closes the session.
 type Keep = oneshot::Sender<()>;
 
 impl GatewayClient {
-    /// Opens a session, and acquires one lock in it, waiting for at most `wait`.
+    /// Opens a session, and acquires one lock in it, waiting for at most `wait`. For a `job`, does
+    /// so only if that record does not exist.
     ///
     /// # Errors
     ///
@@ -38,9 +39,12 @@ impl GatewayClient {
         mode: LockMode,
         attributes: &AcquireAttributes,
         wait: Duration,
+        job: Option<&Record>,
     ) -> Result<(Secret, Token), GatewayError> {
         let acquisition = Acquisition::admit(self, name, mode, attributes, wait)?;
-        if let Some(lock) = acquisition.obstacle(false).await? {
+        let obstacle = acquisition.obstacle(false).await?;
+        self.check_due(job).await?;
+        if let Some(lock) = obstacle {
             return Err(acquisition.failure(lock));
         }
         let mut handing_over = self.shared.handing_over.subscribe();
@@ -51,11 +55,11 @@ impl GatewayClient {
         let owning = own_session(self.prepaid.clone(), terms, tell, handing_over.clone());
         self.runtime.spawn(owning);
         let (secret, keep) = opened.await.map_err(|_| Refusal::Interrupted)??;
-        let session = GatewaySession::new(self, secret);
+        let session = GatewaySession::new(self, secret).for_job(job);
         let acquired = tokio::select! {
             biased;
             _ = handing_over.changed() => Err(Refusal::NotReady.into()),
-            acquired = acquisition.run(&session) => acquired,
+            acquired = session.unless_done(name, async || acquisition.run(&session).await) => acquired,
         };
         // After a failure, the session is closed before the response is sent, so that the client's
         // next request has room for a new session.

@@ -47,7 +47,7 @@ fn each_request_needs_its_right_to_its_lock() {
                 let method = match &request {
                     Request::Watch(_) | Request::History(_) => "Observe",
                     Request::SetValue { .. } => "SetValue",
-                    Request::IsHeld { .. } => "IsHeld",
+                    Request::IsHeld { .. } | Request::IsRecorded { .. } => "IsHeld",
                     Request::CheckRecords => "CheckRecords",
                     Request::HeldName { .. } => "HeldName",
                     Request::RaiseTokens { .. } => {

@@ -267,7 +267,7 @@ pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
     all
 }
 
-fn gateway_exchanges(name: &LockName) -> [(Request, Answer); 3] {
+fn gateway_exchanges(name: &LockName) -> [(Request, Answer); 5] {
     let acquire = Request::AcquireEntry {
         client: CLIENT,
         session: SESSION,
@@ -284,6 +284,13 @@ fn gateway_exchanges(name: &LockName) -> [(Request, Answer); 3] {
         acquired: Seq(1),
         change: EntryChange::Release,
     };
+    let retain = Request::ChangeEntry {
+        id: ID,
+        name: name.clone(),
+        acquired: Seq(1),
+        change: EntryChange::Retain(Retention::ZERO),
+    };
+    let is_recorded = Request::IsRecorded { name: name.clone() };
     let grants = Request::Grants {
         client: CLIENT,
         session: SESSION,
@@ -292,6 +299,8 @@ fn gateway_exchanges(name: &LockName) -> [(Request, Answer); 3] {
     [
         (acquire, Answer::Acquired(Acquired::Queued)),
         (release, Answer::Call(true)),
+        (retain, Answer::Call(true)),
+        (is_recorded, Answer::Call(false)),
         (grants, Answer::Grants(None)),
     ]
 }

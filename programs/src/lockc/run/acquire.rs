@@ -2,12 +2,12 @@
 
 use std::time::{Duration, SystemTime};
 
-use super::options::{Remember, RunOptions};
+use super::options::RunOptions;
 use crate::lockc::outage::JobTimes;
 use crate::lockc::request::QueueTime;
 use lockservice::clerk::{
     AcquireError, AnyRequest, Clerk, LockGuard, LockRequest, Once, OnceError, OnceGuard,
-    OnceRequest,
+    OnceRequest, Remember,
 };
 use lockservice::types::Lifetime;
 
@@ -54,7 +54,7 @@ impl Wanted {
             }
         };
         let once = match options.remember {
-            None => once,
+            None | Some(Remember::Default) => once,
             Some(Remember::For(time)) => once.remember(time),
             Some(Remember::Forever) => once.remember_forever(),
         };

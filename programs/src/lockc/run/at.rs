@@ -1,15 +1,9 @@
 //! The value of `--at`: the time that chooses the period of a job.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
+use crate::jobs;
 use crate::options::{self, DurationError};
-
-/// The first second of the year 10000, which RFC 3339 cannot write. It also keeps milliseconds
-/// from being taken for seconds.
-const END: Duration = Duration::from_hours(2_932_897 * 24);
-
-/// The least Unix time without `@`, in 2001. Smaller numbers are probably dates, such as 20310405.
-const LEAST_BARE_SECONDS: u64 = 1_000_000_000;
 
 /// A time, or an offset from the start of this program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,10 +31,7 @@ impl At {
         match text.split_at_checked(1) {
             Some(("+", offset)) => Ok(Self::Later(options::duration(offset)?)),
             Some(("-", offset)) => Ok(Self::Earlier(options::duration(offset)?)),
-            _ => {
-                let since = since_epoch(text).filter(|it| *it < END);
-                Ok(Self::Time(UNIX_EPOCH + since.ok_or(AtError::Time)?))
-            }
+            _ => jobs::time(text).map(Self::Time).ok_or(AtError::Time),
         }
     }
 
@@ -53,34 +44,10 @@ impl At {
     }
 }
 
-fn since_epoch(text: &str) -> Option<Duration> {
-    if let Ok(seconds) = text.strip_prefix('@').unwrap_or(text).parse::<u64>() {
-        let is_unix_time = text.starts_with('@') || seconds >= LEAST_BARE_SECONDS;
-        return is_unix_time.then(|| Duration::from_secs(seconds));
-    }
-    let utc = |text: &str| {
-        let time = humantime::parse_rfc3339(text).ok()?;
-        time.duration_since(UNIX_EPOCH).ok()
-    };
-    if !text.contains('T') {
-        return utc(&format!("{text}T00:00:00Z"));
-    }
-    if text.ends_with('Z') {
-        return utc(text);
-    }
-    // humantime parses only UTC, so the zone's offset is parsed separately, as a time of day.
-    let (local, zone) = text.split_at(text.rfind(['+', '-'])?);
-    let local = utc(&format!("{local}Z"))?;
-    let offset = utc(&format!("1970-01-01T{}:00Z", &zone[1..]))?;
-    if zone.starts_with('+') {
-        local.checked_sub(offset)
-    } else {
-        Some(local + offset)
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::UNIX_EPOCH;
+
     use super::*;
 
     #[test]

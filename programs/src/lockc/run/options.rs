@@ -11,8 +11,10 @@ use clap::builder::ArgPredicate;
 use clap::{ArgAction, Args, ValueHint};
 
 use super::at::At;
+use crate::jobs;
 use crate::lockc::request::RequestOptions;
 use crate::options::{self, DurationError};
+use lockservice::clerk::Remember;
 use lockservice::config::LEASE;
 use lockservice::types::{LockName, Retention, RetentionError};
 
@@ -51,7 +53,7 @@ pub(in crate::lockc) struct RunOptions {
     #[arg(
         long,
         value_name = "DURATION",
-        value_parser = period,
+        value_parser = jobs::period,
         allow_hyphen_values = true,
         group = "occasion",
         conflicts_with_all = ["shared", "permits", "any", "at_least"]
@@ -86,7 +88,7 @@ pub(in crate::lockc) struct RunOptions {
     #[arg(
         long,
         value_name = "DURATION|forever",
-        value_parser = remember,
+        value_parser = jobs::remember,
         allow_hyphen_values = true,
         requires = "occasion"
     )]
@@ -143,47 +145,6 @@ pub(in crate::lockc) struct RunOptions {
         value_hint = ValueHint::CommandWithArguments
     )]
     command: Vec<OsString>,
-}
-
-/// Why a text is not a valid value for `--once-per`.
-#[derive(Debug, thiserror::Error)]
-enum PeriodError {
-    #[error(transparent)]
-    Duration(#[from] DurationError),
-    #[error("months and years differ in length: use `--once KEY` with `--remember`, or days")]
-    Calendar,
-}
-
-/// Parses a period, whose range the clerk checks. Rejects months and years, because humantime would
-/// take a month for 30.44 days.
-fn period(text: &str) -> Result<Duration, PeriodError> {
-    let period = options::span(text)?;
-    let mut units = text.split(|it: char| !it.is_alphabetic());
-    let is_calendar = units.any(|it| it == "M" || it.starts_with("mon") || it.starts_with('y'));
-    (!is_calendar)
-        .then_some(period)
-        .ok_or(PeriodError::Calendar)
-}
-
-/// The value of `--remember`. The clerk checks its range.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Remember {
-    For(Duration),
-    Forever,
-}
-
-/// Why a text is not a valid value for `--remember`.
-#[derive(Debug, thiserror::Error)]
-#[error("expected `forever` or a duration: {0}")]
-struct RememberError(DurationError);
-
-fn remember(text: &str) -> Result<Remember, RememberError> {
-    if text.trim() == "forever" {
-        return Ok(Remember::Forever);
-    }
-    options::span(text)
-        .map(Remember::For)
-        .map_err(RememberError)
 }
 
 /// Why a text is not a valid value for `--at-least`.

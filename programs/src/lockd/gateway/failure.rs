@@ -58,11 +58,19 @@ struct FailureView {
     broken: Option<bool>,
 }
 
+/// A job that is done gets no lock, but that is no error.
+#[derive(Serialize)]
+struct DoneView {
+    done: bool,
+}
+
 impl Failure {
     /// The status, and a name that never changes.
     const fn kind(&self) -> (StatusCode, &'static str) {
         match self {
-            Self::Invalid(_) => (StatusCode::BAD_REQUEST, "invalid"),
+            Self::Invalid(_) | Self::Session(GatewayError::ClerkTicket) => {
+                (StatusCode::BAD_REQUEST, "invalid")
+            }
             Self::NoSession => (StatusCode::BAD_REQUEST, "no_session"),
             Self::WebPage => (StatusCode::FORBIDDEN, "web_page"),
             Self::Host(_) => (StatusCode::FORBIDDEN, "host"),
@@ -74,6 +82,8 @@ impl Failure {
             Self::Session(GatewayError::Held(_)) => (StatusCode::CONFLICT, "held"),
             Self::Session(GatewayError::Withdrawn) => (StatusCode::CONFLICT, "withdrawn"),
             Self::Session(GatewayError::OtherMode) => (StatusCode::CONFLICT, "other_mode"),
+            Self::Session(GatewayError::RecordHeld(_)) => (StatusCode::CONFLICT, "record_held"),
+            Self::Session(GatewayError::Done) => (StatusCode::ALREADY_REPORTED, "done"),
             Self::Session(GatewayError::Refused(refusal)) => kind_of(*refusal),
             Self::Rejected(Rejection::QuotaUsedUp { .. }) => {
                 (StatusCode::TOO_MANY_REQUESTS, "quota")
@@ -88,6 +98,9 @@ impl Failure {
 
     pub(super) fn answer(self) -> Answer {
         let (status, error) = self.kind();
+        if matches!(self, Self::Session(GatewayError::Done)) {
+            return json(status, &DoneView { done: true });
+        }
         let message = self.to_string();
         let lock = match &self {
             Self::Session(GatewayError::Held(lock)) => lock.as_deref().map(LockView::whole),

@@ -4,6 +4,7 @@
 //! replicated state. So after a failover, any other server can continue the session.
 
 mod failure;
+mod job;
 mod parameters;
 mod site;
 

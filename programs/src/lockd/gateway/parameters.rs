@@ -139,7 +139,7 @@ impl Parameters {
     }
 }
 
-fn invalid(why: impl Into<String>) -> Failure {
+pub(super) fn invalid(why: impl Into<String>) -> Failure {
     Failure::Invalid(why.into())
 }
 

@@ -8,7 +8,7 @@ use hyper::{Method, Request, StatusCode};
 use serde::Serialize;
 
 use super::failure::Failure;
-use super::parameters::Parameters;
+use super::parameters::{Parameters, invalid};
 use crate::lockd::http;
 use crate::lockd::http::answer::{self, Answer, JSON, MAX_LOCKS, closing, empty, json, typed};
 use crate::lockd::tls::check_local;
@@ -17,9 +17,9 @@ use lockservice::config::LONGEST_WAIT;
 use lockservice::server::{
     Gateway, GatewayClient, GatewayConnection, GatewayError, GatewaySession, Grant, Secret,
 };
-use lockservice::service::{self, LockInfo, Scope, SessionTerms};
+use lockservice::service::{self, LockInfo, LockMode, SessionTerms};
 use lockservice::transport::{Addr, Stream};
-use lockservice::types::{Lease, LockValue, SessionName, Token};
+use lockservice::types::{Lease, LockValue, Record, SessionName, Token};
 
 const SESSION: HeaderName = HeaderName::from_static("lock-session");
 
@@ -66,6 +66,9 @@ struct RenewedView {
 struct AcquiredView {
     token: u64,
     already_held: bool,
+    /// The first second of a job's period, as Unix time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    period: Option<u64>,
     /// The session, if the request has opened it.
     #[serde(flatten)]
     opened: Option<OpenedView>,
@@ -155,9 +158,8 @@ impl Locks {
         let (head, body) = request.into_parts();
         let token = access_token(&head.headers);
         let client = match (head.method.as_str(), head.uri.path()) {
-            ("POST", "/v1/sessions/renew" | "/v1/locks/release") | ("DELETE", "/v1/sessions") => {
-                connection.exempt_client(token)?
-            }
+            ("POST", "/v1/sessions/renew" | "/v1/locks/release" | "/v1/locks/record")
+            | ("DELETE", "/v1/sessions") => connection.exempt_client(token)?,
             _ => connection.client(token)?,
         };
         let request = LockRequest {
@@ -199,11 +201,12 @@ impl LockRequest {
             ("POST", "/v1/sessions/renew") => self.renew(&parameters).await,
             ("POST", "/v1/locks/acquire") => self.acquire(parameters).await,
             ("POST", "/v1/locks/release") => self.release(parameters).await,
+            ("POST", "/v1/locks/record") => self.record(parameters).await,
             ("POST", "/v1/locks/value") => self.set_value(parameters).await,
             (
                 _,
                 "/v1/sessions/renew" | "/v1/locks/acquire" | "/v1/locks/release"
-                | "/v1/locks/value",
+                | "/v1/locks/record" | "/v1/locks/value",
             ) => Err(Failure::Method("POST")),
             ("GET" | "HEAD", "/v1/locks") => self.list(parameters).await,
             ("GET" | "HEAD", "/v1/lock") => self.show(parameters).await,
@@ -253,15 +256,22 @@ impl LockRequest {
         let attributes = parameters.attributes(mode)?;
         let wait = parameters.wait()?;
         let is_poll = parameters.take("poll", str::parse)?.unwrap_or(false);
+        let job = parameters.job(&name)?;
+        if job.is_some() && mode != LockMode::Exclusive {
+            return Err(invalid(
+                "`once` and `once_per` conflict with `mode` and `permits`",
+            ));
+        }
+        let job = job.as_ref();
         let Some(lease) = parameters.lease()? else {
             parameters.end()?;
-            let session = self.session()?;
+            let session = self.session()?.for_job(job);
             let grant = if is_poll {
                 session.poll(&name, mode, &attributes, wait).await?
             } else {
                 Some(session.acquire(&name, mode, &attributes, wait).await?)
             };
-            return Ok(grant.map_or_else(queued, |grant| granted(grant, None)));
+            return Ok(grant.map_or_else(queued, |grant| granted(grant, job, None)));
         };
         let terms = terms(lease, parameters.take("session_name", str::parse)?);
         parameters.end()?;
@@ -273,13 +283,26 @@ impl LockRequest {
             let why = "`poll` conflicts with `lease`: open a session first";
             return Err(Failure::Invalid(why.to_owned()));
         }
-        let acquired = self.client.acquire(terms, &name, mode, &attributes, wait);
+        let acquired = self
+            .client
+            .acquire(terms, &name, mode, &attributes, wait, job);
         let (secret, token) = acquired.await?;
         let grant = Grant {
             token,
             is_repeated: false,
         };
-        Ok(granted(grant, Some(OpenedView::new(secret, lease))))
+        Ok(granted(grant, job, Some(OpenedView::new(secret, lease))))
+    }
+
+    async fn record(&self, mut parameters: Parameters) -> Result<Answer, Failure> {
+        let name = parameters.lock()?;
+        let token = parameters.take("token", str::parse::<Token>)?;
+        let job = parameters.job(&name)?;
+        parameters.end()?;
+        let token = token.ok_or_else(|| invalid("`token` is required"))?;
+        let job = job.ok_or_else(|| invalid("`once` or `once_per` is required"))?;
+        self.session()?.record(&name, token, &job).await?;
+        Ok(empty())
     }
 
     async fn set_value(&self, mut parameters: Parameters) -> Result<Answer, Failure> {
@@ -351,10 +374,11 @@ impl LockRequest {
     }
 }
 
-fn granted(grant: Grant, opened: Option<OpenedView>) -> Answer {
+fn granted(grant: Grant, job: Option<&Record>, opened: Option<OpenedView>) -> Answer {
     let acquired = AcquiredView {
         token: grant.token.into(),
         already_held: grant.is_repeated,
+        period: job.and_then(|it| it.period),
         opened,
     };
     json(StatusCode::OK, &acquired)

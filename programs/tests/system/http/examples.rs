@@ -318,6 +318,24 @@ async fn the_poll_loop_of_the_docs_waits_for_the_lock() {
 }
 
 #[tokio::test]
+async fn the_job_of_the_docs_runs_until_it_has_succeeded() {
+    let Some(api) = start_if_installed(Group::pair(), ["curl", "jq"]).await else {
+        return;
+    };
+    let recipe = documented("/v1/locks/record").replace("$(date +%s)", "1933124400");
+    for (report, code, output) in [
+        ("sh -c 'echo failed; exit 3'", 3, "failed\n"),
+        ("echo ran", 0, "ran\n"),
+        ("echo again", 0, ""),
+    ] {
+        let recipe = recipe.replace("./report", report);
+        let script = format!("url=${{LOCK_URLS%% *}}\n{recipe}");
+        let ended = Job::start(&api.urls(), "", &script).finish().await;
+        assert_eq!(ended, (code, output.to_owned(), String::new()));
+    }
+}
+
+#[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn the_follow_loop_of_the_docs_outlasts_a_leader_that_hangs() {
     for group in [Group::pair(), Group::cluster()] {

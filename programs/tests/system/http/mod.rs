@@ -5,6 +5,7 @@ mod clients;
 mod examples;
 mod failover;
 mod grants;
+mod jobs;
 mod nginx;
 mod observe;
 mod openapi;

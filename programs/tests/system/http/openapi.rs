@@ -48,17 +48,12 @@ fn check(document: &Value, schema: &Value, answer: &Value, seen: &mut BTreeSet<S
     }
 }
 
-#[tokio::test]
-async fn the_openapi_document_describes_every_request_and_answer() {
-    let document: Value = serde_json::from_str(DOCUMENT).expect("JSON");
-    let api = Api::start(Group::pair()).await;
-    assert_eq!(api.ask(0, "GET /openapi.json", "", "").await.1, document);
-
-    let one: &str = &api.open(0, "name=one").await;
-    let other: &str = &api.open(0, "").await;
-    let mut seen = BTreeSet::new();
-    let mut asked = BTreeSet::new();
-    for (method, path, query, session, form) in [
+/// The method, path, query, session and form of each request. `TOKEN` stands for the last grant.
+fn requests<'a>(
+    one: &'a str,
+    other: &'a str,
+) -> Vec<(&'a str, &'a str, &'a str, &'a str, &'a str)> {
+    vec![
         ("post", "/v1/sessions", "", "", "lease=30s&name=x"),
         ("post", "/v1/sessions", "", "", "lease=x"),
         (
@@ -84,6 +79,35 @@ async fn the_openapi_document_describes_every_request_and_answer() {
             "",
             "name=c&lease=9s&session_name=x",
         ),
+        (
+            "post",
+            "/v1/locks/acquire",
+            "",
+            one,
+            "name=j&once=k&remember=1h",
+        ),
+        (
+            "post",
+            "/v1/locks/acquire",
+            "",
+            one,
+            "name=j&once_per=1h&at=1933124400",
+        ),
+        (
+            "post",
+            "/v1/locks/record",
+            "",
+            one,
+            "name=j&token=1&once_per=1h&at=1933124400",
+        ),
+        (
+            "post",
+            "/v1/locks/record",
+            "",
+            one,
+            "name=j&token=TOKEN&once=k&remember=1h",
+        ),
+        ("post", "/v1/locks/acquire", "", other, "name=j&once=k"),
         ("post", "/v1/locks/value", "", one, "name=a&value=w"),
         ("post", "/v1/locks/value", "", one, "name=a&value=w&token=1"),
         ("post", "/v1/sessions/renew", "", one, ""),
@@ -98,9 +122,25 @@ async fn the_openapi_document_describes_every_request_and_answer() {
         ("get", "/v1/history", "?name=a&prefix=a", "", ""),
         ("delete", "/v1/sessions", "", one, ""),
         ("post", "/v1/sessions/renew", "", one, ""),
-    ] {
+    ]
+}
+
+#[tokio::test]
+async fn the_openapi_document_describes_every_request_and_answer() {
+    let document: Value = serde_json::from_str(DOCUMENT).expect("JSON");
+    let api = Api::start(Group::pair()).await;
+    assert_eq!(api.ask(0, "GET /openapi.json", "", "").await.1, document);
+
+    let one: &str = &api.open(0, "name=one").await;
+    let other: &str = &api.open(0, "").await;
+    let mut seen = BTreeSet::new();
+    let mut asked = BTreeSet::new();
+    let mut token = String::new();
+    for (method, path, query, session, form) in requests(one, other) {
         let line = format!("{} {path}{query}", method.to_uppercase());
-        let (status, answer) = api.ask(0, &line, session, form).await;
+        let sent = form.replace("TOKEN", &token);
+        let (status, answer) = api.ask(0, &line, session, &sent).await;
+        token = answer.get("token").map_or(token, Value::to_string);
         let operation = &document["paths"][path][method];
         asked.insert((path, method));
 
@@ -148,6 +188,8 @@ async fn the_openapi_document_describes_every_request_and_answer() {
         "end",
         "value",
         "weight",
+        "period",
+        "done",
     ] {
         assert!(seen.contains(name), "no answer has `{name}`");
     }

@@ -6,11 +6,11 @@ use std::pin::pin;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::record::Record;
 use crate::clerk::Clerk;
 use crate::clerk::call::driven::expect_runtime;
 use crate::clerk::error::{LossReason, OnceError, ReleaseError};
 use crate::clerk::hold::guard::LockGuard;
+use crate::types::Record;
 
 /// Whether a job has to run.
 #[derive(Debug)]

@@ -24,8 +24,8 @@ use futures::TryFutureExt as _;
 use tokio::time::{sleep, timeout};
 
 pub use self::guard::{Once, OnceGuard};
+pub use self::record::{Occasion, Remember};
 
-use self::record::{Occasion, Record, Remember};
 use super::acquire::{AcquireTerms, TimedRequest};
 use super::guard::TryAcquired;
 use super::with_lock::blocking;
@@ -34,10 +34,7 @@ use crate::clerk::call::driven::Driven;
 use crate::clerk::error::{AcquireError, LossReason, OnceError};
 use crate::clerk::{Clerk, IntoLockName, checked};
 use crate::service::Request;
-use crate::types::{Lifetime, LockName, LockValue, NameError};
-
-/// How often a waiter reads a record within its retention. 4: two reads in a row may fail.
-const READS_IN_RETENTION: u32 = 4;
+use crate::types::{Lifetime, LockName, LockValue, NameError, Record};
 
 /// How long the last read of a record may outlast the time limit of its request. 1.5 s: enough for
 /// a distant server, and half of the 3 s by which the contract lets a request be late.
@@ -306,7 +303,7 @@ impl OnceRequest {
         let name = self.name.map_err(AcquireError::from)?;
         let now = self.at.unwrap_or_else(SystemTime::now);
         Ok(Candidate {
-            record: Record::of(&name, &self.occasion, self.remember, now)?,
+            record: self.occasion.record(&name, self.remember, now)?,
             request: self.terms.begin(self.clerk)?,
             name,
         })
@@ -372,11 +369,8 @@ impl Candidate {
 
     /// Returns when there is a record.
     async fn recorded(&self) {
-        // The lifetime is capped at a day, because another candidate may record its success with
-        // the default lifetime.
-        let kept = self.record.lifetime.min(Lifetime::DAY).duration();
         loop {
-            sleep(kept / READS_IN_RETENTION).await;
+            sleep(self.record.read_interval()).await;
             if self.is_recorded(self.call_limit()).await == Ok(true) {
                 return;
             }

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::clerk::error::OnceError;
-use crate::types::{Lifetime, LockName};
+use crate::types::{Lifetime, LockName, Record};
 
 /// A record outlasts its period by one more period, and at least by this: the clocks of the
 /// candidates may differ by as much.
@@ -14,42 +14,41 @@ const LONGEST_PERIOD: Duration = Duration::from_hours(366 * 24);
 
 /// How long a request wants its success remembered.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Remember {
+pub enum Remember {
+    /// As long as suits its key or period.
     Default,
+    /// For this time.
     For(Duration),
+    /// Until the record is broken.
     Forever,
 }
 
 /// What a job runs once for.
 #[derive(Debug, Clone)]
-pub(super) enum Occasion {
+pub enum Occasion {
+    /// A key that the caller has chosen.
     Key(String),
+    /// Each period of this length.
     Period(Duration),
 }
 
-/// The lock whose retention says that a job has succeeded.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Record {
-    /// It begins with the job's name, so that a prefix in an access policy covers both.
-    pub(super) name: LockName,
-    pub(super) lifetime: Lifetime,
-    /// The first second of the period, as Unix time.
-    pub(super) period: Option<u64>,
-}
-
-impl Record {
-    /// The record for a candidate that starts at `now`.
-    pub(super) fn of(
+impl Occasion {
+    /// Returns the record for a candidate that starts at `now`.
+    ///
+    /// # Errors
+    ///
+    /// [`OnceError`] if no record can cover the key, the period or the time to remember.
+    pub fn record(
+        &self,
         job: &LockName,
-        occasion: &Occasion,
         remember: Remember,
         now: SystemTime,
-    ) -> Result<Self, OnceError> {
+    ) -> Result<Record, OnceError> {
         let job = job.as_str();
-        let (name, period) = match *occasion {
-            Occasion::Key(ref key) if key.is_empty() => return Err(OnceError::EmptyKey),
-            Occasion::Key(ref key) => (format!("{job}{}{key}", Lifetime::KEY_INFIX), None),
-            Occasion::Period(length) => {
+        let (name, period) = match *self {
+            Self::Key(ref key) if key.is_empty() => return Err(OnceError::EmptyKey),
+            Self::Key(ref key) => (format!("{job}{}{key}", Lifetime::KEY_INFIX), None),
+            Self::Period(length) => {
                 if length.is_zero() || length.subsec_nanos() != 0 || length > LONGEST_PERIOD {
                     return Err(OnceError::InvalidPeriod(length));
                 }
@@ -61,15 +60,13 @@ impl Record {
             }
         };
         let bytes = name.len();
-        Ok(Self {
+        Ok(Record {
             name: LockName::new(name).map_err(|_| OnceError::TooLong { bytes })?,
-            lifetime: occasion.lifetime(remember)?,
+            lifetime: self.lifetime(remember)?,
             period,
         })
     }
-}
 
-impl Occasion {
     fn lifetime(&self, remember: Remember) -> Result<Lifetime, OnceError> {
         let day = Lifetime::DAY.duration();
         let time = match (remember, self) {
@@ -95,7 +92,7 @@ mod tests {
     fn record(occasion: &Occasion, now: u64) -> Result<Record, OnceError> {
         let job = LockName::new("job").expect("a name");
         let now = UNIX_EPOCH + Duration::from_secs(now);
-        Record::of(&job, occasion, Remember::Default, now)
+        occasion.record(&job, Remember::Default, now)
     }
 
     /// All releases must agree on the names of records, or a job would run once for each release.

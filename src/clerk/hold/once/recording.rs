@@ -14,11 +14,10 @@ use tracing::Instrument as _;
 use tracing::instrument::WithSubscriber as _;
 
 use super::OnceGuard;
-use super::record::Record;
 use crate::clerk::error::{AcquireError, LossReason, OnceError, ReleaseError, Unavailable};
 use crate::clerk::hold::guard::LockGuard;
 use crate::config::{CLOSE_SESSION_TIMEOUT, RETRY_DELAY_MAX};
-use crate::types::Lifetime;
+use crate::types::{Lifetime, Record};
 
 impl OnceGuard {
     /// Ends the job, and starts the task that records its success and releases its lock. Errors if

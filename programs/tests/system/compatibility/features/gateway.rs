@@ -1,9 +1,10 @@
 //! HTTP sessions work at every server during a rolling upgrade, and do not prevent a rollback.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures::future::join_all;
+use lockservice::clerk::{Occasion, Remember};
 use lockservice::server::{GatewayClient, GatewayError, GatewaySession, Grant, Secret};
 use lockservice::service::{
     AcquireAttributes, CallId, FoundEntry, InView, LockMode, Refusal, Request, SessionTerms,
@@ -135,6 +136,39 @@ async fn http_sessions_outlast_a_rollback_and_an_upgrade() {
             site.run(1, release).await;
             site.wait_whole().await;
             hand_over_everywhere(&site, holder, waiter).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_job_begins_only_if_every_server_can_record_it_and_prevents_no_rollback() {
+    for servers in ENGINES {
+        let mut site = Site::start(servers).await;
+        let record = Occasion::Key("key".to_owned()).record(&job(), Remember::Default, UNIX_EPOCH);
+        let record = record.expect("a record");
+        for is_first_round in [true, false] {
+            site.run(1, Release::Old).await;
+            site.wait_whole().await;
+            for client in &clients(&site) {
+                let session = GatewaySession::new(client, open(client).await);
+                let refused = acquire(&session.for_job(Some(&record)), SOON).await;
+                let is_outdated =
+                    matches!(refused, Err(GatewayError::Refused(Refusal::Outdated(_))));
+                assert!(is_outdated, "{refused:?}");
+            }
+            site.run(1, Release::New).await;
+            site.wait_whole().await;
+            let client = &clients(&site)[0];
+            let session = GatewaySession::new(client, open(client).await).for_job(Some(&record));
+            match acquire(&session, SOON).await {
+                Ok(Grant { token, .. }) if is_first_round => {
+                    let recorded = retried(async || session.record(&job(), token, &record).await);
+                    recorded.await.expect("it holds the lock");
+                    release(&session).await;
+                }
+                Err(GatewayError::Done) if !is_first_round => {}
+                other => panic!("{other:?}"),
+            }
         }
     }
 }

@@ -1,0 +1,85 @@
+/** Jobs that succeed once: their types, and the parameters that name them to the servers. */
+
+import { inspect, types } from "node:util";
+
+import type { Lock } from "./lock";
+import type { JobTerms, Parameters } from "./messages";
+import { invalid, text } from "./settings";
+import { DAY_MS } from "./timing";
+
+export interface OnceOptions {
+  /** Gives up the wait, as `AbortSignal.timeout(ms)` does. It does not affect a running job. */
+  signal?: AbortSignal | undefined;
+  /** Limits how long the job holds its lock. A job that takes longer records no success. */
+  atMostMs?: number | undefined;
+  /**
+   * How long the servers remember a success: whole seconds, from a second or one period to 3,660
+   * days, or `Infinity`. Default: a day for a key, and usually two periods for a period.
+   */
+  rememberMs?: number | undefined;
+}
+
+export interface OncePerOptions extends OnceOptions {
+  /** A time within the period, such as the one that a scheduler has planned. Default: now. */
+  at?: Date | number | undefined;
+}
+
+/** A job that is due, and holds its lock. */
+export type Job = Pick<Lock, "name" | "token" | "signal">;
+
+export interface PeriodicJob extends Job {
+  /** The beginning of the period. */
+  readonly period: Date;
+}
+
+/** Whether this call has run the job. If not, the job had succeeded before. */
+export type JobOutcome<T> = { ran: true; value: T } | { ran: false };
+
+export const ONCE_OPTIONS = ["signal", "atMostMs", "rememberMs"];
+
+/** By default, the servers keep the record of a period for that period, and at least this long. */
+const LEAST_KEPT_MS = 60_000;
+
+export function termsOfKey(key: string, { rememberMs }: OnceOptions): JobTerms {
+  return remembered({ once: text("key", key) }, rememberMs, DAY_MS);
+}
+
+export function termsOfPeriod(periodMs: number, start: Date, options: OnceOptions): JobTerms {
+  const parameters = { once_per: `${periodMs}ms`, at: `@${start.getTime() / 1000}` };
+  return remembered(parameters, options.rememberMs, Math.max(periodMs, LEAST_KEPT_MS));
+}
+
+/** Returns the beginning of the period that contains `at`. Periods count from the Unix epoch. */
+export function periodAt(periodMs: number, at: Date | number = Date.now()): Date {
+  checkSeconds("periodMs", periodMs);
+  const time = types.isDate(at) ? at.getTime() : at;
+  if (typeof time !== "number" || !(new Date(time).getTime() >= 0)) {
+    throw invalid(`\`at\` must be a Date or milliseconds since 1970, not ${inspect(at)}`);
+  }
+  return new Date(time - (time % periodMs));
+}
+
+/** Leaves out `release`, as a job without its lock could not record its success. */
+export function jobOf<E extends object>(lock: Lock, extra: E): Job & E {
+  return {
+    ...extra,
+    name: lock.name,
+    token: lock.token,
+    get signal() {
+      return lock.signal;
+    },
+  };
+}
+
+function remembered(parameters: Parameters, time: number | undefined, usual: number): JobTerms {
+  if (time === undefined) return { parameters, keptMs: Math.min(usual, DAY_MS) };
+  if (time !== Infinity) checkSeconds("rememberMs", time);
+  const remember = time === Infinity ? "forever" : `${time}ms`;
+  return { parameters: { ...parameters, remember }, keptMs: Math.min(time, DAY_MS) };
+}
+
+/** The servers check the range. */
+function checkSeconds(what: string, time: number): void {
+  if (Number.isSafeInteger(time) && time > 0 && time % 1000 === 0) return;
+  throw invalid(`\`${what}\` must be a positive multiple of 1000, not ${inspect(time)}`);
+}

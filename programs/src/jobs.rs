@@ -1,0 +1,80 @@
+//! Parses what identifies a job that runs once, alike for `lockc run` and the HTTP gateway.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use crate::options::{self, DurationError};
+use lockservice::clerk::Remember;
+
+/// The first second of the year 10000, which RFC 3339 cannot write. It also keeps milliseconds
+/// from being taken for seconds.
+const END: Duration = Duration::from_hours(2_932_897 * 24);
+
+/// The least Unix time without `@`, in 2001. Smaller numbers are probably dates, such as 20310405.
+const LEAST_BARE_SECONDS: u64 = 1_000_000_000;
+
+/// Why a text is not a valid period.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(crate) enum PeriodError {
+    #[error(transparent)]
+    Duration(#[from] DurationError),
+    #[error("months and years differ in length: use `--once KEY` with `--remember`, or days")]
+    Calendar,
+}
+
+/// Parses a period, whose range the clerk checks. Rejects months and years, because humantime would
+/// take a month for 30.44 days.
+pub(crate) fn period(text: &str) -> Result<Duration, PeriodError> {
+    let period = options::span(text)?;
+    let mut units = text.split(|it: char| !it.is_alphabetic());
+    let is_calendar = units.any(|it| it == "M" || it.starts_with("mon") || it.starts_with('y'));
+    (!is_calendar)
+        .then_some(period)
+        .ok_or(PeriodError::Calendar)
+}
+
+/// Why a text is not a valid time to remember a success.
+#[derive(Debug, thiserror::Error)]
+#[error("expected `forever` or a duration: {0}")]
+pub(crate) struct RememberError(DurationError);
+
+/// Parses how long a success is remembered. The clerk checks the range.
+pub(crate) fn remember(text: &str) -> Result<Remember, RememberError> {
+    if text.trim() == "forever" {
+        return Ok(Remember::Forever);
+    }
+    options::span(text)
+        .map(Remember::For)
+        .map_err(RememberError)
+}
+
+/// Parses Unix time, a date, or a time with its zone.
+pub(crate) fn time(text: &str) -> Option<SystemTime> {
+    let since = since_epoch(text).filter(|it| *it < END)?;
+    Some(UNIX_EPOCH + since)
+}
+
+fn since_epoch(text: &str) -> Option<Duration> {
+    if let Ok(seconds) = text.strip_prefix('@').unwrap_or(text).parse::<u64>() {
+        let is_unix_time = text.starts_with('@') || seconds >= LEAST_BARE_SECONDS;
+        return is_unix_time.then(|| Duration::from_secs(seconds));
+    }
+    let utc = |text: &str| {
+        let time = humantime::parse_rfc3339(text).ok()?;
+        time.duration_since(UNIX_EPOCH).ok()
+    };
+    if !text.contains('T') {
+        return utc(&format!("{text}T00:00:00Z"));
+    }
+    if text.ends_with('Z') {
+        return utc(text);
+    }
+    // humantime parses only UTC, so the zone's offset is parsed separately, as a time of day.
+    let (local, zone) = text.split_at(text.rfind(['+', '-'])?);
+    let local = utc(&format!("{local}Z"))?;
+    let offset = utc(&format!("1970-01-01T{}:00Z", &zone[1..]))?;
+    if zone.starts_with('+') {
+        local.checked_sub(offset)
+    } else {
+        Some(local + offset)
+    }
+}

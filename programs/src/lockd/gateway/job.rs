@@ -1,0 +1,57 @@
+//! The parameters that name a job which succeeds once for a key or a period.
+
+use std::convert::Infallible;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use super::failure::Failure;
+use super::parameters::{Parameters, invalid};
+use crate::jobs::{self, PeriodError};
+use lockservice::clerk::{Occasion, OnceError, Remember};
+use lockservice::types::{LockName, Record};
+
+impl Parameters {
+    /// Takes `once`, `once_per`, `at` and `remember`, and returns the record of the job `name`.
+    pub(super) fn job(&mut self, name: &LockName) -> Result<Option<Record>, Failure> {
+        let key = self.take("once", |key| Ok::<_, Infallible>(key.to_owned()))?;
+        let period = self.take("once_per", |text| {
+            jobs::period(text).map_err(|error| match error {
+                PeriodError::Calendar => "months and years differ in length: use `once`".to_owned(),
+                PeriodError::Duration(error) => error.to_string(),
+            })
+        })?;
+        let at = self.take("at", time)?;
+        let remember = self.take("remember", jobs::remember)?;
+        let (occasion, at) = match (key, period, at) {
+            (Some(_), Some(_), _) => return Err(invalid("`once` conflicts with `once_per`")),
+            (_, None, Some(_)) => return Err(invalid("`at` requires `once_per`")),
+            // By the server's clock, a retry could mean the next period.
+            (None, Some(_), None) => {
+                return Err(invalid(
+                    "`once_per` requires `at`: the Unix time of the run, the same in each request",
+                ));
+            }
+            (None, None, None) if remember.is_some() => {
+                return Err(invalid("`remember` requires `once` or `once_per`"));
+            }
+            (None, None, None) => return Ok(None),
+            (Some(key), None, None) => (Occasion::Key(key), UNIX_EPOCH),
+            (None, Some(period), Some(at)) => (Occasion::Period(period), at),
+        };
+        let record = occasion.record(name, remember.unwrap_or(Remember::Default), at);
+        record.map(Some).map_err(|error| {
+            let parameter = match (&error, occasion) {
+                (OnceError::InvalidRemember(_), _) => "remember",
+                (_, Occasion::Key(_)) => "once",
+                (_, Occasion::Period(_)) => "once_per",
+            };
+            invalid(format!("invalid `{parameter}`: {error}"))
+        })
+    }
+}
+
+fn time(text: &str) -> Result<SystemTime, &'static str> {
+    jobs::time(text).ok_or(
+        "expected Unix time in seconds (1933124400), a date (2031-04-05), or a time with its zone \
+         (2031-04-05T03:00:00Z), up to the year 9999",
+    )
+}

@@ -1,0 +1,161 @@
+//! Jobs that succeed once, by the records and the rules of the clerk's `hold/once`.
+//!
+//! **The read that decides is made under the job's lock.** A request also reads the record before
+//! it queues, and while it waits, because it may wait for longer than a record is kept.
+//!
+//! **Recording does not release the job's lock.** So a repeated request finds the lock as the first
+//! one did, and a lock that is gone always means a loss. Each request continues with whichever step
+//! is missing: take the record, retain it, and leave it.
+
+use super::GatewayClient;
+use super::session::{GatewayError, GatewaySession};
+use crate::service::{
+    AcquireAttributes, AcquireOptions, Acquired, EntryChange, FoundEntry, LockMode, Refusal,
+    Request,
+};
+use crate::types::{LockName, LockValue, Record, Retention, Seq, Token};
+
+impl GatewayClient {
+    /// Errors with [`GatewayError::Done`] if there is a job, and it has succeeded.
+    pub(super) async fn check_due(&self, job: Option<&Record>) -> Result<(), GatewayError> {
+        let Some(record) = job else {
+            return Ok(());
+        };
+        let name = record.name.clone();
+        if self.step(Request::IsRecorded { name }).await?.try_into()? {
+            return Err(GatewayError::Done);
+        }
+        Ok(())
+    }
+}
+
+impl GatewaySession<'_> {
+    /// Runs `acquiring`, unless the session's job is done. Then the session gives up what it has of
+    /// the lock `name`, which an earlier poll may have made.
+    pub(super) async fn unless_done<T>(
+        &self,
+        name: &LockName,
+        acquiring: impl AsyncFnOnce() -> Result<T, GatewayError>,
+    ) -> Result<T, GatewayError> {
+        let result = self.decide(acquiring).await;
+        if matches!(result, Err(GatewayError::Done)) {
+            match self.release(name, None).await {
+                Ok(()) | Err(GatewayError::NotHeld) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        result
+    }
+
+    async fn decide<T>(
+        &self,
+        acquiring: impl AsyncFnOnce() -> Result<T, GatewayError>,
+    ) -> Result<T, GatewayError> {
+        if self.job.is_some() {
+            self.check_can_record()?;
+        }
+        self.client.check_due(self.job).await?;
+        let result = acquiring().await;
+        // The record is read even if the lock was not acquired, because the lock's holder may be
+        // another candidate that only reads the record, or one that runs for another key.
+        if matches!(result, Ok(_) | Err(GatewayError::Held(_))) {
+            self.client.check_due(self.job).await?;
+        }
+        result
+    }
+
+    /// Records the success of a job, if the session still holds its lock `name` by `token`.
+    ///
+    /// # Errors
+    ///
+    /// [`GatewayError::NotHeld`] if the lock was lost; then this request has recorded nothing. Also
+    /// [`GatewayError::RecordHeld`], [`GatewayError::ClerkTicket`] and [`GatewayError::Refused`].
+    pub async fn record(
+        &self,
+        name: &LockName,
+        token: Token,
+        record: &Record,
+    ) -> Result<(), GatewayError> {
+        self.check_can_record()?;
+        let as_a_whole = Request::IsRecorded {
+            name: record.name.clone(),
+        };
+        self.client.handler.admit(as_a_whole)?;
+        let entry = self.find(name).await?.answer.entry;
+        if entry.and_then(|it| it.token) != Some(token) {
+            return Err(GatewayError::NotHeld);
+        }
+        while !self.advance_record(record).await? {}
+        Ok(())
+    }
+
+    /// Takes the next step of a recording. Returns whether the record is complete.
+    async fn advance_record(&self, record: &Record) -> Result<bool, GatewayError> {
+        let found = self.find(&record.name).await?.answer;
+        let Some(entry) = found.entry else {
+            let lock = self.client.inspect(&record.name).await?;
+            let is_retained = lock.holders().any(|it| it.retained_for.is_some());
+            if !is_retained {
+                self.take_record(record).await?;
+            }
+            return Ok(is_retained);
+        };
+        if entry.token.is_none() {
+            return Err(GatewayError::RecordHeld(record.name.clone()));
+        }
+        // This fails if a concurrent copy of the request has already left the record.
+        let is_retained = self.retain_record(record, &found, entry.acquired).await?;
+        if is_retained {
+            self.change(&record.name, &found, entry.acquired, EntryChange::Release)
+                .await?;
+        }
+        Ok(is_retained)
+    }
+
+    async fn take_record(&self, record: &Record) -> Result<(), GatewayError> {
+        let value = record.lifetime.value().map(LockValue::new);
+        let attributes = AcquireAttributes {
+            value: value.map(|it| it.expect("a lifetime has few digits")),
+            ..AcquireAttributes::default()
+        };
+        let request = Request::AcquireEntry {
+            client: self.secret.client,
+            session: self.secret.session,
+            name: record.name.clone(),
+            options: AcquireOptions {
+                mode: LockMode::Shared,
+                waits: false,
+            },
+            attributes: attributes.into(),
+        };
+        match self.client.step(request).await?.try_into()? {
+            Acquired::Held => Err(GatewayError::RecordHeld(record.name.clone())),
+            Acquired::Granted(_) | Acquired::Queued | Acquired::Ended => Ok(()),
+        }
+    }
+
+    async fn retain_record(
+        &self,
+        Record { name, lifetime, .. }: &Record,
+        found: &FoundEntry,
+        acquired: Seq,
+    ) -> Result<bool, Refusal> {
+        let retention = Retention::new(lifetime.retention(lifetime.duration()));
+        let request = Request::ChangeEntry {
+            id: self.call_id(found.next_call),
+            name: name.clone(),
+            acquired,
+            change: EntryChange::Retain(retention.expect("it is capped at the maximum")),
+        };
+        self.client.step(request).await?.try_into()
+    }
+
+    /// The leader numbers no call of a clerk's ticket, and a retention cannot be emulated.
+    const fn check_can_record(&self) -> Result<(), GatewayError> {
+        if self.secret.client.is_stateless() {
+            Ok(())
+        } else {
+            Err(GatewayError::ClerkTicket)
+        }
+    }
+}
