@@ -79,6 +79,14 @@ impl TryFrom<&&str> for LockName {
     }
 }
 
+impl TryFrom<&Arc<str>> for LockName {
+    type Error = NameError;
+
+    fn try_from(name: &Arc<str>) -> Result<Self, NameError> {
+        Self::new(name.clone())
+    }
+}
+
 impl From<&Self> for LockName {
     fn from(name: &Self) -> Self {
         name.clone()

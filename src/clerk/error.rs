@@ -72,6 +72,9 @@ pub enum Error {
     /// A text is not a ticket.
     #[error(transparent)]
     ParseTicket(#[from] ParseTicketError),
+    /// A text is not a valid lock name.
+    #[error(transparent)]
+    InvalidName(#[from] NameError),
 }
 
 impl Error {
@@ -91,6 +94,7 @@ impl Error {
             | Self::Inspect(_)
             | Self::Addr(_)
             | Self::ParseTicket(_)
+            | Self::InvalidName(_)
             | Self::Env(_) => false,
         }
     }
@@ -272,6 +276,9 @@ mod tests {
             let happened = call.may_have_happened();
             assert_eq!(converted(call.clone()), (Error::Call(call), happened, text));
         }
+        let name = NameError::Empty;
+        let text = name.to_string();
+        assert_eq!(converted(name), (Error::InvalidName(name), false, text));
         let acquire = AcquireError::SessionLost;
         let text = acquire.to_string();
         assert_eq!(

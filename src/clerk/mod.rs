@@ -184,13 +184,18 @@ impl fmt::Debug for Clerk {
     }
 }
 
-/// What a clerk takes as the name of a lock: a `&str`, a `String` or a [`LockName`], or a reference
-/// to one. It is short for the bound of the clerk's methods, for functions that pass a name on.
+/// What a clerk takes as the name of a lock: a `&str`, a `String`, an `Arc<str>` or a
+/// [`LockName`], or a reference to one. It is short for the bound of the clerk's methods, for
+/// functions that pass a name on.
 ///
 /// ```no_run
 /// # use lockservice::clerk::{AcquireError, Clerk, IntoLockName, LockGuard};
 /// async fn read(clerk: &Clerk, name: impl IntoLockName) -> Result<LockGuard, AcquireError> {
 ///     clerk.request(name).shared().acquire().await
+/// }
+///
+/// async fn read_tenant(clerk: &Clerk, tenant: &std::sync::Arc<str>) -> Result<(), AcquireError> {
+///     read(clerk, tenant).await.map(drop)
 /// }
 /// ```
 pub trait IntoLockName: TryInto<LockName, Error: Into<NameError>> {}

@@ -5,7 +5,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::de::{self, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::addr::{Addr, AddrError, host_and_port};
@@ -21,9 +22,10 @@ const _: () = assert!(MAX_SERVERS <= ServerId::COUNT as usize, "each has an id")
 /// becomes primary.
 ///
 /// Serialised as text, with commas between the addresses. Parsing ignores white space around them,
-/// and empty items. Cloning is cheap.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+/// and empty items. A human-readable format, such as TOML or JSON, may also have a list of
+/// addresses. Cloning is cheap.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize)]
+#[serde(into = "String")]
 pub struct Servers(Arc<[Addr]>);
 
 impl Servers {
@@ -186,6 +188,39 @@ impl FromStr for Servers {
     fn from_str(text: &str) -> Result<Self, AddrError> {
         let items = text.split(',').map(str::trim);
         Self::of(items.filter(|item| !item.is_empty()))
+    }
+}
+
+impl<'de> Deserialize<'de> for Servers {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        // A binary format cannot say which of the two forms follows.
+        if deserializer.is_human_readable() {
+            deserializer.deserialize_any(TextOrList)
+        } else {
+            deserializer.deserialize_string(TextOrList)
+        }
+    }
+}
+
+struct TextOrList;
+
+impl<'de> Visitor<'de> for TextOrList {
+    type Value = Servers;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list of addresses, or a string with commas between them")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Servers, E> {
+        text.parse().map_err(E::custom)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Servers, A::Error> {
+        let mut addresses: Vec<String> = Vec::new();
+        while let Some(address) = list.next_element()? {
+            addresses.push(address);
+        }
+        Servers::of(addresses.iter().map(|it| it.trim())).map_err(de::Error::custom)
     }
 }
 

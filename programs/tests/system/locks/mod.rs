@@ -2,4 +2,5 @@
 
 mod order;
 mod owned;
+mod settings;
 mod torture;
