@@ -4,14 +4,17 @@
 //! a runtime, and so have the clients. The bench `performance` measures a pair whose servers are
 //! processes.
 //!
+//! The groups named after a transport measure `lock` and `unlock`. `owned` measures a guard and a
+//! handover, and `failover` the first call after the death of the primary.
+//!
 //! `cargo bench --bench pair`
 
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use lockservice::testkit::Reserved;
+use criterion::{Criterion, SamplingMode, Throughput, criterion_group, criterion_main};
+use lockservice::testkit::{Pair, PairOptions, Reserved};
 use lockservice::transport::{Addr, MemoryNetwork, Network, SystemNetwork};
 use lockservice::{Clerk, Server, ServerConfig, ServerId, Servers};
 use tempfile::TempDir;
@@ -21,6 +24,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Calls in flight, and clients.
 const LOADS: [(usize, usize); 6] = [(1, 1), (8, 1), (64, 1), (256, 1), (1, 8), (1, 64)];
+
+/// The clients that wait for one lock. With several, each release finds the next one queued.
+const WAITERS: usize = 4;
 
 /// A runtime that runs until this is dropped.
 struct Host {
@@ -174,6 +180,61 @@ async fn call_together(clients: Vec<Clerk>, in_flight: usize, iterations: u64) -
     begun.elapsed()
 }
 
+fn owned(c: &mut Criterion) {
+    let running = Running::start(Transport::Tcp);
+    let mut group = c.benchmark_group("owned");
+    group.throughput(Throughput::Elements(1));
+    for (name, clients) in [("guard", 1), ("handover", WAITERS)] {
+        let clients = running.connect(clients);
+        group.bench_function(name, |b| {
+            b.iter_custom(|grants| running.clients.run(take_turns(clients.clone(), grants)));
+        });
+    }
+    group.finish();
+}
+
+/// Lets the clients acquire and release one lock `grants` times, and returns how long that took.
+async fn take_turns(clients: Vec<Clerk>, grants: u64) -> Duration {
+    let count = clients.len() as u64;
+    let mut tasks = JoinSet::new();
+    let begun = Instant::now();
+    for (caller, client) in (0..grants).zip(clients) {
+        tasks.spawn(async move {
+            for _ in 0..(grants - caller).div_ceil(count) {
+                let guard = client.acquire("bench/owned").await.expect("a grant");
+                guard.release().await.expect("it was held");
+            }
+        });
+    }
+    tasks.join_all().await;
+    begun.elapsed()
+}
+
+fn failover(c: &mut Criterion) {
+    let runtime = Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.expect("a runtime");
+    let mut group = c.benchmark_group("failover");
+    group.sampling_mode(SamplingMode::Flat).sample_size(10);
+    group.bench_function("kill", |b| {
+        b.iter_custom(|failovers| (0..failovers).map(|_| runtime.block_on(fail_over())).sum());
+    });
+    group.finish();
+}
+
+/// Returns the time from the death of a new pair's primary until the backup has answered a call.
+async fn fail_over() -> Duration {
+    let mut pair = Pair::start(PairOptions::threads()).await;
+    let clerk = pair.clerk().await;
+    assert!(clerk.lock("bench/failover").await.expect("an answer"));
+    let primary = pair.leader().await;
+    let killed = Instant::now();
+    pair.kill(primary);
+    assert!(clerk.unlock("bench/failover").await.expect("an answer"));
+    let took = killed.elapsed();
+    clerk.close().await;
+    took
+}
+
 fn brief() -> Criterion {
     Criterion::default()
         .warm_up_time(Duration::from_millis(300))
@@ -182,5 +243,5 @@ fn brief() -> Criterion {
         .configure_from_args()
 }
 
-criterion_group! { name = benches; config = brief(); targets = loads }
+criterion_group! { name = benches; config = brief(); targets = loads, owned, failover }
 criterion_main!(benches);

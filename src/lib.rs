@@ -6,21 +6,24 @@
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let clerk = Clerk::connect(Servers::new("10.0.0.1:5100", "10.0.0.2:5100")?).await?;
-//! let guard = clerk.acquire("jobs/nightly").await?; // waits until the lock is granted
-//! println!("ours, with fencing token {}", guard.token());
-//! guard.release().await?;
+//! // Waits for its turn, runs the closure under the lock, and releases the lock.
+//! clerk.with_guard("jobs/nightly", async |guard| println!("token {}", guard.token())).await?;
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! Begin with [`Clerk::with_guard`]. [`Clerk::acquire`] returns a guard instead, and
+//! [`Clerk::request`] has the options, such as a timeout. The page of [`Clerk`] leads from each
+//! task to its method.
 //!
 //! Two servers, a *pair*, keep one table of named locks in memory. Or three or five, a *cluster*,
 //! keep it on disk. If a server is lost, clients continue with the others. A [`Clerk`] is the
 //! client. There are two kinds of lock:
 //!
-//! - **Owned**: [`Clerk::acquire`] waits for its turn and returns a [`LockGuard`] with a fencing
-//!   [`Token`]. The lock belongs to the clerk's session, which has a lease. It is released when its
-//!   holder releases it, or is gone. One session holds it, or as many as all holders agree to
-//!   ([`LockRequest::permits`], [`LockRequest::shared`]).
+//! - **Owned**: [`Clerk::with_guard`] and [`Clerk::acquire`] wait for their turn, and get a
+//!   [`LockGuard`] with a fencing [`Token`]. The lock belongs to the clerk's session, which has a
+//!   lease. It is released when its holder releases it, or is gone. One session holds it, or as
+//!   many as all holders agree to ([`LockRequest::permits`], [`LockRequest::shared`]).
 //! - **Unowned**: [`Clerk::lock`] takes a lock if it is free and returns whether it did;
 //!   [`Clerk::unlock`] frees it if it is held and returns whether it did. It belongs to nobody: it
 //!   stays held when its locker ends, and any client can unlock it.

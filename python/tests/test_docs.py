@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 import threading
+import time
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
@@ -16,7 +17,7 @@ import pytest
 from fastapi import Depends, HTTPException, Response
 from support import LOCKD, PATIENCE, ROOT, Servers, free_addresses
 
-from lockservice import Client
+from lockservice import Client, LockLost
 
 
 def run_example(marker: str, page: str = "docs/python.md", **names: object) -> dict[str, Any]:
@@ -106,9 +107,19 @@ def test_the_limit_on_a_hold(servers: Servers) -> None:
 
 
 def test_the_scheduled_jobs(servers: Servers) -> None:
-    send_report = Mock()
-    run_example("once_per", send_report=send_report)
-    assert send_report.call_count == 2
+    names = {"customers": lambda: ["a", "b"], "send_report": Mock(), "send_summary": Mock()}
+    run_example("once_per", **names)
+    assert (names["send_report"].call_count, names["send_summary"].call_count) == (2, 1)
+
+
+def test_the_scheduled_job_stops_at_its_limit(servers: Servers) -> None:
+    page = (ROOT / "docs/python.md").read_text()
+    (source,) = (it for it in re.findall(r"```python\n(.*?)```", page, re.S) if "once_per" in it)
+    source = source.replace("minutes=30", "seconds=1").replace("reports/", "slow/")
+    send_report = Mock(side_effect=lambda _, token: time.sleep(1.1))
+    with pytest.raises(LockLost):
+        exec(source, {"customers": lambda: ["a", "b"], "send_report": send_report})
+    assert send_report.call_count <= 1
 
 
 def test_the_election(servers: Servers) -> None:

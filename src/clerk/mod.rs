@@ -7,8 +7,9 @@
 //!
 //! There are two kinds of lock:
 //!
-//! - **Owned**: [`Clerk::acquire`] waits for its turn and returns a [`LockGuard`]. The lock is
-//!   released when the guard is dropped, or when the clerk's lease expires.
+//! - **Owned**: [`Clerk::with_guard`] runs work under the lock, and [`Clerk::acquire`] returns a
+//!   [`LockGuard`]. The lock is released when the work ends or the guard is dropped, or when the
+//!   clerk's lease expires.
 //! - **Unowned**: [`Clerk::lock`] does not wait. The lock stays held when its locker ends, and any
 //!   clerk can unlock it.
 //!
@@ -84,7 +85,25 @@ use self::shared::Shared;
 use crate::config::CLOSE_SESSION_TIMEOUT;
 use crate::types::{ClientPrefix, LockName, NameError};
 
-/// A client of the lock servers. Clones are the same client.
+/// A client of the lock servers. Clones are the same client, so create one for your process.
+///
+/// | to | call |
+/// |---|---|
+/// | run async work under a lock | [`with_guard`](Self::with_guard) |
+/// | hold a lock for as long as a guard lives | [`acquire`](Self::acquire) |
+/// | limit the wait or the hold, share a lock, or take permits | [`request`](Self::request) |
+/// | run work that blocks its thread | [`with_guard_blocking`](Self::with_guard_blocking) |
+/// | skip the work if the lock is held | [`try_acquire`](Self::try_acquire) |
+/// | run a job on one replica only | [`once_per`](Self::once_per), [`once`](Self::once) |
+/// | elect a leader, and follow it | [`campaign`](Self::campaign), [`observe`](Self::observe) |
+/// | take several locks without a deadlock | [`acquire_all`](Self::acquire_all) |
+/// | take whichever lock is free | [`acquire_any`](Self::acquire_any) |
+/// | share a hot lock among many tasks | [`mutex`](Self::mutex) |
+/// | pass a lock to another process | [`acquire_ticket`](Self::acquire_ticket) |
+/// | set and clear a lock that has no owner | [`lock`](Self::lock), [`unlock`](Self::unlock) |
+/// | see who holds a lock, or held it | [`show`](Self::show), [`history`](Self::history) |
+///
+/// # Runtimes
 ///
 /// Any task of any Tokio runtime can use it, and a request completes whether or not its future is
 /// polled again; only its result, such as a granted lock, waits for the poll.

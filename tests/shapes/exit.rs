@@ -10,7 +10,7 @@ use lockservice::testkit::{Direction, Proxy, Uplink, wait_until};
 use lockservice::{Clerk, Servers, blocking};
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot::{self, channel};
-use tokio::task::{LocalSet, spawn_blocking};
+use tokio::task::{JoinSet, LocalSet, spawn_blocking};
 use tokio::time::sleep;
 
 use crate::program::{A_WHILE, PATIENCE, Program, SHORT_LEASE};
@@ -18,6 +18,7 @@ use crate::program::{A_WHILE, PATIENCE, Program, SHORT_LEASE};
 crate::shapes! {
     a_guard_of_main_is_released_at_exit,
     a_guard_that_outlives_its_runtime_is_held_and_then_released,
+    a_join_set_that_is_shut_down_releases_its_guards_at_exit,
     a_static_clerk_releases_dropped_guards_at_exit,
     a_blocking_clerk_releases_dropped_guards_at_exit,
     a_task_that_the_shutdown_drops_keeps_its_lock_for_its_blocking_work,
@@ -52,6 +53,16 @@ fn a_guard_that_outlives_its_runtime_is_held_and_then_released(program: &Program
         [short, long]
     });
     program.work_for(SHORT_LEASE + A_WHILE);
+}
+
+fn a_join_set_that_is_shut_down_releases_its_guards_at_exit(program: &Program) {
+    program.runtime().block_on(async {
+        let clerk = program.clerk().await;
+        let guard = clerk.acquire(program.job()).await.expect("it is free");
+        let mut tasks = JoinSet::new();
+        tasks.spawn(async move { guard.lost().await });
+        tasks.shutdown().await;
+    });
 }
 
 static CLERK: OnceLock<Clerk> = OnceLock::new();

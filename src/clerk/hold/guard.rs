@@ -399,6 +399,9 @@ impl<'a> IntoIterator for &'a LockGuards {
 /// # Ok(())
 /// # }
 /// ```
+///
+/// **This is not a guard.** `let _guard = clerk.try_acquire(name).await?` compiles, but continues
+/// even if others hold the lock. The same holds for every other `try_` method.
 #[derive(Debug)]
 #[must_use = "the lock may be held by others"]
 pub enum TryAcquired<G = LockGuard> {

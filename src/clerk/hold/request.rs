@@ -7,13 +7,74 @@ use tokio::time::{Instant, sleep_until};
 use super::acquire::AcquireTerms;
 use super::guard::{LockGuard, TryAcquired};
 use crate::clerk::call::backoff::jittered;
-use crate::clerk::error::AcquireError;
-use crate::clerk::{Clerk, checked};
+use crate::clerk::error::{AcquireError, WithLockError};
+use crate::clerk::{Clerk, IntoLockName, checked};
 use crate::config::REDIAL_DELAY_MAX;
 use crate::service::LockMode;
 use crate::types::{LockName, LockValue, NameError};
 
 impl Clerk {
+    /// Waits for its turn, runs `work` as the only owner of `name`, and releases the lock.
+    ///
+    /// Returns the output of `work`, which ran under the lock from beginning to end. If the lock is
+    /// lost first, `work` is dropped at its current await. [`request`](Self::request) sets options,
+    /// such as a timeout, and [`with_guard_blocking`](Self::with_guard_blocking) is for work that
+    /// blocks its thread.
+    ///
+    /// Neither a loss nor a cancellation stops tasks that `work` has spawned, a computation without
+    /// an await, or a process that is suspended. If a late write does harm, send the guard's
+    /// [`token`](LockGuard::token) with each write: see [`fencing`](crate::fencing).
+    ///
+    /// # Examples
+    ///
+    /// To use `?` in the closure, name the type of its error. The outer result is then that of the
+    /// lock, and the inner one is yours:
+    ///
+    /// ```no_run
+    /// # use std::io;
+    /// # use lockservice::{Clerk, Token};
+    /// # async fn read() -> io::Result<u64> { Ok(0) }
+    /// # async fn write(count: u64, token: Token) -> io::Result<()> { Ok(()) }
+    /// # async fn example(clerk: Clerk) -> Result<(), Box<dyn std::error::Error>> {
+    /// let counted = clerk.with_guard("counter", async |guard| -> io::Result<u64> {
+    ///     let count = read().await? + 1;
+    ///     write(count, guard.token()).await?;
+    ///     Ok(count)
+    /// });
+    /// println!("the count is {}", counted.await??);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// If the compiler says "implementation of `AsyncFnOnce` is not general enough", `async` is in
+    /// the wrong place. Write `async |_| { .. }`, and not this:
+    ///
+    /// ```compile_fail
+    /// # async fn example(clerk: lockservice::Clerk) {
+    /// let _ = clerk.with_guard("counter", |_| async {}).await;
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`WithLockError`]. If `work` returns after the loss, its output is dropped.
+    ///
+    /// # Panics
+    ///
+    /// Outside a Tokio runtime, and if `work` panics; then the lock is released in the background.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, so is `work`, at its current await. The lock is then released in
+    /// the background.
+    pub async fn with_guard<T>(
+        &self,
+        name: impl IntoLockName,
+        work: impl AsyncFnOnce(&LockGuard) -> T,
+    ) -> Result<T, WithLockError> {
+        self.request(name).with_guard(work).await
+    }
+
     /// Acquires `name` as its only owner. Waits for its turn, first come, first served.
     ///
     /// The lock is held until the [`LockGuard`] is released or dropped, or is lost. It is not
@@ -61,7 +122,40 @@ impl Clerk {
         self.request(name).acquire().await
     }
 
+    /// Returns a request for `name`, to acquire it in another way: shared, with permits, or within
+    /// a time limit.
+    ///
+    /// # Examples
+    ///
+    /// A request handler should limit its wait. If one deadline covers both the wait and the work,
+    /// as a timeout layer does, then under overload each handler gets the lock too late to finish.
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # use lockservice::{AcquireError, Clerk, Token, WithLockError};
+    /// # async fn book(token: Token) {}
+    /// # async fn status(clerk: Clerk) -> u16 {
+    /// let request = clerk.request("account/7").timeout(Duration::from_secs(2));
+    /// match request.with_guard(async |guard| book(guard.token()).await).await {
+    ///     Ok(()) => 200,
+    ///     Err(WithLockError::Acquire(AcquireError::TimedOut { .. })) => 409, // others hold it
+    ///     Err(error) if error.was_begun() => 500, // the lock was lost during the work
+    ///     Err(_) => 503,
+    /// }
+    /// # }
+    /// ```
+    pub fn request(&self, name: impl TryInto<LockName, Error: Into<NameError>>) -> LockRequest {
+        LockRequest {
+            clerk: self.clone(),
+            name: checked(name),
+            terms: AcquireTerms::new(),
+        }
+    }
+
     /// Acquires `name` as its only owner if nobody holds the lock or waits for it. Does not wait.
+    ///
+    /// **Check the result.** `let _guard = clerk.try_acquire(name).await?` compiles, but continues
+    /// even if others hold the lock: see [`TryAcquired`].
     ///
     /// The servers' answer takes at most [`ClerkBuilder::timeout`](crate::clerk::ClerkBuilder::timeout).
     ///
@@ -81,16 +175,6 @@ impl Clerk {
         name: impl TryInto<LockName, Error: Into<NameError>>,
     ) -> Result<TryAcquired, AcquireError> {
         self.request(name).try_acquire().await
-    }
-
-    /// Returns a request for `name`, to acquire it in another way: shared, with permits, or within
-    /// a time limit.
-    pub fn request(&self, name: impl TryInto<LockName, Error: Into<NameError>>) -> LockRequest {
-        LockRequest {
-            clerk: self.clone(),
-            name: checked(name),
-            terms: AcquireTerms::new(),
-        }
     }
 
     /// Campaigns for the leadership `name` until it is elected. The holder of the lock of that name

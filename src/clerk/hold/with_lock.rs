@@ -1,5 +1,10 @@
 //! Work that runs only while a lock is held.
 
+#![expect(
+    clippy::missing_errors_doc,
+    reason = "each variant links to the method whose errors it has"
+)]
+
 use std::panic::resume_unwind;
 use std::slice;
 use std::sync::Arc;
@@ -20,89 +25,6 @@ use crate::clerk::{Clerk, IntoLockName};
 use crate::types::{LockName, NameError};
 
 impl Clerk {
-    /// Acquires `name` as its only owner, runs `work` while the lock is held, and releases it.
-    ///
-    /// Waits for its turn, as [`acquire`](Self::acquire) does. Returns the output of `work`, which
-    /// ran under the lock from beginning to end. If the lock is lost first, `work` is dropped at
-    /// its current await.
-    ///
-    /// **`work` must not be running already.** `tokio::spawn(..)` and `spawn_blocking(..)` start at
-    /// once, so passing their handle runs the job before the lock is acquired. The closure of
-    /// [`with_guard`](Self::with_guard) is called only after the grant, and
-    /// [`with_guard_blocking`](Self::with_guard_blocking) is for blocking work.
-    ///
-    /// Neither a loss nor a cancellation stops tasks that `work` has spawned, a computation without
-    /// an await, or a process that is suspended. If a late write does harm, send the guard's
-    /// [`token`](LockGuard::token) with each write: see [`fencing`](crate::fencing).
-    ///
-    /// # Errors
-    ///
-    /// [`WithLockError`]. If `work` returns after the loss, its output is dropped.
-    ///
-    /// # Panics
-    ///
-    /// Outside a Tokio runtime, and if `work` panics; then the lock is released in the background.
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped, so is `work`, at its current await. The lock is then released in
-    /// the background.
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use lockservice::Clerk;
-    /// # async fn rebuild(index: &str) -> u32 { 0 }
-    /// # async fn example(clerk: Clerk) -> Result<(), Box<dyn std::error::Error>> {
-    /// let documents = clerk.with_lock("index/rebuild", async {
-    ///     rebuild("products").await
-    /// });
-    /// println!("{} documents", documents.await?);
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub async fn with_lock<T>(
-        &self,
-        name: impl TryInto<LockName, Error: Into<NameError>>,
-        work: impl Future<Output = T>,
-    ) -> Result<T, WithLockError> {
-        self.request(name).with_lock(work).await
-    }
-
-    /// Acquires `name` as its only owner, then calls `work` with the guard, and releases the lock
-    /// when that has finished. If the lock is lost first, the work is dropped at its current await,
-    /// as in [`with_lock`](Self::with_lock).
-    ///
-    /// # Errors
-    ///
-    /// [`WithLockError`].
-    ///
-    /// # Panics
-    ///
-    /// Outside a Tokio runtime, and if `work` panics.
-    ///
-    /// # Cancel safety
-    ///
-    /// As [`Clerk::with_lock`].
-    ///
-    /// # Examples
-    ///
-    /// ```no_run
-    /// # use lockservice::{Clerk, Token};
-    /// # async fn write(token: Token) {}
-    /// # async fn example(clerk: Clerk) -> Result<(), lockservice::Error> {
-    /// clerk.with_guard("report", async |guard| write(guard.token()).await).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub async fn with_guard<T>(
-        &self,
-        name: impl IntoLockName,
-        work: impl AsyncFnOnce(&LockGuard) -> T,
-    ) -> Result<T, WithLockError> {
-        self.request(name).with_guard(work).await
-    }
-
     /// Acquires `name` as its only owner, runs `work` on one of Tokio's blocking threads, and
     /// releases the lock when `work` returns.
     ///
@@ -141,45 +63,21 @@ impl Clerk {
     ) -> Result<T, WithLockError> {
         self.request(name).with_guard_blocking(work).await
     }
+
+    /// Like [`with_guard`](Self::with_guard), for a future. **It must not be running already**, as
+    /// the handle of `tokio::spawn` is, or it would begin before the grant.
+    pub async fn with_lock<T>(
+        &self,
+        name: impl TryInto<LockName, Error: Into<NameError>>,
+        work: impl Future<Output = T>,
+    ) -> Result<T, WithLockError> {
+        self.request(name).with_lock(work).await
+    }
 }
 
 impl LockRequest {
-    /// Acquires the lock, runs `work` while it is held, and releases it.
-    ///
-    /// See [`Clerk::with_lock`]. [`timeout`](Self::timeout) limits the wait for the lock, not the
-    /// work.
-    ///
-    /// # Errors
-    ///
-    /// [`WithLockError`].
-    ///
-    /// # Panics
-    ///
-    /// Outside a Tokio runtime, and if `work` panics.
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped, so is `work`, at its current await. The lock is then released in
-    /// the background.
-    pub async fn with_lock<T>(self, work: impl Future<Output = T>) -> Result<T, WithLockError> {
-        let guard = self.acquire().await?;
-        let output = unless(guard.lost(), work).await?;
-        guard.release_after_work().await.map(|()| output)
-    }
-
-    /// Like [`with_lock`](Self::with_lock), for work that needs the guard, as for its token.
-    ///
-    /// # Errors
-    ///
-    /// [`WithLockError`].
-    ///
-    /// # Panics
-    ///
-    /// Outside a Tokio runtime, and if `work` panics.
-    ///
-    /// # Cancel safety
-    ///
-    /// As [`Clerk::with_lock`].
+    /// [`Clerk::with_guard`] with the options of this request. Its [`timeout`](Self::timeout)
+    /// limits the wait for the lock, not the work.
     pub async fn with_guard<T>(
         self,
         work: impl AsyncFnOnce(&LockGuard) -> T,
@@ -187,20 +85,8 @@ impl LockRequest {
         self.acquire().await?.work(work).await
     }
 
-    /// Acquires the lock, runs `work` on one of Tokio's blocking threads, and releases the lock
-    /// when `work` returns. See [`Clerk::with_guard_blocking`].
-    ///
-    /// # Errors
-    ///
-    /// [`WithLockError`].
-    ///
-    /// # Panics
-    ///
-    /// Outside a Tokio runtime, and if `work` panics.
-    ///
-    /// # Cancel safety
-    ///
-    /// As [`Clerk::with_guard_blocking`].
+    /// [`Clerk::with_guard_blocking`] with the options of this request. Its
+    /// [`timeout`](Self::timeout) limits the wait for the lock, not the work.
     pub async fn with_guard_blocking<T: Send + 'static>(
         self,
         work: impl FnOnce(&LockGuard) -> T + Send + 'static,
@@ -208,23 +94,18 @@ impl LockRequest {
         let shared = self.clerk.shared.clone();
         on_thread(shared, self.acquire().await?, work).await
     }
+
+    /// Like [`with_guard`](Self::with_guard), for a future that is not running yet. See
+    /// [`Clerk::with_lock`].
+    pub async fn with_lock<T>(self, work: impl Future<Output = T>) -> Result<T, WithLockError> {
+        let guard = self.acquire().await?;
+        let output = unless(guard.lost(), work).await?;
+        guard.release_after_work().await.map(|()| output)
+    }
 }
 
 impl AllRequest {
-    /// Acquires all of the locks, runs `work` while all are held, and releases them. See
-    /// [`Clerk::with_lock`].
-    ///
-    /// # Errors
-    ///
-    /// [`WithLockError`].
-    ///
-    /// # Panics
-    ///
-    /// Outside a Tokio runtime, and if `work` panics.
-    ///
-    /// # Cancel safety
-    ///
-    /// As [`Clerk::with_lock`].
+    /// [`Clerk::with_guard`] for all of the locks. If any of them is lost, the work is dropped.
     pub async fn with_guards<T>(
         self,
         work: impl AsyncFnOnce(&LockGuards) -> T,
@@ -234,20 +115,7 @@ impl AllRequest {
         guards.release_after_work().await.map(|()| output)
     }
 
-    /// Acquires all of the locks, runs `work` on one of Tokio's blocking threads, and releases them
-    /// when `work` returns. See [`Clerk::with_guard_blocking`].
-    ///
-    /// # Errors
-    ///
-    /// [`WithLockError`].
-    ///
-    /// # Panics
-    ///
-    /// Outside a Tokio runtime, and if `work` panics.
-    ///
-    /// # Cancel safety
-    ///
-    /// As [`Clerk::with_guard_blocking`].
+    /// [`Clerk::with_guard_blocking`] for all of the locks.
     pub async fn with_guards_blocking<T: Send + 'static>(
         self,
         work: impl FnOnce(&LockGuards) -> T + Send + 'static,
@@ -258,20 +126,7 @@ impl AllRequest {
 }
 
 impl AnyRequest {
-    /// Acquires one of the locks, runs `work` while it is held, and releases it. See
-    /// [`Clerk::with_guard`].
-    ///
-    /// # Errors
-    ///
-    /// [`WithLockError`].
-    ///
-    /// # Panics
-    ///
-    /// Outside a Tokio runtime, and if `work` panics.
-    ///
-    /// # Cancel safety
-    ///
-    /// As [`Clerk::with_lock`].
+    /// [`Clerk::with_guard`] for one of the locks. The guard's [`name`](LockGuard::name) says which.
     pub async fn with_guard<T>(
         self,
         work: impl AsyncFnOnce(&LockGuard) -> T,
@@ -279,20 +134,8 @@ impl AnyRequest {
         self.acquire().await?.work(work).await
     }
 
-    /// Acquires one of the locks, runs `work` on one of Tokio's blocking threads, and releases the
-    /// lock when `work` returns. See [`Clerk::with_guard_blocking`].
-    ///
-    /// # Errors
-    ///
-    /// [`WithLockError`].
-    ///
-    /// # Panics
-    ///
-    /// Outside a Tokio runtime, and if `work` panics.
-    ///
-    /// # Cancel safety
-    ///
-    /// As [`Clerk::with_guard_blocking`].
+    /// [`Clerk::with_guard_blocking`] for one of the locks. The guard's [`name`](LockGuard::name)
+    /// says which.
     pub async fn with_guard_blocking<T: Send + 'static>(
         self,
         work: impl FnOnce(&LockGuard) -> T + Send + 'static,
@@ -303,19 +146,7 @@ impl AnyRequest {
 }
 
 impl TicketGuard {
-    /// Runs `work` while the lock is held, and releases it. See [`Clerk::with_guard`].
-    ///
-    /// # Errors
-    ///
-    /// [`WithLockError`].
-    ///
-    /// # Panics
-    ///
-    /// Outside a Tokio runtime, and if `work` panics.
-    ///
-    /// # Cancel safety
-    ///
-    /// As [`Clerk::with_lock`].
+    /// [`Clerk::with_guard`] for the lock of this ticket, which is held already.
     pub async fn with_guard<T>(
         self,
         work: impl AsyncFnOnce(&Self) -> T,
@@ -324,20 +155,7 @@ impl TicketGuard {
         self.into_lock().release_after_work().await.map(|()| output)
     }
 
-    /// Runs `work` on one of Tokio's blocking threads, and releases the lock when `work` returns.
-    /// See [`Clerk::with_guard_blocking`].
-    ///
-    /// # Errors
-    ///
-    /// [`WithLockError`].
-    ///
-    /// # Panics
-    ///
-    /// Outside a Tokio runtime, and if `work` panics.
-    ///
-    /// # Cancel safety
-    ///
-    /// As [`Clerk::with_guard_blocking`].
+    /// [`Clerk::with_guard_blocking`] for the lock of this ticket, which is held already.
     pub async fn with_guard_blocking<T: Send + 'static>(
         self,
         work: impl FnOnce(&Self) -> T + Send + 'static,

@@ -196,7 +196,7 @@ impl OnceRequest {
     /// Runs `job` unless it is done, and records a success if it returns `Ok`. The inner result is
     /// the job's, and has no output if the job was done.
     ///
-    /// If the lock is lost, the job is dropped at its current await, as in [`Clerk::with_lock`].
+    /// If the lock is lost, the job is dropped at its current await, as in [`Clerk::with_guard`].
     /// For blocking work, use [`with_guard_blocking`](Self::with_guard_blocking).
     ///
     /// # Errors
@@ -264,18 +264,7 @@ impl OnceRequest {
 
     /// Like [`with_guard`](Self::with_guard), but returns none if the job was done. Prefer
     /// `with_guard`: with this method, the compiler does not warn if the job's error is discarded.
-    ///
-    /// # Errors
-    ///
-    /// [`OnceError`], which says whether the job was begun. Its output is dropped.
-    ///
-    /// # Panics
-    ///
-    /// Outside a Tokio runtime, and if `job` panics; then nothing is recorded.
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped, so is the job, and the lock is released in the background.
+    #[expect(clippy::missing_errors_doc, reason = "they are those of `with_guard`")]
     pub async fn run<T, E>(
         self,
         job: impl AsyncFnOnce(&OnceGuard) -> Result<T, E>,
