@@ -15,11 +15,6 @@ fn the_pinned_toolchain_is_the_minimum_rust_version() {
     let minimum = value(include_str!("../Cargo.toml"), "rust-version");
     let pinned = value(include_str!("../rust-toolchain.toml"), "channel");
     assert_eq!(pinned, format!("{minimum}.0"));
-    let readme = include_str!("../README.md");
-    assert!(
-        readme.contains(&format!("Rust {minimum}")),
-        "the README tells another minimum than {minimum}"
-    );
 }
 
 #[test]

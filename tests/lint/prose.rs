@@ -252,7 +252,7 @@ fn the_summary_has_every_page_of_the_book() {
 
 #[test]
 fn the_examples_of_every_page_are_compiled() {
-    let front = include_str!("../src/lib.rs");
+    let front = include_str!("../../src/lib.rs");
     for (path, text) in book() {
         let name = path.file_name().expect("a name").to_string_lossy();
         let has_examples = text
@@ -264,4 +264,19 @@ fn the_examples_of_every_page_are_compiled() {
             "docs/{name} in `mod pages` of lib.rs"
         );
     }
+}
+
+#[test]
+fn the_readme_names_the_minimum_rust_version() {
+    let minimum = concat!("Rust ", env!("CARGO_PKG_RUST_VERSION"));
+    assert!(include_str!("../../README.md").contains(minimum));
+}
+
+/// No doctest can compile the handler, because only the example depends on axum.
+#[test]
+fn the_axum_handler_of_the_manual_is_that_of_the_example() {
+    let page = include_str!("../../docs/library.md");
+    let (_, rest) = page.split_once("```rust,ignore\n").expect("the handler");
+    let (handler, _) = rest.split_once("```").expect("its end");
+    assert!(include_str!("../../examples/axum/src/main.rs").contains(handler));
 }
