@@ -1,0 +1,349 @@
+# shellcheck shell=bash
+# The steps of `.ci/run`. `step`, at the end, runs one by its name.
+
+# Prints the directory of `lockd` and `lockc`, as the step `test` builds them. The arguments are
+# Cargo's.
+programs() {
+    cargo test --locked --quiet --test system --no-run "$@" >&2 &&
+        echo "${CARGO_TARGET_DIR:-target}/debug"
+}
+
+# The sets of features that users of the library can ask for: each feature, and each pair that
+# some code requires. `testkit` includes `server`.
+FEATURES=("" blocking server quorum tls testkit "testkit,quorum" "server,tls")
+
+# All of them.
+PUBLIC_FEATURES=blocking,quorum,testkit,tls
+
+# Those of both packages but `jemalloc`, whose C takes minutes to build even for a check.
+CHECKED_FEATURES=$PUBLIC_FEATURES,internals,otel
+
+# The optional features of the programs.
+EXTRAS=jemalloc,otel
+
+# The tests that need root. Neither `cargo test` nor `--all-targets` includes them.
+ROOT_TESTS=(--test hosts --test memory)
+
+check_features() {
+    local features
+    for features in "${FEATURES[@]}"; do
+        cargo clippy --locked --package lockservice --lib --features "$features" -- -D warnings
+    done
+}
+
+# Tests the optional features of the programs. The step `test` has the system's allocator.
+check_extras() {
+    local test=(cargo test --locked --features "$EXTRAS")
+    "${test[@]}" --test system -- traces hostile::overload --include-ignored --skip of_a_processor
+    "${test[@]}" --test memory
+}
+
+# What `cargo test` leaves out: long explorations, seed sweeps, and the dearest system tests. The
+# step `extras` has those of `hostile::overload`.
+check_exhaustively() {
+    from_debian jq || skip "the filter for the history is not tested: there is no jq"
+    install_nginx || skip "the configuration for nginx is not tested: there is no nginx"
+    cargo test --locked --lib --test simulation --test shapes -- --ignored
+    cargo test --locked --test library -- --ignored ids_rise readers_that
+    cargo test --locked --test system -- --ignored --skip a_large_snapshot --skip hostile::overload
+    cargo test --locked --test system -- --ignored a_large_snapshot
+    PROPTEST_CASES=512 cargo test --locked --lib -- properties checker::
+    SIM_SEEDS=1..12 cargo test --locked --test simulation -- --include-ignored of_a_pair
+    SIM_SEEDS=1..3 cargo test --locked --test simulation -- --include-ignored with_pauses
+    SIM_SEEDS=1..5 cargo test --locked --test simulation -- --include-ignored \
+        of_a_cluster a_client_of lost_entries
+}
+
+# Type-checks everything for macOS, and the client for Windows. If the toolchain lacks these
+# targets, installs one from conda-forge.
+check_platforms() {
+    local mac=aarch64-apple-darwin windows=x86_64-pc-windows-msvc root features
+    root=$(rustc --print sysroot)
+    if ! [[ -d $root/lib/rustlib/$mac && -d $root/lib/rustlib/$windows ]]; then
+        if ! command -v micromamba >/dev/null; then
+            skip "other platforms are not checked: run \`rustup target add $mac $windows\`"
+            return
+        fi
+        root=$PWD/target/conda/rust
+        [[ -x $root/bin/cargo ]] || micromamba create -y -q -p "$root" -c conda-forge \
+            rust=1.96.0 "rust-std-$mac" "rust-std-$windows" >/dev/null
+    fi
+    local check=(
+        env "PATH=$root/bin:$PATH" RUSTFLAGS=-Dwarnings
+        cargo check --locked --keep-going --config .ci/cross.toml --target-dir target/cross
+    )
+    for features in "" blocking,tls; do
+        "${check[@]}" --target "$windows" --package lockservice --features "$features"
+    done
+    "${check[@]}" --target "$mac" --all-targets
+    "${check[@]}" --target "$mac" "${ROOT_TESTS[@]}"
+}
+
+# Scripts that are older than the step `scripts`, which leaves them out.
+OLDER_SCRIPTS=(
+    packaging/debian/{build,postinst,postrm,prerm}
+    scripts/{check-packages,check-page,nemesis,upgrade} tests/mutants/refute
+)
+
+# Prints the other scripts whose first line names an interpreter that matches $1.
+scripts_for() {
+    find .ci examples packaging {node,python}/run-tests scripts tests programs/tests -type f -exec \
+        awk -v pattern="^#!.*$1" '$0 ~ pattern { print FILENAME } { nextfile }' {} + |
+        grep -vxFf <(printf '%s\n' "${OLDER_SCRIPTS[@]}")
+}
+
+check_scripts() {
+    local shell python script
+    mapfile -t shell < <(scripts_for 'sh$')
+    mapfile -t python < <(scripts_for python)
+    from_debian shellcheck || from_conda shellcheck
+    from_pypi ruff
+    from_pypi mypy
+    shellcheck "${shell[@]}" .ci/*.sh
+    for script in "${python[@]}"; do
+        ruff check --no-cache --line-length 100 --select E,F,W,B,I "$script"
+        mypy --strict --cache-dir target/mypy "$script"
+    done
+    from_conda actionlint || { skip "the workflows are not checked: no actionlint" && return; }
+    actionlint
+}
+
+# Fails on warnings, except those about tests and benches that a package leaves out.
+check_package() {
+    local output packages=(--package lockservice --package lockservice-programs)
+    output=$(cargo package --locked --allow-dirty --no-verify "${packages[@]}" 2>&1) || {
+        echo "$output" >&2
+        return 1
+    }
+    ! grep '^warning' <<<"$output" | grep -v 'is not included in the published package' >&2
+}
+
+# Tests the alert rules by promtool, and the status page in Chromium. Without root, it uses what is
+# installed.
+check_monitoring() {
+    local bin promtool=target/prometheus/usr/bin/promtool
+    if ((EUID == 0)) && command -v apt-get >/dev/null; then
+        apt-get -qq update
+        command -v chromedriver >/dev/null || apt-get -qq install -y chromium-driver >/dev/null
+        # Installed, it would start a service.
+        [[ -x $promtool ]] || (
+            mkdir -p target && cd target
+            apt-get -qq -o APT::Sandbox::User=root download prometheus
+            dpkg-deb --extract prometheus_*.deb prometheus && rm prometheus_*.deb
+        )
+    fi
+    [[ -x $promtool ]] || promtool=promtool
+    if command -v "$promtool" >/dev/null; then
+        "$promtool" test rules monitoring/alerts_test.yml
+    else
+        skip "the alert rules are not tested: there is no promtool"
+        promtool=
+    fi
+    if command -v chromedriver >/dev/null; then
+        bin=$(programs)
+        scripts/check-page "$bin" ${promtool:+"$promtool"}
+    else
+        skip "the status page is not tested: there is no chromedriver"
+    fi
+}
+
+# Generates an HTTP client from the OpenAPI document, and uses it. Installs the generator from PyPI.
+check_generated_client() {
+    local bin
+    pip_install openapi-python-client
+    bin=$(programs)
+    target/pypi/bin/python scripts/check-generated-client "$bin"
+}
+
+# The example is a workspace of its own.
+check_axum_example() {
+    local example=(--manifest-path examples/axum/Cargo.toml)
+    local build=("${example[@]}" --locked --target-dir "${CARGO_TARGET_DIR:-target}/axum")
+    cargo fmt --check "${example[@]}"
+    cargo clippy "${build[@]}" --all-targets -- -D warnings
+    cargo test "${build[@]}"
+}
+
+# Runs the fencing recipes of the manual on PostgreSQL and on a local S3 server.
+check_fencing() {
+    compgen -G "/usr/lib/postgresql/*/bin/initdb" >/dev/null || from_conda initdb postgresql
+    pip_install boto3 'moto[s3]' flask flask-cors
+    target/pypi/bin/python scripts/check-fencing
+}
+
+# Tests the Python package, and checks its Python half.
+check_python() {
+    local bin version root venv=${CARGO_TARGET_DIR:-$PWD/target}/python/venv
+    from_pypi ruff
+    from_pypi mypy
+    from_conda redis-server || from_debian redis-server || true
+    python3 -c 'import test.lock_tests' 2>/dev/null || from_debian libpython3-testsuite
+    cargo fmt --check --manifest-path python/Cargo.toml
+    ruff check --no-cache --config python/pyproject.toml \
+        python python/tests/prebuilt-cargo examples/http/lock.py
+    ruff format --no-cache --check python
+    bin=$(programs)
+    LOCKD=$bin/lockd python/run-tests -q --numprocesses 4 # the tests mostly wait
+    # The same wheel on the oldest and the newest supported Python.
+    for version in 3.9 3.15; do
+        root=$PWD/target/conda/python-$version
+        if [[ -x $root/bin/python ]] ||
+            micromamba create -y -q -p "$root" -c conda-forge "python=$version" >/dev/null; then
+            LOCKD=$bin/lockd python/run-tests --on "$root/bin/python" -q
+        else
+            skip "Python $version is not tested: micromamba cannot install it"
+        fi
+    done
+    CONTRACT_WAYS=$PWD/python/tests/contract/ways.toml PATH=$(realpath "$venv/bin"):$PATH \
+        cargo test --locked --test contract
+    mypy --strict --cache-dir target/mypy --python-executable "$venv/bin/python" \
+        python/{src,benches,examples,tests/{contract,stress,prebuilt-cargo}} examples/http/lock.py
+}
+
+# Checks the Rust half of the Python package.
+check_python_clippy() {
+    cargo clippy --locked --manifest-path python/Cargo.toml \
+        --target-dir "${CARGO_TARGET_DIR:-target}/python" -- -D warnings
+}
+
+# Checks and tests the Node package.
+check_node() {
+    local bin
+    from_conda npm nodejs
+    bin=$(programs)
+    LOCKD=$bin/lockd node/run-tests
+}
+
+# Runs a few seeds of the stress test, with the clients of every language.
+check_under_stress() {
+    local bin
+    install_nginx || { skip "the stress test needs nginx and its stream module" && return; }
+    from_conda npm nodejs
+    bin=$(programs)
+    LOCKD=$bin/lockd python/run-tests --version # only builds and installs the package
+    node/run-tests build
+    "${CARGO_TARGET_DIR:-target}/python/venv/bin/python" scripts/check-jobs "$bin"
+    cargo test --locked --test stress
+}
+
+# Runs every bench at a small scale, without the minutes of a release build. The bench `performance`
+# compares with PostgreSQL and etcd only where they are installed, and says so.
+check_benches() {
+    local rivals=(--manifest-path programs/benches/rivals/Cargo.toml)
+    install_tools || true
+    from_conda redis-server || from_debian redis-server || true
+    cargo fmt --check "${rivals[@]}"
+    cargo clippy --locked "${rivals[@]}" --target-dir target/tmp/rivals -- -D warnings
+    cargo test --locked --benches -- --test
+    cargo test --locked --bench performance -- --test fleet --tls --only failover --fault kill
+}
+
+# The package and the image get the programs of the step `extras`, which have jemalloc as theirs do.
+check_packages() {
+    local bin
+    bin=$(programs --features "$EXTRAS")
+    scripts/check-packages "$bin"
+}
+
+check_image() {
+    local bin
+    from_conda kubectl kubernetes-client || true
+    bin=$(programs --features "$EXTRAS")
+    scripts/check-image "$bin"
+}
+
+check_spelling() {
+    from_pypi typos || { skip "the spelling is not checked: there is no typos" && return; }
+    typos
+}
+
+# Checks the licences, bans and sources of all dependencies.
+check_dependencies() {
+    from_conda cargo-deny || { skip "the dependencies are not checked: no cargo-deny" && return; }
+    cargo-deny --locked check licenses bans sources
+}
+
+check_clippy() {
+    local clippy=(cargo clippy --locked --profile test --features "$CHECKED_FEATURES")
+    "${clippy[@]}" --all-targets -- -D warnings
+    "${clippy[@]}" "${ROOT_TESTS[@]}" --test lint --test stress -- -D warnings
+}
+
+# Without `internals`, so that no page links to what users cannot see.
+check_doc() {
+    RUSTDOCFLAGS="-D warnings" \
+        cargo doc --locked --no-deps --package lockservice --features "$PUBLIC_FEATURES"
+}
+
+# Prints the public API of the library, an item a line. Builds `cargo-public-api` if needed, which
+# takes one or two minutes.
+public_api() {
+    local root=target/public-api
+    [[ -x $root/bin/cargo-public-api ]] ||
+        cargo install --quiet --locked --debug --version 0.52.0 --root "$root" cargo-public-api >&2
+    # rustdoc's JSON omits what is re-exported from a hidden module, but not from a private one.
+    rm -rf "$root/source" && mkdir "$root/source"
+    cp -r Cargo.* benches examples fuzz programs src tests "$root/source"
+    sed -z 's/#\[doc(hidden)]\npub mod/mod/g' src/lib.rs >"$root/source/src/lib.rs"
+    # The variable permits what the tool needs of `rustdoc`, which is not stable yet.
+    RUSTC_BOOTSTRAP=1 "$root/bin/cargo-public-api" public-api --package lockservice \
+        --manifest-path "$root/source/Cargo.toml" --target-dir "${CARGO_TARGET_DIR:-target}" \
+        --features "$PUBLIC_FEATURES" -sss
+}
+
+# Writes to $1 what the public API has beyond the released one, `tests/public-api.txt`. Fails if a
+# released item is gone. A release moves the unreleased items into that file.
+unreleased_api() {
+    mkdir -p target
+    public_api >target/public-api.txt
+    if grep -vxFf target/public-api.txt tests/public-api.txt >&2; then
+        echo "these released items of the public API were removed or changed" >&2
+        return 1
+    fi
+    grep -vxFf tests/public-api.txt target/public-api.txt >"$1" || (($? == 1))
+}
+
+# An addition to the public API has to be in the commit that makes it, for everybody to see. A
+# required item of a released trait looks like one, but is a break: `tests/released_traits.rs` finds
+# that.
+check_api() {
+    unreleased_api target/public-api-unreleased.txt
+    diff -u {tests,target}/public-api-unreleased.txt && return
+    echo "the public API has changed: if that is intended, run \`.ci/run new-api\`" >&2
+    return 1
+}
+
+step() {
+    case "$1" in
+        fmt) cargo fmt --check ;;
+        clippy) check_clippy ;;
+        scripts) check_scripts ;;
+        platforms) check_platforms ;;
+        spelling) check_spelling ;;
+        features) check_features ;;
+        package) check_package ;;
+        doc) check_doc ;;
+        api) check_api ;;
+        new-api) unreleased_api tests/public-api-unreleased.txt ;;
+        lint) cargo test --locked --test lint ;;
+        axum) check_axum_example ;;
+        tools) install_tools || skip "programs/tests/hosts will be skipped, and say so" ;;
+        test) cargo test --locked ;;
+        root) cargo test --locked "${ROOT_TESTS[@]}" ;;
+        exhaustive) check_exhaustively ;;
+        contract) cargo test --locked --test contract -- --ignored ;;
+        fencing) check_fencing ;;
+        extras) check_extras ;;
+        monitoring) check_monitoring ;;
+        openapi) check_generated_client ;;
+        python) check_python ;;
+        python-clippy) check_python_clippy ;;
+        node) check_node ;;
+        stress) check_under_stress ;;
+        bench) check_benches ;;
+        packages) check_packages ;; # on a copy of this machine, so as root
+        image) check_image ;;
+        deny) check_dependencies ;;
+        *) echo "no such step: $1" >&2 && return 2 ;;
+    esac
+}
