@@ -3,8 +3,6 @@
 //! Where a shell is not installed its tests say so, and count as ignored.
 
 mod shell;
-#[path = "../system/support/terminal.rs"]
-mod terminal;
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};

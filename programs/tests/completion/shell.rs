@@ -1,8 +1,8 @@
 //! An interactive shell whose line is completed.
 
+use lockservice_test_support::terminal::Terminal;
 use tokio::process::Command;
 
-use crate::terminal::Terminal;
 
 /// Makes the shell print the words of the line instead of running it.
 const PRINT: &str = "\u{1}printf '{%s}' WORDS: ";

@@ -17,7 +17,6 @@ mod scene;
 mod servers;
 mod situations;
 mod table;
-mod wait;
 mod ways;
 
 use std::process::ExitCode;

@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::Path;
 
+use lockservice_test_support::wait::{Verdict, ensure};
+
 use crate::situations::Situation;
-use crate::wait::{Verdict, ensure};
 use crate::ways::Way;
 
 const EXCEPTIONS: &str = "| way | situation | exception |";

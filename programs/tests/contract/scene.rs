@@ -6,6 +6,7 @@
 use std::fs;
 use std::time::Duration;
 
+use lockservice_test_support::wait::{Verdict, ensure, until, within};
 use futures::future::try_join_all;
 use lockservice::testkit::Proxy;
 use lockservice::transport::Addr;
@@ -18,7 +19,6 @@ use crate::driver::{Driver, Launcher};
 use crate::protocol::{Order, Report};
 use crate::servers::{Preparing, Servers};
 use crate::situations::Situation;
-use crate::wait::{Verdict, ensure, until, within};
 use crate::ways::{Ability, Way};
 
 /// How long a lock must stay held for work that is slow to stop.

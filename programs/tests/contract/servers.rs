@@ -5,6 +5,7 @@ use std::fmt::{self, Display, Formatter, Write as _};
 use std::fs;
 use std::path::Path;
 
+use lockservice_test_support::wait::{PATIENCE, Verdict, ensure, until};
 use lockservice::testkit::{Process, Reserved};
 use lockservice::transport::Addr;
 use lockservice::{Clerk, ClerkBuilder, Error, LockGuard, Unavailable};
@@ -15,7 +16,6 @@ use tokio::process::Command;
 use tokio::sync::{OnceCell, watch};
 
 use crate::situations::LONG_LEASE;
-use crate::wait::{PATIENCE, Verdict, ensure, until};
 
 pub(crate) const LOCKC: &str = env!("CARGO_BIN_EXE_lockc");
 const LOCKD: &str = env!("CARGO_BIN_EXE_lockd");

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::thread;
 
+use lockservice_test_support::wait::Verdict;
 use futures::FutureExt as _;
 use futures::future::{join_all, ready};
 use futures::stream::{FuturesUnordered, StreamExt as _};
@@ -21,7 +22,6 @@ use crate::scene::Scene;
 use crate::servers::{Engine, Fault, Servers};
 use crate::situations::{self, Situation};
 use crate::variable;
-use crate::wait::Verdict;
 use crate::ways::{Layer, Way, Ways};
 
 /// How many cells start their drivers at a time. More would starve those that hold a lease.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use lockservice_test_support::launch::Launch;
 use lockservice::clerk::{Clerk, ServerReport, is_whole, status};
 use lockservice::service::{RoleName, ServerStatus};
 use lockservice::testkit::{Process, wait_until};
@@ -19,7 +20,6 @@ use lockservice::types::ServerId;
 use tempfile::TempDir;
 use tokio::runtime::Builder;
 
-use crate::launch::Launch;
 
 /// The longest wait, for a busy machine.
 pub(crate) const LONG: Duration = Duration::from_secs(90);

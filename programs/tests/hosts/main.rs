@@ -7,9 +7,6 @@ mod containers;
 mod cuts;
 mod lan;
 mod large;
-#[expect(dead_code, reason = "the system tests use the rest")]
-#[path = "../system/support/launch.rs"]
-mod launch;
 mod names;
 mod vanished;
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use lockservice_test_support::testbed::{Testbed, layer};
 use lockservice::clerk;
 use lockservice::service::RoleName;
 use lockservice::testkit::wait_until;
 
 use crate::group::Group;
-use crate::testbed::{Testbed, layer};
 
 /// Longer than any step takes, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_mins(2);

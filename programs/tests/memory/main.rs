@@ -7,14 +7,8 @@
 mod compacted;
 mod fixture;
 mod group;
-#[expect(dead_code, reason = "the system tests use the rest")]
-#[path = "../system/support/launch.rs"]
-mod launch;
 mod refused;
 mod synced;
-#[expect(dead_code, reason = "the system tests use the rest")]
-#[path = "../system/support/testbed.rs"]
-mod testbed;
 
 use std::process::ExitCode;
 

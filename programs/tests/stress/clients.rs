@@ -10,6 +10,7 @@ use std::process::Stdio;
 use std::rc::Rc;
 use std::time::Duration;
 
+use lockservice_test_support::wait::{Verdict, ensure, until};
 use lockservice::testkit::Proxy;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -22,7 +23,6 @@ use crate::driver;
 use crate::history::{Attempt, Client, Grant, History};
 use crate::protocol::{Event, Outcome, Report, Request, Time, now};
 use crate::settings::{Settings, root};
-use crate::wait::{Verdict, ensure, until};
 use crate::ways::Language;
 
 /// More lines than a client has callers, each of which waits for its last line.

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use lockservice_test_support::wait::Verdict;
+
 use crate::history::Program;
 use crate::judge::Ruling;
 use crate::judge::bystanders::{Score, score};
@@ -11,7 +13,6 @@ use crate::judge::regressions::{combine, compare};
 use crate::run::{Course, run};
 use crate::servers::Engine;
 use crate::settings::Settings;
-use crate::wait::Verdict;
 
 /// Both runs are repeated while a bystander seems worse, as they do not share their seconds.
 const REPETITIONS: usize = 3;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lockservice_test_support::wait::Verdict;
 use lockservice::LockInfo;
 use tokio::time::sleep;
 
@@ -9,7 +10,6 @@ use crate::clients::Driver;
 use crate::history::{Controls, Grant, Span};
 use crate::load::WATCHED;
 use crate::stage::Stage;
-use crate::wait::Verdict;
 
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 const LISTING_INTERVAL: Duration = Duration::from_secs(1);

@@ -4,6 +4,7 @@
 //! so their faults overlap. Faults of one of them follow each other: a pair that loses its second
 //! server too early has lost its state, and the judge must know when that happens.
 
+use lockservice_test_support::wait::{Verdict, until};
 use fastrand::Rng;
 use futures::FutureExt as _;
 use futures::future::try_join_all;
@@ -18,7 +19,6 @@ use crate::load::{self, one_in, pause, pick};
 use crate::protocol::Time;
 use crate::servers::Engine;
 use crate::stage::Stage;
-use crate::wait::{Verdict, until};
 use crate::ways::Language;
 
 /// Faults begin within this time.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lockservice_test_support::wait::{PATIENCE, Verdict, until};
 use fastrand::Rng;
 use futures::StreamExt as _;
 use futures::future::{join, join_all};
@@ -12,7 +13,6 @@ use crate::clients::Driver;
 use crate::history::Effect;
 use crate::protocol::{Conduct, Request};
 use crate::stage::Stage;
-use crate::wait::{PATIENCE, Verdict, until};
 use crate::ways::{Language, Way};
 
 /// The prefix of the locks that are listed during the run, and that may be broken.

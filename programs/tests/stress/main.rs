@@ -29,9 +29,6 @@ mod seeds;
 mod servers;
 mod settings;
 mod stage;
-#[allow(dead_code, reason = "the table uses all of it")]
-#[path = "../contract/wait.rs"]
-mod wait;
 mod ways;
 
 use std::process::ExitCode;

@@ -6,13 +6,13 @@
 use std::fs;
 use std::path::Path;
 
+use lockservice_test_support::wait::{Verdict, ensure, until};
 use lockservice::testkit::Process;
 use lockservice::transport::Addr;
 use tokio::net::TcpStream;
 
 use crate::servers::{Ports, Servers};
 use crate::settings::on_path;
-use crate::wait::{Verdict, ensure, until};
 
 pub(crate) struct Nginx {
     pub(crate) ports: Ports,

@@ -8,6 +8,7 @@
 
 use std::path::Path;
 
+use lockservice_test_support::wait::{Verdict, until};
 use fastrand::Rng;
 use futures::future::{join, join_all, join3, try_join, try_join_all};
 use tokio::runtime::Builder;
@@ -19,7 +20,6 @@ use crate::protocol::{Request, Time};
 use crate::servers::Engine;
 use crate::settings::Settings;
 use crate::stage::Stage;
-use crate::wait::{Verdict, until};
 use crate::ways::{Language, Way};
 use crate::{bystanders, controls, faults, rates};
 

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use lockservice_test_support::wait::{Verdict, ensure};
 use libtest_mimic::Trial;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
@@ -13,7 +14,6 @@ use crate::judge::{self, Finding, Ruling};
 use crate::run::Course;
 use crate::servers::Engine;
 use crate::settings::Settings;
-use crate::wait::{Verdict, ensure};
 
 /// By how many the runs without a verdict may outnumber those with one, before the test gives up.
 const SPARE_RUNS: usize = 3;

@@ -5,6 +5,7 @@ use std::fmt::{self, Display, Formatter};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use lockservice_test_support::wait::{Verdict, ensure, until};
 use lockservice::clerk::{RoleName, is_whole};
 use lockservice::testkit::{Process, Reserved};
 use lockservice::transport::Addr;
@@ -12,7 +13,6 @@ use lockservice::{Clerk, ClerkBuilder};
 use tokio::process::Command;
 
 use crate::settings::root;
-use crate::wait::{Verdict, ensure, until};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Engine {

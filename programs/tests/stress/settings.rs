@@ -5,7 +5,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::wait::Verdict;
+use lockservice_test_support::wait::Verdict;
+
 use crate::ways::Language;
 
 #[derive(Debug, Clone)]

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use lockservice_test_support::wait::Verdict;
 use futures::future::try_join_all;
 use lockservice::Clerk;
 use lockservice::testkit::Proxy;
@@ -16,7 +17,6 @@ use crate::nginx::Nginx;
 use crate::protocol::{RUNNING, Time};
 use crate::servers::{Engine, Servers};
 use crate::settings::Settings;
-use crate::wait::Verdict;
 use crate::ways::{Language, Way};
 
 pub(crate) struct Stage {

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lockservice_test_support::wait::{PATIENCE, Verdict};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
@@ -19,7 +20,6 @@ use tokio_util::either::Either;
 use super::lockc::work;
 use super::{Launcher, Link};
 use crate::protocol::{Order, Report};
-use crate::wait::{PATIENCE, Verdict};
 
 /// How long a server may be silent beyond the time limit of a request.
 const MARGIN: Duration = Duration::from_secs(2);

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
+use lockservice_test_support::wait::Verdict;
+
 use super::{Launcher, Link};
 use crate::protocol::{Order, Report};
-use crate::wait::Verdict;
 
 /// Passes on orders and reports until the process exits.
 pub(super) async fn relay(

@@ -4,6 +4,7 @@
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use lockservice_test_support::wait::Verdict;
 use serde_json::Value;
 use tokio::time::sleep;
 
@@ -12,7 +13,6 @@ use super::script::report_of;
 use super::{Launcher, Link};
 use crate::protocol::{Order, Report};
 use crate::servers::LOCKC;
-use crate::wait::Verdict;
 
 /// How often in a lease a script renews its ticket.
 const RENEWALS: u32 = 4;

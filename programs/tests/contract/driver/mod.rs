@@ -14,12 +14,12 @@ use std::fmt::Write as _;
 use std::future::pending;
 use std::time::{Duration, Instant};
 
+use lockservice_test_support::wait::{Verdict, ensure, within};
 use tokio::sync::mpsc;
 
 pub(crate) use self::launcher::Launcher;
 use crate::control::Control;
 use crate::protocol::{Order, Report};
-use crate::wait::{Verdict, ensure, within};
 use crate::ways::{Kind, Way};
 
 /// More lines than a situation has in flight.

@@ -10,6 +10,7 @@ use std::os::unix::fs::symlink;
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use lockservice_test_support::wait::{Verdict, ensure};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::net::{UnixListener, UnixStream};
 
@@ -17,7 +18,6 @@ use super::{Launcher, Link};
 use crate::child::{ROLE, SOCKET, WORK};
 use crate::protocol::{Order, Report};
 use crate::recipes;
-use crate::wait::{Verdict, ensure};
 
 /// The connection of the work, while that runs.
 #[derive(Default)]

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use lockservice_test_support::wait::{Verdict, ensure};
 use lockservice::LockGuards;
 use tokio::time::Instant;
 
 use super::{SHORT_LEASE, Situation};
 use crate::protocol::{Order, Report};
 use crate::scene::Scene;
-use crate::wait::{Verdict, ensure};
 use crate::ways::{Ability, Layer};
 
 const LIMIT: Duration = Duration::from_secs(2);

@@ -7,11 +7,11 @@ mod servers;
 
 use std::time::Duration;
 
+use lockservice_test_support::wait::Verdict;
 use futures::future::LocalBoxFuture;
 
 use crate::scene::Scene;
 use crate::servers::Fault;
-use crate::wait::Verdict;
 use crate::ways::{Ability, Layer, Way};
 
 /// No test waits it out, so a lock that comes free was released.

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
+use lockservice_test_support::wait::{Verdict, ensure};
 use lockservice::testkit::{Direction, Proxy};
 use tokio::time::{Instant, sleep};
 
 use super::{ROOMY_LEASE, SHORT_LEASE, SHORT_TIMEOUT, Situation};
 use crate::protocol::{Order, Report};
 use crate::scene::Scene;
-use crate::wait::{Verdict, ensure};
 use crate::ways::{Ability, Layer};
 
 /// Longer than a call, its clean-up and a last try of that, and than the default lease.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lockservice_test_support::wait::{Verdict, ensure};
 use lockservice::testkit::Proxy;
 use tokio::time::sleep;
 
@@ -9,7 +10,6 @@ use super::{MOMENT, SHORT_LEASE, Situation};
 use crate::child::{IN_BACKGROUND, IN_SUBGROUP};
 use crate::protocol::{Order, Report};
 use crate::scene::Scene;
-use crate::wait::{Verdict, ensure};
 use crate::ways::Ability::{Any, Async, Cancel, End, Processes, Sigterm, Thread, Try};
 use crate::ways::Layer;
 

@@ -1,12 +1,12 @@
 //! What happens at the servers: failovers, limits, quotas, revocations and breaks.
 
+use lockservice_test_support::wait::{Verdict, ensure};
 use lockservice::testkit::Proxy;
 
 use super::{ROOMY_LEASE, SHORT_LEASE, SHORT_TIMEOUT, Situation};
 use crate::protocol::{Order, Report};
 use crate::scene::Scene;
 use crate::servers::Fault;
-use crate::wait::{Verdict, ensure};
 use crate::ways::{Ability, Layer};
 
 pub(super) fn all() -> Vec<Situation> {

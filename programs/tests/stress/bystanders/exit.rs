@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lockservice_test_support::wait::Verdict;
 use lockservice::testkit::Proxy;
 
 use crate::clients::Driver;
@@ -10,7 +11,6 @@ use crate::judge::bystanders::PROMPT_EXIT;
 use crate::load::{WHOLE_RUN_MS, await_work, pause};
 use crate::protocol::{LEASE, Request};
 use crate::stage::Stage;
-use crate::wait::Verdict;
 use crate::ways::{Language, Way};
 
 /// Work of this length ends after the servers have gone, and before the program does.

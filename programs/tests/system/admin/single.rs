@@ -2,11 +2,11 @@
 
 use std::os::unix::net::UnixDatagram;
 
+use lockservice_test_support::testbed::Testbed;
 use lockservice::testkit::wait_until;
 use tokio::net::TcpStream;
 
 use crate::support::group::{Answer, TIMEOUT, exchange};
-use crate::support::testbed::Testbed;
 
 struct Single {
     _testbed: Testbed,

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use lockservice_test_support::testbed::Testbed;
 use lockservice::testkit::wait_until;
 use lockservice::transport::Addr;
 
-use crate::support::testbed::Testbed;
 use crate::support::traced;
 
 /// Far longer than anything here takes, even on a busy machine.

@@ -1,13 +1,13 @@
 //! The commands that a new user tries first: `lockd demo` and `lockd dev`.
 
+use lockservice_test_support::launch::Launch;
+use lockservice_test_support::testbed::Testbed;
 use lockservice::Clerk;
 use rustix::io::Errno;
 use rustix::process::{Signal, test_kill_process_group};
 use tokio::process::Command;
 
-use crate::support::launch::Launch;
 use crate::support::program::{Program, TIMEOUT};
-use crate::support::testbed::Testbed;
 
 const LOCKD: &str = env!("CARGO_BIN_EXE_lockd");
 

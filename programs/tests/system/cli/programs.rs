@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use lockservice_test_support::testbed::{Testbed, layer};
 use assert_cmd::Command;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -13,7 +14,6 @@ use tokio::net::UnixDatagram;
 use tokio::time::timeout;
 
 use crate::support::program::{Program, next_line};
-use crate::support::testbed::{Testbed, layer};
 
 /// Longer than any step takes, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(30);

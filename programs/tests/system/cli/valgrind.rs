@@ -2,10 +2,10 @@
 
 use std::process::Command;
 
+use lockservice_test_support::testbed::Testbed;
 use lockservice::testkit::Process;
 
 use crate::support::say_skipped;
-use crate::support::testbed::Testbed;
 
 #[test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]

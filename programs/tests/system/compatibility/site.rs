@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use lockservice_test_support::launch::Launch;
+use lockservice_test_support::testbed::Testbed;
 use lockservice::testkit::wait_until;
 use rustix::process::getuid;
 use serde_json::Value;
@@ -9,8 +11,6 @@ use tokio::net::UnixStream;
 
 use super::release::Release;
 use crate::support::group::{Answer, TIMEOUT, exchange};
-use crate::support::launch::Launch;
-use crate::support::testbed::Testbed;
 
 /// A working directory with the release's files, whose paths and addresses are all relative.
 pub(super) struct Site {

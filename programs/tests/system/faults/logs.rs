@@ -6,6 +6,8 @@ use std::io;
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use lockservice_test_support::launch::{Launch, TIMEOUT};
+use lockservice_test_support::testbed::Testbed;
 use futures::{StreamExt as _, stream};
 use lockservice::clerk::{BreakOutcome, Clerk};
 use lockservice::testkit::wait_until;
@@ -13,9 +15,7 @@ use rustix::fs::{CWD, Mode, OFlags, mkfifoat, open};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::Value;
 
-use crate::support::launch::{Launch, TIMEOUT};
 use crate::support::say_skipped;
-use crate::support::testbed::Testbed;
 
 /// The names of the logs, which are also those of their files.
 const LOGS: [&str; 2] = ["audit", "history"];

@@ -4,6 +4,7 @@
 use std::future::Future;
 use std::time::{Duration, Instant};
 
+use lockservice_test_support::launch::{Launch, wait_for_log};
 use futures::future::join_all;
 use lockservice::clerk::Clerk;
 use lockservice::config::{CALL_WINDOW, Timing};
@@ -19,7 +20,6 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::support::launch::{Launch, wait_for_log};
 use crate::support::memory;
 
 const A: ServerId = ServerId::A;

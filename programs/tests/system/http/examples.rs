@@ -368,7 +368,7 @@ async fn the_command_of_the_script_can_use_the_terminal() {
     let mut script = shell(&api.urls(), "job");
     script.args(["-c", r#"SHELL=/bin/sh exec script "$@""#, "-"]);
     let line = "sh lock.sh job sh -c 'read a; read b </dev/tty; echo $a+$b'";
-    let mut terminal = crate::support::terminal::Terminal::start(script, line);
+    let mut terminal = lockservice_test_support::terminal::Terminal::start(script, line);
     terminal.types("1\n2\n").await;
     terminal.shows("1+2").await;
 }

@@ -1,11 +1,11 @@
 //! The procedures of `docs/security.md`, one after the other on the same servers.
 
+use lockservice_test_support::launch::TIMEOUT;
 use lockservice::testkit::wait_until;
 use rustix::process::Signal;
 
 use super::application::Application;
 use super::site::{CLUSTER, PAIR, Site};
-use crate::support::launch::TIMEOUT;
 
 const SERVER_FILES: &str = "--tls-ca etc/ca.pem --tls-cert etc/HOST.pem --tls-key etc/HOST-key.pem";
 const CLIENT_FILES: &str =

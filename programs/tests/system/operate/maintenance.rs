@@ -1,12 +1,12 @@
 //! Procedures in which the servers keep their state.
 
+use lockservice_test_support::launch::TIMEOUT;
+use lockservice_test_support::testbed::poll;
 use futures::future::try_join_all;
 use lockservice::Clerk;
 
 use super::application::Application;
 use super::site::{CLUSTER, PAIR, Site};
-use crate::support::launch::TIMEOUT;
-use crate::support::testbed::poll;
 
 /// Replaces a member that does not run by an empty server at the same address.
 async fn replace(site: &mut Site, server: usize, listed_at: &str) {

@@ -2,13 +2,13 @@
 
 use std::io;
 
+use lockservice_test_support::testbed::{Testbed, layer};
 use lockservice::testkit::wait_until;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
-pub(crate) use super::launch::TIMEOUT;
-use super::testbed::{Testbed, layer};
+pub(crate) use lockservice_test_support::launch::TIMEOUT;
 
 /// A pair or a cluster on Unix sockets. Each server has an admin listener.
 pub(crate) struct Group {

@@ -2,14 +2,10 @@
 
 pub(crate) mod edition;
 pub(crate) mod group;
-pub(crate) mod launch;
 pub(crate) mod load;
 pub(crate) mod one_sided;
 pub(crate) mod program;
 mod signals;
-#[cfg(target_os = "linux")]
-pub(crate) mod terminal;
-pub(crate) mod testbed;
 pub(crate) mod traced;
 pub(crate) mod vanish;
 

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use lockservice_test_support::testbed::{Testbed, layer};
 use assert_cmd::Command;
 use lockservice::testkit::wait_until;
 use serde_json::Value;
@@ -9,7 +10,6 @@ use serde_json::Value;
 use super::certificates::{Ca, Identity};
 use super::pair::TIMEOUT;
 use super::torture::Torture;
-use crate::support::testbed::{Testbed, layer};
 
 /// The first three begin the cluster.
 pub(super) const HOSTS: [&str; 5] = [

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use lockservice_test_support::launch::Launch;
 use assert_cmd::Command;
 use lockservice::testkit::{Reserved, wait_until};
 use tempfile::TempDir;
@@ -10,7 +11,6 @@ use tempfile::TempDir;
 use super::certificates::Identity;
 use super::pair::{HOSTS, Pair, TIMEOUT};
 use super::reload::RELOADED;
-use crate::support::launch::Launch;
 
 /// A directory with the policy that the page shows.
 fn place() -> TempDir {

@@ -1,12 +1,12 @@
 //! A pair whose servers have certificates of their own.
 
+use lockservice_test_support::testbed::{Testbed, layer};
 use lockservice::testkit::wait_until;
 use rustix::process::Signal;
 use serde_json::Value;
 
 use super::certificates::{Ca, Identity};
-pub(crate) use crate::support::launch::TIMEOUT;
-use crate::support::testbed::{Testbed, layer};
+pub(crate) use lockservice_test_support::launch::TIMEOUT;
 
 /// Each server has a host of its own.
 pub(crate) const HOSTS: [&str; 2] = ["127.0.0.1", "127.0.0.2"];

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use lockservice_test_support::testbed::Testbed;
 use lockservice::Clerk;
 use lockservice::clerk::{InspectError, Unavailable, Watch};
 use lockservice::testkit::wait_until;
@@ -10,7 +11,6 @@ use rustix::process::Signal;
 use super::certificates::Identity;
 use super::cluster::Cluster;
 use super::pair::{HOSTS, Pair, TIMEOUT};
-use crate::support::testbed::Testbed;
 
 fn policy(visible: &str) -> String {
     format!(

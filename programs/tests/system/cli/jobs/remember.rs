@@ -2,10 +2,10 @@
 
 use std::fs;
 
+use lockservice_test_support::launch::Launch;
 use lockservice::testkit::wait_until;
 
 use crate::support::group::{Group, TIMEOUT};
-use crate::support::launch::Launch;
 
 const DAILY: &str = "--once today daily";
 const WEEKLY: &str = "--once-per 7d --at 2031-04-05 weekly";

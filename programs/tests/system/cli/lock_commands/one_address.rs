@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lockservice_test_support::testbed::Testbed;
 use lockservice::testkit::{Cluster, Pair, PairOptions, wait_until};
 use lockservice::transport::{BoxFuture, Resolve, SystemNetwork};
 use lockservice::{Clerk, ServerId, Servers};
@@ -15,7 +16,6 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::fixture::lockc;
 use crate::support::program::TIMEOUT;
-use crate::support::testbed::Testbed;
 
 fn addresses(servers: &Servers) -> Vec<String> {
     servers

@@ -1,11 +1,11 @@
 //! `lockc top` at a terminal.
 
+use lockservice_test_support::terminal::Terminal;
 use futures::future::try_join_all;
 use tokio::process::Command;
 
 use super::fixture::queue;
 use crate::support::group::Group;
-use crate::support::terminal::Terminal;
 
 #[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]

@@ -3,12 +3,12 @@
 use std::io::Read as _;
 use std::process::Stdio;
 
+use lockservice_test_support::testbed::Testbed;
 use lockservice::clerk::{Clerk, is_whole};
 use lockservice::testkit::wait_until;
 use rustix::process::Signal;
 
 use super::fault::{Fault, Faulty, TIMEOUT, Which};
-use crate::support::testbed::Testbed;
 
 struct Pair {
     place: Testbed,

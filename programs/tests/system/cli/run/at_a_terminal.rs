@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use lockservice_test_support::terminal::Terminal;
 use lockservice::Clerk;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
@@ -9,7 +10,6 @@ use tokio::time::timeout;
 
 use super::fixture::{FROM_A_TERMINAL, Fixture, is_stopped};
 use crate::support::program::TIMEOUT;
-use crate::support::terminal::Terminal;
 
 const LOCKC: &str = env!("CARGO_BIN_EXE_lockc");
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::process::Output;
 use std::time::Duration;
 
+use lockservice_test_support::launch::{Launch, TIMEOUT, wait_for_log};
 use lockservice::testkit::{Process, Reserved};
 use lockservice::transport::{Tls, TlsFiles};
 use lockservice::{Clerk, Servers};
@@ -17,7 +18,6 @@ use tokio::process::Command;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use crate::support::launch::{Launch, TIMEOUT, wait_for_log};
 
 pub(super) struct Regions {
     pub(super) members: Vec<Member>,

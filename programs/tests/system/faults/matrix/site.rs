@@ -10,6 +10,8 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::Output;
 
+use lockservice_test_support::launch::Launch;
+use lockservice_test_support::testbed::Testbed;
 use lockservice::testkit::{Process, Proxy, wait_until};
 use serde_json::Value;
 use tokio::net::UnixStream;
@@ -17,8 +19,6 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::support::group::{TIMEOUT, exchange};
-use crate::support::launch::Launch;
-use crate::support::testbed::Testbed;
 
 /// The socket of each server, and then those to which they move.
 const SOCKETS: [&str; 6] = ["a", "b", "c", "x", "y", "z"];

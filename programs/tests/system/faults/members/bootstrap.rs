@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use lockservice_test_support::launch::{Launch, wait_for_log};
 use assert_cmd::Command;
 use futures::future::join_all;
 use lockservice::administration::Survey;
@@ -10,7 +11,6 @@ use lockservice::testkit::{Proxy, Reserved, wait_until};
 use lockservice::{Network, Servers, SystemNetwork};
 
 use super::cluster::{Cluster, TIMEOUT};
-use crate::support::launch::{Launch, wait_for_log};
 
 async fn bootstrap(cluster: &mut Cluster, member: usize, servers: &[usize]) {
     let servers = cluster.servers_of(servers);

@@ -2,13 +2,13 @@
 
 use std::fs;
 
+use lockservice_test_support::launch::Launch;
+use lockservice_test_support::testbed::{Testbed, layer, poll};
 use assert_cmd::Command;
 use serde_json::Value;
 
 use super::small_disk::SmallDisk;
-use crate::support::launch::Launch;
-pub(super) use crate::support::launch::TIMEOUT;
-use crate::support::testbed::{Testbed, layer, poll};
+pub(super) use lockservice_test_support::launch::TIMEOUT;
 
 pub(super) struct Cluster {
     testbed: Testbed,

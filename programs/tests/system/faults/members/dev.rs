@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use crate::support::launch::Launch;
-use crate::support::testbed::Testbed;
+use lockservice_test_support::launch::Launch;
+use lockservice_test_support::testbed::Testbed;
+
 
 /// Starts the cluster as server 0, with `temporary` as its `TMPDIR`.
 async fn start(dev: &mut Testbed, temporary: &Path, options: &[&str]) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use lockservice_test_support::testbed::{Testbed, layer};
 use lockservice::clerk::{CallError, Clerk, Unavailable, is_whole};
 use lockservice::service::{Resource, RoleName, ServerStatus};
 use lockservice::testkit::wait_until;
@@ -15,7 +16,6 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::support::memory;
-use crate::support::testbed::{Testbed, layer};
 
 /// Longer than any step takes, even on a busy machine.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);

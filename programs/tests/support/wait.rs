@@ -6,16 +6,17 @@ use libtest_mimic::Failed;
 use tokio::time::{sleep, timeout};
 
 /// The result of a cell, or of one of its steps.
-pub(crate) type Verdict<T = ()> = Result<T, Failed>;
+pub type Verdict<T = ()> = Result<T, Failed>;
 
 /// Far longer than any step takes, even on a busy machine, and far shorter than a long lease.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
+pub const PATIENCE: Duration = Duration::from_secs(90);
 
 /// The pause between two evaluations of a condition doubles from the first to the longest.
 const FIRST_PAUSE: Duration = Duration::from_millis(25);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 /// Fails the cell with a message unless the condition holds.
+#[macro_export]
 macro_rules! ensure {
     ($condition:expr, $($message:tt)+) => {
         if !$condition {
@@ -23,16 +24,16 @@ macro_rules! ensure {
         }
     };
 }
-pub(crate) use ensure;
+pub use ensure;
 
 /// Fails unless `step` completes within [`PATIENCE`].
-pub(crate) async fn within<T>(what: &str, step: impl Future<Output = T>) -> Verdict<T> {
+pub async fn within<T>(what: &str, step: impl Future<Output = T>) -> Verdict<T> {
     let result = timeout(PATIENCE, step).await;
     result.map_err(|_| format!("waited {PATIENCE:?} in vain for {what}").into())
 }
 
 /// Evaluates `condition` until it holds.
-pub(crate) async fn until(
+pub async fn until(
     what: &str,
     mut condition: impl AsyncFnMut() -> Verdict<bool>,
 ) -> Verdict {

@@ -8,11 +8,11 @@ use lockservice::testkit::{Process, wait_until};
 use tempfile::NamedTempFile;
 
 /// Far longer than any step takes, even on a busy machine.
-pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
+pub const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A command line, and the surroundings of its process. The environment starts out empty.
 #[must_use = "nothing runs until it is spawned"]
-pub(crate) struct Launch {
+pub struct Launch {
     wrapper: Vec<String>,
     setup: Vec<String>,
     variables: Vec<String>,
@@ -21,54 +21,54 @@ pub(crate) struct Launch {
 }
 
 impl Launch {
-    pub(crate) fn lockd(args: impl IntoIterator<Item: Display>) -> Self {
-        Self::new(env!("CARGO_BIN_EXE_lockd")).args(args)
+    pub fn lockd(args: impl IntoIterator<Item: Display>) -> Self {
+        Self::new(program("lockd")).args(args)
     }
 
-    pub(crate) fn lockc(args: impl IntoIterator<Item: Display>) -> Self {
-        Self::new(env!("CARGO_BIN_EXE_lockc")).args(args)
+    pub fn lockc(args: impl IntoIterator<Item: Display>) -> Self {
+        Self::new(program("lockc")).args(args)
     }
 
-    fn new(program: &str) -> Self {
+    fn new(program: String) -> Self {
         Self {
             wrapper: Vec::new(),
             setup: Vec::new(),
             variables: Vec::new(),
-            command: vec![program.to_owned()],
+            command: vec![program],
             log: None,
         }
     }
 
-    pub(crate) fn args(mut self, args: impl IntoIterator<Item: Display>) -> Self {
+    pub fn args(mut self, args: impl IntoIterator<Item: Display>) -> Self {
         self.command.extend(strings(args));
         self
     }
 
-    pub(crate) fn env(mut self, name: &str, value: impl Display) -> Self {
+    pub fn env(mut self, name: &str, value: impl Display) -> Self {
         self.variables.push(format!("{name}={value}"));
         self
     }
 
     /// Runs a shell command first, such as `ulimit`, in the process that becomes the program.
-    pub(crate) fn after(mut self, command: impl Display) -> Self {
+    pub fn after(mut self, command: impl Display) -> Self {
         self.setup.push(format!("{command} && "));
         self
     }
 
     /// Runs everything through a command that executes its arguments, such as `unshare`.
-    pub(crate) fn under(mut self, wrapper: impl IntoIterator<Item: Display>) -> Self {
+    pub fn under(mut self, wrapper: impl IntoIterator<Item: Display>) -> Self {
         self.wrapper.extend(strings(wrapper));
         self
     }
 
     /// Appends the log to a file. By default, each process has a log of its own.
-    pub(crate) fn log_to(mut self, file: PathBuf) -> Self {
+    pub fn log_to(mut self, file: PathBuf) -> Self {
         self.log = Some(file);
         self
     }
 
     /// Starts the process, with `dir` as its working directory.
-    pub(crate) fn spawn(self, dir: &Path) -> Process {
+    pub fn spawn(self, dir: &Path) -> Process {
         // Each wrapper calls `exec` on the next, so signals reach the program itself.
         let script = format!(r#"cd "$0" && {}exec env -i "$@""#, self.setup.concat());
         let shell = strings(["sh", "-c", &script, dir.to_str().expect("UTF-8")]).collect();
@@ -81,14 +81,22 @@ impl Launch {
     }
 
     /// Runs the process until it exits by itself. Returns its exit code and its log.
-    pub(crate) async fn run(self, dir: &Path) -> (Option<i32>, String) {
+    pub async fn run(self, dir: &Path) -> (Option<i32>, String) {
         let mut process = self.spawn(dir);
         (process.wait(TIMEOUT).await.code(), process.log())
     }
 }
 
+/// Returns the path of `lockd` or `lockc`. Cargo builds them one directory above the tests, and
+/// tells only the tests of their own package where.
+pub(crate) fn program(name: &str) -> String {
+    let test = std::env::current_exe().expect("it runs");
+    let programs = test.ancestors().nth(2).expect("it is in `deps`");
+    programs.join(name).display().to_string()
+}
+
 /// Waits until a process has logged `text`.
-pub(crate) async fn wait_for_log(process: &Process, text: &str) {
+pub async fn wait_for_log(process: &Process, text: &str) {
     let has_logged = async || process.log().contains(text);
     wait_until(&format!("a log of `{text}`"), TIMEOUT, has_logged).await;
 }

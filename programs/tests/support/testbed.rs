@@ -15,12 +15,12 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::launch::{Launch, TIMEOUT, wait_for_log};
+use super::launch::{Launch, TIMEOUT, program, wait_for_log};
 
 /// The servers of a pair or a cluster, by their index, and a working directory for all programs.
-pub(crate) struct Testbed {
+pub struct Testbed {
     /// Two are a pair. Otherwise the first three are a cluster, and the others are spare.
-    pub(crate) addresses: Vec<String>,
+    pub addresses: Vec<String>,
     /// The latest process of each server, which may have exited. Dropped before the directory.
     processes: BTreeMap<usize, Process>,
     dir: TempDir,
@@ -28,6 +28,7 @@ pub(crate) struct Testbed {
 }
 
 /// Gives a suite's fixture the methods of its field `testbed`.
+#[macro_export]
 macro_rules! layer {
     ($fixture:ty) => {
         impl std::ops::Deref for $fixture {
@@ -45,11 +46,11 @@ macro_rules! layer {
         }
     };
 }
-pub(crate) use layer;
+pub use layer;
 
 impl Testbed {
     /// Prepares servers at these addresses. None runs yet.
-    pub(crate) fn at(addresses: &[&str]) -> Self {
+    pub fn at(addresses: &[&str]) -> Self {
         Self {
             addresses: addresses.iter().map(|&it| it.to_owned()).collect(),
             processes: BTreeMap::new(),
@@ -59,14 +60,14 @@ impl Testbed {
     }
 
     /// Prepares servers on Unix sockets with these names.
-    pub(crate) fn on_sockets(names: &[&str]) -> Self {
+    pub fn on_sockets(names: &[&str]) -> Self {
         let mut testbed = Self::at(&[]);
         testbed.addresses = names.iter().map(|name| testbed.socket(name)).collect();
         testbed
     }
 
     /// Prepares servers on one port of these loopback addresses.
-    pub(crate) fn on_hosts(hosts: &[&str]) -> Self {
+    pub fn on_hosts(hosts: &[&str]) -> Self {
         let mut testbed = Self::at(&[]);
         let port = Reserved::tcp().expect("a free port");
         let address = |host: &&str| port.addr().to_string().replace("127.0.0.1", host);
@@ -75,35 +76,35 @@ impl Testbed {
         testbed
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         self.dir.path()
     }
 
     /// The address of a Unix socket in the directory.
-    pub(crate) fn socket(&self, name: &str) -> String {
+    pub fn socket(&self, name: &str) -> String {
         format!("unix:{}/{name}", self.path().display())
     }
 
-    pub(crate) fn data_dir(&self, server: usize) -> PathBuf {
+    pub fn data_dir(&self, server: usize) -> PathBuf {
         self.path().join(format!("data{server}"))
     }
 
     /// The number of servers, without the spare ones.
-    pub(crate) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         self.addresses.len().min(3)
     }
 
     /// The value of `--servers`.
-    pub(crate) fn list(&self) -> String {
+    pub fn list(&self) -> String {
         self.addresses[..self.size()].join(",")
     }
 
-    pub(crate) fn servers(&self) -> Servers {
+    pub fn servers(&self) -> Servers {
         self.list().parse().expect("a list")
     }
 
     /// The usual command line of a server.
-    pub(crate) fn lockd(&self, server: usize) -> Launch {
+    pub fn lockd(&self, server: usize) -> Launch {
         if self.size() == 2 {
             Launch::lockd([["primary", "backup"][server], "--servers", &self.list()])
         } else {
@@ -112,64 +113,64 @@ impl Testbed {
     }
 
     /// The command line of a member with the data of `server`, at any address.
-    pub(crate) fn member(&self, server: usize, address: &str) -> Launch {
+    pub fn member(&self, server: usize, address: &str) -> Launch {
         let data_dir = self.data_dir(server).display().to_string();
         Launch::lockd(["member", "--data-dir", &data_dir, "--listen", address])
     }
 
     /// Kills the previous process of a server, if any, and starts a new one.
-    pub(crate) fn spawn(&mut self, server: usize, launch: Launch) {
+    pub fn spawn(&mut self, server: usize, launch: Launch) {
         self.processes.remove(&server);
         self.processes.insert(server, launch.spawn(self.dir.path()));
     }
 
     /// Spawns a server, and waits until it listens.
-    pub(crate) async fn serve(&mut self, server: usize, launch: Launch) {
+    pub async fn serve(&mut self, server: usize, launch: Launch) {
         self.spawn(server, launch);
         self.logs(server, "listens on").await;
     }
 
-    pub(crate) fn process(&self, server: usize) -> &Process {
+    pub fn process(&self, server: usize) -> &Process {
         self.processes.get(&server).expect("it was started")
     }
 
-    pub(crate) fn process_mut(&mut self, server: usize) -> &mut Process {
+    pub fn process_mut(&mut self, server: usize) -> &mut Process {
         self.processes.get_mut(&server).expect("it was started")
     }
 
-    pub(crate) fn is_running(&mut self, server: usize) -> bool {
+    pub fn is_running(&mut self, server: usize) -> bool {
         let process = self.processes.get_mut(&server);
         process.is_some_and(|process| process.status().is_none())
     }
 
     /// Checks that no server has exited or panicked.
-    pub(crate) fn assert_alive(&mut self) {
+    pub fn assert_alive(&mut self) {
         for (server, process) in &mut self.processes {
             assert_eq!(process.status(), None, "server {server} has exited");
             assert!(!process.log().contains("panicked"), "server {server}");
         }
     }
 
-    pub(crate) fn log(&self, server: usize) -> String {
+    pub fn log(&self, server: usize) -> String {
         self.process(server).log()
     }
 
     /// Waits until a server has logged `text`.
-    pub(crate) async fn logs(&self, server: usize, text: &str) {
+    pub async fn logs(&self, server: usize, text: &str) {
         wait_for_log(self.process(server), text).await;
     }
 
-    pub(crate) fn signal(&self, server: usize, signal: Signal) {
+    pub fn signal(&self, server: usize, signal: Signal) {
         let pid = Pid::from_raw(self.process(server).id().cast_signed());
         kill_process(pid.expect("not zero"), signal).expect("the server runs");
     }
 
-    pub(crate) fn kill(&mut self, server: usize) {
+    pub fn kill(&mut self, server: usize) {
         self.process_mut(server).kill();
     }
 
     /// Pauses all servers before it kills any, so that none sees another one fail.
-    pub(crate) fn kill_all(&mut self) {
+    pub fn kill_all(&mut self) {
         for process in self.processes.values_mut() {
             if process.status().is_none() {
                 process.stop();
@@ -181,59 +182,59 @@ impl Testbed {
     }
 
     /// Shuts a server down by `SIGTERM`, and checks that it exits with 0.
-    pub(crate) async fn terminate(&mut self, server: usize) {
+    pub async fn terminate(&mut self, server: usize) {
         let process = self.process_mut(server);
         process.terminate();
         assert_eq!(process.wait(TIMEOUT).await.code(), Some(0));
     }
 
     /// `lockc` for these servers, for a test that runs it in the background.
-    pub(crate) fn lockc_command(&self, args: &[&str]) -> Command {
-        let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));
+    pub fn lockc_command(&self, args: &[&str]) -> Command {
+        let mut lockc = Command::new(program("lockc"));
         lockc.env_clear().env("LOCK_SERVERS", self.list());
         lockc.current_dir(self.path()).args(args);
         lockc
     }
 
     /// `lockc` for these servers, with a timeout.
-    pub(crate) fn lockc(&self, args: &[&str]) -> assert_cmd::Command {
+    pub fn lockc(&self, args: &[&str]) -> assert_cmd::Command {
         let mut lockc = assert_cmd::Command::from_std(self.lockc_command(args));
         lockc.timeout(TIMEOUT);
         lockc
     }
 
     /// Runs `lockc`, and parses its output.
-    pub(crate) fn lockc_json(&self, args: &[&str]) -> Value {
+    pub fn lockc_json(&self, args: &[&str]) -> Value {
         let output = self.lockc(args).output().expect("lockc runs");
         serde_json::from_slice(&output.stdout).expect("lockc prints JSON")
     }
 
-    pub(crate) fn status(&self) -> Value {
+    pub fn status(&self) -> Value {
         self.lockc_json(&["--timeout", "500ms", "status", "--json"])
     }
 
-    pub(crate) fn wait_for_status(&self, what: &str, condition: impl Fn(&Value) -> bool) -> Value {
+    pub fn wait_for_status(&self, what: &str, condition: impl Fn(&Value) -> bool) -> Value {
         poll(what, || self.status(), condition)
     }
 
-    pub(crate) fn wait_until_whole(&self) {
+    pub fn wait_until_whole(&self) {
         self.wait_for_status("the servers are whole", |status| status["whole"] == true);
     }
 
-    pub(crate) async fn clerk(&self) -> Clerk {
+    pub async fn clerk(&self) -> Clerk {
         let clerk = Clerk::connect(self.servers()).await;
         clerk.expect("a server replies")
     }
 
     /// Asks each server for its status, without blocking the runtime.
-    pub(crate) async fn reports(&self, timeout: Duration) -> Vec<ServerReport> {
+    pub async fn reports(&self, timeout: Duration) -> Vec<ServerReport> {
         let network: Arc<dyn Network> = Arc::new(SystemNetwork::default());
         clerk::status(&network, &self.servers(), timeout).await
     }
 }
 
 /// Repeats `fetch` until its result meets the condition, and returns that result.
-pub(crate) fn poll(
+pub fn poll(
     what: &str,
     fetch: impl Fn() -> Value,
     condition: impl Fn(&Value) -> bool,

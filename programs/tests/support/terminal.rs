@@ -11,17 +11,17 @@ use tokio::time::timeout;
 const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The program that runs at it is killed when this is dropped.
-pub(crate) struct Terminal {
+pub struct Terminal {
     _child: Child,
     keyboard: ChildStdin,
-    pub(crate) screen: ChildStdout,
+    pub screen: ChildStdout,
     /// What was shown since the last match.
-    pub(crate) shown: String,
+    pub shown: String,
 }
 
 impl Terminal {
     /// Runs `command` at a terminal, by `script`.
-    pub(crate) fn start(mut script: Command, command: &str) -> Self {
+    pub fn start(mut script: Command, command: &str) -> Self {
         let mut child = script
             .args(["-qefc", command, "/dev/null"])
             .stdin(Stdio::piped())
@@ -37,14 +37,14 @@ impl Terminal {
         }
     }
 
-    pub(crate) async fn types(&mut self, keys: &str) {
+    pub async fn types(&mut self, keys: &str) {
         let typed = self.keyboard.write_all(keys.as_bytes()).await;
         typed.expect("it reads");
         self.keyboard.flush().await.expect("it reads");
     }
 
     /// Waits until `text` is shown after the last match. Returns what was shown before it.
-    pub(crate) async fn shows(&mut self, text: &str) -> String {
+    pub async fn shows(&mut self, text: &str) -> String {
         let mut bytes = [0; 1024];
         loop {
             if let Some(at) = self.shown.find(text) {
