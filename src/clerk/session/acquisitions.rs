@@ -17,36 +17,12 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::releases::ReleaseQueue;
 use super::HoldLimit;
+use super::acquisition::Acquisition;
 use super::releases::PendingReleases;
 use crate::clerk::call::single_flight::locked;
 use crate::clerk::error::LossReason;
 use crate::service::{Change, InView, Notifications, Revision};
 use crate::types::{LockName, Seq, Token, View};
-
-/// A lock that a session waits for or holds.
-#[derive(Debug)]
-pub(super) struct Acquisition {
-    pub(super) name: LockName,
-    /// The call that asked for it.
-    pub(super) acquired: Seq,
-    /// The last known view when it was asked for.
-    pub(super) asked_in: View,
-    pub(super) hold_limit: Option<HoldLimit>,
-    state: Mutex<AcquisitionState>,
-    changed: Notify,
-}
-
-#[derive(Debug, Clone, Copy, Default)]
-struct AcquisitionState {
-    token: Option<Token>,
-    is_contended: bool,
-    /// Why the lock is no longer held or waited for, although the session lives.
-    lost: Option<LossReason>,
-    /// The token of its guard, until the guard's end or its loss has been logged.
-    unreported: Option<Token>,
-    /// Whether its guard was released or dropped.
-    is_over: bool,
-}
 
 /// What the session does about a grant by itself, as the request's task may not run by then.
 #[derive(Debug, Default)]
@@ -79,98 +55,6 @@ impl Alternatives {
 pub(super) enum Known {
     Queued,
     Granted(Token),
-}
-
-impl Acquisition {
-    /// Waits until the lock is granted, or lost before the grant was known.
-    pub(super) async fn granted(&self) -> Result<Token, LossReason> {
-        let outcome = |state: &AcquisitionState| {
-            let token = state.token.map(Ok);
-            state.lost.map(Err).or(token)
-        };
-        self.wait_for(outcome).await
-    }
-
-    /// Waits until somebody else waits for the lock.
-    pub(super) async fn contended(&self) {
-        self.wait_for(|state| state.is_contended.then_some(()))
-            .await;
-    }
-
-    /// Waits until the lock is lost although the session lives.
-    pub(super) async fn lost(&self) -> LossReason {
-        self.wait_for(|state| state.lost).await
-    }
-
-    /// Waits until the lock is lost, or its guard is released or dropped: then there is no reason.
-    pub(super) async fn lost_or_over(&self) -> Option<LossReason> {
-        let over = |state: &AcquisitionState| state.is_over.then_some(None);
-        let outcome = |state: &AcquisitionState| state.lost.map(Some).or_else(|| over(state));
-        self.wait_for(outcome).await
-    }
-
-    pub(super) fn is_over(&self) -> bool {
-        self.state().is_over
-    }
-
-    /// Notes that a guard owns the acquisition.
-    pub(super) fn begin(&self, token: Token) {
-        self.state().unreported = Some(token);
-    }
-
-    /// Notes that its guard was released or dropped.
-    pub(super) fn end(&self) {
-        self.change(|state| (state.is_over, state.unreported) = (true, None));
-    }
-
-    /// Logs that its guard is lost, once. A loss by closing the clerk is intended, and not logged.
-    pub(super) fn report_loss(&self, reason: LossReason) {
-        let token = self.state().unreported.take();
-        if let Some(token) = token.filter(|_| reason != LossReason::Closed) {
-            tracing::warn!(name = ?self.name, token = token.0, %reason, "the lock is lost");
-        }
-    }
-
-    /// Why the lock is lost, if it is although the session lives.
-    pub(super) fn loss(&self) -> Option<LossReason> {
-        self.state().lost
-    }
-
-    pub(super) fn lose(&self, reason: LossReason) {
-        self.change(|state| {
-            state.lost.get_or_insert(reason);
-        });
-        self.report_loss(reason);
-    }
-
-    fn contend(&self, is_contended: bool) {
-        self.change(|state| state.is_contended = is_contended);
-    }
-
-    fn change(&self, change: impl FnOnce(&mut AcquisitionState)) {
-        change(&mut self.state());
-        self.changed.notify_waiters();
-    }
-
-    async fn wait_for<V>(&self, outcome: impl Fn(&AcquisitionState) -> Option<V>) -> V {
-        loop {
-            let changed = self.changed.notified();
-            let found = outcome(&self.state());
-            if let Some(found) = found {
-                return found;
-            }
-            changed.await;
-        }
-    }
-
-    /// The state now. It does not depend on the timer of the hold limit, which may be late.
-    fn state(&self) -> MutexGuard<'_, AcquisitionState> {
-        let mut state = locked(&self.state);
-        if !state.is_over && self.hold_limit.as_ref().is_some_and(HoldLimit::is_reached) {
-            state.lost.get_or_insert(LossReason::HeldTooLong);
-        }
-        state
-    }
 }
 
 /// The acquisitions of a session.
@@ -236,14 +120,8 @@ impl Acquisitions {
     /// Adds the acquisition of `name` by the call `acquired`.
     pub(super) fn add(&self, acquired: Seq, name: LockName, terms: GrantTerms) -> Arc<Acquisition> {
         let mut table = self.table();
-        let acquisition = Arc::new(Acquisition {
-            name,
-            acquired,
-            asked_in: table.view,
-            hold_limit: terms.hold_limit,
-            state: Mutex::default(),
-            changed: Notify::new(),
-        });
+        let acquisition = Acquisition::new(name, acquired, table.view, terms.hold_limit);
+        let acquisition = Arc::new(acquisition);
         let entry = Entry {
             acquisition: acquisition.clone(),
             known: None,
@@ -322,7 +200,7 @@ impl Acquisitions {
     pub(super) fn report_risk(&self, at: Instant) {
         let left = at.saturating_duration_since(Instant::now());
         for acquisition in self.all() {
-            let token = acquisition.state().unreported;
+            let token = acquisition.unreported_token();
             if let Some(Token(token)) = token {
                 let name = &acquisition.name;
                 tracing::warn!(
@@ -456,16 +334,15 @@ impl Entry {
             return false;
         }
         self.learn(Known::Granted(token), pages);
-        self.acquisition.change(|state| {
-            state.token = Some(token);
-            state.is_contended = is_contended;
-        });
+        self.acquisition.grant(token, is_contended);
         true
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
     use crate::service::Change;
     use crate::types::ServerId;
@@ -496,6 +373,6 @@ mod tests {
         acquisitions.apply_notifications(&notifications(9, true));
         acquisitions.apply_notifications(&notifications(8, false));
         assert_eq!(acquisitions.revision().0, Revision(9));
-        assert!(acquisition.state().is_contended);
+        assert!(acquisition.contended().now_or_never().is_some());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::acquisitions::Acquisition;
+use super::acquisition::Acquisition;
 use super::{GuardState, LeasedSession};
 use crate::clerk::error::LossReason;
 use crate::types::LockName;

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::LeasedSession;
-use super::acquisitions::Acquisition;
+use super::acquisition::Acquisition;
 use crate::clerk::error::LossReason;
 use crate::config::AT_MOST_MARGIN;
 

@@ -7,6 +7,7 @@
 //!
 //! A ticket is a session with one lock, which one clerk detaches and others [resume](Kind).
 
+mod acquisition;
 mod acquisitions;
 mod current;
 pub(super) mod exit;

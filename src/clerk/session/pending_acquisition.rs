@@ -8,7 +8,8 @@ use tokio::task;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::acquisitions::{Acquisition, GrantTerms, Known};
+use super::acquisition::Acquisition;
+use super::acquisitions::{GrantTerms, Known};
 use super::current::SessionHandle;
 use super::order::Place;
 use super::{GuardState, GuardView, Kind, LeasedSession};

@@ -29,6 +29,7 @@ mod primary;
 mod probes;
 mod relay_table;
 mod replication_queue;
+mod replication_stream;
 mod roles;
 #[cfg(test)]
 mod tests;

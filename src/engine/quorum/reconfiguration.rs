@@ -6,6 +6,8 @@
 //! membership. Once a change is proposed, every failure is [`Refused::Failed`], which means that
 //! the outcome is unknown: the next leader may still commit the change.
 
+mod invitation;
+
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
@@ -22,13 +24,13 @@ use super::raft::{ChangeError, Consensus};
 use super::raft_state::{RaftRole, RaftState};
 use super::{QuorumHandle, Shared};
 use crate::administration::{
-    self, Administration, BootstrapConfig, Description, MemberInfo, ReachError, Refused, Roster,
+    Administration, BootstrapConfig, Description, MemberInfo, Refused, Roster,
 };
 use crate::config::{CALLS_PER_CONNECTION, LONGEST_WAIT, MAX_FRAME_BYTES};
 use crate::engine::Dialer;
 use crate::rpc::serve::{AdmissionControl, Cost, Idle, answer_requests};
 use crate::rpc::{
-    DialError, Purpose, Rejection, dial_for_relay, server_transport, welcome, without_deadline,
+    server_transport, welcome,
 };
 use crate::transport::{Addr, Stream};
 use crate::types::{ClusterId, MemberId, Term};
@@ -259,93 +261,6 @@ impl Administrator {
             sleep(POLL_INTERVAL).await;
         }
         Ok(())
-    }
-
-    /// Stores the cluster identity durably, unless this server has a different identity already.
-    async fn store_identity(&self, identity: ClusterIdentity) -> Result<(), Refused> {
-        let shared = Arc::clone(&self.0);
-        let disk = shared.storage.snapshots().disk().clone();
-        let result = disk.run(move || {
-            let mut result = Ok(());
-            shared.identity.send_if_modified(|current| {
-                if let Some(current) = current {
-                    if *current != identity {
-                        result = Err(Refused::BelongsElsewhere {
-                            address: shared.address.clone(),
-                            cluster: current.cluster,
-                        });
-                    }
-                    return false;
-                }
-                let stored = shared.storage.metadata.store_identity(&identity);
-                result = stored.map_err(|error| Refused::Failed(error.to_string()));
-                if result.is_ok() {
-                    *current = Some(identity);
-                }
-                result.is_ok()
-            });
-            result
-        });
-        result
-            .await
-            .unwrap_or_else(|error| Err(Refused::Failed(error.to_string())))
-    }
-
-    fn check_version(&self, member: MemberId, address: &Addr) -> Result<(), Refused> {
-        let checked = self.0.storage.metadata.check_version(member);
-        checked.map_err(|why| Refused::Unreachable {
-            address: address.clone(),
-            why: why.to_string(),
-        })
-    }
-
-    /// Checks the server at `address`, and gives it the cluster id and the members to trust.
-    async fn invite(&self, address: &Addr, cluster: ClusterId) -> Result<Description, Refused> {
-        let unreachable = |why: ReachError| Refused::Unreachable {
-            address: address.clone(),
-            why: match why {
-                ReachError::Dial(DialError::Rejected(Rejection::NotAdmin)) => {
-                    "it does not trust the leader: list the members in its --servers".to_owned()
-                }
-                why => why.to_string(),
-            },
-        };
-        let network = &self.0.network;
-        let deadline = || Instant::now() + self.0.timeouts.reach;
-        let described = administration::describe(network, address, deadline()).await;
-        let (client, it) = described.map_err(unreachable)?;
-        let members = self.0.known_members();
-        let is_taken = |(id, at): &(&MemberId, &Addr)| **id != it.member && **at == it.address;
-        if let Some((member, address)) = members.iter().find(is_taken) {
-            let address = address.clone();
-            let member = *member;
-            return Err(Refused::Taken { address, member });
-        }
-        let version = async {
-            let dialing = dial_for_relay(&**network, address, Purpose::Administration);
-            Ok(timeout(self.0.timeouts.reach, dialing).await??.1)
-        };
-        let version = version.await.map_err(unreachable)?;
-        self.0.storage.metadata.note_version(it.member, version);
-        self.check_version(it.member, address)?;
-        let joined = async {
-            administration::check_advertised(network, address, &it, deadline()).await?;
-            let joined = timeout(
-                self.0.timeouts.change,
-                client.join(without_deadline(), cluster),
-            )
-            .await??;
-            if joined.is_ok() {
-                timeout(
-                    self.0.timeouts.reach,
-                    client.meet(without_deadline(), members),
-                )
-                .await??;
-            }
-            Ok(joined)
-        };
-        joined.await.map_err(unreachable)??;
-        Ok(it)
     }
 }
 
