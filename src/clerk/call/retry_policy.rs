@@ -1,6 +1,6 @@
 //! The retry policy: when a request is sent to which server, without clock, randomness or I/O.
-//! `docs/client-design.md` tabulates the values. A *hedge* is an attempt at another server while an
-//! earlier attempt is still in flight.
+//! `config.rs` has the shared timeouts. A *hedge* is an attempt at another server while an earlier
+//! attempt is still in flight.
 //!
 //! | deadline | what happens then | why not sooner |
 //! |---|---|---|
