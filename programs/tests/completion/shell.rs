@@ -3,7 +3,6 @@
 use lockservice_test_support::terminal::Terminal;
 use tokio::process::Command;
 
-
 /// Makes the shell print the words of the line instead of running it.
 const PRINT: &str = "\u{1}printf '{%s}' WORDS: ";
 

@@ -7,12 +7,11 @@
 
 use std::time::Duration;
 
-use lockservice_test_support::wait::{Verdict, ensure};
 use libtest_mimic::Failed;
 use lockservice::Clerk;
+use lockservice_test_support::wait::{Verdict, ensure};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep_until, timeout};
-
 
 /// What the table adds to each bound, for the start of a process, its pipes and the judge's calls.
 const TOLERANCE: Duration = Duration::from_secs(1);

@@ -6,11 +6,11 @@
 use std::fs;
 use std::time::Duration;
 
-use lockservice_test_support::wait::{Verdict, ensure, until, within};
 use futures::future::try_join_all;
 use lockservice::testkit::Proxy;
 use lockservice::transport::Addr;
 use lockservice::{LockGuards, LockInfo, Token};
+use lockservice_test_support::wait::{Verdict, ensure, until, within};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::sleep;
 

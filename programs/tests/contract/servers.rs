@@ -5,10 +5,10 @@ use std::fmt::{self, Display, Formatter, Write as _};
 use std::fs;
 use std::path::Path;
 
-use lockservice_test_support::wait::{PATIENCE, Verdict, ensure, until};
 use lockservice::testkit::{Process, Reserved};
 use lockservice::transport::Addr;
 use lockservice::{Clerk, ClerkBuilder, Error, LockGuard, Unavailable};
+use lockservice_test_support::wait::{PATIENCE, Verdict, ensure, until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;

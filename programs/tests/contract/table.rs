@@ -7,11 +7,11 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::thread;
 
-use lockservice_test_support::wait::Verdict;
 use futures::FutureExt as _;
 use futures::future::{join_all, ready};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use libtest_mimic::{Arguments, Completion, Trial};
+use lockservice_test_support::wait::Verdict;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::Builder;
 use tokio::sync::{Semaphore, oneshot};

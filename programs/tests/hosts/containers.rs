@@ -7,7 +7,6 @@ use std::process::Command;
 use lockservice_test_support::launch::{Launch, TIMEOUT, wait_for_log};
 use rustix::process::{Pid, Signal, kill_process};
 
-
 fn servers_in(directory: &Path) -> String {
     format!("--servers=unix:{0}/a,unix:{0}/b", directory.display())
 }

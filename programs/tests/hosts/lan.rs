@@ -11,15 +11,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use lockservice_test_support::launch::Launch;
 use lockservice::clerk::{Clerk, ServerReport, is_whole, status};
 use lockservice::service::{RoleName, ServerStatus};
 use lockservice::testkit::{Process, wait_until};
 use lockservice::transport::{Network, Servers, SystemNetwork};
 use lockservice::types::ServerId;
+use lockservice_test_support::launch::Launch;
 use tempfile::TempDir;
 use tokio::runtime::Builder;
-
 
 /// The longest wait, for a busy machine.
 pub(crate) const LONG: Duration = Duration::from_secs(90);

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use lockservice_test_support::testbed::{Testbed, layer};
 use lockservice::clerk;
 use lockservice::service::RoleName;
 use lockservice::testkit::wait_until;
+use lockservice_test_support::testbed::{Testbed, layer};
 
 use crate::group::Group;
 

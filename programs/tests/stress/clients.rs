@@ -10,8 +10,8 @@ use std::process::Stdio;
 use std::rc::Rc;
 use std::time::Duration;
 
-use lockservice_test_support::wait::{Verdict, ensure, until};
 use lockservice::testkit::Proxy;
+use lockservice_test_support::wait::{Verdict, ensure, until};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStdout, Command};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use lockservice_test_support::wait::Verdict;
 use lockservice::LockInfo;
+use lockservice_test_support::wait::Verdict;
 use tokio::time::sleep;
 
 use crate::clients::Driver;

@@ -4,12 +4,12 @@
 //! so their faults overlap. Faults of one of them follow each other: a pair that loses its second
 //! server too early has lost its state, and the judge must know when that happens.
 
-use lockservice_test_support::wait::{Verdict, until};
 use fastrand::Rng;
 use futures::FutureExt as _;
 use futures::future::try_join_all;
 use lockservice::Token;
 use lockservice::testkit::Proxy;
+use lockservice_test_support::wait::{Verdict, until};
 use rustix::process::Signal;
 
 use crate::clients::Driver;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use lockservice_test_support::wait::{PATIENCE, Verdict, until};
 use fastrand::Rng;
 use futures::StreamExt as _;
 use futures::future::{join, join_all};
 use futures::stream::FuturesUnordered;
+use lockservice_test_support::wait::{PATIENCE, Verdict, until};
 use tokio::time::{sleep, timeout};
 
 use crate::clients::Driver;

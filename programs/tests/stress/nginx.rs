@@ -6,9 +6,9 @@
 use std::fs;
 use std::path::Path;
 
-use lockservice_test_support::wait::{Verdict, ensure, until};
 use lockservice::testkit::Process;
 use lockservice::transport::Addr;
+use lockservice_test_support::wait::{Verdict, ensure, until};
 use tokio::net::TcpStream;
 
 use crate::servers::{Ports, Servers};

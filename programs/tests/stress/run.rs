@@ -8,9 +8,9 @@
 
 use std::path::Path;
 
-use lockservice_test_support::wait::{Verdict, until};
 use fastrand::Rng;
 use futures::future::{join, join_all, join3, try_join, try_join_all};
+use lockservice_test_support::wait::{Verdict, until};
 use tokio::runtime::Builder;
 use tokio::task::LocalSet;
 

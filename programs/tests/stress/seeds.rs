@@ -5,8 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use lockservice_test_support::wait::{Verdict, ensure};
 use libtest_mimic::Trial;
+use lockservice_test_support::wait::{Verdict, ensure};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::history::{Attempt, History};

@@ -5,11 +5,11 @@ use std::fmt::{self, Display, Formatter};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use lockservice_test_support::wait::{Verdict, ensure, until};
 use lockservice::clerk::{RoleName, is_whole};
 use lockservice::testkit::{Process, Reserved};
 use lockservice::transport::Addr;
 use lockservice::{Clerk, ClerkBuilder};
+use lockservice_test_support::wait::{Verdict, ensure, until};
 use tokio::process::Command;
 
 use crate::settings::root;

@@ -5,11 +5,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use lockservice_test_support::wait::Verdict;
 use futures::future::try_join_all;
 use lockservice::Clerk;
 use lockservice::testkit::Proxy;
 use lockservice::transport::Addr;
+use lockservice_test_support::wait::Verdict;
 
 use crate::clients::{self, Driver, Recorder};
 use crate::history::{Client, Disturbance, Effect, History, Span};

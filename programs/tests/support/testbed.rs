@@ -234,11 +234,7 @@ impl Testbed {
 }
 
 /// Repeats `fetch` until its result meets the condition, and returns that result.
-pub fn poll(
-    what: &str,
-    fetch: impl Fn() -> Value,
-    condition: impl Fn(&Value) -> bool,
-) -> Value {
+pub fn poll(what: &str, fetch: impl Fn() -> Value, condition: impl Fn(&Value) -> bool) -> Value {
     let start = Instant::now();
     loop {
         let value = fetch();

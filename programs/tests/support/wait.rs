@@ -33,10 +33,7 @@ pub async fn within<T>(what: &str, step: impl Future<Output = T>) -> Verdict<T> 
 }
 
 /// Evaluates `condition` until it holds.
-pub async fn until(
-    what: &str,
-    mut condition: impl AsyncFnMut() -> Verdict<bool>,
-) -> Verdict {
+pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> Verdict<bool>) -> Verdict {
     let polling = async {
         let mut pause = FIRST_PAUSE;
         while !condition().await? {

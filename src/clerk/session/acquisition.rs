@@ -35,7 +35,12 @@ struct AcquisitionState {
 }
 
 impl Acquisition {
-    pub(super) fn new(name: LockName, acquired: Seq, asked_in: View, hold_limit: Option<HoldLimit>) -> Self {
+    pub(super) fn new(
+        name: LockName,
+        acquired: Seq,
+        asked_in: View,
+        hold_limit: Option<HoldLimit>,
+    ) -> Self {
         Self {
             name,
             acquired,

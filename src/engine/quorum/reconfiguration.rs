@@ -29,9 +29,7 @@ use crate::administration::{
 use crate::config::{CALLS_PER_CONNECTION, LONGEST_WAIT, MAX_FRAME_BYTES};
 use crate::engine::Dialer;
 use crate::rpc::serve::{AdmissionControl, Cost, Idle, answer_requests};
-use crate::rpc::{
-    server_transport, welcome,
-};
+use crate::rpc::{server_transport, welcome};
 use crate::transport::{Addr, Stream};
 use crate::types::{ClusterId, MemberId, Term};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use lockservice_test_support::wait::{Verdict, ensure};
 use lockservice::LockGuards;
+use lockservice_test_support::wait::{Verdict, ensure};
 use tokio::time::Instant;
 
 use super::{SHORT_LEASE, Situation};

@@ -7,8 +7,8 @@ mod servers;
 
 use std::time::Duration;
 
-use lockservice_test_support::wait::Verdict;
 use futures::future::LocalBoxFuture;
+use lockservice_test_support::wait::Verdict;
 
 use crate::scene::Scene;
 use crate::servers::Fault;

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use lockservice_test_support::wait::{Verdict, ensure};
 use lockservice::testkit::{Direction, Proxy};
+use lockservice_test_support::wait::{Verdict, ensure};
 use tokio::time::{Instant, sleep};
 
 use super::{ROOMY_LEASE, SHORT_LEASE, SHORT_TIMEOUT, Situation};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use lockservice_test_support::wait::{Verdict, ensure};
 use lockservice::testkit::Proxy;
+use lockservice_test_support::wait::{Verdict, ensure};
 use tokio::time::sleep;
 
 use super::{MOMENT, SHORT_LEASE, Situation};

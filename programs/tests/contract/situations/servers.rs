@@ -1,7 +1,7 @@
 //! What happens at the servers: failovers, limits, quotas, revocations and breaks.
 
-use lockservice_test_support::wait::{Verdict, ensure};
 use lockservice::testkit::Proxy;
+use lockservice_test_support::wait::{Verdict, ensure};
 
 use super::{ROOMY_LEASE, SHORT_LEASE, SHORT_TIMEOUT, Situation};
 use crate::protocol::{Order, Report};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use lockservice_test_support::wait::Verdict;
 use lockservice::testkit::Proxy;
+use lockservice_test_support::wait::Verdict;
 
 use crate::clients::Driver;
 use crate::history::{Bystander, Effect, Program, Sample, Span};

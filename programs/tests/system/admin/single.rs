@@ -2,8 +2,8 @@
 
 use std::os::unix::net::UnixDatagram;
 
-use lockservice_test_support::testbed::Testbed;
 use lockservice::testkit::wait_until;
+use lockservice_test_support::testbed::Testbed;
 use tokio::net::TcpStream;
 
 use crate::support::group::{Answer, TIMEOUT, exchange};

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use lockservice_test_support::testbed::Testbed;
 use lockservice::testkit::wait_until;
 use lockservice::transport::Addr;
+use lockservice_test_support::testbed::Testbed;
 
 use crate::support::traced;
 

@@ -4,13 +4,12 @@
 use std::process::Command;
 use std::time::Duration;
 
-use lockservice_test_support::testbed::Testbed;
 use lockservice::rpc::{Purpose, dial};
 use lockservice::testkit::Reserved;
 use lockservice::transport::Stream;
 use lockservice::{Network, Servers, SystemNetwork};
+use lockservice_test_support::testbed::Testbed;
 use tokio::time::timeout;
-
 
 /// How long to wait for a server's welcome.
 const HELLO: Duration = Duration::from_millis(200);

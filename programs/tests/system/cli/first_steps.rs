@@ -1,8 +1,8 @@
 //! The commands that a new user tries first: `lockd demo` and `lockd dev`.
 
+use lockservice::Clerk;
 use lockservice_test_support::launch::Launch;
 use lockservice_test_support::testbed::Testbed;
-use lockservice::Clerk;
 use rustix::io::Errno;
 use rustix::process::{Signal, test_kill_process_group};
 use tokio::process::Command;

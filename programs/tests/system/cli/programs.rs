@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use lockservice_test_support::testbed::{Testbed, layer};
 use assert_cmd::Command;
+use lockservice_test_support::testbed::{Testbed, layer};
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::net::UnixDatagram;

@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use lockservice_test_support::testbed::Testbed;
 use lockservice::testkit::Process;
+use lockservice_test_support::testbed::Testbed;
 
 use crate::support::say_skipped;
 

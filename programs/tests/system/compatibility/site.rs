@@ -2,9 +2,9 @@
 
 use std::fs;
 
+use lockservice::testkit::wait_until;
 use lockservice_test_support::launch::Launch;
 use lockservice_test_support::testbed::Testbed;
-use lockservice::testkit::wait_until;
 use rustix::process::getuid;
 use serde_json::Value;
 use tokio::net::UnixStream;

@@ -6,11 +6,11 @@ use std::io;
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use lockservice_test_support::launch::{Launch, TIMEOUT};
-use lockservice_test_support::testbed::Testbed;
 use futures::{StreamExt as _, stream};
 use lockservice::clerk::{BreakOutcome, Clerk};
 use lockservice::testkit::wait_until;
+use lockservice_test_support::launch::{Launch, TIMEOUT};
+use lockservice_test_support::testbed::Testbed;
 use rustix::fs::{CWD, Mode, OFlags, mkfifoat, open};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::Value;

@@ -4,7 +4,6 @@
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-use lockservice_test_support::launch::{Launch, wait_for_log};
 use futures::future::join_all;
 use lockservice::clerk::Clerk;
 use lockservice::config::{CALL_WINDOW, Timing};
@@ -15,6 +14,7 @@ use lockservice::service::{
 use lockservice::testkit::{Direction, Pair, PairOptions, Reserved, wait_until};
 use lockservice::transport::{Addr, Fingerprint, Servers, Stream, SystemNetwork};
 use lockservice::types::{ClientId, NameError, Seq, ServerId};
+use lockservice_test_support::launch::{Launch, wait_for_log};
 use tarpc::context::{self, Context};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

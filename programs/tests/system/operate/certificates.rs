@@ -1,7 +1,7 @@
 //! The procedures of `docs/security.md`, one after the other on the same servers.
 
-use lockservice_test_support::launch::TIMEOUT;
 use lockservice::testkit::wait_until;
+use lockservice_test_support::launch::TIMEOUT;
 use rustix::process::Signal;
 
 use super::application::Application;

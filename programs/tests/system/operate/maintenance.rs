@@ -1,9 +1,9 @@
 //! Procedures in which the servers keep their state.
 
-use lockservice_test_support::launch::TIMEOUT;
-use lockservice_test_support::testbed::poll;
 use futures::future::try_join_all;
 use lockservice::Clerk;
+use lockservice_test_support::launch::TIMEOUT;
+use lockservice_test_support::testbed::poll;
 
 use super::application::Application;
 use super::site::{CLUSTER, PAIR, Site};

@@ -7,7 +7,6 @@ use lockservice_test_support::launch::{Launch, TIMEOUT};
 use lockservice_test_support::testbed::{Testbed, layer, poll};
 use serde_json::Value;
 
-
 pub(super) const PAIR: &[&str] = &["127.0.0.1", "127.0.0.2"];
 pub(super) const CLUSTER: &[&str] = &["127.0.0.1", "127.0.0.2", "127.0.0.3"];
 

@@ -2,8 +2,8 @@
 
 use std::io;
 
-use lockservice_test_support::testbed::{Testbed, layer};
 use lockservice::testkit::wait_until;
+use lockservice_test_support::testbed::{Testbed, layer};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::UnixStream;

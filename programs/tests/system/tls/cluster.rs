@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use lockservice_test_support::testbed::{Testbed, layer};
 use assert_cmd::Command;
 use lockservice::testkit::wait_until;
+use lockservice_test_support::testbed::{Testbed, layer};
 use serde_json::Value;
 
 use super::certificates::{Ca, Identity};

@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use lockservice_test_support::launch::Launch;
 use assert_cmd::Command;
 use lockservice::testkit::{Reserved, wait_until};
+use lockservice_test_support::launch::Launch;
 use tempfile::TempDir;
 
 use super::certificates::Identity;

@@ -1,7 +1,7 @@
 //! A pair whose servers have certificates of their own.
 
-use lockservice_test_support::testbed::{Testbed, layer};
 use lockservice::testkit::wait_until;
+use lockservice_test_support::testbed::{Testbed, layer};
 use rustix::process::Signal;
 use serde_json::Value;
 

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use lockservice_test_support::testbed::Testbed;
 use lockservice::Clerk;
 use lockservice::clerk::{InspectError, Unavailable, Watch};
 use lockservice::testkit::wait_until;
+use lockservice_test_support::testbed::Testbed;
 use rustix::process::Signal;
 
 use super::certificates::Identity;

@@ -11,7 +11,7 @@ use super::replication_stream::{InFlight, ReplicationStream, Stage};
 #[cfg(test)]
 use super::tests::Names;
 use super::{FrameNumber, Now, OutStream};
-use crate::config::{Limits, MAX_UNACKED_COMMANDS};
+use crate::config::{Limits, MAX_BATCH_COMMANDS, MAX_UNACKED_COMMANDS};
 use crate::engine::pair::protocol::Frame;
 use crate::machine::{Command, Machine, Snapshot};
 use crate::types::{OpNumber, View};

@@ -52,7 +52,11 @@ impl Administrator {
     }
 
     /// Checks the server at `address`, and gives it the cluster id and the members to trust.
-    pub(super) async fn invite(&self, address: &Addr, cluster: ClusterId) -> Result<Description, Refused> {
+    pub(super) async fn invite(
+        &self,
+        address: &Addr,
+        cluster: ClusterId,
+    ) -> Result<Description, Refused> {
         let unreachable = |why: ReachError| Refused::Unreachable {
             address: address.clone(),
             why: match why {

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use lockservice_test_support::launch::Launch;
 use lockservice::testkit::wait_until;
+use lockservice_test_support::launch::Launch;
 
 use crate::support::group::{Group, TIMEOUT};
 

@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lockservice_test_support::testbed::Testbed;
 use lockservice::testkit::{Cluster, Pair, PairOptions, wait_until};
 use lockservice::transport::{BoxFuture, Resolve, SystemNetwork};
 use lockservice::{Clerk, ServerId, Servers};
+use lockservice_test_support::testbed::Testbed;
 use serde_json::Value;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};

@@ -1,7 +1,7 @@
 //! `lockc top` at a terminal.
 
-use lockservice_test_support::terminal::Terminal;
 use futures::future::try_join_all;
+use lockservice_test_support::terminal::Terminal;
 use tokio::process::Command;
 
 use super::fixture::queue;

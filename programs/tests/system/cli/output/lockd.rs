@@ -3,9 +3,9 @@
 use std::io::Read as _;
 use std::process::Stdio;
 
-use lockservice_test_support::testbed::Testbed;
 use lockservice::clerk::{Clerk, is_whole};
 use lockservice::testkit::wait_until;
+use lockservice_test_support::testbed::Testbed;
 use rustix::process::Signal;
 
 use super::fault::{Fault, Faulty, TIMEOUT, Which};

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use lockservice_test_support::terminal::Terminal;
 use lockservice::Clerk;
+use lockservice_test_support::terminal::Terminal;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 use tokio::time::timeout;

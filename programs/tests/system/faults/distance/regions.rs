@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::process::Output;
 use std::time::Duration;
 
-use lockservice_test_support::launch::{Launch, TIMEOUT, wait_for_log};
 use lockservice::testkit::{Process, Reserved};
 use lockservice::transport::{Tls, TlsFiles};
 use lockservice::{Clerk, Servers};
+use lockservice_test_support::launch::{Launch, TIMEOUT, wait_for_log};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -17,7 +17,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
-
 
 pub(super) struct Regions {
     pub(super) members: Vec<Member>,

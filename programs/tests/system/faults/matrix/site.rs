@@ -10,9 +10,9 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::Output;
 
+use lockservice::testkit::{Process, Proxy, wait_until};
 use lockservice_test_support::launch::Launch;
 use lockservice_test_support::testbed::Testbed;
-use lockservice::testkit::{Process, Proxy, wait_until};
 use serde_json::Value;
 use tokio::net::UnixStream;
 use tokio::process::Command;

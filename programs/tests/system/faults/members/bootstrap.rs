@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use lockservice_test_support::launch::{Launch, wait_for_log};
 use assert_cmd::Command;
 use futures::future::join_all;
 use lockservice::administration::Survey;
 use lockservice::testkit::{Proxy, Reserved, wait_until};
 use lockservice::{Network, Servers, SystemNetwork};
+use lockservice_test_support::launch::{Launch, wait_for_log};
 
 use super::cluster::{Cluster, TIMEOUT};
 

@@ -2,9 +2,9 @@
 
 use std::fs;
 
+use assert_cmd::Command;
 use lockservice_test_support::launch::Launch;
 use lockservice_test_support::testbed::{Testbed, layer, poll};
-use assert_cmd::Command;
 use serde_json::Value;
 
 use super::small_disk::SmallDisk;

@@ -6,7 +6,6 @@ use std::path::Path;
 use lockservice_test_support::launch::Launch;
 use lockservice_test_support::testbed::Testbed;
 
-
 /// Starts the cluster as server 0, with `temporary` as its `TMPDIR`.
 async fn start(dev: &mut Testbed, temporary: &Path, options: &[&str]) {
     let lockd = Launch::lockd(["--servers", &dev.list(), "dev", "--quorum", "3"]);

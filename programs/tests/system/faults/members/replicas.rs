@@ -3,10 +3,9 @@
 
 use std::fs;
 
-use lockservice_test_support::launch::{Launch, TIMEOUT};
 use assert_cmd::Command;
 use lockservice::testkit::{Process, Reserved, wait_until};
-
+use lockservice_test_support::launch::{Launch, TIMEOUT};
 
 const HOSTS: [&str; 3] = ["127.0.48.1", "127.0.48.2", "127.0.48.3"];
 

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lockservice_test_support::testbed::{Testbed, layer};
 use lockservice::clerk::{CallError, Clerk, Unavailable, is_whole};
 use lockservice::service::{Resource, RoleName, ServerStatus};
 use lockservice::testkit::wait_until;
 use lockservice::transport::{Addr, Servers};
 use lockservice::types::ServerId;
+use lockservice_test_support::testbed::{Testbed, layer};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
