@@ -1,6 +1,6 @@
 import { inspect } from "node:util";
 
-import { clearTimeout, setTimeout } from "./clock";
+import { clearTimeout, setTimeout, within } from "./clock";
 import { checkCredentials } from "./credentials";
 import { hasTimedOut, LockError, warn } from "./errors";
 import type { Job, JobOutcome, OnceOptions, OncePerOptions, PeriodicJob } from "./job";
@@ -8,9 +8,10 @@ import { jobOf, ONCE_OPTIONS, periodAt, termsOfKey, termsOfPeriod } from "./job"
 import { LocalQueue } from "./local-queue";
 import { HeldLock, type Lock } from "./lock";
 import type { Holder, JobTerms, Outcome, Terms } from "./messages";
+import { isDone } from "./record-watch";
 import { checkOptions, type ClientOptions, invalid, settingsOf, text } from "./settings";
-import { Tasks } from "./task";
-import type { Timing } from "./timing";
+import { type Task, Tasks } from "./task";
+import { CLEANUP_MS, type Timing } from "./timing";
 
 export interface LockOptions {
   /** Any number of `shared` holders may hold a lock together. Default: `exclusive`. */
@@ -205,9 +206,14 @@ export class Client {
     { signal, atMostMs }: OnceOptions,
     work: (lock: Lock) => unknown,
   ): Promise<JobOutcome<unknown>> {
-    const terms = termsOf(name, { atMostMs });
-    const parameters = { ...terms.parameters, ...job.parameters };
-    const lock = await this.#acquire({ ...terms, parameters, job }, signal);
+    const plain = termsOf(name, { atMostMs });
+    const terms = { ...plain, parameters: { ...plain.parameters, ...job.parameters }, job };
+    const lock = await this.#acquire(terms, signal).catch(async (error: unknown) => {
+      // The job may have succeeded while this caller waited behind the run of another key.
+      const isLate = hasTimedOut(signal) && error === signal?.reason && !this.#isClosed;
+      if (isLate && (await this.#isDone(terms))) return null;
+      throw error;
+    });
     if (lock === null) return { ran: false };
     const value = await releasingOnError(lock, () => work(lock));
     const message = `the job "${name}" has succeeded, and waits for the servers`;
@@ -220,6 +226,19 @@ export class Client {
     return { ran: true, value };
   }
 
+  async #isDone(terms: Terms): Promise<boolean> {
+    const attempt = this.#start({ ...terms, waits: false }, 0);
+    const answer = await within(CLEANUP_MS, isDone(attempt));
+    if (answer !== undefined) return answer;
+    attempt.send("cancel");
+    attempt.keepAlive(false);
+    return false;
+  }
+
+  #start(terms: Terms, waited: number): Task {
+    return this.#tasks.start({ type: "acquire", settings: this.#settings, terms, waited });
+  }
+
   #checkOpen(): void {
     if (this.#isClosed) throw invalid(CLOSED);
   }
@@ -229,8 +248,7 @@ export class Client {
     if (known !== undefined) return known;
     const queue: LocalQueue = new LocalQueue(
       this.#timing,
-      (terms, waited) =>
-        this.#tasks.start({ type: "acquire", settings: this.#settings, terms, waited }),
+      (terms, waited) => this.#start(terms, waited),
       () => this.#queues.get(name) === queue && this.#queues.delete(name),
     );
     this.#queues.set(name, queue);

@@ -37,8 +37,11 @@ export type JobOutcome<T> = { ran: true; value: T } | { ran: false };
 
 export const ONCE_OPTIONS = ["signal", "atMostMs", "rememberMs"];
 
-/** By default, the servers keep the record of a period for that period, and at least this long. */
-const LEAST_KEPT_MS = 60_000;
+/** By default, a record outlasts its period by one more period, and at least by this. */
+const LEAST_SKEW_MS = 60_000;
+
+/** A smaller number for `at`, before 2001, is probably in seconds. */
+const LEAST_TIME_MS = 1e12;
 
 export function termsOfKey(key: string, { rememberMs }: OnceOptions): JobTerms {
   return remembered({ once: text("key", key) }, rememberMs, DAY_MS);
@@ -46,14 +49,15 @@ export function termsOfKey(key: string, { rememberMs }: OnceOptions): JobTerms {
 
 export function termsOfPeriod(periodMs: number, start: Date, options: OnceOptions): JobTerms {
   const parameters = { once_per: `${periodMs}ms`, at: `@${start.getTime() / 1000}` };
-  return remembered(parameters, options.rememberMs, Math.max(periodMs, LEAST_KEPT_MS));
+  return remembered(parameters, options.rememberMs, periodMs + Math.max(periodMs, LEAST_SKEW_MS));
 }
 
 /** Returns the beginning of the period that contains `at`. Periods count from the Unix epoch. */
-export function periodAt(periodMs: number, at: Date | number = Date.now()): Date {
+export function periodAt(periodMs: number, at: Date | number = new Date()): Date {
   checkSeconds("periodMs", periodMs);
   const time = types.isDate(at) ? at.getTime() : at;
-  if (typeof time !== "number" || !(new Date(time).getTime() >= 0)) {
+  const least = typeof at === "number" ? LEAST_TIME_MS : 0;
+  if (typeof time !== "number" || !(new Date(time).getTime() >= least)) {
     throw invalid(`\`at\` must be a Date or milliseconds since 1970, not ${inspect(at)}`);
   }
   return new Date(time - (time % periodMs));

@@ -13,8 +13,8 @@
 import { clearTimeout, now, setTimeout, within } from "./clock";
 import { hasTimedOut, warn } from "./errors";
 import { HeldLock } from "./lock";
-import type { Failure, Grant, Outcome, Report, Terms } from "./messages";
-import { watchRecord } from "./record-watch";
+import type { Failure, Grant, JobTerms, Outcome, Report, Terms } from "./messages";
+import { RecordWatch } from "./record-watch";
 import type { Task } from "./task";
 import { capacityOf, isAlike } from "./terms";
 import { CLEANUP_MS, type Timing } from "./timing";
@@ -80,6 +80,7 @@ export class LocalQueue {
   /** Since when those have had no response. */
   #silentSince: number | undefined;
   readonly #onAnswer: (() => void)[] = [];
+  #records: RecordWatch | undefined;
 
   constructor(timing: Timing, start: (terms: Terms, waited: number) => Task, onEmpty: () => void) {
     this.#timing = timing;
@@ -89,6 +90,7 @@ export class LocalQueue {
 
   acquire(terms: Terms, signal: AbortSignal | undefined): Promise<HeldLock | Outcome> {
     return new Promise((resolve) => {
+      let endWatch: (() => void) | undefined;
       let timer = terms.waits ? this.#suspectSelfWait(terms) : undefined;
       const giveUp = () => {
         const outcome = this.#withdraw(caller);
@@ -106,12 +108,12 @@ export class LocalQueue {
         resolve(result);
       };
       const caller: Caller = { terms, mayBeShed: signal !== undefined, since: now(), settle };
-      const endWatch = this.#watchRecord(caller);
       signal?.addEventListener("abort", giveUp);
       this.#backlog.add(caller);
       if (!terms.waits) this.#tries.add(caller);
       this.#advance();
       if (this.#tries.has(caller)) timer = this.#limitTry(caller);
+      if (terms.job !== undefined) endWatch = this.#watchRecord(caller, terms.job);
     });
   }
 
@@ -123,14 +125,13 @@ export class LocalQueue {
     for (const caller of [...this.#backlog, ...this.#passedOver.keys()]) caller.settle(failure);
   }
 
-  #watchRecord(caller: Caller): (() => void) | undefined {
-    const { terms } = caller;
-    if (terms.job === undefined) return undefined;
-    const onDone = () => {
+  /** A caller without a place asks at once, as it would otherwise wait for the runs of others. */
+  #watchRecord(caller: Caller, job: JobTerms): () => void {
+    this.#records ??= new RecordWatch((terms) => this.#start(terms, 0));
+    return this.#records.add(caller.terms, job, this.#backlog.has(caller), () => {
       caller.settle(this.#withdraw(caller).then(() => ({ type: "done" })));
       this.#advance();
-    };
-    return watchRecord(terms, terms.job, (attempt) => this.#start(attempt, 0), onDone);
+    });
   }
 
   /** Gives the vacant places to the backlog. */
@@ -241,6 +242,8 @@ export class LocalQueue {
       }
     }
     place.caller.settle(outcome);
+    const { job } = place.caller.terms;
+    if (outcome.type === "done" && job !== undefined) this.#records?.noteDone(job);
   }
 
   /** Takes a caller's place away, if it has one. */

@@ -114,8 +114,9 @@ export class HeldLock implements Lock {
     if (outcome.code === "lost") throw this.#lose(outcome.message);
     const options = { mayHaveHappened: true };
     if (command === "succeed") {
-      const what = `the job "${this.name}" succeeded, but may run again, as it has no record`;
-      throw new LockError(outcome.code, `${what}: ${outcome.message}`, options);
+      const what = `the job "${this.name}" succeeded, but may run again`;
+      const message = `${what}, as its record is not confirmed: ${outcome.message}`;
+      throw new LockError(outcome.code, message, options);
     }
     const message = `the release of "${this.name}" is not confirmed: ${outcome.message}`;
     throw new LockError("unavailable", message, options);

@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { Client, type Job, type OncePerOptions } from "lockservice";
 
@@ -38,7 +39,10 @@ for (const engine of ENGINES) {
 
     it("a period is shared with lockc, in both directions", async (name) => {
       await servers.lockc("run", "--once-per=1h", "--at=@3600", name, "--", "true");
-      assert.deepEqual(await locks.oncePer(name, HOUR, { at: 2 * HOUR - 1 }, never), SKIPPED);
+      assert.deepEqual(
+        await locks.oncePer(name, HOUR, { at: new Date(2 * HOUR - 1) }, never),
+        SKIPPED,
+      );
       const at = new Date(2 * HOUR + 1);
       const outcome = await locks.oncePer(name, HOUR, { at }, (job) => job.period);
       assert.deepEqual(outcome, { ran: true, value: new Date(2 * HOUR) });
@@ -73,11 +77,24 @@ for (const engine of ENGINES) {
     });
 
     it("a caller without a place in the queue learns of a success", async (name) => {
-      await servers.lockc("run", "--once=key", name, "--", "true");
-      const lock = await locks.acquire(name);
+      await servers.lockc("run", "--once=early", name, "--", "true");
+      const other = servers.client({ name: "other" });
+      const lock = await other.acquire(name);
+      const runs = other.once(name, "late", succeed);
+      await servers.queued(name, 1);
+      const blocker = other.acquire(name);
+      await servers.queued(name, 2);
       const waiters = Array.from({ length: 8 }, () => locks.request(name, succeed));
-      assert.deepEqual(await locks.once(name, "key", { rememberMs: 1000 }, never), SKIPPED);
+      const waiting = locks.once(name, "late", { rememberMs: 1000 }, never);
+      const limit = new AbortController();
+      const limited = locks.once(name, "late", { signal: limit.signal }, never);
+      // The reads are made in order, so those for the two callers above have found nothing.
+      assert.deepEqual(await locks.once(name, "early", never), SKIPPED);
       await lock.release();
+      assert.deepEqual([await runs, await waiting], [RAN, SKIPPED]);
+      limit.abort(new DOMException("too late", "TimeoutError"));
+      assert.deepEqual(await limited, SKIPPED);
+      await (await blocker).release();
       await Promise.all(waiters);
     });
 
@@ -86,6 +103,7 @@ for (const engine of ENGINES) {
         [1500, {}, /`periodMs`/],
         [367 * 24 * HOUR, {}, /period must be/],
         [HOUR, { at: new Date(NaN) }, /`at`/],
+        [HOUR, { at: 1_933_124_400 }, /`at`/],
         [HOUR, { rememberMs: 0 }, /`rememberMs`/],
         [HOUR, { rememberMs: 1000 }, /`remember`/],
         [HOUR, { ifAvailable: true } as OncePerOptions, /`ifAvailable`/],
@@ -131,10 +149,20 @@ test("a recording outlasts the lease, unless a timeout was set", PATIENCE, async
   assert.deepEqual(await patient, RAN);
 });
 
-test("closing the client ends a recording", PATIENCE, async (t) => {
+test("closing the client leaves a recording a moment", PATIENCE, async (t) => {
+  const record = async () => {
+    void locks.close();
+    return sleep(20, DONE);
+  };
+  const locks: Client = new Client({ urls: (await mock(t, { record })).url });
+  assert.deepEqual(await locks.once("job", "key", succeed), RAN);
+});
+
+test("closing the client ends a recording that gets no response", PATIENCE, async (t) => {
   const { url, count } = await mock(t, { record: () => undefined });
   const locks = new Client({ urls: url });
-  const rejected = assert.rejects(locks.once("job", "key", succeed), { mayHaveHappened: true });
+  const error = { mayHaveHappened: true, message: /not confirmed: the client is closed/ };
+  const rejected = assert.rejects(locks.once("job", "key", succeed), error);
   await until(() => count("record") > 0);
   await locks.close();
   await rejected;

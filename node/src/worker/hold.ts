@@ -37,7 +37,7 @@ export class Hold implements Entry, Contender {
   readonly #report: (report: Report) => void;
   /** Ends the steps before the wait in the queue. */
   readonly #aborter = new Aborter();
-  #state: "pending" | "joining" | "waiting" | "holding" | "leaving" = "pending";
+  #state: "pending" | "joining" | "waiting" | "holding" | "recording" | "leaving" = "pending";
   #session: Session | undefined;
   #waiter: Waiter | undefined;
   /** Whether a server has told the current session that others hold the lock. */
@@ -281,8 +281,10 @@ export class Hold implements Entry, Contender {
       this.#waiter?.abort(CANCELLED);
     };
     this.#isCancelled = true;
-    // Even a short time limit should learn whether the lock is held.
-    if (this.#state === "joining") this.#alarms.push(setAlarm(now() + CLEANUP_MS, abort));
+    // Even a short time limit should learn whether the lock is held, and a job that has succeeded
+    // should get its record although the client is closed.
+    const isInFlight = this.#state === "joining" || this.#state === "recording";
+    if (isInFlight) this.#alarms.push(setAlarm(now() + CLEANUP_MS, abort));
     else abort();
   }
 
@@ -294,10 +296,13 @@ export class Hold implements Entry, Contender {
   }
 
   async #succeed(session: Session, token: bigint, job: JobTerms): Promise<void> {
-    this.#state = "leaving";
+    this.#state = "recording";
     // From here on, a cancellation ends the recording.
     this.#leave = undefined;
-    await record(session, { name: this.#name, token: String(token) }, job, this.#aborter);
+    const grant = { name: this.#name, token: String(token) };
+    await record(session, grant, job, this.#aborter).catch((error: unknown) => {
+      throw this.#isCancelled ? new LockError("unavailable", "the client is closed") : error;
+    });
     // The success stands, whatever becomes of the lock.
     const freed = this.#free();
     await within(CLEANUP_MS, freed);

@@ -64,7 +64,7 @@ impl GatewaySession<'_> {
         result
     }
 
-    /// Records the success of a job, if the session still holds its lock `name` by `token`.
+    /// Records the success of a job, if the session is still the only holder of `name`, by `token`.
     ///
     /// # Errors
     ///
@@ -82,7 +82,7 @@ impl GatewaySession<'_> {
         };
         self.client.handler.admit(as_a_whole)?;
         let entry = self.find(name).await?.answer.entry;
-        if entry.and_then(|it| it.token) != Some(token) {
+        if !entry.is_some_and(|it| it.token == Some(token) && it.mode == LockMode::Exclusive) {
             return Err(GatewayError::NotHeld);
         }
         while !self.advance_record(record).await? {}

@@ -130,6 +130,9 @@ async fn a_holder_that_has_lost_its_lock_records_nothing() {
         let mut breaking = api.group.lockc(&["break", "job", &token, "--reason=test"]);
         breaking.assert().success();
         assert_eq!(record(&api, 1, &session, KEY, broken).await.0, 404);
+        let shared = api.acquire(0, &session, "name=job&mode=shared").await;
+        assert_eq!(record(&api, 1, &session, KEY, shared).await.0, 404);
+        api.release(0, &session, "name=job").await;
         let later = api.acquire(0, &session, KEY).await;
         assert_eq!(record(&api, 1, &session, KEY, broken).await.0, 404);
         api.ask(0, "DELETE /v1/sessions", &session, "").await;
