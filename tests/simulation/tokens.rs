@@ -45,7 +45,7 @@ async fn while_stopped<T>(context: &Context, work: impl FnOnce() -> T) -> Result
 async fn restore(context: &Context, members: &Members, backup: &[SimulatedDisk]) -> Result {
     let disks = context.servers().ids().zip(backup);
     while_stopped(context, || {
-        disks.for_each(|(id, disk)| members.restore(id, disk))
+        disks.for_each(|(id, disk)| members.restore(id, disk));
     })
     .await
 }

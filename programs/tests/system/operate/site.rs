@@ -83,6 +83,10 @@ impl Site {
         poll("the servers are whole", status, |it| it["whole"] == true)
     }
 
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the scripts need the caller's tools"
+    )]
     pub(super) fn shell(&self, script: &str) -> Command {
         let programs = Path::new(env!("CARGO_BIN_EXE_lockc")).with_file_name("");
         let path = std::env::var("PATH").unwrap_or_default();
