@@ -128,6 +128,7 @@
 
 // docs.rs sets `docsrs`, and its nightly rustdoc then shows the features that each item needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
+#![warn(clippy::mod_module_files)]
 
 #[cfg(feature = "blocking")]
 pub mod blocking;

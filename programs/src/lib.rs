@@ -3,6 +3,8 @@
 //! Not meant for library users. The binaries only call [`lockd::main`] and [`lockc::main`], so
 //! everything else can be tested here.
 
+#![warn(clippy::mod_module_files)]
+
 #[cfg(not(unix))]
 compile_error!("lockd and lockc need Linux or macOS; on Windows, use WSL");
 

@@ -32,11 +32,7 @@ fn a_circle_is_found_and_a_module_may_use_its_submodule() {
             .collect::<Vec<_>>()
     };
     let alone = ("c.rs", "std::fmt");
-    let mutual = [
-        ("a.rs", "super::b::{B, C}"),
-        ("b/mod.rs", "crate::a::A"),
-        alone,
-    ];
+    let mutual = [("a.rs", "super::b::{B, C}"), ("b.rs", "crate::a::A"), alone];
     assert_eq!(circle(mutual), ["a", "b"]);
     let nested = [("a.rs", "self::b::B"), ("a/b.rs", "super::A"), alone];
     assert_eq!(circle(nested), [""; 0]);
@@ -61,7 +57,6 @@ fn free(imports: &BTreeMap<Module, BTreeSet<Module>>) -> Option<Module> {
 
 fn module(path: &str) -> Module {
     let path = path.strip_suffix(".rs").expect("a source file");
-    let path = path.strip_suffix("/mod").unwrap_or(path);
     let path = if path == "lib" { "" } else { path };
     let names = path.split('/').filter(|name| !name.is_empty());
     names.map(str::to_owned).collect()

@@ -15,6 +15,14 @@ struct Source {
     lines: Vec<(usize, String)>,
 }
 
+impl Source {
+    /// Whether the path begins with `place`. A directory includes its module's file beside it.
+    fn is_in(&self, place: &str) -> bool {
+        let module = self.path.strip_suffix(".rs").unwrap_or(&self.path);
+        self.path.starts_with(place) || place.strip_suffix('/') == Some(module)
+    }
+}
+
 /// Where the sources of the library and of the programs are.
 const SOURCES: [&str; 2] = ["src", "programs/src"];
 
@@ -91,7 +99,7 @@ fn forbid(places: &[&str], words: &[&str], why: &str) {
     let mut found = String::new();
     let mut checked = 0;
     for source in sources() {
-        if !places.iter().any(|place| source.path.starts_with(place)) {
+        if !places.iter().any(|place| source.is_in(place)) {
             continue;
         }
         checked += 1;
@@ -350,9 +358,7 @@ fn arrows_between_modules_point_one_way() {
     for source in sources() {
         let path = &source.path;
         let Some((module, allowed)) = ARROWS.iter().find(|(module, _)| {
-            path.starts_with(&format!("src/{module}/"))
-                || *path == format!("src/{module}.rs")
-                || path.starts_with(&format!("{module}/"))
+            source.is_in(&format!("src/{module}/")) || source.is_in(&format!("{module}/"))
         }) else {
             continue;
         };
@@ -472,7 +478,7 @@ fn every_select_is_biased() {
     let mut found = String::new();
     for source in sources() {
         let simulated = ["server", "engine", "clerk", "transport", "rpc"];
-        let inside = |module| source.path.starts_with(&format!("src/{module}/"));
+        let inside = |module| source.is_in(&format!("src/{module}/"));
         if !simulated.into_iter().any(inside) {
             continue;
         }
@@ -577,13 +583,13 @@ fn a_server_reads_the_wall_clock_when_it_starts_and_to_say_what_time_it_is() {
         "src/rpc/batcher.rs",
         "src/rpc/serve/handler.rs",
     ];
-    readers.retain(|source| !told.iter().any(|place| source.path.starts_with(place)));
+    readers.retain(|source| !told.iter().any(|place| source.is_in(place)));
     let readers: Vec<_> = readers.iter().map(|source| source.path.as_str()).collect();
     assert_eq!(
         readers,
         [
             // The caller's wall clock determines a job's period.
-            "src/clerk/hold/once/mod.rs",
+            "src/clerk/hold/once.rs",
             "src/engine/wall_clock.rs",
             // Certificates expire by the wall clock.
             "src/transport/tls/loaded.rs",

@@ -39,9 +39,9 @@ pub(super) struct CompleteOptions {
 /// Prints the completion script of `lockc` for `shell`.
 pub(super) fn print_script(lockc: Command, shell: Shell) -> Result<(), Unwritten> {
     let script = match shell {
-        Shell::Bash => include_str!("lockc.bash"),
-        Shell::Zsh => include_str!("lockc.zsh"),
-        Shell::Fish => include_str!("lockc.fish"),
+        Shell::Bash => include_str!("complete/lockc.bash"),
+        Shell::Zsh => include_str!("complete/lockc.zsh"),
+        Shell::Fish => include_str!("complete/lockc.fish"),
         _ => return print_completions(lockc, shell),
     };
     answer::write_now(script.as_bytes())
