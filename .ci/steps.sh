@@ -127,7 +127,7 @@ check_monitoring() {
         command -v chromedriver >/dev/null || apt-get -qq install -y chromium-driver >/dev/null
         # Installed, it would start a service.
         [[ -x $promtool ]] || (
-            mkdir -p target && cd target
+            mkdir -p target && cd target || exit
             apt-get -qq -o APT::Sandbox::User=root download prometheus
             dpkg-deb --extract prometheus_*.deb prometheus && rm prometheus_*.deb
         )

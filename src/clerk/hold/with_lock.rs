@@ -126,7 +126,8 @@ impl AllRequest {
 }
 
 impl AnyRequest {
-    /// [`Clerk::with_guard`] for one of the locks. The guard's [`name`](LockGuard::name) says which.
+    /// [`Clerk::with_guard`] for one of the locks. The guard's [`name`](LockGuard::name) says
+    /// which.
     pub async fn with_guard<T>(
         self,
         work: impl AsyncFnOnce(&LockGuard) -> T,

@@ -56,10 +56,11 @@ impl GatewayClient {
         self.runtime.spawn(owning);
         let (secret, keep) = opened.await.map_err(|_| Refusal::Interrupted)??;
         let session = GatewaySession::new(self, secret).for_job(job);
+        let acquiring = async || acquisition.run(&session).await;
         let acquired = tokio::select! {
             biased;
             _ = handing_over.changed() => Err(Refusal::NotReady.into()),
-            acquired = session.unless_done(name, async || acquisition.run(&session).await) => acquired,
+            acquired = session.unless_done(name, acquiring) => acquired,
         };
         // After a failure, the session is closed before the response is sent, so that the client's
         // next request has room for a new session.
