@@ -48,7 +48,9 @@ fn primary_is_the_first_server_and_backup_the_second() {
 #[test]
 fn the_defaults_are_those_of_the_library() {
     let server = only("lockd primary");
-    let default = ServerConfig::new(server.servers.clone(), ServerId::A);
+    let mut default = ServerConfig::new(server.servers.clone(), ServerId::A);
+    // Only `lockd` drains by default, as the library promises to stop within `stop_timeout`.
+    default.timing.drain_timeout = Duration::from_secs(4);
     assert_eq!(server.servers, Servers::default());
     assert_eq!(
         (server.timing, server.limits),
