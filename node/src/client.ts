@@ -58,6 +58,7 @@ export class Client {
   readonly #tasks: Tasks;
   /** The locks that are held or awaited. */
   readonly #queues = new Map<string, LocalQueue>();
+  readonly #lastReads = new Map<string, Promise<boolean>>();
   #isClosed = false;
 
   /** Throws `invalid` if an option, a variable or a file cannot be used. */
@@ -208,10 +209,11 @@ export class Client {
   ): Promise<JobOutcome<unknown>> {
     const plain = termsOf(name, { atMostMs });
     const terms = { ...plain, parameters: { ...plain.parameters, ...job.parameters }, job };
+    checkSignal(signal);
     const lock = await this.#acquire(terms, signal).catch(async (error: unknown) => {
       // The job may have succeeded while this caller waited behind the run of another key.
       const isLate = hasTimedOut(signal) && error === signal?.reason && !this.#isClosed;
-      if (isLate && (await this.#isDone(terms))) return null;
+      if (isLate && (await this.#lastRead(terms))) return null;
       throw error;
     });
     if (lock === null) return { ran: false };
@@ -224,6 +226,15 @@ export class Client {
       clearTimeout(timer);
     }
     return { ran: true, value };
+  }
+
+  /** Callers that time out together share one request. */
+  #lastRead(terms: Terms): Promise<boolean> {
+    const key = JSON.stringify(terms.parameters);
+    const read =
+      this.#lastReads.get(key) ?? this.#isDone(terms).finally(() => this.#lastReads.delete(key));
+    this.#lastReads.set(key, read);
+    return read;
   }
 
   async #isDone(terms: Terms): Promise<boolean> {

@@ -301,7 +301,7 @@ export class Hold implements Entry, Contender {
     this.#leave = undefined;
     const grant = { name: this.#name, token: String(token) };
     await record(session, grant, job, this.#aborter).catch((error: unknown) => {
-      throw this.#isCancelled ? new LockError("unavailable", "the client is closed") : error;
+      throw this.#aborter.aborted ? new LockError("unavailable", "the client is closed") : error;
     });
     // The success stands, whatever becomes of the lock.
     const freed = this.#free();
