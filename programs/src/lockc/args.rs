@@ -161,12 +161,14 @@ pub(super) enum Command {
     /// Take an unowned lock without waiting: prints true, or false if it is held
     ///
     /// The lock stays held when this program exits, until anybody runs `lockc unlock`. To hold a
-    /// lock while a command runs, use `lockc run`.
+    /// lock while a command runs, use `lockc run`. Exit code 1 means false.
     Lock {
         /// Lock name: 1 to 1,024 bytes of UTF-8
         name: LockName,
     },
     /// Unlock an unowned lock: prints true, or false if it was free already
+    ///
+    /// Exit code 1 if the lock was free, or if a session owns it.
     Unlock {
         /// Lock name: 1 to 1,024 bytes of UTF-8
         name: LockName,
@@ -225,7 +227,7 @@ pub(super) enum Command {
     ///
     /// The holder is notified, and the lock is granted to the next waiter. That does not stop the
     /// holder: only a resource that checks tokens refuses its late writes. For an unowned lock, use
-    /// `lockc unlock`.
+    /// `lockc unlock`. Exit code 1 means false.
     Break(BreakOptions),
     /// Print a line for each change of a lock, until interrupted
     ///

@@ -1,5 +1,6 @@
 //! Starts `lockd` or `lockc` as a process whose log a test can read.
 
+use std::env;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -87,12 +88,18 @@ impl Launch {
     }
 }
 
-/// Returns the path of `lockd` or `lockc`. Cargo builds them one directory above the tests, and
-/// tells only the tests of their own package where.
+/// Returns the path of `lockd` or `lockc`. Cargo tells it to the tests that it runs. For a test
+/// that is started in another way, the programs are one directory above it.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "only the tests' own package has it at compile time"
+)]
 pub(crate) fn program(name: &str) -> String {
-    let test = std::env::current_exe().expect("it runs");
-    let programs = test.ancestors().nth(2).expect("it is in `deps`");
-    programs.join(name).display().to_string()
+    env::var(format!("CARGO_BIN_EXE_{name}")).unwrap_or_else(|_| {
+        let test = env::current_exe().expect("it runs");
+        let programs = test.ancestors().nth(2).expect("it is in `deps`");
+        programs.join(name).display().to_string()
+    })
 }
 
 /// Waits until a process has logged `text`.

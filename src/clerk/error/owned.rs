@@ -182,7 +182,7 @@ impl ReleaseError {
     }
 }
 
-/// Why [`Clerk::with_lock`](crate::clerk::Clerk::with_lock) does not return the output of the work.
+/// Why [`Clerk::with_guard`](crate::Clerk::with_guard) does not return the output of the work.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WithLockError {

@@ -25,6 +25,8 @@ impl Clerk {
     /// an await, or a process that is suspended. If a late write does harm, send the guard's
     /// [`token`](LockGuard::token) with each write: see [`fencing`](crate::fencing).
     ///
+    /// Commit a database transaction inside `work`, or the next holder may read before the commit.
+    ///
     /// # Examples
     ///
     /// To use `?` in the closure, name the type of its error. The outer result is then that of the
@@ -57,7 +59,8 @@ impl Clerk {
     ///
     /// # Errors
     ///
-    /// [`WithLockError`]. If `work` returns after the loss, its output is dropped.
+    /// [`WithLockError`]. If `work` returns after the loss, its output is dropped. It is no error
+    /// if no server confirms the release, which is then retried in the background.
     ///
     /// # Panics
     ///
