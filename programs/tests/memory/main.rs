@@ -18,6 +18,10 @@ fn main() -> ExitCode {
     libtest_mimic::run(&Arguments::from_args(), trials()).exit_code()
 }
 
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the harness passes no settings in"
+)]
 fn trials() -> Vec<Trial> {
     vec![
         trial!(compacted::a_small_member_keeps_its_log_within_its_limit),

@@ -52,6 +52,7 @@ impl Settings {
             it.split(',').map(Language::parse).collect()
         })?;
         let release = variable("STRESS_RELEASE").map(|it| root().join(it));
+        let is_current = release.is_none();
         let programs = path("STRESS_PROGRAMS", built);
         Ok(Self {
             seeds: parsed("STRESS_SEEDS", "a seed or FROM..TO", seeds)?.unwrap_or(1..3),
@@ -60,7 +61,7 @@ impl Settings {
             tls: flag("STRESS_TLS")?,
             nginx: flag("STRESS_NGINX")?,
             has_at_most: flag("STRESS_AT_MOST")?.unwrap_or(true),
-            has_node_jobs: flag("STRESS_NODE_JOBS")?.unwrap_or(release.is_none()),
+            has_node_jobs: flag("STRESS_NODE_JOBS")?.unwrap_or(is_current),
             lockc: programs.join("lockc"),
             programs,
             rust_driver: current_exe()?,
