@@ -7,6 +7,7 @@
 mod compacted;
 mod fixture;
 mod group;
+mod idle;
 mod refused;
 mod synced;
 
@@ -27,6 +28,7 @@ fn trials() -> Vec<Trial> {
         trial!(compacted::a_small_member_keeps_its_log_within_its_limit),
         trial!(compacted::a_member_of_the_manifest_keeps_its_log_within_its_limit)
             .with_ignored_flag(std::env::var_os("LONG_TESTS").is_none()),
+        trial!(idle::members_with_hardly_any_locks_fit_into_the_smallest_limit),
         trial!(refused::a_client_that_locks_for_ever_is_refused_and_costs_no_server),
         trial!(synced::a_lone_primary_near_its_limit_survives_the_return_of_its_backup),
     ]

@@ -28,7 +28,7 @@ use bytes::Bytes;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, Fatal, InitializeError, RaftError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendError, VoteResponse};
 use openraft::storage::Snapshot;
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use openraft::{ChangeMembers, Raft, ServerState};
@@ -286,8 +286,7 @@ impl Consensus {
         added.map(drop).map_err(change_error)
     }
 
-    /// Gives a learner a vote. The pinned openraft is safe only while a change moves one voter, so
-    /// neither this nor [`Self::remove`] may take several.
+    /// Gives a learner a vote.
     pub(super) async fn promote(&self, id: MemberId) -> Result<(), ChangeError> {
         let change = ChangeMembers::AddVoterIds([id].into());
         let changed = self.raft.change_membership(change, true).await;
@@ -406,13 +405,9 @@ impl Consensus {
         let answer = answer.await.map_err(|_| Unanswered)?;
         drop(hold);
         let appended = match answer {
-            AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => {
-                Appended::Done
-            }
-            AppendEntriesResponse::Conflict => Appended::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => {
-                return Ok(Appended::HigherVote(vote.into()));
-            }
+            Ok(_) => Appended::Done,
+            Err(AppendError::Conflict { .. }) => Appended::Conflict,
+            Err(AppendError::HigherVote(vote)) => return Ok(Appended::HigherVote(vote.into())),
         };
         self.elections.note_leader(term, candidate);
         Ok(appended)

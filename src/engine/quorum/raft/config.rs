@@ -12,7 +12,7 @@ pub(super) fn config(timeouts: Timeouts, kept_entries: u64) -> Result<Arc<Config
     let election = u64::try_from(timeouts.election.as_millis()).expect("at most a minute");
     let config = Config {
         cluster_name: "lockservice".to_owned(),
-        // openraft abandons a heartbeat after `heartbeat_interval`, and a vote after
+        // openraft ignores a heartbeat's reply after `heartbeat_interval`, and a vote after
         // `election_timeout_min`, so a short interval would also be a short deadline. Our modules
         // `heartbeat` and `election` trigger the heartbeats and elections instead, and these values
         // only limit the wait for a reply.
@@ -21,8 +21,8 @@ pub(super) fn config(timeouts: Timeouts, kept_entries: u64) -> Result<Arc<Config
         heartbeat_interval: 8 * election,
         election_timeout_min: 9 * election,
         election_timeout_max: 10 * election,
-        // A leader may crash before its own disk has an entry that the others acknowledged. If it
-        // were restored as leader of the same term, it would give that index to another entry.
+        // A restarted leader would otherwise stand for election at once. Without our pre-vote, it
+        // could depose its successor.
         enable_leader_restore: Some(false),
         // The engine triggers snapshots itself, by the size of the log in bytes.
         snapshot_policy: SnapshotPolicy::Never,
@@ -30,7 +30,7 @@ pub(super) fn config(timeouts: Timeouts, kept_entries: u64) -> Result<Arc<Config
         // a purge that is still pending, which fails an assertion in openraft.
         max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: kept_entries,
-        backoff: "10ms 20ms ..200ms".to_owned(),
+        backoff: Some("10ms 20ms ..200ms".to_owned()),
         ..Config::default()
     };
     let config = config.validate();

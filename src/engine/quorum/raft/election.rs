@@ -96,11 +96,10 @@ impl Consensus {
         self.check_disk()?;
         let _hold = self.elections.hold();
         let mut request = VoteRequest::new(candidacy.vote.into(), candidacy.last.map(Into::into));
-        // The flag bypasses openraft's leader lease. Pre-votes already protect a live leader, and
-        // that lease is far too long for the purpose. In openraft 0.10.2, the field that replaces
-        // this flag must equal the voter's own vote. Otherwise a failover waits for the lease,
-        // about ten election timeouts.
-        request.leadership_transfer = true;
+        // A request that names this member's own vote bypasses openraft's leader lease, which would
+        // delay a failover by ten election timeouts. Pre-votes already protect a live leader.
+        let own = self.own().await.map_err(|_| Unanswered)?;
+        request.leadership_transfer_from = Some(own.vote.into());
         let response = self.raft.vote(request).await.map_err(|_| Unanswered)?;
         self.elections.note_election(candidacy.vote.term);
         Ok(response.into())

@@ -122,20 +122,6 @@ impl RaftLogReader<Types> for LogStore {
         Ok(self.kept().entries.read(range))
     }
 
-    /// A replication task that openraft has closed may still read while the log is purged. It would
-    /// send the rest of its range as if nothing were missing, so it gets no entry at all.
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> io::Result<Vec<RaftEntry>> {
-        let entries = &self.kept().entries;
-        if entries.first().is_some_and(|it| it.log_id.index > start) {
-            return Ok(Vec::new());
-        }
-        Ok(entries.read(start..end))
-    }
-
     async fn read_vote(&mut self) -> io::Result<Option<RaftVote>> {
         Ok(self.kept().vote)
     }
@@ -163,8 +149,7 @@ impl RaftLogStorage<Types> for LogStore {
         // Raft needs the term and the candidate on disk, but not the fact that the candidate has
         // won. Writing that fact would cost a failover two more syncs: one at the leader, and then
         // one at its voters. Skipping the write is safe because no member leads again after a
-        // restart without an election (`enable_leader_restore`), and none votes twice in a term
-        // (`leader_id_std`).
+        // restart without an election, and none votes twice in a term (`leader_id_std`).
         if old.is_none_or(|old| (old.term, old.candidate) != (new.term, new.candidate)) {
             let encoded = postcard::to_stdvec(&new).map_err(io::Error::other)?;
             self.write(Change::Vote(encoded.into())).await?;

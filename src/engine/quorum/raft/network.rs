@@ -15,8 +15,8 @@ use openraft::network::{
     RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use tarpc::client::RpcError;
 use tokio::task::unconstrained;
@@ -103,9 +103,11 @@ impl NetBackoff<Types> for Member {
     }
 }
 
-type StreamAnswer = StreamAppendResult<Types>;
+type StreamAnswer = AppendResult<Types>;
 
 impl NetStreamAppend<Types> for Member {
+    /// openraft polls each stream to its end. The stream needs no timeout, because the link fails
+    /// its calls when the member is silent.
     fn stream_append<S>(
         &mut self,
         mut requests: S,
@@ -115,9 +117,6 @@ impl NetStreamAppend<Types> for Member {
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
         async {
-            // After a failure, openraft backs off before it yields the next request, but not before
-            // it opens the next stream. So the stream must not fail before it has a request, or
-            // openraft would spin while a member is down.
             let Some(first) = requests.next().await else {
                 return Ok(empty().boxed());
             };
@@ -141,7 +140,7 @@ impl NetStreamAppend<Types> for Member {
             let answers = requests.map(append).buffered(PIPELINE);
             let answers = answers.map(move |(leader, answered)| {
                 let answer = accepted(answered?, leader, acknowledged, id)?;
-                if !matches!(answer, Err(StreamAppendError::HigherVote(_))) {
+                if !matches!(answer, Err(AppendError::HigherVote(_))) {
                     link.note_followed();
                 }
                 Ok(answer)
@@ -201,9 +200,12 @@ fn accepted(
             if acknowledged.is_lost(leader, missing, member) {
                 return Err(unreachable("it has lost what it had"));
             }
-            Ok(Err(StreamAppendError::Conflict(missing.into())))
+            Ok(Err(AppendError::Conflict {
+                log_id: missing.into(),
+                hint: None,
+            }))
         }
-        Appended::HigherVote(vote) => Ok(Err(StreamAppendError::HigherVote(vote.into()))),
+        Appended::HigherVote(vote) => Ok(Err(AppendError::HigherVote(vote.into()))),
     }
 }
 
@@ -245,7 +247,7 @@ fn candidacy(request: &VoteRequest<Types>) -> Candidacy {
     Candidacy {
         vote: request.vote.into(),
         last: request.last_log_id.map(Into::into),
-        ignores_lease: request.leadership_transfer,
+        ignores_lease: request.leadership_transfer_from.is_some(),
     }
 }
 

@@ -7,7 +7,7 @@ use std::fmt;
 use bytes::Bytes;
 use openraft::impls::{BoxedErrorSource, InlineBatch};
 use openraft::vote::leader_id_std::{CommittedLeaderId, LeaderId};
-use openraft::{EntryPayload, RaftTypeConfig, StoredMembership};
+use openraft::{ChangeMembers, EntryPayload, RaftTypeConfig, StoredMembership};
 
 use super::runtime::Runtime;
 use crate::engine::quorum::entry::{Entry, Membership, UnreadableEntry};
@@ -27,7 +27,9 @@ impl RaftTypeConfig for Types {
     type Term = u64;
     type LeaderId = LeaderId<u64, MemberId>;
     type Vote = RaftVote;
-    type Payload = EntryPayload<Data, MemberId, Addr>;
+    type Membership = Configuration;
+    type MembershipEdit = ChangeMembers<MemberId, Addr>;
+    type Payload = EntryPayload<Data, Configuration>;
     type Entry = RaftEntry;
     type AsyncRuntime = Runtime;
     type Responder<T>
@@ -41,12 +43,14 @@ impl RaftTypeConfig for Types {
     type ErrorSource = BoxedErrorSource;
 }
 
+type Configuration = openraft::Membership<MemberId, Addr>;
+
 pub(super) type RaftLogId = openraft::LogId<CommittedLeaderId<u64>>;
 pub(super) type RaftEntry =
-    openraft::Entry<CommittedLeaderId<u64>, EntryPayload<Data, MemberId, Addr>>;
+    openraft::Entry<CommittedLeaderId<u64>, EntryPayload<Data, Configuration>>;
 pub(super) type RaftVote = openraft::impls::Vote<LeaderId<u64, MemberId>>;
-pub(super) type RaftMembership = StoredMembership<CommittedLeaderId<u64>, MemberId, Addr>;
-pub(super) type RaftSnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId<u64>, MemberId, Addr>;
+pub(super) type RaftMembership = StoredMembership<CommittedLeaderId<u64>, Configuration>;
+pub(super) type RaftSnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId<u64>, Configuration>;
 
 /// The body of an entry that is neither blank nor a change of the members.
 #[derive(Clone, PartialEq, Eq)]
@@ -114,8 +118,8 @@ impl From<Vote> for RaftVote {
     }
 }
 
-impl From<&openraft::Membership<MemberId, Addr>> for Membership {
-    fn from(membership: &openraft::Membership<MemberId, Addr>) -> Self {
+impl From<&Configuration> for Membership {
+    fn from(membership: &Configuration) -> Self {
         let members = membership.nodes().map(|(id, addr)| (*id, addr.clone()));
         Self {
             voters: membership.get_joint_config().clone(),
@@ -124,7 +128,7 @@ impl From<&openraft::Membership<MemberId, Addr>> for Membership {
     }
 }
 
-impl TryFrom<Membership> for openraft::Membership<MemberId, Addr> {
+impl TryFrom<Membership> for Configuration {
     type Error = UnreadableEntry;
 
     fn try_from(Membership { voters, members }: Membership) -> Result<Self, UnreadableEntry> {

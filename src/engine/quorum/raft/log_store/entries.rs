@@ -24,7 +24,7 @@ struct Slot {
 }
 
 impl Entries {
-    pub(super) fn first(&self) -> Option<&RaftEntry> {
+    fn first(&self) -> Option<&RaftEntry> {
         self.slots.front().map(|it| &it.entry)
     }
 

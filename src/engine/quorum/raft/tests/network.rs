@@ -68,7 +68,6 @@ async fn member(network: Arc<dyn Network>, address: &Addr) -> Member {
     members.new_client(MemberId(2), address).await
 }
 
-/// openraft opens the next stream at once, and pauses only before it gives the next request.
 #[tokio::test(start_paused = true)]
 async fn a_dead_member_causes_no_busy_loop() {
     let network = Arc::<Nobody>::default();

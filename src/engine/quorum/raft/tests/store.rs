@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use openraft::StorageError;
 use openraft::storage::{
-    RaftLogReader as _, RaftLogStorage as _, RaftLogStorageExt as _, RaftSnapshotBuilder as _,
-    RaftStateMachine as _, StorageHelper,
+    RaftLogStorage as _, RaftLogStorageExt as _, RaftSnapshotBuilder as _, RaftStateMachine as _,
+    StorageHelper,
 };
 use openraft::testing::log::{StoreBuilder, Suite};
 use tokio::sync::mpsc;
@@ -121,22 +121,7 @@ fn blank(index: u64) -> RaftEntry {
     .expect("an entry")
 }
 
-/// The pinned openraft lets a purge overtake the read of a replication task that it has closed.
-#[tokio::test(start_paused = true)]
-async fn replication_reads_no_entries_after_a_gap() {
-    let mut log = log_on(SimulatedDisk::new(7));
-    log.blocking_append((0..9).map(blank))
-        .await
-        .expect("written");
-    log.purge(blank(4).log_id).await.expect("purged");
-    for (start, count) in [(4, 0), (5, 4)] {
-        let read = log.limited_get_log_entries(start, 9).await;
-        assert_eq!(read.expect("no error").len(), count);
-    }
-}
-
-/// The pinned openraft acknowledges a snapshot of entries that it has, even before those are
-/// durable. That loses nothing, because a member stores each snapshot before openraft sees it.
+/// A member stores each snapshot before openraft sees it, so the snapshot can be ahead of the log.
 #[tokio::test(start_paused = true)]
 async fn a_stored_snapshot_stands_in_for_entries_that_a_crash_has_lost() {
     let disk = SimulatedDisk::default();
@@ -220,7 +205,7 @@ fn the_settings_of_openraft_allow_to_skip_the_second_write_of_a_vote() {
     assert_eq!(
         config.enable_leader_restore,
         Some(false),
-        "a restarted leader must be elected again"
+        "a restarted leader must ask for pre-votes"
     );
     // openraft grants a vote that is at least the stored one. Its default type of leader id orders
     // the candidates of one term, so that a vote for a higher candidate can replace a vote for a
