@@ -1,5 +1,8 @@
 //! A pair whose servers have certificates of their own.
 
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
 use lockservice::testkit::wait_until;
 use lockservice_test_support::testbed::{Testbed, layer};
 use rustix::process::Signal;
@@ -14,6 +17,8 @@ pub(crate) const HOSTS: [&str; 2] = ["127.0.0.1", "127.0.0.2"];
 pub(crate) struct Pair {
     testbed: Testbed,
     pub(crate) ca: Ca,
+    /// The length of each log after the last `reload`, by process id.
+    reloaded_at: Mutex<BTreeMap<u32, usize>>,
 }
 
 layer!(Pair);
@@ -23,7 +28,11 @@ impl Pair {
     pub(crate) fn new() -> Self {
         let testbed = Testbed::on_hosts(&HOSTS);
         let ca = Ca::new(testbed.path(), "ca");
-        Self { testbed, ca }
+        Self {
+            testbed,
+            ca,
+            reloaded_at: Mutex::default(),
+        }
     }
 
     /// The primary runs without its backup.
@@ -63,12 +72,18 @@ impl Pair {
         self.lockd(server).args(options).run(self.path()).await
     }
 
-    /// Has a server read its files again, and waits until it has said `result` once more.
+    /// Has a server read its files again, and waits until it has said `result` since the last call.
+    /// It may have said so before the signal, as it also reads them at intervals.
     pub(crate) async fn reload(&self, server: usize, result: &str) {
-        let count = || self.log(server).matches(result).count();
-        let before = count();
+        let id = self.process(server).id();
+        let reloaded_at = || self.reloaded_at.lock().expect("no test panicked with it");
+        let from = reloaded_at().get(&id).copied().unwrap_or(0);
         self.signal(server, Signal::HUP);
-        wait_until(result, TIMEOUT, async || count() > before).await;
+        wait_until(result, TIMEOUT, async || {
+            self.log(server)[from..].contains(result)
+        })
+        .await;
+        reloaded_at().insert(id, self.log(server).len());
     }
 
     /// Locks `name` as a client with this certificate. Returns the exit code and what it says.
