@@ -10,6 +10,7 @@ mod contact;
 mod election;
 mod heartbeat;
 mod log_store;
+mod membership;
 mod network;
 mod read_ahead;
 mod runtime;
@@ -27,15 +28,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::errors::{ClientWriteError, Fatal, InitializeError, RaftError};
+use openraft::errors::{ClientWriteError, Fatal};
 use openraft::raft::{AppendEntriesRequest, AppendError, VoteResponse};
 use openraft::storage::Snapshot;
 use openraft::vote::leader_id_std::CommittedLeaderId;
-use openraft::{ChangeMembers, Raft, ServerState};
+use openraft::{Raft, ServerState};
 use tokio::sync::{mpsc, watch};
 
 use self::election::Elections;
 use self::log_store::LogStore;
+pub(super) use self::membership::ChangeError;
 use self::network::Members;
 pub(super) use self::state_machine::FromLog;
 use self::state_machine::StateMachine;
@@ -96,17 +98,6 @@ impl Progress {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct Stopped(String);
-
-/// Why the members were not changed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum ChangeError {
-    #[error("this member does not lead")]
-    NotLeading,
-    #[error("another change of the members is under way")]
-    InProgress,
-    #[error("{0}")]
-    Other(String),
-}
 
 impl Consensus {
     /// Begins to take part, with the state that was on disk. Committed entries go to `driver`,
@@ -184,20 +175,19 @@ impl Consensus {
         let mut _open: Vec<Link>;
         loop {
             let state = raft_state_of(&metrics.borrow_and_update());
-            let others = state
-                .membership
-                .members
-                .iter()
-                .filter(|(id, _)| **id != self.me);
-            _open = others
-                .map(|(id, address)| self.link_to(*id, address))
-                .collect();
-            self.leaders.note(&state);
-            let members = state.membership.members.clone();
-            // A stale copy of a member that has moved may keep the old connection alive.
-            for (id, old) in raft_state.send_replace(state).membership.members {
-                if members.get(&id).is_some_and(|new| *new != old) {
-                    self.links.reset(id);
+            // A follower's metrics change with each append, which must not wake every relayed call.
+            if state != *raft_state.borrow() {
+                let members = state.membership.members.clone();
+                let others = members.iter().filter(|(id, _)| **id != self.me);
+                _open = others
+                    .map(|(id, address)| self.link_to(*id, address))
+                    .collect();
+                self.leaders.note(&state);
+                // A stale copy of a member that has moved may keep the old connection alive.
+                for (id, old) in raft_state.send_replace(state).membership.members {
+                    if members.get(&id).is_some_and(|new| *new != old) {
+                        self.links.reset(id);
+                    }
                 }
             }
             if metrics.changed().await.is_err() {
@@ -270,57 +260,6 @@ impl Consensus {
         }
     }
 
-    /// Starts a new cluster with `membership`. Call it only on a member without a log.
-    pub(super) async fn initialize(&self, membership: Membership) -> Result<(), ChangeError> {
-        use ChangeError::Other;
-        match self.raft.initialize(membership.members).await {
-            // `NotAllowed` means that this member is already initialized.
-            Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
-            Err(error) => Err(Other(error.to_string())),
-        }
-    }
-
-    /// Adds a member without a vote, and waits until it has nearly all of the log.
-    pub(super) async fn add_learner(&self, id: MemberId, address: Addr) -> Result<(), ChangeError> {
-        let added = self.raft.add_learner(id, address, true).await;
-        added.map(drop).map_err(change_error)
-    }
-
-    /// Gives a learner a vote.
-    pub(super) async fn promote(&self, id: MemberId) -> Result<(), ChangeError> {
-        let change = ChangeMembers::AddVoterIds([id].into());
-        let changed = self.raft.change_membership(change, true).await;
-        changed.map(drop).map_err(change_error)
-    }
-
-    /// Leaves joint consensus.
-    pub(super) async fn complete_change(&self) -> Result<(), ChangeError> {
-        // An empty change proposes the new configuration of the joint pair, and changes nothing
-        // else.
-        let change = ChangeMembers::AddVoterIds([].into());
-        let changed = self.raft.change_membership(change, false).await;
-        changed.map(drop).map_err(change_error)
-    }
-
-    /// Changes the address of a member.
-    pub(super) async fn relocate(&self, id: MemberId, address: Addr) -> Result<(), ChangeError> {
-        let change = ChangeMembers::SetNodes([(id, address)].into());
-        let changed = self.raft.change_membership(change, true).await;
-        changed.map(drop).map_err(change_error)
-    }
-
-    /// Removes a member.
-    pub(super) async fn remove(&self, id: MemberId, is_voter: bool) -> Result<(), ChangeError> {
-        let ids = [id].into();
-        let change = if is_voter {
-            ChangeMembers::RemoveVoters(ids)
-        } else {
-            ChangeMembers::RemoveNodes(ids)
-        };
-        let changed = self.raft.change_membership(change, false).await;
-        changed.map(drop).map_err(change_error)
-    }
-
     /// Hands leadership to another member. This member proposes nothing more in its term, and calls
     /// no follower. So if `to` does not take over, the others soon elect somebody.
     pub(super) async fn hand_over(&self, to: MemberId) -> Result<(), Stopped> {
@@ -387,8 +326,7 @@ impl Consensus {
         let Vote {
             term, candidate, ..
         } = request.leader;
-        // A `ReadIndex` heartbeat is answered here, because openraft would reply only once the
-        // earlier entries are on disk.
+        // A `ReadIndex` heartbeat is answered here, because openraft may be waiting for the disk.
         if request.only_confirms() && self.log.follows(request.leader) {
             self.elections.note_leader(term, candidate);
             return Ok(Appended::Done);
@@ -465,16 +403,5 @@ impl From<Ballot> for VoteResponse<Types> {
 impl From<Fatal<Types>> for Stopped {
     fn from(fatal: Fatal<Types>) -> Self {
         Self(fatal.to_string())
-    }
-}
-
-fn change_error(error: RaftError<Types, ClientWriteError<Types>>) -> ChangeError {
-    use openraft::errors::ChangeMembershipError;
-    match error {
-        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => ChangeError::NotLeading,
-        RaftError::APIError(ClientWriteError::ChangeMembershipError(
-            ChangeMembershipError::InProgress(_),
-        )) => ChangeError::InProgress,
-        other => ChangeError::Other(other.to_string()),
     }
 }

@@ -1,12 +1,14 @@
 //! Serves the [`Administration`] service: initializes a cluster, changes its members, and transfers
 //! leadership.
 //!
-//! A new member catches up as a learner before it votes. The voters change by joint consensus
-//! (Ongaro and Ousterhout, 2014, section 6), one change at a time, each decided on a committed
-//! membership. Once a change is proposed, every failure is [`Refused::Failed`], which means that
-//! the outcome is unknown: the next leader may still commit the change.
+//! A new member catches up as a learner before it votes. A change adds or removes one voter
+//! (Ongaro, 2014, section 4.1). Changes run one at a time, each decided on a committed membership.
+//! Once a change is proposed, every failure is [`Refused::Failed`], which means that the outcome is
+//! unknown: the next leader may still commit the change.
 
 mod invitation;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -83,7 +85,7 @@ pub(super) async fn serve(
     let _ = timeout(quorum.0.timeouts.reach, serving).await;
 }
 
-/// Completes an abandoned membership change, whenever `member` leads.
+/// Completes a change by joint consensus, as releases up to 0.5.0 make it, whenever `member` leads.
 ///
 /// In joint consensus, majorities of both the old and the new voters must agree, so the loss of one
 /// server may stop the cluster. If the leader fails in that state, or the administrator
@@ -429,7 +431,7 @@ impl Administration for Administrator {
     }
 }
 
-/// A change takes two entries, and openraft does not say which failed: the outcome is unknown.
+/// A change that has failed may be in the log, or follow a step that is: the outcome is unknown.
 fn unconfirmed(error: ChangeError) -> Refused {
     Refused::Failed(match error {
         ChangeError::NotLeading => "the leader changed meanwhile".to_owned(),

@@ -12,10 +12,10 @@ pub(super) fn config(timeouts: Timeouts, kept_entries: u64) -> Result<Arc<Config
     let election = u64::try_from(timeouts.election.as_millis()).expect("at most a minute");
     let config = Config {
         cluster_name: "lockservice".to_owned(),
-        // openraft ignores a heartbeat's reply after `heartbeat_interval`, and a vote after
-        // `election_timeout_min`, so a short interval would also be a short deadline. Our modules
-        // `heartbeat` and `election` trigger the heartbeats and elections instead, and these values
-        // only limit the wait for a reply.
+        // openraft ignores a heartbeat's reply after `heartbeat_interval`, so a short interval
+        // would also be a short deadline. Our modules `heartbeat` and `election` trigger the
+        // heartbeats and elections instead. The election timeouts must exceed that interval. They
+        // also set openraft's leader lease, which `election` bypasses.
         enable_heartbeat: false,
         enable_elect: false,
         heartbeat_interval: 8 * election,
@@ -26,8 +26,7 @@ pub(super) fn config(timeouts: Timeouts, kept_entries: u64) -> Result<Arc<Config
         enable_leader_restore: Some(false),
         // The engine triggers snapshots itself, by the size of the log in bytes.
         snapshot_policy: SnapshotPolicy::Never,
-        // The engine also purges the log itself. A purge by openraft may end at a lower index than
-        // a purge that is still pending, which fails an assertion in openraft.
+        // The engine also purges the log itself, by bytes as well as by entries.
         max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: kept_entries,
         backoff: Some("10ms 20ms ..200ms".to_owned()),

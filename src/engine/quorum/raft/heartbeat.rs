@@ -2,9 +2,8 @@
 //!
 //! A leader that cannot commit sends no heartbeats, because they would prevent an election.
 //!
-//! openraft's own `ReadIndex` is not used. It counts the reply to one message as the reply to all
-//! later messages with the same last log id, even those sent after the read arrived. So a paused
-//! leader could confirm itself with a reply from before the pause.
+//! openraft's own `ReadIndex` is not used, because its heartbeats pass through the follower's Raft
+//! task, which may be waiting for the disk.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -15,6 +14,7 @@ use futures::stream::FuturesUnordered;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::Fatal;
+use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::types::Types;
@@ -138,11 +138,16 @@ impl Consensus {
     }
 
     pub(super) async fn own(&self) -> Result<Own, Fatal<Types>> {
-        let own = self.raft.with_raft_state(|state| Own {
-            vote: (*state.vote_ref()).into(),
-            membership: state.membership_state.effective().membership().into(),
+        // openraft's `with_raft_state` would log an error whenever its caller is cancelled.
+        let (tell, own) = oneshot::channel();
+        let asked = self.raft.external_request(|state| {
+            let _ = tell.send(Own {
+                vote: (*state.vote_ref()).into(),
+                membership: state.membership_state.effective().membership().into(),
+            });
         });
-        own.await
+        asked.await?;
+        own.await.map_err(|_| Fatal::Stopped)
     }
 
     pub(super) fn other_voters<'a>(

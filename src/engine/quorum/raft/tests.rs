@@ -1,4 +1,5 @@
-//! Tests of what openraft is given: the log store, the state machine, and the network.
+//! Tests of how openraft is used, and of its log store, state machine and network.
 
+mod follower;
 mod network;
 mod store;

@@ -95,8 +95,8 @@ async fn changes_work_from_one_address_at_a_round_trip_of_300_ms() {
     }
 }
 
-/// Begins to remove a follower. Returns the command and the leader, which is stopped between the
-/// two steps of that change.
+/// Begins to remove a follower. Returns the command and the leader, which is stopped after it has
+/// sent the change, and before it has committed it.
 async fn interrupt_removal(
     cluster: &mut Cluster,
     proxies: &[Proxy],
@@ -109,15 +109,12 @@ async fn interrupt_removal(
     let changes = || {
         cluster
             .log((leader + 2) % 3)
-            .matches("the members are changing")
+            .matches("the members are ")
             .count()
     };
     let before = changes();
     let removing = remove.stderr(Stdio::piped()).kill_on_drop(true).spawn();
-    wait_until("the first step arrives", TIMEOUT, async || {
-        changes() > before
-    })
-    .await;
+    wait_until("the change arrives", TIMEOUT, async || changes() > before).await;
     cluster.process(leader).stop();
     set_round_trip(proxies, 0);
     (removing.expect("lockc runs"), leader)

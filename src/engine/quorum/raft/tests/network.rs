@@ -54,8 +54,8 @@ impl Network for Nobody {
     }
 }
 
-async fn member(network: Arc<dyn Network>, address: &Addr) -> Member {
-    let link_config = LinkConfig {
+pub(super) fn link_config(network: Arc<dyn Network>) -> LinkConfig {
+    LinkConfig {
         network,
         from: MemberId(1),
         cluster: ClusterId(1),
@@ -63,8 +63,11 @@ async fn member(network: Arc<dyn Network>, address: &Addr) -> Member {
         timeouts: Timeouts::new(&Timing::default()),
         relays: 0,
         versions: store_on(&SimulatedDisk::new(1)),
-    };
-    let mut members = Members::new(Links::new(link_config));
+    }
+}
+
+async fn member(network: Arc<dyn Network>, address: &Addr) -> Member {
+    let mut members = Members::new(Links::new(link_config(network)));
     members.new_client(MemberId(2), address).await
 }
 

@@ -92,7 +92,7 @@ fn log_on(disk: SimulatedDisk) -> LogStore {
 }
 
 /// Consumes the messages that a driver would receive. No test looks at the locks.
-async fn drive(mut entries: mpsc::Receiver<FromLog>) {
+pub(super) async fn drive(mut entries: mpsc::Receiver<FromLog>) {
     let mut machine = Machine::default();
     while let Some(message) = entries.recv().await {
         match message {
@@ -215,7 +215,7 @@ fn the_settings_of_openraft_allow_to_skip_the_second_write_of_a_vote() {
     assert_eq!(rival.partial_cmp(&stored), None, "one vote in a term");
 }
 
-const fn vote(term: u64, candidate: u32, is_elected: bool) -> Vote {
+pub(super) const fn vote(term: u64, candidate: u32, is_elected: bool) -> Vote {
     Vote {
         term: Term(term),
         candidate: MemberId(candidate),
