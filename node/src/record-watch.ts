@@ -32,7 +32,7 @@ export async function isDone(attempt: Task): Promise<boolean> {
 export class RecordWatch {
   readonly #start: (terms: Terms) => Task;
   readonly #jobs = new Map<string, Watched>();
-  /** The jobs to ask for, in order. The first is being asked for. */
+  /** The jobs to ask for, in order. */
   readonly #due = new Set<Watched>();
   #isAsking = false;
 
@@ -74,10 +74,12 @@ export class RecordWatch {
     if (this.#isAsking) return;
     this.#isAsking = true;
     for (const next of this.#due) {
+      // A caller that comes during this read adds the job again, as the answer may be too old.
+      this.#due.delete(next);
       const attempt = this.#start({ ...next.terms, waits: false });
       attempt.keepAlive(false);
       if (await isDone(attempt)) this.#tell(next);
-      if (this.#due.delete(next)) next.timer.refresh();
+      if (next.listeners.size > 0) next.timer.refresh();
     }
     this.#isAsking = false;
   }

@@ -8,6 +8,7 @@ import { now } from "../src/clock";
 import { LocalQueue } from "../src/local-queue";
 import { HeldLock } from "../src/lock";
 import type { Command, Grant, Outcome, Report, Terms } from "../src/messages";
+import { RecordWatch } from "../src/record-watch";
 import type { Task } from "../src/task";
 import { timing } from "../src/timing";
 import { HedgeBudget } from "../src/worker/hedge-budget";
@@ -65,6 +66,21 @@ test("a holder is told although the worker says nothing", PATIENCE, async () => 
   await until(() => signal.aborted);
   assert.ok(now() >= safeUntil);
   assert.deepEqual(sent, ["expire"]);
+});
+
+test("callers that come during a read of a record share one more", PATIENCE, async (t) => {
+  const reads: ((outcome: Outcome) => void)[] = [];
+  const watch = new RecordWatch(() =>
+    Object.assign(fakeTask().task, { outcome: new Promise((answer) => reads.push(answer)) }),
+  );
+  const job = { parameters: { once: "v1" }, keptMs: 86_400_000 };
+  let told = 0;
+  for (let caller = 0; caller < 3; caller++) t.after(watch.add(TERMS, job, true, () => told++));
+  reads[0]?.({ type: "busy" });
+  await new Promise(setImmediate);
+  reads[1]?.({ type: "done" });
+  await new Promise(setImmediate);
+  assert.deepEqual({ reads: reads.length, told }, { reads: 2, told: 3 });
 });
 
 test("callers that cannot inherit places are passed over, and come last", PATIENCE, async (t) => {
