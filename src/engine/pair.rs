@@ -180,3 +180,36 @@ fn settings(config: &PairConfig) -> Settings {
         )
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::config::{Limits, Timing};
+    use crate::engine::WallClock;
+    use crate::transport::MemoryNetwork;
+
+    #[tokio::test]
+    async fn connections_learn_of_a_new_cluster_before_it_answers_a_client() {
+        let (pair, running, _locating) = PairHandle::new(&PairConfig {
+            servers: "memory:a,memory:b".parse().unwrap(),
+            me: ServerId::A,
+            run: RunId(1),
+            peer_addr: None,
+            alone: true,
+            timing: Timing::default(),
+            limits: Limits::default(),
+            network: Arc::new(MemoryNetwork::new()),
+            wall_clock: WallClock::default(),
+            warnings: Arc::default(),
+            metrics: Arc::default(),
+        });
+        tokio::spawn(running);
+        let joined = async { while pair.requests().status().await.cluster.is_none() {} };
+        timeout(Duration::from_mins(1), joined).await.unwrap();
+        assert!(pair.cluster().borrow().is_some());
+    }
+}

@@ -282,6 +282,8 @@ impl Driver {
         first: impl FnMut(Effect<ReplyTo>) -> Option<Effect<ReplyTo>>,
     ) {
         self.step_at(self.now(), input, first);
+        // The announcement cannot wait for the flush, because `wake` serves clients before that.
+        self.announce_cluster();
     }
 
     fn step_at(
