@@ -24,6 +24,12 @@ EXTRAS=jemalloc,otel
 # The tests that need root. Neither `cargo test` nor `--all-targets` includes them.
 ROOT_TESTS=(--test hosts --test memory)
 
+# The system tests that keep every core busy. They run one at a time, so that they starve no other.
+LOADS=(
+    a_large_snapshot a_server_with_many_holders more_observers_than_a_connection
+    thousands_of_handshakes two_hundred_waiters
+)
+
 check_features() {
     local features
     for features in "${FEATURES[@]}"; do
@@ -45,8 +51,8 @@ check_exhaustively() {
     install_nginx || skip "the configuration for nginx is not tested: there is no nginx"
     cargo test --locked --lib --test simulation --test shapes -- --ignored
     cargo test --locked --test library -- --ignored ids_rise readers_that
-    cargo test --locked --test system -- --ignored --skip a_large_snapshot --skip hostile::overload
-    cargo test --locked --test system -- --ignored a_large_snapshot
+    cargo test --locked --test system -- --ignored --skip hostile::overload "${LOADS[@]/#/--skip=}"
+    cargo test --locked --test system -- --ignored --test-threads=1 "${LOADS[@]}"
     PROPTEST_CASES=512 cargo test --locked --lib -- properties checker::
     SIM_SEEDS=1..12 cargo test --locked --test simulation -- --include-ignored of_a_pair
     SIM_SEEDS=1..3 cargo test --locked --test simulation -- --include-ignored with_pauses
