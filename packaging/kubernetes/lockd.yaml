@@ -65,7 +65,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: lockd
-          image: lockservice:0.6.0 # built from packaging/Containerfile
+          image: lockservice:0.7.0 # built from packaging/Containerfile
           args: [member, --bootstrap]
           env:
             - name: POD
