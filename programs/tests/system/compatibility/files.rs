@@ -40,7 +40,7 @@ async fn assert_has_released_locks(site: &Site, release: Release) -> u64 {
 
 #[tokio::test]
 async fn a_released_data_directory_keeps_its_locks_sessions_queues_tickets_and_records() {
-    for release in Release::all() {
+    for release in Release::all().chain([Release::UPGRADED, Release::RAISED]) {
         assert_opens_whole(release).await;
     }
 }
@@ -55,7 +55,10 @@ async fn assert_opens_whole(release: Release) {
     let sessions = release.fixture("sessions.txt");
     let locks = release.fixture("locks.jsonl");
     let has_weights = locks.contains("/weighted");
-    for source in ["snapshot", "log"] {
+    let first_sessions = sessions.lines().filter_map(|it| it.split_once(" first "));
+    let sources: Vec<_> = first_sessions.map(|(source, _)| source).collect();
+    assert!(sources.starts_with(&["snapshot", "log"]), "{sources:?}");
+    for source in sources {
         let secret = |who| {
             let prefix = format!("{source} {who} ");
             let secret = sessions.lines().find_map(|line| line.strip_prefix(&prefix));
@@ -84,7 +87,7 @@ async fn assert_opens_whole(release: Release) {
 
 #[tokio::test]
 async fn an_upgraded_cluster_says_that_its_tokens_lag_until_they_are_raised() {
-    let release = Release::all().next().expect("a release");
+    let release = Release::UPGRADED;
     let mut site = Site::member(release).await;
     let output = |site: &Site, line| {
         let ran = site.lockc(line).assert().success();
@@ -102,6 +105,16 @@ async fn an_upgraded_cluster_says_that_its_tokens_lag_until_they_are_raised() {
     site.restart(&["--config member.toml"]).await;
     assert!(token(&site) > now);
     assert!(output(&site, "status --json").contains(r#""tokens_follow_clock": true"#));
+}
+
+#[tokio::test]
+async fn released_data_whose_tokens_follow_the_clock_keeps_that() {
+    for release in Release::all().take(1).chain([Release::RAISED]) {
+        let site = Site::member(release).await;
+        let status = site.send("admin", "GET /api/v1/status", "", "").await;
+        let status: Value = serde_json::from_str(&status.body).expect("JSON");
+        assert_eq!(status["tokens_follow_clock"], true);
+    }
 }
 
 fn assert_ticket_works(site: &Site, source: &str, ticket: &str) {

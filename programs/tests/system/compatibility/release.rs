@@ -8,12 +8,18 @@ use std::path::{Path, PathBuf};
 pub(super) struct Release(&'static str);
 
 impl Release {
+    /// A cluster of 0.5.0 that 0.6.0 has upgraded. Its tokens do not follow the clock.
+    pub(super) const UPGRADED: Self = Self("0.6.0/upgraded");
+
+    /// The same cluster after `lockc raise-tokens`.
+    pub(super) const RAISED: Self = Self("0.6.0/raised");
+
     /// Returns those of the changelog, the latest first, so that none can lack its fixtures.
     pub(super) fn all() -> impl Iterator<Item = Self> {
         let headings = include_str!("../../../../CHANGELOG.md").lines();
         let versions = headings.filter_map(|line| line.strip_prefix("## [")?.split(']').next());
         let versions: Vec<_> = versions.filter(|it| *it != "Unreleased").collect();
-        let known = ["0.5.0", "0.4.0", "0.3.0", "0.2.0", "0.1.0"];
+        let known = ["0.6.0", "0.5.0", "0.4.0", "0.3.0", "0.2.0", "0.1.0"];
         assert!(versions.ends_with(&known), "{versions:?}");
         let shown_on_failure = |release: &Self| println!("release {}", release.0);
         versions.into_iter().map(Self).inspect(shown_on_failure)
@@ -22,6 +28,12 @@ impl Release {
     pub(super) fn path(self, name: &str) -> PathBuf {
         let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/compatibility");
         fixtures.join(self.0).join(name)
+    }
+
+    /// Returns a configuration or policy file, which all data of a release shares.
+    pub(super) fn settings(self, name: &str) -> String {
+        let version = self.0.split('/').next().expect("a version");
+        Self(version).fixture(name)
     }
 
     pub(super) fn fixture(self, name: &str) -> String {

@@ -21,7 +21,7 @@ impl Site {
     pub(super) fn new(release: Release) -> Self {
         let testbed = Testbed::at(&["unix:a", "unix:b"]);
         for name in ["pair.toml", "member.toml", "access.toml"] {
-            let text = release.fixture(name);
+            let text = release.settings(name);
             let text = text.replace("[1001]", &format!("[{}]", getuid().as_raw()));
             fs::write(testbed.path().join(name), text).expect("a file");
         }
