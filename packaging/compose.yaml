@@ -12,6 +12,7 @@ x-member: &member
   pull_policy: never
   command: [member, --bootstrap]
   restart: unless-stopped
+  stop_grace_period: 40s # for LOCK_DRAIN_TIMEOUT and the handover
   read_only: true
   cap_drop: [ALL]
   mem_limit: 512m # lockd refuses locks before it needs more
@@ -19,6 +20,7 @@ x-member: &member
 x-environment: &environment
   LOCK_SERVERS: lockd-1:5100,lockd-2:5100,lockd-3:5100
   LOCK_TLS: "off"
+  LOCK_DRAIN_TIMEOUT: 25s
 
 # Each member is a service with a name and a volume of its own, so do not scale them.
 services:

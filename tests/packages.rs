@@ -117,3 +117,29 @@ fn tree(args: &[&str]) -> BTreeSet<String> {
     let tree = String::from_utf8(tree.stdout).expect("names are text");
     tree.lines().map(|line| line.replace(" (*)", "")).collect()
 }
+
+#[test]
+fn each_deployment_waits_for_the_drain_that_it_sets() {
+    /// The handover, a stalled disk, and a margin.
+    const AFTER_DRAIN_SECONDS: u32 = 15;
+    for (file, stop_timeout) in [
+        (include_str!("../packaging/lockd.service"), "TimeoutStopSec"),
+        (
+            include_str!("../packaging/compose.yaml"),
+            "stop_grace_period",
+        ),
+        (
+            include_str!("../packaging/kubernetes/lockd.yaml"),
+            "terminationGracePeriodSeconds",
+        ),
+    ] {
+        let seconds = |key| -> u32 {
+            let mut lines = file.lines().filter_map(|line| line.split('#').next());
+            let line = lines.find(|line| line.contains(key)).expect(key);
+            line.trim_matches(|it: char| !it.is_ascii_digit())
+                .parse()
+                .expect("seconds")
+        };
+        assert!(seconds(stop_timeout) >= seconds("LOCK_DRAIN_TIMEOUT") + AFTER_DRAIN_SECONDS);
+    }
+}

@@ -57,6 +57,7 @@ spec:
             - topologyKey: kubernetes.io/hostname
               labelSelector:
                 matchLabels: { app: lockd }
+      terminationGracePeriodSeconds: 40 # for LOCK_DRAIN_TIMEOUT and the handover
       automountServiceAccountToken: false
       securityContext:
         runAsNonRoot: true
@@ -76,6 +77,7 @@ spec:
             - { name: LOCK_TLS_CERT, value: /etc/lockd/cert.pem }
             - { name: LOCK_TLS_KEY, value: /etc/lockd/key.pem }
             - { name: LOCK_TLS_CA, value: /etc/lockd/trust/ca.pem }
+            - { name: LOCK_DRAIN_TIMEOUT, value: 25s }
           ports:
             - containerPort: 5100
           # There is no liveness probe: restarting a server that is slow or cut off helps nobody.

@@ -41,6 +41,9 @@ pub(crate) struct Options {
     #[arg(long, value_delimiter = ',', default_value = "0s")]
     #[arg(value_parser = lockservice::settings::span)]
     pause: Vec<Duration>,
+    /// The servers' `--drain-timeout`
+    #[arg(long)]
+    drain_timeout: Option<String>,
     /// Run all servers on the first CPU, and all clerks on the second
     #[arg(long)]
     pin: bool,
@@ -133,7 +136,10 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
     let lease = if options.tls { LEASE * 3 } else { LEASE };
     let (holders, lease) = common.scale((10_000, lease), (24, LEASE / 2));
     for &engine in &common.engine {
-        let plan = Plan::new(engine);
+        let mut plan = Plan::new(engine);
+        if let Some(limit) = &options.drain_timeout {
+            plan.options.push(format!("--drain-timeout={limit}"));
+        }
         let setup = Setup {
             plan: Plan {
                 host: network::SERVERS,

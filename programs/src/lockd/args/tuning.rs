@@ -12,10 +12,6 @@ use lockservice::server::ServerConfig;
 use lockservice::transport::Servers;
 use lockservice::types::ServerId;
 
-/// How long a stopping server may take to move its clients. With the 5 s for the stop itself, 4 s
-/// fit Docker's default of 10 s. With 5 s more for a stalled disk, they fit our unit's 15 s.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
-
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Timing and limits")]
 pub(super) struct TuningOptions {
@@ -82,6 +78,20 @@ pub(super) struct LimitOptions {
         allow_hyphen_values = true
     )]
     session_ttl: Duration,
+    /// How long a stopping server may take to move its clients to other servers; 0 for no time
+    ///
+    /// A server with up to 200 clients stops at once. Thousands of clients need about 25s, or they
+    /// may lose their locks. Let the service manager wait 15s longer than this before it kills the
+    /// server. The default fits the 10s of Docker, unless a disk stalls.
+    #[arg(
+        long,
+        value_name = "DURATION",
+        env = "LOCK_DRAIN_TIMEOUT",
+        default_value = "4s",
+        value_parser = options::span,
+        allow_hyphen_values = true
+    )]
+    drain_timeout: Duration,
     /// Log requests that take longer than this, not counting waits for a lock
     #[arg(
         long,
@@ -170,7 +180,7 @@ impl LimitOptions {
     pub(super) const fn apply(&self, timing: &mut Timing, limits: &mut Limits) {
         timing.session_time_to_live = self.session_ttl;
         timing.slow_request = self.slow;
-        timing.drain_timeout = DRAIN_TIMEOUT;
+        timing.drain_timeout = self.drain_timeout;
         limits.connections = self.max_connections;
         limits.calls = self.max_calls;
         limits.clients = self.max_clients;
