@@ -53,7 +53,7 @@ use crate::service::{
 };
 use crate::throttle::Warnings;
 use crate::transport::{Addr, Network, Servers, Stream};
-use crate::types::{ClusterId, IdentityHash, ServerId};
+use crate::types::{ClusterId, IdentityHash, ServerId, Token};
 
 /// The configuration of an engine.
 #[derive(Debug)]
@@ -211,6 +211,11 @@ impl Engine {
             #[cfg(feature = "quorum")]
             Self::Quorum(quorum) => quorum.status().boxed().await,
         }
+    }
+
+    /// No token that this server knows of is above this number.
+    pub(crate) async fn highest_token(&self) -> Option<Token> {
+        self.requests().status().await.highest_token
     }
 
     /// The latencies that a member of a cluster measures.

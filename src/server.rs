@@ -23,6 +23,7 @@ mod request_timer;
 mod rpc;
 mod scheduler;
 mod tenant;
+mod token_lead;
 mod trust;
 
 use std::fmt;
@@ -61,6 +62,8 @@ pub use self::observer::{Observer, SomeLocks};
 #[doc(hidden)]
 pub use self::policy::{Credential, Identity, Policy, PolicyError};
 use self::scheduler::Scheduler;
+#[doc(hidden)]
+pub use self::token_lead::TokenLead;
 #[doc(hidden)]
 pub use self::trust::Trust;
 #[doc(hidden)]
@@ -233,6 +236,7 @@ pub struct Server {
     timing: Timing,
     limits: Limits,
     warnings: Arc<Warnings>,
+    wall_clock: WallClock,
     listener: Listener,
     trust: Trust,
     observer: Observer,
@@ -277,6 +281,7 @@ impl Server {
             timing: config.timing,
             limits,
             warnings,
+            wall_clock: config.wall_clock,
             listener,
             trust: config.trust,
             observer,
@@ -336,6 +341,7 @@ impl Server {
             scheduler: Scheduler::new(),
             limits: self.limits,
             warnings: self.warnings,
+            wall_clock: self.wall_clock,
             trust: self.trust,
             #[cfg(feature = "tls")]
             handing_over: handing_over.clone(),
@@ -356,17 +362,22 @@ impl Server {
             let report = |turns, wait| overload.end_slice(turns, wait);
             match scheduled.scheduler.run(report).await {}
         });
+        let reporting = shared.clone();
+        tasks.spawn(async move { match reporting.report_token_lead().await {} });
         let mut acceptor = Acceptor::new(self.listener, shared.clone());
+        let drained = async {
+            stop.await;
+            shared.shed_clients().await;
+        };
         tokio::select! {
             biased;
             ended = tasks.join_next() => return Err(match ended {
                 Some(Ok(failure)) => ServeError::State { reason: failure.to_string() },
                 Some(Err(_)) | None => ServeError::Engine,
             }),
-            () = stop => {}
+            () = drained => {}
             () = acceptor.run() => {}
         }
-        acceptor.accept_until(shared.shed_clients()).await;
         tracing::info!("stopping: handing over, and answering what is in flight");
         let stop = async {
             handing_over.send_replace(true);
@@ -406,8 +417,9 @@ struct Shared {
     admission: AdmissionControl,
     scheduler: Scheduler,
     warnings: Arc<Warnings>,
+    wall_clock: WallClock,
     trust: Trust,
-    /// Set when the server is asked to stop. The engine takes requests until every receiver is
+    /// Set when the drain is over. The engine takes requests until every receiver is
     /// dropped, so that the gateway can close the sessions that no client knows yet.
     #[cfg(feature = "tls")]
     handing_over: watch::Sender<bool>,

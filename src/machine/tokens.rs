@@ -27,6 +27,12 @@ impl Machine {
         self.required_version >= Some(CLOCK_TOKENS_VERSION)
     }
 
+    /// No token so far is above this number.
+    #[must_use]
+    pub fn highest_token(&self) -> Token {
+        Token(self.highest().0)
+    }
+
     pub(super) fn tick(&mut self, time: UnixTime) -> Outcome {
         self.clock = time;
         self.raise_tokens(Token(0))

@@ -5,6 +5,7 @@
 //! moves to another server, which relays to this one. So this server hands over only afterwards,
 //! when its clients need no handshake to reach the next leader.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
@@ -16,13 +17,19 @@ use crate::service::{RoleName, ServerStatus};
 /// How many connections may close at once. Their TLS handshakes take a tenth of a second.
 const FEW: usize = 200;
 
-/// The time between two connections that are shed, unless the timeout is too short for that. A
-/// millisecond: TLS handshakes then take less than half of a core.
+/// The least time between two connections that are shed, unless the timeout is too short for that.
+/// A millisecond: TLS handshakes then take less than half of a core.
 const INTERVAL: Duration = Duration::from_millis(1);
 
+/// How many connections use up a long timeout. Fewer take their share of it, so that a small fleet
+/// does not wait for the whole timeout. With 25 s, connections are 3 ms apart.
+const LARGE_FLEET: u32 = 8_000;
+
 impl Shared {
-    /// Sheds the connections of clients, if there are many, and another server can take them.
+    /// Marks the server as stopping. Sheds the connections of clients, if there are many, and
+    /// another server can take them.
     pub(super) async fn shed_clients(&self) {
+        self.drain.has_begun.store(true, Ordering::Relaxed);
         let limit = self.timing.drain_timeout;
         let connections = self.clients.taken();
         if connections <= FEW || limit.is_zero() {
@@ -30,10 +37,26 @@ impl Shared {
         }
         let shedding = async {
             if has_partner(&self.status(None).await) {
-                self.drain.shed(connections - FEW, limit).await;
+                self.shed(connections - FEW, limit).await;
             }
         };
         let _ = timeout(limit, shedding).await;
+    }
+
+    /// Sheds a positive number of `connections`, evenly and within `limit`.
+    async fn shed(&self, connections: usize, limit: Duration) {
+        let count = u32::try_from(connections).unwrap_or(u32::MAX);
+        let interval = INTERVAL.max(limit / LARGE_FLEET).min(limit / count);
+        let begun = Instant::now();
+        tracing::info!(connections, "stopping: moving clients to other servers");
+        for shed in 1..=count {
+            // Clients may leave by themselves. Their turns would then close each new connection.
+            if self.clients.taken() <= FEW {
+                return;
+            }
+            self.drain.turns.add_permits(1);
+            sleep_until(begun + interval * shed).await;
+        }
     }
 }
 
@@ -45,34 +68,33 @@ fn has_partner(status: &ServerStatus) -> bool {
 
 /// Tells connections when to close, the oldest first.
 #[derive(Debug)]
-pub(super) struct Drain(Semaphore);
+pub(super) struct Drain {
+    has_begun: AtomicBool,
+    turns: Semaphore,
+}
 
 impl Drain {
     pub(super) const fn new() -> Self {
-        Self(Semaphore::const_new(0))
+        Self {
+            has_begun: AtomicBool::new(false),
+            turns: Semaphore::const_new(0),
+        }
+    }
+
+    /// Whether the server was asked to stop.
+    pub(super) fn has_begun(&self) -> bool {
+        self.has_begun.load(Ordering::Relaxed)
     }
 
     /// Waits until the caller's connection must close.
     pub(super) async fn turn(&self) {
-        if let Ok(turn) = self.0.acquire().await {
+        if let Ok(turn) = self.turns.acquire().await {
             turn.forget();
-        }
-    }
-
-    /// Sheds a positive number of `connections`, evenly and within `limit`.
-    async fn shed(&self, connections: usize, limit: Duration) {
-        let count = u32::try_from(connections).unwrap_or(u32::MAX);
-        let interval = INTERVAL.min(limit / count);
-        let begun = Instant::now();
-        tracing::info!(connections, "stopping: moving clients to other servers");
-        for shed in 1..=count {
-            self.0.add_permits(1);
-            sleep_until(begun + interval * shed).await;
         }
     }
 
     /// Ends all remaining connections.
     pub(super) fn finish(&self) {
-        self.0.close();
+        self.turns.close();
     }
 }

@@ -156,6 +156,7 @@ impl Server {
             timing: options.timing,
             limits,
             warnings: Arc::default(),
+            wall_clock: options.wall_clock,
             listener,
             trust: options.trust,
             observer,

@@ -184,7 +184,12 @@ impl Shared {
         let servers = self.engine.servers();
         let (reason, peers) = self.engine.problems();
         let is_full = self.clients.taken() >= limits.connections;
+        let stopping = self.drain.has_begun();
         ServerStatus {
+            stopping,
+            // The clients of every release derive `whole` from this field.
+            in_sync: status.in_sync && !stopping,
+            tokens_ahead: self.token_lead(status.highest_token).map(|it| it.ahead),
             address: self.engine.address().to_string(),
             servers: servers.iter().map(ToString::to_string).collect(),
             leader: self.engine.leader(&status).map(|it| it.to_string()),

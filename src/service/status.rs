@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{AccessStatus, DifferentLimits, LimitUsage, MemberTiming, Obstacle, RoleName};
-use crate::types::{ClusterId, Digest, MemberId, OpNumber, ProcessId, ServerId, Term, View};
+use crate::types::{ClusterId, Digest, MemberId, OpNumber, ProcessId, ServerId, Term, Token, View};
 
 /// The additional status of a member of a cluster of three or five servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -71,7 +71,8 @@ pub struct ServerStatus {
     /// The last op that the backup acknowledged; only at a primary.
     pub acked: Option<OpNumber>,
     /// Whether it is confirmed, and its stream with the peer works. A leader is in sync if all
-    /// members are: [`Self::peers`] names those that are not.
+    /// members are: [`Self::peers`] names those that are not. False while it is
+    /// [`stopping`](Self::stopping).
     pub in_sync: bool,
     /// Whether the others must confirm it before it answers: it was paused, and may have been
     /// replaced meanwhile, or it leads and no majority has answered it lately.
@@ -140,6 +141,17 @@ pub struct ServerStatus {
     /// release that does not report it.
     #[serde(default)]
     pub tokens_follow_clock: Option<bool>,
+    /// Whether it was asked to stop. It still serves while it moves its clients to other servers.
+    #[serde(default)]
+    pub stopping: bool,
+    /// No token that it knows of is above this number. `None` while it has no state, and from a
+    /// release that does not report it.
+    #[serde(default)]
+    pub highest_token: Option<Token>,
+    /// How far that number is ahead of its clock, if by more than a minute. Until the clock has
+    /// caught up, tokens can repeat after a restore.
+    #[serde(default)]
+    pub tokens_ahead: Option<Duration>,
 }
 
 impl ServerStatus {
@@ -204,6 +216,9 @@ impl ServerStatus {
             peers: Vec::new(),
             connection_limit_reached: None,
             tokens_follow_clock: None,
+            stopping: false,
+            highest_token: None,
+            tokens_ahead: None,
         }
     }
 }

@@ -58,6 +58,12 @@ async fn many_connections_close_one_by_one_and_within_the_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_long_timeout_slows_the_drain_of_many_connections_only() {
+    assert_eq!(closing_times(800, SECOND * 24, true).await, [0, 12, 18]);
+    assert_eq!(closing_times(200, SECOND * 24, true).await, [0; 3]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_server_with_few_clients_or_no_peer_or_the_default_timing_stops_at_once() {
     assert_eq!(closing_times(200, SECOND, true).await, [0; 3]);
     assert_eq!(closing_times(400, SECOND, false).await, [0; 3]);

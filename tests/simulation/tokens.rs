@@ -95,6 +95,26 @@ fn tokens_follow_a_clock_only_forwards_and_stay_exact_in_json() {
 }
 
 #[test]
+fn every_server_says_how_far_a_wrong_clock_has_left_tokens_ahead() {
+    for engine in [Engine::Pair, CLUSTER] {
+        on_engine(engine, 0, async |context, _| {
+            for (error, minutes) in [(0, None), (3_630, Some(60))] {
+                skew_all(context, error);
+                let token = grant(context).await?;
+                clocks::correct_all();
+                pass(SECOND).await;
+                for report in context.reports().await {
+                    let status = report.status?;
+                    assert!(status.highest_token >= Some(token));
+                    assert_eq!(status.tokens_ahead.map(|it| it.as_secs() / 60), minutes);
+                }
+            }
+            Ok(())
+        });
+    }
+}
+
+#[test]
 fn servers_without_a_grant_write_nothing_to_follow_the_clock() {
     for engine in [Engine::Pair, CLUSTER] {
         on_engine(engine, 0, async |context, _| {

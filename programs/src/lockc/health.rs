@@ -115,6 +115,10 @@ pub(super) async fn health(
             }
             Ok(status) => {
                 let exit = match status.role {
+                    _ if status.stopping => {
+                        complain("lockc", &format!("{address} is stopping"));
+                        Exit::No
+                    }
                     RoleName::Starting => Exit::No,
                     _ => Exit::Yes,
                 };

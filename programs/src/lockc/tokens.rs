@@ -1,8 +1,12 @@
 //! `lockc raise-tokens`.
 
+use std::time::SystemTime;
+
 use super::conclude;
 use super::lazy_client::LazyClient;
-use crate::exit::Exit;
+use super::survey::{Wait, survey};
+use crate::exit::{Exit, complain};
+use lockservice::server::TokenLead;
 use lockservice::types::Token;
 
 /// Why a text is not a number above which tokens can be raised.
@@ -24,5 +28,20 @@ pub(super) async fn raise(mut client: LazyClient, above: Token) -> Exit {
     let raised = client
         .ask(async |clerk| clerk.raise_tokens(above).await)
         .await;
+    if raised.is_ok() {
+        warn_of_lead(&client, above).await;
+    }
     conclude(client, raised, async |()| Exit::Yes).await
+}
+
+/// Warns if tokens are ahead of the clock, by this command or from before.
+async fn warn_of_lead(client: &LazyClient, above: Token) {
+    let reports = survey(&client.cluster, client.timeout, Wait::Briefly).await;
+    let reported = reports
+        .into_iter()
+        .filter_map(|it| it.status.ok()?.highest_token);
+    let highest = reported.fold(above, Token::max);
+    if let Some(lead) = TokenLead::of(highest, SystemTime::now()) {
+        complain("lockc", &format!("warning: {lead}"));
+    }
 }

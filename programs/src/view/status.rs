@@ -13,6 +13,7 @@ use serde::Serialize;
 use self::timing::Timing;
 use super::table::{Column, table};
 use lockservice::clerk::{AttemptError, DialError, ServerReport, is_whole, mix};
+use lockservice::server::TokenLead;
 use lockservice::service::{MemberStatus, Obstacle, PeerStatus, RoleName, ServerStatus};
 
 /// The rows of the table. Each server has a column, so addresses and numbers fit into 80 columns.
@@ -50,6 +51,9 @@ pub(crate) struct ClusterStatus {
     /// Whether tokens keep up with the clock, if a leader has said so.
     #[serde(skip_serializing_if = "Option::is_none")]
     tokens_follow_clock: Option<bool>,
+    /// How far tokens are ahead of the clock of some server, if by more than a minute.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tokens_ahead_seconds: Option<u64>,
     servers: Vec<ServerLine>,
     /// Why servers did not answer.
     #[serde(skip)]
@@ -75,6 +79,7 @@ struct ServerLine {
 }
 
 #[derive(Debug, Clone, Serialize)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a field of the JSON")]
 struct Known {
     /// None while it is starting.
     cluster: Option<String>,
@@ -88,6 +93,11 @@ struct Known {
     in_sync: bool,
     /// Whether the other servers must confirm this server's role before it answers clients.
     unconfirmed: bool,
+    /// Whether it was asked to stop.
+    #[serde(skip_serializing_if = "Not::not")]
+    stopping: bool,
+    #[serde(skip)]
+    token_lead: Option<TokenLead>,
     /// Why it cannot pair with the other server.
     #[serde(skip_serializing_if = "Option::is_none")]
     obstacle: Option<String>,
@@ -189,6 +199,7 @@ impl ClusterStatus {
         let leader = leaders.max_by_key(|it| it.member.map(|it| it.term));
         let leader = leader.copied();
         let line = |report| ServerLine::new(report, leader, &servers);
+        let tokens_ahead = servers.iter().filter_map(|it| it.tokens_ahead).max();
         let mut status = Self {
             whole: is_whole(reports),
             serves: verdict::serves(&servers) && mix.is_none(),
@@ -197,6 +208,7 @@ impl ClusterStatus {
             different_limits: reports.iter().find_map(different_limits),
             different_access_policies: have_different_policies(reports),
             tokens_follow_clock: servers.iter().filter_map(|it| it.tokens_follow_clock).min(),
+            tokens_ahead_seconds: tokens_ahead.map(|ahead| ahead.as_secs()),
             servers: reports.iter().map(line).collect(),
             errors: errors.cloned().collect(),
             followers: leader.map(|it| it.peers.clone()).unwrap_or_default(),
@@ -349,7 +361,9 @@ impl Member {
         Self {
             id: status.id.to_string(),
             state: member_state(server),
-            up_to_date: (server.in_sync || server.role == RoleName::Leader) && !is_missed,
+            up_to_date: (server.in_sync || server.role == RoleName::Leader)
+                && !is_missed
+                && !server.stopping,
             term: status.term.0,
             leader: status.leader.map(|leader| leader.to_string()),
             last: status.last,
@@ -381,6 +395,7 @@ impl Member {
 
 impl Known {
     fn new(status: &ServerStatus, leader: Option<&ServerStatus>) -> Self {
+        let token_lead = status.highest_token.zip(status.tokens_ahead);
         Self {
             cluster: status.cluster.map(|cluster| cluster.to_string()),
             role: role_name(status.role),
@@ -391,6 +406,8 @@ impl Known {
             acked: status.acked.map(|op| op.0),
             in_sync: status.in_sync,
             unconfirmed: status.unconfirmed,
+            stopping: status.stopping,
+            token_lead: token_lead.map(|(highest, ahead)| TokenLead { highest, ahead }),
             obstacle: status.obstacle.map(|obstacle| obstacle.to_string()),
             reason: status.reason.clone(),
             connection_limit_reached: status.connection_limit_reached,

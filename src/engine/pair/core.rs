@@ -300,6 +300,7 @@ impl<T> Core<T> {
             state_bytes: machine.map_or(0, Machine::footprint),
             state_limit: limits.memory.map(|_| limits.lock_bytes()),
             usage: machine.map(limit_usage),
+            highest_token: machine.map(Machine::highest_token),
             tokens_follow_clock: match &self.role {
                 Role::Primary(primary) => Some(primary.tokens_follow_clock(&self.settings)),
                 Role::Starting(_) | Role::Backup(_) | Role::Retired(_) => None,

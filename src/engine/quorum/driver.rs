@@ -348,6 +348,7 @@ impl Driver {
             waiters: machine.waiters(),
             state_bytes: machine.footprint(),
             usage: Some(limit_usage(machine)),
+            highest_token: Some(machine.highest_token()),
             tokens_follow_clock: self
                 .core
                 .is_leading()

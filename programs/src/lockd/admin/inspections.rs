@@ -1,8 +1,11 @@
 //! Inspects the servers and their locks, for the admin API.
 //!
-//! One task runs the queries in turn, and caches each result for a second. So any number of open
-//! pages costs the servers no more than one page. The status has a separate task, because queries
-//! about locks can hang just when the status matters most.
+//! One task runs the queries about locks in turn, and caches each result for a second. So any
+//! number of open pages costs no more listings than one page.
+//!
+//! The status has a separate task, because queries about locks can hang just when the status
+//! matters most. Only concurrent requests share a status: an operator who has just stopped one
+//! server must not read an earlier `whole`, and stop the next.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -25,7 +28,7 @@ use lockservice::service::{LockInfo, Refusal, Scope};
 use lockservice::transport::{Network, Servers};
 use lockservice::types::{LockName, ServerId};
 
-/// How long an answer is cached.
+/// How long an answer about locks is cached.
 const KEPT: Duration = Duration::from_secs(1);
 
 /// How long to wait for the status of another server. 2 s: a member that is 300 ms away needs four
@@ -93,7 +96,8 @@ impl Question {
     }
 }
 
-type PendingQuestion = (Question, oneshot::Sender<Answer>);
+/// A question, when it was asked, and where its answer goes.
+type PendingQuestion = (Question, Instant, oneshot::Sender<Answer>);
 
 /// Asks the tasks that inspect.
 pub(super) struct Inspections {
@@ -103,15 +107,15 @@ pub(super) struct Inspections {
 
 impl Inspections {
     pub(super) fn start(observers: Vec<Observer>, network: Arc<dyn Network>) -> Self {
-        let start = |inspector: Inspector| {
+        let start = |inspector: Inspector, kept| {
             let (ask, asked) = mpsc::channel(MAX_WAITING);
-            tokio::spawn(inspector.run(asked));
+            tokio::spawn(inspector.run(asked, kept));
             ask
         };
         let inspector = Inspector { observers, network };
         Self {
-            status: start(inspector.clone()),
-            locks: start(inspector),
+            status: start(inspector.clone(), Duration::ZERO),
+            locks: start(inspector, KEPT),
         }
     }
 
@@ -121,7 +125,7 @@ impl Inspections {
             _ => &self.locks,
         };
         let (to, answer) = oneshot::channel();
-        let _ = task.send((question, to)).await;
+        let _ = task.send((question, Instant::now(), to)).await;
         let gone = |_| {
             text(
                 StatusCode::INTERNAL_SERVER_ERROR,
@@ -155,13 +159,13 @@ struct DeadlocksView {
 }
 
 impl Inspector {
-    async fn run(self, mut asked: mpsc::Receiver<PendingQuestion>) {
+    async fn run(self, mut asked: mpsc::Receiver<PendingQuestion>, kept: Duration) {
         let mut known: HashMap<Question, (Instant, Answer)> = HashMap::new();
-        while let Some((question, to)) = asked.recv().await {
+        while let Some((question, asked_at, to)) = asked.recv().await {
             if to.is_closed() {
                 continue;
             }
-            known.retain(|_, (at, _)| at.elapsed() < KEPT);
+            known.retain(|_, (at, _)| asked_at < *at + kept);
             if !known.contains_key(&question) {
                 let answer = timeout(ANSWER_TIMEOUT, self.answer(&question)).await;
                 let answer = answer.unwrap_or_else(|_| refused(Refusal::NotReady));

@@ -214,7 +214,8 @@ fn peers(output: &mut Output<'_, '_>) -> fmt::Result {
                 let labels = vec![("peer", peer), ("address", address.clone())];
                 (labels, yes(in_sync))
             };
-            let backup = status.server.and_then(|own| {
+            // The `in_sync` of a stopping primary says nothing about its backup.
+            let backup = status.server.filter(|_| !status.stopping).and_then(|own| {
                 let address = status.servers.get(own.peer().index())?;
                 Some(sample(own.peer().to_string(), address, status.in_sync))
             });

@@ -112,20 +112,22 @@ impl Site {
     }
 }
 
-/// Whether a server can answer clients.
+/// Whether a server should get new clients.
 fn is_ready(status: &ServerStatus) -> bool {
-    status.role != RoleName::Starting && !status.unconfirmed
+    status.role != RoleName::Starting && !status.unconfirmed && !status.stopping
 }
 
 fn state(status: &ServerStatus) -> String {
-    let unconfirmed = if status.unconfirmed {
+    let note = if status.stopping {
+        ", stopping"
+    } else if status.unconfirmed {
         ", unconfirmed: the other servers must answer it first"
     } else {
         ""
     };
     match status.member {
-        Some(_) => format!("{}{unconfirmed}", member_state(status)),
-        None => format!("{}{unconfirmed}", status.role),
+        Some(_) => format!("{}{note}", member_state(status)),
+        None => format!("{}{note}", status.role),
     }
 }
 

@@ -18,7 +18,7 @@ pub(super) fn serves(servers: &[&ServerStatus]) -> bool {
             let leader = server.member.and_then(|member| member.leader);
             leader.is_some_and(|leader| !has_replied(leader))
         }
-        RoleName::Backup => server.in_sync && servers.len() == 1,
+        RoleName::Backup => (server.in_sync || server.stopping) && servers.len() == 1,
         role => role.leads() && !server.unconfirmed,
     })
 }
@@ -80,8 +80,17 @@ impl ClusterStatus {
         if self.tokens_follow_clock == Some(false) {
             lines.push(self.token_advice().to_owned());
         }
+        lines.extend(self.token_lead_warning());
         lines.push(self.verdict());
         lines
+    }
+
+    /// Names the server whose clock is furthest behind the tokens.
+    fn token_lead_warning(&self) -> Option<String> {
+        let servers = self.servers.iter();
+        let leads = servers.filter_map(|it| Some((&it.server, it.state.as_ref()?.token_lead?)));
+        let (server, lead) = leads.max_by_key(|(_, lead)| lead.ahead)?;
+        Some(format!("At {server}, {lead}."))
     }
 
     fn token_advice(&self) -> &'static str {
@@ -227,6 +236,11 @@ impl ClusterStatus {
             return Some(format!("{server} is unreachable: {}{note}", escaped(error)));
         }
         let state = of.state.as_ref()?;
+        if state.stopping {
+            return Some(format!(
+                "{server} is stopping: stop no other server until it is back"
+            ));
+        }
         let Some(member) = &state.member else {
             return self.pair_complaint(of);
         };

@@ -1,8 +1,10 @@
 //! A server is asked to stop while clients wait at it.
 
-use lockservice::{Clerk, Servers};
+use futures::future::try_join_all;
+use lockservice::rpc::{Purpose, dial};
+use lockservice::{Clerk, Servers, SystemNetwork};
 
-use crate::support::group::Group;
+use crate::support::group::{Group, TIMEOUT};
 
 #[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
@@ -29,4 +31,64 @@ async fn a_server_stops_without_waiting_for_the_polls_of_its_holders() {
             assert!(!log.contains("stopped with calls unanswered"), "{log}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_draining_leader_serves_but_is_neither_whole_nor_ready() {
+    assert_drain_is_visible(Group::pair(), true).await;
+    assert_drain_is_visible(Group::cluster(), true).await;
+}
+
+#[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+async fn a_draining_follower_serves_but_is_neither_whole_nor_ready() {
+    assert_drain_is_visible(Group::pair(), false).await;
+    assert_drain_is_visible(Group::cluster(), false).await;
+}
+
+async fn assert_drain_is_visible(group: Group, leads: bool) {
+    // With these numbers, the drain would outlast `TIMEOUT`.
+    let mut group = group.with(&["--drain-timeout=2h".to_owned()]);
+    let connections = 300;
+    group.start_all().await;
+    let reports = group.reports(TIMEOUT).await;
+    let mut statuses = reports
+        .iter()
+        .map(|it| it.status.as_ref().expect("it runs"));
+    let server = statuses
+        .position(|it| it.role.leads() == leads)
+        .expect("both roles");
+    let network = SystemNetwork::default();
+    let dials = (0..connections).map(|_| dial(&network, &reports[server].address, Purpose::Client));
+    let clients = try_join_all(dials).await.expect("it accepts them");
+    // A cache would keep these answers.
+    for any in 0..group.size() {
+        group.get(any, "/whole").await;
+        group.get(any, "/api/v1/status").await;
+    }
+
+    group.process_mut(server).terminate();
+    group.logs(server, "moving clients").await;
+    for any in 0..group.size() {
+        let whole = group.get(any, "/whole").await;
+        assert_eq!(whole.status, 503);
+        assert!(whole.body.contains("is stopping"), "{whole:?}");
+        assert_eq!(group.json(any, "/api/v1/status").await["whole"], false);
+        assert_eq!(group.get(any, "/livez").await.status, 200);
+    }
+    assert_eq!(group.get(server, "/readyz").await.status, 503);
+    let address = &group.addresses[server];
+    group.lockc(&["health", address]).assert().code(1);
+    let there = ["--servers", address, "--no-discovery"];
+    group.lockc(&there).args(["lock", "a"]).assert().success();
+    let status = group.lockc_json(&[&there[..], &["status", "--json"]].concat());
+    assert_eq!(status["serves"], true);
+    assert_eq!(status["servers"][0]["stopping"], true);
+    assert_eq!(
+        status["servers"][0]["in_sync"], false,
+        "older clients read this"
+    );
+
+    drop(clients);
+    assert!(group.process_mut(server).wait(TIMEOUT).await.success());
 }

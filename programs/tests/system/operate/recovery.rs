@@ -109,9 +109,16 @@ async fn raising_tokens_after_a_wrong_clock() {
             .assert()
             .code(2);
         application.fence = 2_500_000_000_000_000;
+        assert_eq!(site.sh("lockc raise-tokens 2>&1"), "");
+        assert!(site.status()["tokens_ahead_seconds"].is_null());
         site.sh(script("lockc raise-tokens"));
         assert!((0..site.size()).any(|it| site.log(it).contains("above=2500000000000000")));
-        site.sh("lockc raise-tokens 7");
+        for command in ["lockc raise-tokens 7 2>&1", "lockc status"] {
+            let said = site.sh(command);
+            assert!(said.contains("tokens have reached 25000000"), "{said}");
+        }
+        assert!(site.status()["tokens_ahead_seconds"].as_u64() > Some(60));
+        site.logs(0, "ahead of the clock").await;
         site.rolling_restart().await;
         application.check(&site);
         application.stop().await;
