@@ -160,6 +160,34 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
       assert.deepEqual(outputs.join("\n").match(/^report.*/gm), ["report 7200000"]);
     },
 
+    async "runs the graceful shutdown: a standby exits, and the holder finishes its job"(t) {
+      // The test of the schedule uses the recipe's name at the same time.
+      const recipe = documented("../docs/node.md", "SIGTERM").replace("reports/hourly", "graceful");
+      const source = `${recipe}
+        async function report({ signal }) {
+          console.log("begun");
+          await new Promise((resolve) => process.stdin.once("data", resolve));
+          console.log(signal.aborted ? "lost" : "finished");
+        }
+        process.on("SIGTERM", () => runReport(new Date()).then(() => console.log("stopping")));
+        await runReport(new Date(0));`;
+      const holder = run(t, write("graceful.mjs", source));
+      assert.equal(await holder.line(), "begun");
+      const [standby, successor] = [run(t, "graceful.mjs"), run(t, "graceful.mjs")];
+      await servers.queued("graceful", 2);
+      standby.child.kill("SIGTERM");
+      assert.equal(await standby.finish(), "stopping");
+      // A wrapper such as npm may pass on a signal that its whole process group has got.
+      for (let signals = 0; signals < 2; signals++) {
+        holder.child.kill("SIGTERM");
+        assert.equal(await holder.line(), "stopping");
+      }
+      holder.child.stdin.write("\n");
+      assert.equal(await holder.finish(), "finished");
+      successor.child.stdin.end("\n");
+      assert.equal(await successor.finish(), "");
+    },
+
     async "runs the migration of the manual"(t) {
       const source = `import { Client } from "lockservice"; const locks = new Client();
         const migrate = () => 7; ${documented("../docs/node.md", "db/migrate")}`;
