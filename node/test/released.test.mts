@@ -1,5 +1,5 @@
 /**
- * The API of every release up to 0.5.0. Programs depend on it, so add to this file, and remove
+ * The API of every release up to 0.6.0. Programs depend on it, so add to this file, and remove
  * nothing. `tsc` checks the types, and the tests check what exists at run time.
  */
 
@@ -11,7 +11,7 @@ import { test } from "node:test";
 import * as imported from "lockservice";
 
 import { settingsOf } from "../src/settings";
-import { mock, TOKEN } from "./support/mock.mjs";
+import { GRANTED, mock, TOKEN } from "./support/mock.mjs";
 import { PATIENCE } from "./support/programs.mjs";
 
 type Optional<T> = { [Key in keyof T]?: T[Key] | undefined };
@@ -37,6 +37,9 @@ type LockOptions = Optional<{
 }>;
 type WaitingLockOptions = LockOptions & Optional<{ ifAvailable: false }>;
 type ObserveOptions = Optional<{ signal: AbortSignal }>;
+type OnceOptions = Optional<{ signal: AbortSignal; atMostMs: number; rememberMs: number }>;
+type OncePerOptions = OnceOptions & Optional<{ at: Date | number }>;
+type JobOutcome<T> = { ran: true; value: T } | { ran: false };
 type LockErrorCode = "lost" | "unavailable" | "denied" | "invalid";
 
 interface Lock extends AsyncDisposable {
@@ -45,6 +48,16 @@ interface Lock extends AsyncDisposable {
   token: bigint;
   signal: AbortSignal;
   release: () => Promise<void>;
+}
+
+interface Job {
+  name: string;
+  token: bigint;
+  signal: AbortSignal;
+}
+
+interface PeriodicJob extends Job {
+  period: Date;
 }
 
 interface Holder {
@@ -62,6 +75,24 @@ interface Client extends AsyncDisposable {
   acquire: {
     (name: string, options?: WaitingLockOptions): Promise<Lock>;
     (name: string, options: LockOptions): Promise<Lock | null>;
+  };
+  once: {
+    <T>(name: string, key: string, callback: Callback<Job, T>): Promise<JobOutcome<T>>;
+    <T>(
+      name: string,
+      key: string,
+      options: OnceOptions,
+      callback: Callback<Job, T>,
+    ): Promise<JobOutcome<T>>;
+  };
+  oncePer: {
+    <T>(name: string, periodMs: number, callback: Callback<PeriodicJob, T>): Promise<JobOutcome<T>>;
+    <T>(
+      name: string,
+      periodMs: number,
+      options: OncePerOptions,
+      callback: Callback<PeriodicJob, T>,
+    ): Promise<JobOutcome<T>>;
   };
   observe: (name: string, options?: ObserveOptions) => AsyncGenerator<Holder[], void>;
   close: () => Promise<void>;
@@ -90,6 +121,11 @@ export type Types = All<
     Stays<LockErrorCode, imported.LockErrorCode>,
     Stays<Lock, imported.Lock>,
     Stays<Holder, imported.Holder>,
+    Stays<OnceOptions, imported.OnceOptions>,
+    Stays<OncePerOptions, imported.OncePerOptions>,
+    Stays<Job, imported.Job>,
+    Stays<PeriodicJob, imported.PeriodicJob>,
+    Stays<JobOutcome<number>, imported.JobOutcome<number>>,
   ]
 >;
 
@@ -132,6 +168,24 @@ for (const [way, { Client, LockError }] of Object.entries(MODULES)) {
       [error.name, error.code, error.message, error.mayHaveHappened, error.cause],
       ["LockError", "lost", "m", true, 1],
     );
+  });
+
+  test(`\`${way}\` has the released jobs`, PATIENCE, async (t) => {
+    const { url } = await mock(t, {
+      try: (_, parameters) =>
+        parameters.get("once") === "old" ? [200, '{"done": true}'] : GRANTED,
+    });
+    await using locks = new Client({ urls: url, leaseMs: 600_000, timeoutMs: 60_000 });
+    const options = { signal: t.signal, atMostMs: 600_000, rememberMs: Infinity };
+    const fields = (job: Job) => [job.name, job.token, job.signal.aborted];
+    const ran = { ran: true, value: ["a", TOKEN, false] };
+    assert.deepEqual(await locks.once("a", "old", fields), { ran: false });
+    assert.deepEqual(await locks.once("a", "new", options, fields), ran);
+    assert.deepEqual(await locks.oncePer("a", 1000, fields), ran);
+    for (const at of [2e12 + 1, new Date(2e12 + 1)]) {
+      const outcome = await locks.oncePer("a", 1000, { ...options, at }, (job) => job.period);
+      assert.deepEqual(outcome, { ran: true, value: new Date(2e12) });
+    }
   });
 }
 
