@@ -10,6 +10,7 @@ import type { Settings } from "../settings";
 import type { Timing } from "../timing";
 import type { Signal } from "./aborter";
 import { HedgeBudget } from "./hedge-budget";
+import { hostCache } from "./host";
 import { Semaphore } from "./semaphore";
 import { type Body, LimitError, type Request, type Reuse, Server } from "./server";
 
@@ -89,7 +90,8 @@ export class Servers {
       urgent: new HedgeBudget(timing.hedgeDelay / URGENT_HEDGES_PER_DELAY),
       other: new HedgeBudget(timing.hedgeDelay),
     };
-    this.#all = urls.map((url) => new Server(url, credentials));
+    const hostOf = hostCache();
+    this.#all = urls.map((url) => new Server(url, credentials, hostOf));
   }
 
   get areLegacy(): boolean {

@@ -7,6 +7,7 @@ import { toUSVString } from "node:util";
 import { LockError } from "../errors";
 import type { Parameters } from "../messages";
 import { Connection } from "./connection";
+import type { Host } from "./host";
 import type { Response } from "./response";
 
 export interface Request {
@@ -67,17 +68,19 @@ const KNOWS_NO_JOBS = /^unknown parameter `(at|once)`$/;
 
 export class Server {
   readonly url: string;
-  readonly #socketPath: string | undefined;
+  /** A host, or the path of a Unix socket. */
+  readonly #target: Host | string;
   readonly #base: URL;
   readonly #credentials: Credentials;
   readonly #connections = new Set<Connection>();
   /** The latest is used first, as a load balancer may have tied older ones to a hung server. */
   #idle: Connection[] = [];
 
-  constructor(url: string, credentials: Credentials) {
+  constructor(url: string, credentials: Credentials, hostOf: (name: string) => Host) {
     this.url = url;
-    this.#socketPath = /^unix:(.*)/s.exec(url)?.[1];
-    this.#base = new URL(this.#socketPath === undefined ? url : "http://localhost");
+    const socketPath = /^unix:(.*)/s.exec(url)?.[1];
+    this.#base = new URL(socketPath === undefined ? url : "http://localhost");
+    this.#target = socketPath ?? hostOf(this.#base.hostname.replace(/^\[|]$/g, ""));
     this.#credentials = credentials;
   }
 
@@ -134,12 +137,13 @@ export class Server {
   }
 
   #dial(): Socket {
-    if (this.#socketPath !== undefined) return connect(this.#socketPath);
-    const { protocol, hostname, port } = this.#base;
-    const host = hostname.replace(/^\[|]$/g, "");
-    if (protocol === "http:") return connect({ host, port: Number(port || 80) });
+    if (typeof this.#target === "string") return connect(this.#target);
+    const { protocol, port } = this.#base;
+    const { name: host, lookup } = this.#target;
+    if (protocol === "http:") return connect({ host, lookup, port: Number(port || 80) });
     return connectTls({
       host,
+      lookup,
       port: Number(port || 443),
       ...(isIP(host) === 0 && { servername: host }),
       secureContext: this.#credentials.tls(),

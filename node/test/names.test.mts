@@ -1,0 +1,86 @@
+/** Host names: a failover needs no look-up, and a name that moves is followed. */
+
+import assert from "node:assert/strict";
+import type { LookupAddress } from "node:dns";
+import { test } from "node:test";
+import { setImmediate as nextTurn } from "node:timers/promises";
+
+import { Host } from "../src/worker/host";
+import { PATIENCE, Program } from "./support/programs.mjs";
+import { ENGINES, freeAddresses, Servers } from "./support/servers.mjs";
+
+const OLD = [{ address: "127.0.0.1", family: 4 }];
+const NEW = [{ address: "127.0.0.2", family: 4 }];
+
+/** A host whose look-ups the test ends. */
+function scriptedHost() {
+  const lookups: { resolve: (it: LookupAddress[]) => void; reject: (it: Error) => void }[] = [];
+  const host = new Host(
+    "a",
+    () => new Promise((resolve, reject) => lookups.push({ resolve, reject })),
+  );
+  const dial = (answer: LookupAddress[] | Error) => {
+    const addresses = host.addresses();
+    if (answer instanceof Error) lookups.shift()?.reject(answer);
+    else lookups.shift()?.resolve(answer);
+    return addresses;
+  };
+  return { host, lookups, dial };
+}
+
+test("a dial follows a name that has moved, and survives a failed look-up", async () => {
+  const { dial } = scriptedHost();
+  const failure = new Error("ENOTFOUND");
+  await assert.rejects(dial(failure), failure);
+  assert.equal(await dial(OLD), OLD);
+  assert.equal(await dial(failure), OLD);
+  assert.equal(await dial(NEW), NEW);
+});
+
+test("dials share a late look-up and go on without it, but its result counts", async () => {
+  const { host, lookups, dial } = scriptedHost();
+  await dial(OLD);
+  assert.equal(await host.addresses(), OLD);
+  assert.equal(await Promise.race([host.addresses(), nextTurn()]), OLD);
+  assert.equal(lookups.length, 1);
+  lookups.shift()?.resolve(NEW);
+  await nextTurn();
+  assert.equal(await host.addresses(), NEW);
+});
+
+for (const engine of ENGINES) {
+  test(`a holder at a ${engine} fails over while libuv's pool is blocked`, PATIENCE, async (t) => {
+    const servers = new Servers(t);
+    const addresses = await freeAddresses(engine === "pair" ? 2 : 3);
+    servers.urls.push(...addresses);
+    servers.env.LOCK_SERVERS = addresses.map((_, id) => `unix:${servers.directory}/${id}`).join();
+    await servers.run(engine);
+    // Only the servers that the holder has not needed yet have a name.
+    const urls = addresses.map(
+      (it, id) => `http://${id === 0 ? it : it.replace("127.0.0.1", "localhost")}`,
+    );
+    const source = `import { read } from "node:fs"; import { Client } from "lockservice";
+      const lock = await new Client({ leaseMs: 600_000, timeoutMs: 30_000 }).acquire("a");
+      read(0, () => {});
+      process.on("SIGHUP", () => lock.release().then(() => "released", String).then(console.log));
+      console.log("held");`;
+    const env = {
+      LOCK_URLS: urls.join(),
+      // The read of stdin blocks the pool's only thread.
+      UV_THREADPOOL_SIZE: "1",
+      UV_USE_IO_URING: "0",
+      // With this option, a dial asks for one address instead of all.
+      NODE_OPTIONS:
+        engine === "pair" ? "" : "--no-network-family-autoselection --dns-result-order=ipv4first",
+    };
+    const holder = new Program(t, process.execPath, ["--input-type=module", "-e", source], { env });
+    assert.equal(await holder.line(), "held");
+    const first = servers.programs.shift();
+    first?.child.kill("SIGTERM");
+    await first?.finish();
+    holder.child.kill("SIGHUP");
+    assert.equal(await holder.line(), "released");
+    holder.child.stdin.end();
+    await holder.finish();
+  });
+}
