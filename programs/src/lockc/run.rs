@@ -15,6 +15,7 @@ mod acquire;
 mod at;
 mod group;
 mod job;
+mod killed;
 mod launch;
 mod left;
 mod options;
@@ -203,6 +204,7 @@ async fn run_under(
         exit,
         cut_short,
         terminated,
+        killed,
         left,
     } = supervise(
         &options.command(),
@@ -214,6 +216,9 @@ async fn run_under(
     .await?;
     if let Some(terminated) = terminated {
         complain("lockc", &terminated);
+    }
+    if let Some(killed) = killed {
+        complain("lockc", &killed);
     }
     if !left.is_empty() {
         complain("lockc", &left);

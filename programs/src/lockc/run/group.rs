@@ -5,10 +5,12 @@
 //! the group may never do so. Such a zombie does nothing, so it counts as ended. Without
 //! `/proc` it cannot be told from a running process, and the lock stays held until it is reaped.
 
-use rustix::io::Errno;
-use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
+use std::collections::HashSet;
 
-use super::process::{self, Process};
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
+
+use super::process::{self, Process, Table, lineage};
 
 /// A process group. Its number is not reused while a process is in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +43,29 @@ impl Group {
     pub(super) fn terminate(self) {
         self.send(Signal::TERM);
         self.send(Signal::CONT);
+    }
+
+    /// Asks the group to end, except the processes that were `asked` before, which may take a
+    /// second SIGTERM as an order to skip their cleanup. Their descendants may be that cleanup, and
+    /// are spared too. Without `/proc`, the whole group is spared.
+    pub(super) fn terminate_except(self, asked: &HashSet<Pid>) {
+        let members = self.running();
+        let is_spared = |pid: &Pid| lineage(&members, *pid).any(|(it, _)| asked.contains(&it));
+        if !members.is_empty() && !members.keys().any(is_spared) {
+            // A signal to the group also reaches a process that was forked since the listing.
+            return self.terminate();
+        }
+        for &pid in members.keys().filter(|pid| !is_spared(pid)) {
+            // An error means that the process has exited, or belongs to another user.
+            let _ = kill_process(pid, Signal::TERM);
+        }
+        self.send(Signal::CONT);
+    }
+
+    /// Lists the processes of the group that have not ended.
+    pub(super) fn running(self) -> Table {
+        let members = process::list_group(self.0);
+        members.filter(|(_, it)| !it.is_zombie).collect()
     }
 
     /// Whether the group has no process, not even a zombie.

@@ -139,6 +139,8 @@ pub(super) struct Job {
     groups: Vec<Members>,
     /// The subset of `groups` that a nested `lockc run` supervises.
     nested: Vec<Group>,
+    /// The processes of the command's own group to which `lockc run` has sent SIGTERM.
+    asked: HashSet<Pid>,
 }
 
 impl Job {
@@ -148,6 +150,7 @@ impl Job {
             reach: Reach::OwnGroup,
             groups: vec![Members::of(origin.group)],
             nested: Vec::new(),
+            asked: HashSet::new(),
         }
     }
 
@@ -171,6 +174,15 @@ impl Job {
         }
     }
 
+    /// Notes that a process of the command's own group needs no further SIGTERM.
+    pub(super) fn note_asked(&mut self, pid: Pid) {
+        self.asked.insert(pid);
+    }
+
+    pub(super) const fn asked(&self) -> &HashSet<Pid> {
+        &self.asked
+    }
+
     /// Asks the groups within `reach` to end. A nested `lockc run` asks its own command, which
     /// might take a second SIGTERM as an order to skip its cleanup.
     pub(super) fn terminate(&mut self, reach: Reach) {
@@ -178,10 +190,13 @@ impl Job {
         // The groups are looked up before any signal is sent, while the processes that created them
         // are still alive as their parents.
         self.find_groups();
-        let groups = self.groups.iter().map(Members::group);
-        groups
-            .filter(|group| !self.nested.contains(group))
-            .for_each(Group::terminate);
+        for group in self.groups.iter().map(Members::group) {
+            if group == self.origin.group && !self.asked.is_empty() {
+                group.terminate_except(&self.asked);
+            } else if !self.nested.contains(&group) {
+                group.terminate();
+            }
+        }
     }
 
     /// Kills the job's groups, including any that are created meanwhile.

@@ -112,7 +112,8 @@ pub(in crate::lockc) struct RunOptions {
     lease: humantime::Duration,
     /// Grace period for the command to exit if the lock is lost; default: a fifth of the lease
     ///
-    /// It gets SIGTERM that long before the lease ends, and is killed at the end.
+    /// It gets SIGTERM that long before the lease ends, and is killed at the end. Processes that
+    /// outlive the command have the same time to exit.
     #[arg(
         long,
         value_name = "DURATION",

@@ -55,14 +55,18 @@ impl Stragglers {
     }
 
     /// Does what is due, and returns whether the whole group must be ended now. Adds the affected
-    /// processes to `terminated`.
-    pub(super) fn must_end(&mut self, now: Instant, terminated: &mut Option<Terminated>) -> bool {
+    /// processes to `terminated`, and those that it sends SIGTERM to `asked`.
+    pub(super) fn must_end(
+        &mut self,
+        now: Instant,
+        terminated: &mut Option<Terminated>,
+        asked: &mut Vec<Pid>,
+    ) -> bool {
         let is_over = now >= self.until;
         if self.phase == Phase::Draining && !is_over {
             return false;
         }
-        let members = process::list_group(self.group.leader());
-        let members: Table = members.filter(|(_, it)| !it.is_zombie).collect();
+        let members = self.group.running();
         if self.phase == Phase::Draining {
             Terminated::note(terminated, members);
             return true;
@@ -81,6 +85,7 @@ impl Stragglers {
             // An error means that the process has exited, or belongs to another user.
             let _ = kill_process(pid, Signal::TERM).and_then(|()| kill_process(pid, Signal::CONT));
         }
+        asked.extend(others.keys());
         if !others.is_empty() {
             Terminated::note(terminated, others);
         }

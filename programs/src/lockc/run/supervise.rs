@@ -18,10 +18,11 @@ use tokio::time::{Instant, sleep_until};
 
 use super::group::Group;
 use super::job::{Job, Origin, Reach};
+use super::killed::Killed;
 use super::launch::launch;
 use super::left::LeftBehind;
 use super::options::Terms;
-use super::process;
+use super::process::{self, Process, Table};
 use super::signals::stop_job;
 use super::stragglers::{Stragglers, Terminated};
 use super::terminal::Terminal;
@@ -53,6 +54,8 @@ pub(super) struct Ended {
     pub(super) cut_short: Option<Cut>,
     /// The processes that outlived the command, and were terminated.
     pub(super) terminated: Option<Terminated>,
+    /// The processes that outlasted the grace period.
+    pub(super) killed: Option<Killed>,
     /// The processes that have left its group, and continue without the lock.
     pub(super) left: LeftBehind,
 }
@@ -104,6 +107,7 @@ pub(super) async fn supervise(
         exit: None,
         stragglers: None,
         terminated: None,
+        killed: Vec::new(),
         has_forwarded_term: false,
         forwarded_ambiguous_at: None,
         has_forwarded_stop: false,
@@ -156,7 +160,9 @@ struct Supervisor<'a> {
     /// the group.
     stragglers: Option<Stragglers>,
     terminated: Option<Terminated>,
-    /// Whether SIGTERM was forwarded to the command.
+    /// The reaped processes that have died of SIGKILL since `kill_at`.
+    killed: Vec<(Pid, Process)>,
+    /// Whether this process has got SIGTERM, and so the command has too.
     has_forwarded_term: bool,
     /// When one of the signals [`AMBIGUOUS`] was last forwarded to the command.
     forwarded_ambiguous_at: Option<Instant>,
@@ -186,11 +192,23 @@ impl Supervisor<'_> {
         if let Some(watchdog) = self.watchdog.take() {
             watchdog.tell(WatchdogCommand::LetGo);
         }
+        let killed = self.take_killed();
         Some(Ended {
             exit,
+            killed,
             cut_short: self.cut_short.take(),
             terminated: self.terminated.take(),
             left: LeftBehind::find(),
+        })
+    }
+
+    /// Reaps the rest of a job that has ended, and returns the processes that were killed. A run
+    /// that was cut short reports its cause instead.
+    fn take_killed(&mut self) -> Option<Killed> {
+        self.check_children().ok()?;
+        (self.cut_short.is_none() && !self.killed.is_empty()).then(|| Killed {
+            processes: mem::take(&mut self.killed),
+            grace: self.terms.grace,
         })
     }
 
@@ -248,6 +266,17 @@ impl Supervisor<'_> {
             self.tell(WatchdogCommand::Home(terminal.home()));
         }
         self.tell(WatchdogCommand::Hold(self.job.origin()));
+        for &pid in self.job.asked() {
+            self.tell(WatchdogCommand::Asked(pid));
+        }
+    }
+
+    /// Keeps the watchdog, and any later one, from sending these processes a second SIGTERM.
+    fn note_asked(&mut self, processes: impl IntoIterator<Item = Pid>) {
+        for pid in processes {
+            self.job.note_asked(pid);
+            self.tell(WatchdogCommand::Asked(pid));
+        }
     }
 
     fn tell(&self, command: WatchdogCommand) {
@@ -313,10 +342,12 @@ impl Supervisor<'_> {
             self.kill();
         } else if self.kill_at.is_some_and(|kill_at| now >= kill_at) {
             self.kill();
-        } else if let Some(stragglers) = &mut self.stragglers
-            && stragglers.must_end(now, &mut self.terminated)
-        {
-            self.end(Reach::OwnGroup);
+        } else if let Some(stragglers) = &mut self.stragglers {
+            let mut asked = Vec::new();
+            if stragglers.must_end(now, &mut self.terminated, &mut asked) {
+                self.end(Reach::OwnGroup);
+            }
+            self.note_asked(asked);
         }
     }
 
@@ -336,7 +367,15 @@ impl Supervisor<'_> {
     }
 
     fn check_children(&mut self) -> io::Result<()> {
+        // The name of a process can be read only until the process is reaped.
+        let mut overdue = Table::new();
+        if self.kill_at.is_some_and(|at| Instant::now() >= at) {
+            overdue.extend(process::list_session());
+        }
         while let Some((child, status)) = next_change()? {
+            if status.terminating_signal() == Some(Signal::KILL.as_raw()) {
+                self.killed.extend(overdue.remove_entry(&child));
+            }
             if child != self.group.leader() {
                 continue;
             }
@@ -405,12 +444,26 @@ impl Supervisor<'_> {
     }
 
     fn forward_signal(&mut self, signal: Signal) {
+        if signal == Signal::TERM && !mem::replace(&mut self.has_forwarded_term, true) {
+            return self.forward_first_term();
+        }
         self.has_forwarded_stop |= signal == Signal::TSTP;
-        self.has_forwarded_term |= signal == Signal::TERM;
         if AMBIGUOUS.contains(&signal) {
             self.forwarded_ambiguous_at = Some(Instant::now());
         }
         self.job.send_to_own_group(signal);
+    }
+
+    /// Passes SIGTERM on to the processes that have not got one. A repeated SIGTERM is deliberate,
+    /// and is forwarded like any other signal.
+    fn forward_first_term(&mut self) {
+        if self.kill_at.is_some() || self.exit.is_some() {
+            return self.end(Reach::OwnGroup);
+        }
+        // Without `/proc`, the leader stands for its group.
+        self.note_asked([self.group.leader()]);
+        self.note_asked(self.group.running().into_keys());
+        self.job.send_to_own_group(Signal::TERM);
     }
 }
 

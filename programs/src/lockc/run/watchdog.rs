@@ -55,6 +55,8 @@ pub(super) enum WatchdogCommand {
     Home(Pid),
     /// Let the job run until then.
     Until(Moment),
+    /// Send this process no SIGTERM: it has got one.
+    Asked(Pid),
     /// End the job.
     End(Reach),
     /// Forget the job: it is gone.
@@ -67,6 +69,7 @@ impl fmt::Display for WatchdogCommand {
             Self::Hold(origin) => write!(f, "hold {origin}"),
             Self::Home(group) => write!(f, "home {group}"),
             Self::Until(Moment(since_start)) => write!(f, "until {}", since_start.as_nanos()),
+            Self::Asked(pid) => write!(f, "asked {pid}"),
             Self::End(Reach::OwnGroup) => f.write_str("end own"),
             Self::End(Reach::AllGroups) => f.write_str("end all"),
             Self::LetGo => f.write_str("let go"),
@@ -90,6 +93,7 @@ impl FromStr for WatchdogCommand {
                 .parse()
                 .ok()
                 .map(|nanos| Self::Until(Moment(Duration::from_nanos(nanos)))),
+            Some(("asked", pid)) => pid.parse().ok().and_then(Pid::from_raw).map(Self::Asked),
             Some(("let", "go")) => Some(Self::LetGo),
             Some(("end", "own")) => Some(Self::End(Reach::OwnGroup)),
             Some(("end", "all")) => Some(Self::End(Reach::AllGroups)),
@@ -112,6 +116,7 @@ mod tests {
             WatchdogCommand::Until(Moment::now()),
             WatchdogCommand::End(Reach::OwnGroup),
             WatchdogCommand::End(Reach::AllGroups),
+            WatchdogCommand::Asked(rustix::process::getpid()),
             WatchdogCommand::LetGo,
         ] {
             assert_eq!(command.to_string().parse(), Ok(command));

@@ -168,6 +168,11 @@ impl WatchdogLoop {
             WatchdogCommand::Hold(origin) => self.job = Some(Job::new(origin)),
             WatchdogCommand::Home(home) => self.home = Some(home),
             WatchdogCommand::Until(until) => self.countdown.postpone(until),
+            WatchdogCommand::Asked(pid) => {
+                if let Some(job) = &mut self.job {
+                    job.note_asked(pid);
+                }
+            }
             WatchdogCommand::End(reach) => {
                 if let Some(job) = &mut self.job
                     && self.countdown.end(Moment::now())

@@ -7,6 +7,7 @@ mod death;
 mod fixture;
 mod loss;
 mod nested;
+mod shutdown;
 mod stragglers;
 mod subgroups;
 

@@ -1,0 +1,191 @@
+//! A command that is stopped may finish: each process gets one SIGTERM, and a kill is reported.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use lockservice::testkit::wait_until;
+use rustix::process::{Signal, kill_process};
+use tokio::process::Command;
+
+use super::fixture::Fixture;
+use crate::support::program::{Program, TIMEOUT};
+
+const LOCKC: &str = env!("CARGO_BIN_EXE_lockc");
+
+/// Prints its lock's token. After SIGTERM it drains in a child, which prints its id and stops. A
+/// second SIGTERM kills either process. `lockc` sends SIGCONT after any SIGTERM of its own, so the
+/// drain ends only when that danger is over.
+const WORKER: &str = r#"drain() {
+    trap - TERM
+    sh -c 'echo $$; kill -STOP $$' && echo drained
+    exit
+}
+trap drain TERM
+echo $LOCK_TOKEN
+while :; do sleep 0.05; done 2>&-"#;
+
+/// Writes a script, and returns the command that runs it.
+fn script(fixture: &Fixture, name: &str, text: &str) -> String {
+    let path = fixture.path(name);
+    fs::write(&path, text).expect("a file");
+    format!("sh {}", path.display())
+}
+
+/// Starts a command that runs [`WORKER`], and lets the drain begin. Returns the token too.
+async fn draining(fixture: &Fixture, command: &str) -> (Program, String) {
+    let mut run = fixture.run("--lease 1h x", command);
+    let token = run.line().await;
+    run.send(Signal::TERM);
+    run.says_that_it_stops().await;
+    (run, token)
+}
+
+#[tokio::test]
+async fn a_worker_finishes_its_drain_after_its_wrapper_has_exited() {
+    let fixture = Fixture::new().await;
+    let worker = script(&fixture, "worker", WORKER);
+    for worker in [
+        &worker,
+        &format!("{LOCKC} run --lease 1h inner -- {worker}"),
+    ] {
+        let wrapper = format!("trap 'read go; exit' TERM; {worker} & wait");
+        let (mut run, _) = draining(&fixture, &wrapper).await;
+        run.tell("go").await;
+        let expected = ("drained\n".to_owned(), String::new());
+        assert_eq!(run.rest().await, expected, "{worker}");
+    }
+}
+
+#[tokio::test]
+async fn a_new_watchdog_sends_no_second_sigterm_when_the_lock_is_lost() {
+    let fixture = Fixture::new().await;
+    let command = format!("exec {}", script(&fixture, "worker", WORKER));
+    let (mut run, token) = draining(&fixture, &command).await;
+    let watchdog = run.watchdog().await;
+    kill_process(watchdog, Signal::KILL).expect("it runs");
+    wait_until("there is another watchdog", TIMEOUT, async || {
+        run.watchdog().await != watchdog
+    })
+    .await;
+    fixture.break_lock("x", &token).await;
+    assert_eq!(run.rest().await.0, "drained\n");
+    assert_eq!(run.exited().await.code(), Some(75));
+}
+
+#[tokio::test]
+async fn the_watchdog_sends_no_second_sigterm_when_lockc_is_killed() {
+    let fixture = Fixture::new().await;
+    // The kernel continues an orphaned group, so the drain has to wait for something else.
+    let command = "trap 'trap - TERM; echo asked' TERM; \
+                   timeout 1h sh -c 'echo ready; exec sleep 1000' & wait; wait; echo drained";
+    let mut run = fixture.run("--lease 1h x", command);
+    run.says("ready").await;
+    run.send(Signal::TERM);
+    run.says("asked").await;
+    run.kill().await;
+    assert_eq!(run.rest().await.0, "drained\n");
+}
+
+/// In an outage, a nested run loses its own lock, and also gets SIGTERM from the outer run.
+#[tokio::test]
+async fn after_a_loss_only_a_repeated_sigterm_is_passed_on() {
+    let fixture = Fixture::new().await;
+    let command = "trap 'trap - TERM; echo asked' TERM; trap 'echo alive' WINCH; \
+                   echo $LOCK_TOKEN; while :; do sleep 0.05; done";
+    let mut run = fixture.run("--lease 1h x", command);
+    fixture.break_lock("x", &run.line().await).await;
+    run.says("asked").await;
+    run.send(Signal::TERM);
+    run.send(Signal::WINCH);
+    run.says("alive").await;
+    run.send(Signal::TERM);
+    assert_eq!(run.exited().await.code(), Some(75));
+}
+
+#[tokio::test]
+async fn an_orphan_that_was_started_after_the_signal_gets_its_own() {
+    let fixture = Fixture::new().await;
+    let worker = script(&fixture, "worker", WORKER);
+    let orphan = script(&fixture, "orphan", "echo $$; kill -STOP $$; echo missed");
+    let wrapper = format!("trap 'read go; {orphan} & read go; exit' TERM; {worker} & wait");
+    let (mut run, _) = draining(&fixture, &wrapper).await;
+    run.tell("go").await;
+    run.says_that_it_stops().await;
+    run.tell("go").await;
+    assert_eq!(run.rest().await.0, "drained\n");
+}
+
+#[tokio::test]
+async fn a_background_child_gets_no_second_sigterm_with_the_readers_of_a_pipe() {
+    let fixture = Fixture::new().await;
+    let worker = script(&fixture, "worker", WORKER);
+    let command = format!("sleep 1000 | sleep 1000 & {worker} & read go");
+    let mut run = fixture.run("--lease 1h x", &command);
+    run.line().await;
+    run.tell("go").await;
+    run.says_that_it_stops().await;
+    run.send(Signal::TERM);
+    assert_eq!(run.rest().await.0, "drained\n");
+}
+
+#[tokio::test]
+async fn a_process_that_is_killed_is_named_with_the_cure() {
+    let fixture = Fixture::new().await;
+    let work = script(&fixture, "work", "trap '' TERM; echo $$; read never");
+    for wrapper in ["", "timeout 1h", &format!("{LOCKC} run inner --")] {
+        let command = format!("{wrapper} {work}; exit");
+        let mut run = fixture.run("--lease 1h --grace 100ms x", &command);
+        let named = format!("sh (pid {})", run.line().await);
+        run.send(Signal::TERM);
+        let (_, err) = run.rest().await;
+        let line = err.lines().last().unwrap_or_default();
+        for part in ["lockc: killed ", &named, "`exec`", "a longer --grace"] {
+            assert!(line.contains(part), "{command}: {err}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn without_proc_a_worker_finishes_its_drain_too() {
+    let fixture = Fixture::new().await;
+    let worker = script(&fixture, "worker", WORKER);
+    let wrapper = format!("trap 'read go; exit' TERM; {worker} & wait");
+    let starter = ["env", "LOCKSERVICE_TEST_PORTABLE=1"];
+    let mut run = fixture.run_by(&starter, "--lease 1h x", &wrapper);
+    run.line().await;
+    run.send(Signal::TERM);
+    run.says_that_it_stops().await;
+    run.tell("go").await;
+    run.says("drained").await;
+}
+
+#[tokio::test]
+async fn the_recipe_keeps_the_lock_until_the_worker_has_drained() {
+    let page = include_str!("../../../../../docs/cli.md");
+    let (_, section) = page.split_once("# Graceful shutdown\n").expect("a section");
+    let recipe = section.lines().find(|it| it.starts_with("lockc run"));
+    let fixture = Fixture::new().await;
+    let worker = "trap 'echo draining; read go; exit 3' TERM; echo ready; \
+                  while :; do sleep 0.05; done";
+    for (name, text) in [("prepare", "true"), ("worker", worker)] {
+        script(&fixture, name, text);
+        fs::set_permissions(fixture.path(name), fs::Permissions::from_mode(0o755)).expect("ours");
+    }
+    let programs = Path::new(LOCKC).parent().expect("a directory");
+    let mut command = Command::new("sh");
+    command
+        .args(["-c", &format!("exec {}", recipe.expect("a command"))])
+        .current_dir(fixture.path(""))
+        .env_clear()
+        .env("PATH", format!("{}:/usr/bin:/bin", programs.display()))
+        .env("LOCK_SERVERS", fixture.pair.servers().to_string());
+    let mut run = Program::start(command);
+    run.says("ready").await;
+    run.send(Signal::TERM);
+    run.says("draining").await;
+    assert_eq!(fixture.code("-n jobs/worker", "true").await, Some(1));
+    run.tell("go").await;
+    assert_eq!(run.exited().await.code(), Some(3));
+    assert_eq!(fixture.code("-n jobs/worker", "true").await, Some(0));
+}
