@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use crate::failure::Failure;
 use crate::mailbox::{Mailbox, locked};
 use crate::process::{CLEANUP_TIMEOUT, Local, Process};
+use crate::stop::{StopFlag, stopped};
 
 type Work<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -101,6 +102,27 @@ impl Call {
         self
     }
 
+    /// Makes the call fail once `stop` is set, even if it has a result that Python has yet to take.
+    /// Otherwise a job whose grant waits for the GIL or a busy event loop would still begin.
+    pub(crate) fn until(self, stop: StopFlag) -> PyResult<Self> {
+        let work = self.take_work()?;
+        *locked(self.stage.get()?) = Stage::Ready(Box::pin(async {
+            let output = stop.run(work).await;
+            Box::new(move |py: Python<'_>| match output {
+                Some(output) if !stop.is_set() => output(py),
+                _ => Err(stopped().into()),
+            }) as Output
+        }));
+        Ok(self)
+    }
+
+    fn take_work(&self) -> Result<Work<Output>, Failure> {
+        let Stage::Ready(work) = self.take()? else {
+            return Err(Failure::new("LockError", "the call was started before"));
+        };
+        Ok(work)
+    }
+
     fn take(&self) -> Result<Stage, Failure> {
         Ok(mem::take(&mut locked(self.stage.get()?)))
     }
@@ -127,9 +149,7 @@ impl Call {
     /// Runs the call, and then posts `key` to `bell`.
     fn start(&self, py: Python<'_>, bell: &Bell, key: u64) -> PyResult<()> {
         let ring = Ring(bell.0.get()?.clone(), key);
-        let Stage::Ready(work) = self.take()? else {
-            return Err(Failure::new("LockError", "the call was started before").into());
-        };
+        let work = self.take_work()?;
         let (mut reply, output) = oneshot::channel();
         let task = Process::current(py)?.runtime.spawn(async move {
             let _ring = ring;

@@ -15,6 +15,7 @@ use crate::guard::{Guard, Kind};
 use crate::mailbox::locked;
 use crate::process::{Local, Process};
 use crate::request::{self, Occasion, Schedule, Terms};
+use crate::stop::StopFlag;
 use crate::wait::{Wait, duration};
 
 /// The checked settings of a client. Unlike a clerk, they need no runtime.
@@ -39,7 +40,16 @@ impl Settings {
 
 /// The client of one process.
 #[pyclass(frozen, module = "lockservice._native")]
-pub(crate) struct Clerk(Local<lockservice::Clerk>);
+pub(crate) struct Clerk {
+    clerk: Local<lockservice::Clerk>,
+    stop: Local<StopFlag>,
+}
+
+impl Clerk {
+    fn stoppable(&self, call: Call) -> PyResult<Call> {
+        call.until(self.stop.get()?.clone())
+    }
+}
 
 #[pymethods]
 impl Clerk {
@@ -49,12 +59,15 @@ impl Clerk {
         let context = Process::current(py)?.runtime.enter();
         let clerk = builder.connect_lazily();
         drop(context);
-        Ok(Self(Local::new(clerk.map_err(Failure::from)?)))
+        Ok(Self {
+            clerk: Local::new(clerk.map_err(Failure::from)?),
+            stop: Local::new(StopFlag::default()),
+        })
     }
 
     #[getter]
     fn is_inherited(&self) -> bool {
-        self.0.get().is_err()
+        self.clerk.get().is_err()
     }
 
     fn acquire(
@@ -65,8 +78,8 @@ impl Clerk {
         at_most: Option<f64>,
         campaigns: bool,
     ) -> PyResult<Call> {
-        Ok(request::one(
-            self.0.get()?,
+        self.stoppable(request::one(
+            self.clerk.get()?,
             terms,
             Wait::of_acquire(blocking, wait),
             at_most,
@@ -81,8 +94,8 @@ impl Clerk {
         wait: Option<f64>,
         at_most: Option<f64>,
     ) -> PyResult<Call> {
-        Ok(request::any(
-            self.0.get()?,
+        self.stoppable(request::any(
+            self.clerk.get()?,
             names,
             Wait::of_acquire(blocking, wait),
             at_most,
@@ -99,8 +112,8 @@ impl Clerk {
         at_most: Option<f64>,
     ) -> PyResult<Call> {
         let wait = Wait::of_acquire(blocking, wait);
-        Ok(request::all(
-            self.0.get()?,
+        self.stoppable(request::all(
+            self.clerk.get()?,
             names,
             is_shared,
             permits,
@@ -117,8 +130,8 @@ impl Clerk {
         wait: Option<f64>,
         at_most: Option<f64>,
     ) -> PyResult<Call> {
-        Ok(request::once(
-            self.0.get()?,
+        self.stoppable(request::once(
+            self.clerk.get()?,
             name,
             occasion,
             schedule,
@@ -128,8 +141,8 @@ impl Clerk {
     }
 
     fn acquire_ticket(&self, terms: Terms, wait: Option<f64>, lease: f64) -> PyResult<Call> {
-        Ok(request::ticket(
-            self.0.get()?,
+        self.stoppable(request::ticket(
+            self.clerk.get()?,
             terms,
             Wait::new(wait),
             duration(lease),
@@ -144,14 +157,14 @@ impl Clerk {
         wait: Option<f64>,
         lease: f64,
     ) -> PyResult<Call> {
-        let clerk = self.0.get()?;
+        let clerk = self.clerk.get()?;
         let wait = Wait::new(wait);
         let lease = duration(lease);
-        Ok(request::any_ticket(clerk, &names, value, wait, lease))
+        self.stoppable(request::any_ticket(clerk, &names, value, wait, lease))
     }
 
     fn renew_ticket(&self, secret: &str) -> PyResult<Call> {
-        let clerk = self.0.get()?.clone();
+        let clerk = self.clerk.get()?.clone();
         let ticket = ticket(secret)?;
         Ok(Call::new(async move {
             Ok(clerk.renew_ticket(&ticket).await?.0)
@@ -159,7 +172,7 @@ impl Clerk {
     }
 
     fn release_ticket(&self, secret: &str) -> PyResult<Call> {
-        let clerk = self.0.get()?.clone();
+        let clerk = self.clerk.get()?.clone();
         let ticket = ticket(secret)?;
         Ok(Call::new(async move {
             Ok(clerk.release_ticket(&ticket).await?)
@@ -167,7 +180,7 @@ impl Clerk {
     }
 
     fn resume_ticket(&self, secret: &str) -> PyResult<Call> {
-        let clerk = self.0.get()?.clone();
+        let clerk = self.clerk.get()?.clone();
         let ticket = ticket(secret)?;
         Ok(Call::new(async move {
             let guard = clerk.resume_ticket(&ticket).await?;
@@ -176,7 +189,7 @@ impl Clerk {
     }
 
     fn show(&self, name: String) -> PyResult<Call> {
-        let clerk = self.0.get()?.clone();
+        let clerk = self.clerk.get()?.clone();
         Ok(Call::new(async move {
             let lock = clerk.show(name).await?;
             let holders = entries(lock.holders());
@@ -186,7 +199,7 @@ impl Clerk {
     }
 
     fn history(&self, prefix: String) -> PyResult<Call> {
-        let clerk = self.0.get()?.clone();
+        let clerk = self.clerk.get()?.clone();
         Ok(Call::new(async move {
             let history = clerk.history(&prefix).await?;
             let grants: Vec<_> = history.grants.into_iter().map(Ended::from).collect();
@@ -195,11 +208,19 @@ impl Clerk {
     }
 
     fn observe(&self, name: String) -> PyResult<Observation> {
-        Ok(Observation::new(self.0.get()?.observe(name)))
+        let stream = self.clerk.get()?.observe(name);
+        Ok(Observation::new(stream, self.stop.get()?.clone()))
+    }
+
+    /// Does nothing in a forked child.
+    fn stop_waiting(&self) {
+        if let Ok(stop) = self.stop.get() {
+            stop.set();
+        }
     }
 
     fn close(&self) -> PyResult<Call> {
-        let clerk = self.0.get()?.clone();
+        let clerk = self.clerk.get()?.clone();
         let cleanup = clerk.clone().close();
         let call = Call::new(async move {
             clerk.close().await;
@@ -216,11 +237,11 @@ fn ticket(secret: &str) -> Result<Ticket, Failure> {
 
 /// The rest of a stream of holders.
 #[pyclass(frozen, module = "lockservice._native")]
-pub(crate) struct Observation(Local<Mutex<Option<lockservice::Observation>>>);
+pub(crate) struct Observation(Local<Mutex<Option<(lockservice::Observation, StopFlag)>>>);
 
 impl Observation {
-    fn new(stream: lockservice::Observation) -> Self {
-        Self(Local::new(Mutex::new(Some(stream))))
+    fn new(stream: lockservice::Observation, stop: StopFlag) -> Self {
+        Self(Local::new(Mutex::new(Some((stream, stop)))))
     }
 }
 
@@ -229,11 +250,13 @@ impl Observation {
     /// Consumes this observation. The call returns the next holders, and the rest of the stream.
     /// Returns none in a forked child.
     fn next(&self) -> Option<Call> {
-        let mut stream = locked(self.0.get().ok()?).take()?;
-        Some(Call::new(async move {
+        let (mut stream, stop) = locked(self.0.get().ok()?).take()?;
+        let stop_of_rest = stop.clone();
+        let call = Call::new(async move {
             let holders = stream.next().await.unwrap_or(Err(InspectError::Closed))?;
-            Ok((entries(holders.iter()), Self::new(stream)))
-        }))
+            Ok((entries(holders.iter()), Self::new(stream, stop_of_rest)))
+        });
+        call.until(stop).ok()
     }
 }
 

@@ -15,6 +15,7 @@ mod logs;
 mod mailbox;
 mod process;
 mod request;
+mod stop;
 mod wait;
 
 #[pyo3::pymodule]

@@ -108,13 +108,13 @@ def test_the_limit_on_a_hold(servers: Servers) -> None:
 
 def test_the_scheduled_jobs(servers: Servers) -> None:
     names = {"customers": lambda: ["a", "b"], "send_report": Mock(), "send_summary": Mock()}
-    run_example("once_per", **names)
+    run_example("customers", **names)
     assert (names["send_report"].call_count, names["send_summary"].call_count) == (2, 1)
 
 
 def test_the_scheduled_job_stops_at_its_limit(servers: Servers) -> None:
     page = (ROOT / "docs/python.md").read_text()
-    (source,) = (it for it in re.findall(r"```python\n(.*?)```", page, re.S) if "once_per" in it)
+    (source,) = (it for it in re.findall(r"```python\n(.*?)```", page, re.S) if "customers" in it)
     source = source.replace("minutes=30", "seconds=1").replace("reports/", "slow/")
     send_report = Mock(side_effect=lambda _, token: time.sleep(1.1))
     with pytest.raises(LockLost):

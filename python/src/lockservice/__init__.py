@@ -23,6 +23,7 @@ from ._errors import (
     NotHeld,
     NotRecorded,
     Unavailable,
+    WaitStopped,
 )
 from ._info import EndedGrant, Entry, History, LockInfo, Ticket
 
@@ -50,4 +51,5 @@ __all__ = [
     "RLock",
     "Ticket",
     "Unavailable",
+    "WaitStopped",
 ]

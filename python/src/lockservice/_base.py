@@ -251,6 +251,14 @@ class BaseClient(Generic[L, R, J]):
         occasion = Occasion(period=seconds("period", period))
         return self._once_type(self._connection, name, occasion, at, remember, timeout, at_most)
 
+    def stop_waiting(self) -> None:
+        """Makes all present and later acquisitions, jobs and observers raise `WaitStopped`.
+
+        Holders go on: they keep their locks, record their jobs and release. This returns at once,
+        and is safe in a signal handler and in any thread. It cannot be undone.
+        """
+        self._connection.stop_waiting()
+
     @classmethod
     def _specialize(cls, lock: type[L], rlock: type[R], once: type[J]) -> None:
         """Sets the types that a subclass returns, also in the signatures that `help` shows."""

@@ -46,6 +46,7 @@ class Connection:
                 self._variables[variable] = value
                 self._given[variable] = f"`{argument}`"
         self._is_closed = False
+        self._stopped_pid: int | None = None
         self._clerk: _native.Clerk | None = None
         self._settings: _native.Settings | None = self._read_settings()
         self._hold_nothing()
@@ -64,7 +65,7 @@ class Connection:
         return {key: vars(self)[key] for key in kept}
 
     def __setstate__(self, state: dict[str, object]) -> None:
-        vars(self).update(state, _clerk=None, _settings=None)
+        vars(self).update(state, _clerk=None, _settings=None, _stopped_pid=None)
         self._hold_nothing()
 
     def _read_settings(self) -> _native.Settings:
@@ -92,7 +93,16 @@ class Connection:
             if self._clerk is clerk:  # unless another thread was faster
                 self._clerk = new
         assert self._clerk is not None
+        # `stop_waiting` may have run before the clerk existed, or while it was being created.
+        if self._stopped_pid is not None and self._stopped_pid == os.getpid():
+            self._clerk.stop_waiting()
         return self._clerk
+
+    def stop_waiting(self) -> None:
+        """Runs in signal handlers, so it must not take a lock that Python code can hold."""
+        self._stopped_pid = os.getpid()
+        if clerk := self._clerk:
+            clerk.stop_waiting()
 
     def close(self) -> _native.Call[object] | None:
         self._is_closed = True

@@ -40,5 +40,9 @@ class AccessDenied(LockError):
     """The access policy of the servers denies the request."""
 
 
+class WaitStopped(LockError):
+    """`stop_waiting` was called, so the client acquires and observes no more locks."""
+
+
 class ClientClosed(LockError):
     """The client was closed."""
