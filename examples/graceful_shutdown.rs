@@ -1,0 +1,70 @@
+//! A replica of an hourly job that finishes its run before it exits on SIGTERM.
+//!
+//! Each line of its input is a Unix time, and stands for a tick of a scheduler. Its argument is the
+//! job: a shell command, which gets the period as `$1`. With `lockd dev` in another terminal:
+//!
+//! ```text
+//! date +%s | cargo run --locked --example graceful_shutdown 'sleep 10; echo "reported $1"'
+//! ```
+
+use std::error::Error;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{env, io, thread};
+
+use lockservice::clerk::OnceGuard;
+use lockservice::{Clerk, ClerkBuilder, Once};
+use tokio::process::Command;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc::{Receiver, channel};
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let clerk = ClerkBuilder::from_env()?.connect().await?;
+    serve(clerk, ticks()).await
+}
+
+async fn serve(clerk: Clerk, mut ticks: Receiver<SystemTime>) -> Result<(), Box<dyn Error>> {
+    let mut sigterm = signal(SignalKind::terminate())?;
+    let hourly = clerk.once_per("reports/hourly", Duration::from_hours(1));
+    loop {
+        let wait = async { Some(hourly.clone().at(ticks.recv().await?).begin().await) };
+        let begun = tokio::select! {
+            biased;
+            _ = sigterm.recv() => None, // also a signal that came during the last run
+            begun = wait => begun,
+        };
+        let Some(begun) = begun else { break };
+        if let Once::Due(job) = begun? {
+            tokio::select! {
+                result = report(&job) => result?,
+                _ = job.lost() => continue,
+            }
+            job.succeed().await?;
+        }
+    }
+    clerk.close().await;
+    Ok(())
+}
+
+/// Reads on a thread of its own, because a pending read of Tokio's `stdin` would block the exit.
+fn ticks() -> Receiver<SystemTime> {
+    let (sender, ticks) = channel(1);
+    thread::spawn(move || {
+        let lines = io::stdin().lines();
+        let mut times = lines.map_while(|line| line.ok()?.parse().ok());
+        times.try_for_each(|time| sender.blocking_send(UNIX_EPOCH + Duration::from_secs(time)))
+    });
+    ticks
+}
+
+async fn report(job: &OnceGuard) -> Result<(), Box<dyn Error>> {
+    let script = env::args().nth(1).ok_or("expected a shell command")?;
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &script, "report"]).kill_on_drop(true);
+    shell.args(job.period().map(|period| period.to_string()));
+    let status = shell.status().await?;
+    if !status.success() {
+        return Err(format!("the job has failed with {status}").into());
+    }
+    Ok(())
+}
