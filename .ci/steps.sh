@@ -106,9 +106,9 @@ check_scripts() {
     from_pypi ruff
     from_pypi mypy
     shellcheck "${shell[@]}" .ci/*.sh
-    for script in "${python[@]}"; do
+    for script in "${python[@]}" scripts/*.py; do
         ruff check --no-cache --line-length 100 --select E,F,W,B,I "$script"
-        mypy --strict --cache-dir target/mypy "$script"
+        MYPYPATH=scripts mypy --strict --cache-dir target/mypy "$script"
     done
     from_conda actionlint || { skip "the workflows are not checked: no actionlint" && return; }
     actionlint
@@ -222,13 +222,15 @@ check_node() {
 
 # Runs a few seeds of the stress test, with the clients of every language.
 check_under_stress() {
-    local bin
+    local bin venv=${CARGO_TARGET_DIR:-target}/python/venv
     install_nginx || { skip "the stress test needs nginx and its stream module" && return; }
     from_conda npm nodejs
     bin=$(programs)
     LOCKD=$bin/lockd python/run-tests --version # only builds and installs the package
     node/run-tests build
-    "${CARGO_TARGET_DIR:-target}/python/venv/bin/python" scripts/check-jobs "$bin"
+    cargo build --locked --quiet --example graceful_shutdown
+    "$venv/bin/python" scripts/check-jobs "$bin"
+    "$venv/bin/python" scripts/check-shutdown "$bin"
     cargo test --locked --test stress
 }
 

@@ -1,0 +1,92 @@
+"""Real servers of both engines, for the scripts that test replicas in several languages."""
+
+import contextlib
+import json
+import os
+import pathlib
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+TIMEOUT = 120
+ROOT = pathlib.Path(__file__).resolve().parent.parent
+
+
+def wait_until(what: str, condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + TIMEOUT
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out until {what}"
+        time.sleep(0.05)
+
+
+def kill(process: subprocess.Popen[bytes]) -> None:
+    if process.poll() is None:
+        os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+
+
+class Site:
+    """Servers and replicas in a directory, all of which end with `stack`."""
+
+    def __init__(self, stack: contextlib.ExitStack, programs: str, count: int) -> None:
+        self.stack = stack
+        self.place = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        sockets = [f"unix:{self.place}/{number}" for number in range(count)]
+        self.env = {
+            "PATH": f"{programs}:{os.environ['PATH']}",
+            "LOCK_SERVERS": ",".join(sockets),
+            "LOCK_URLS": ",".join(f"{socket}.http" for socket in sockets),
+        }
+        self.commands = []
+        for number, socket in enumerate(sockets):
+            member = ["member", "--bootstrap", f"--listen={socket}", f"--data-dir={number}.data"]
+            role = [["primary", "backup"][number], "--peer-timeout=8s"] if count == 2 else member
+            self.commands.append(["lockd", *role, f"--http={socket}.http"])
+        self.servers = [self.start(command, quiet=True) for command in self.commands]
+        self.wait_until_whole()
+
+    def start(self, command: list[str], quiet: bool = False, **env: str) -> subprocess.Popen[bytes]:
+        process = subprocess.Popen(
+            command,
+            cwd=self.place,
+            env={**self.env, **env},
+            stdin=subprocess.PIPE,
+            stderr=subprocess.DEVNULL if quiet else None,
+            start_new_session=True,
+        )
+        self.stack.callback(kill, process)
+        return process
+
+    def ask(self, *command: str) -> Any:
+        printed = subprocess.run(["lockc", *command, "--json"], env=self.env, capture_output=True)
+        return json.loads(printed.stdout or "{}")
+
+    def wait_until_whole(self) -> None:
+        wait_until("the servers are whole", lambda: self.ask("status").get("whole"))
+
+    def kill_leader(self) -> None:
+        self.wait_until_whole()
+        roles = [server.get("role") for server in self.ask("status")["servers"]]
+        kill(self.servers[roles.index("primary" if len(roles) == 2 else "leader")])
+
+    def restart_server(self, number: int) -> None:
+        """One step of a rolling restart."""
+        self.servers[number].terminate()
+        assert self.servers[number].wait(TIMEOUT) == 0, f"server {number} has failed"
+        self.servers[number] = self.start(self.commands[number], quiet=True)
+        self.wait_until_whole()
+
+
+def on_both_engines(check: Callable[[str, int], str], usage: str | None) -> None:
+    """Calls `check` with the directory of the programs and a number of servers."""
+    if len(sys.argv) != 2:
+        sys.exit(usage)
+    programs = str(pathlib.Path(sys.argv[1]).resolve())
+    with ThreadPoolExecutor() as pool:
+        for result in pool.map(check, [programs] * 2, [2, 3]):
+            print(result)
