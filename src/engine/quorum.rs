@@ -28,6 +28,8 @@ mod core;
 pub(crate) mod disk;
 mod driver;
 mod entry;
+#[cfg(test)]
+mod fixtures;
 mod latency;
 mod link;
 mod membership;

@@ -34,6 +34,7 @@ use openraft::storage::Snapshot;
 use openraft::vote::leader_id_std::CommittedLeaderId;
 use openraft::{Raft, ServerState};
 use tokio::sync::{mpsc, watch};
+use tokio::task::unconstrained;
 
 use self::election::Elections;
 use self::log_store::LogStore;
@@ -340,7 +341,9 @@ impl Consensus {
             entries: entries.map_err(|_| Unanswered)?,
             leader_commit: request.committed.map(Into::into),
         });
-        let answer = answer.await.map_err(|_| Unanswered)?;
+        // The call is exempt from Tokio's cooperative budget, so that each request joins openraft's
+        // queue when it is first polled, which is in the order of arrival.
+        let answer = unconstrained(answer).await.map_err(|_| Unanswered)?;
         drop(hold);
         let appended = match answer {
             Ok(_) => Appended::Done,

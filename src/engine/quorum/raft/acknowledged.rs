@@ -1,6 +1,9 @@
 //! Detects a follower that has lost acknowledged entries, as after the restore of a backup.
 //!
 //! openraft assumes that a follower's log never reverts, and would stop the leader.
+//!
+//! A conflict proves a loss only if the entry was acknowledged before the request was sent. A
+//! pipelined request may have overtaken the one with that entry, as at followers of release 0.6.0.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -35,12 +38,14 @@ impl Acknowledged {
         self.update(leader, |state| state.last = state.last.max(last));
     }
 
-    /// Returns whether the member had acknowledged an entry that it misses now.
-    pub(super) fn is_lost(&self, leader: Vote, missing: Position, member: MemberId) -> bool {
+    /// The last entry that the member has acknowledged.
+    pub(super) fn last(&self, leader: Vote) -> Option<Position> {
+        self.update(leader, |state| state.last)
+    }
+
+    /// Logs that the member has lost entries, once for each leader.
+    pub(super) fn report_loss(&self, leader: Vote, member: MemberId) {
         self.update(leader, |state| {
-            if state.last < Some(missing) {
-                return false;
-            }
             if !std::mem::replace(&mut state.is_lost, true) {
                 tracing::error!(
                     "member {member} has lost what it had on disk, and gets nothing more: it \
@@ -48,7 +53,6 @@ impl Acknowledged {
                      is lost, run `lockc members remove {member}`, and add an empty server"
                 );
             }
-            true
-        })
+        });
     }
 }

@@ -131,15 +131,16 @@ impl NetStreamAppend<Types> for Member {
             let link = &self.link;
             let append = move |request: AppendEntriesRequest<Types>| {
                 let leader = request.vote.into();
+                let known = acknowledged.last(leader);
                 // Each request must be sent when it is first polled, even if this task has used up
                 // Tokio's cooperative budget. Otherwise a later request overtakes it.
                 let appending = unconstrained(append(client.clone(), request, link));
-                appending.map(move |answered| (leader, answered))
+                appending.map(move |answered| (leader, known, answered))
             };
             // The pipelined requests are sent in order, and the receiver processes them in order.
             let answers = requests.map(append).buffered(PIPELINE);
-            let answers = answers.map(move |(leader, answered)| {
-                let answer = accepted(answered?, leader, acknowledged, id)?;
+            let answers = answers.map(move |(leader, known, answered)| {
+                let answer = accepted(answered?, leader, known, acknowledged, id)?;
                 if !matches!(answer, Err(AppendError::HigherVote(_))) {
                     link.note_followed();
                 }
@@ -183,10 +184,12 @@ async fn append(
     Ok((Appended::Done, last))
 }
 
-/// Tells openraft what a member has answered. Call it in the order of the requests.
+/// Tells openraft what a member has answered. Call it in the order of the requests. `known` is the
+/// last entry that the member had acknowledged when the request was sent.
 fn accepted(
     (answer, at): (Appended, Option<Position>),
     leader: Vote,
+    known: Option<Position>,
     acknowledged: &Acknowledged,
     member: MemberId,
 ) -> Result<StreamAnswer, RaftError> {
@@ -197,8 +200,11 @@ fn accepted(
         }
         Appended::Conflict => {
             let missing = at.ok_or_else(|| unreachable("a senseless answer"))?;
-            if acknowledged.is_lost(leader, missing, member) {
-                return Err(unreachable("it has lost what it had"));
+            if known >= at {
+                acknowledged.report_loss(leader, member);
+            }
+            if acknowledged.last(leader) >= at {
+                return Err(unreachable("it missed an entry that it has acknowledged"));
             }
             Ok(Err(AppendError::Conflict {
                 log_id: missing.into(),

@@ -1,12 +1,15 @@
 //! Tests of a follower, whose leader and candidates the tests play.
 
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use tokio::sync::{mpsc, watch};
+use tokio::task::coop::{consume_budget, has_budget_remaining};
+use tokio::task::yield_now;
 use tokio::time::sleep;
+use tracing::Level;
 
 use super::super::{Consensus, RaftState};
 use super::network::link_config;
@@ -14,6 +17,7 @@ use super::store::{drive, vote};
 use crate::engine::quorum::Storage;
 use crate::engine::quorum::disk::simulated::SimulatedDisk;
 use crate::engine::quorum::entry::Entry;
+use crate::engine::quorum::fixtures::Log;
 use crate::engine::quorum::protocol::{Append, Appended, Candidacy, Position};
 use crate::transport::MemoryNetwork;
 use crate::types::{MemberId, Term};
@@ -74,15 +78,23 @@ async fn a_vote_does_not_wait_for_the_lease_of_the_last_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_candidate_that_disconnects_causes_no_error_in_the_log() {
-    static ERRORS: AtomicUsize = AtomicUsize::new(0);
-    let count = || {
-        ERRORS.fetch_add(1, Ordering::Relaxed);
-        std::io::sink()
-    };
-    let errors = tracing_subscriber::fmt().with_max_level(tracing::Level::ERROR);
-    let _logging = tracing::subscriber::set_default(errors.with_writer(count).finish());
+    let errors = Log::record(Level::ERROR);
     let (consensus, _state) = follower().await;
     assert!(consensus.vote(candidacy()).now_or_never().is_none());
     consensus.vote(candidacy()).await.unwrap();
-    assert_eq!(ERRORS.load(Ordering::Relaxed), 0);
+    assert_eq!(errors.text(), "");
+}
+
+/// A connection's task polls each handler in the order of arrival only the first time.
+#[tokio::test(start_paused = true)]
+async fn appends_keep_their_order_when_the_cooperative_budget_is_used_up() {
+    let (consensus, _state) = follower().await;
+    while has_budget_remaining() {
+        consume_budget().await;
+    }
+    let mut first = pin!(append(&consensus, 1));
+    assert!(first.as_mut().now_or_never().is_none());
+    yield_now().await;
+    append(&consensus, 2).await;
+    first.await;
 }

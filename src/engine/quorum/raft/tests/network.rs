@@ -1,6 +1,7 @@
 //! Tests of the network for openraft: when it dials a member, and what it sends.
 
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,19 +13,21 @@ use openraft::EntryPayload;
 use openraft::network::{
     NetSnapshot as _, NetStreamAppend as _, RPCOption, RaftNetworkFactory as _,
 };
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use openraft::storage::{Snapshot, SnapshotMeta};
 use tarpc::context::Context;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use tracing::Level;
 
-use super::super::network::{Member, Members};
+use super::super::network::{Member, Members, RaftError};
 use super::super::types::{Data, RaftEntry, RaftLogId, RaftVote, Types};
 use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES, MAX_PAYLOAD_BYTES, Timing};
 use crate::engine::quorum::core::Timeouts;
 use crate::engine::quorum::disk::simulated::SimulatedDisk;
 use crate::engine::quorum::disk::{LogPosition, SnapshotStore};
+use crate::engine::quorum::fixtures::Log;
 use crate::engine::quorum::link::{LinkConfig, Links};
 use crate::engine::quorum::metadata::tests::store_on;
 use crate::engine::quorum::protocol::{
@@ -106,6 +109,8 @@ struct Recorder {
     /// How long it takes for each request, one after the other.
     pace: Duration,
     turns: Arc<Semaphore>,
+    /// Whether later requests overtake the one with the first entry.
+    reorders: bool,
 }
 
 impl Recorder {
@@ -114,12 +119,25 @@ impl Recorder {
             last: Arc::default(),
             pace,
             turns: Arc::new(Semaphore::new(1)),
+            reorders: false,
         }
+    }
+
+    /// Starts to serve, and returns the leader's connection.
+    async fn connect(self) -> Member {
+        let network = Arc::new(MemoryNetwork::new());
+        let address: Addr = "memory:b".parse().expect("an address");
+        let listener = network.listen(&address).await.expect("a free name");
+        tokio::spawn(record(listener, self));
+        member(network, &address).await
     }
 }
 
 impl Consensus for Recorder {
     async fn append(self, _: Context, request: Append) -> Result<Appended, Unanswered> {
+        if self.reorders && request.previous.is_none() {
+            sleep(Duration::from_millis(10)).await;
+        }
         let _turn = self.turns.acquire().await.expect("it stays open");
         sleep(self.pace).await;
         let mut last = self.last.lock().expect("no test panicked with it");
@@ -206,10 +224,6 @@ async fn a_member_behind_a_slow_network_gets_the_log() {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_that_rejects_pipelined_parts_gets_the_snapshot() {
-    let network = Arc::new(MemoryNetwork::new());
-    let address: Addr = "memory:b".parse().expect("an address");
-    let listener = network.listen(&address).await.expect("a free name");
-    tokio::spawn(record(listener, Recorder::new(Duration::from_millis(5))));
     let store = SnapshotStore::open(Arc::new(SimulatedDisk::default())).expect("it is empty");
     let mut file = store.begin(LogPosition::default(), &[]).expect("it writes");
     (0..5).for_each(|chunk| file.push(&[chunk]).expect("it writes"));
@@ -219,33 +233,70 @@ async fn a_member_that_rejects_pipelined_parts_gets_the_snapshot() {
     };
     let vote = RaftVote::new_committed(1, MemberId(1));
     let option = RPCOption::new(Duration::from_secs(1));
-    let mut member = member(network, &address).await;
+    let mut member = Recorder::new(Duration::from_millis(5)).connect().await;
     let sent = member.full_snapshot(vote, snapshot, std::future::pending(), option);
     assert_eq!(sent.await.expect("it is installed").vote, vote);
+}
+
+/// Followers of release 0.6.0 reorder appends under load.
+#[tokio::test(start_paused = true)]
+async fn a_member_is_blamed_for_lost_entries_but_not_for_reordered_appends() {
+    let errors = Log::record(Level::ERROR);
+    let recorder = Recorder {
+        reorders: true,
+        ..Recorder::new(Duration::ZERO)
+    };
+    let mut member = recorder.clone().connect().await;
+    assert!(matches!(
+        send(&mut member, 0..2, 1).await[..],
+        [Ok(Ok(_)), Err(_)]
+    ));
+    assert!(matches!(send(&mut member, 1..2, 1).await[..], [Ok(Ok(_))]));
+    assert_eq!(errors.text(), "");
+
+    recorder
+        .last
+        .lock()
+        .expect("no test panicked with it")
+        .take();
+    assert!(matches!(send(&mut member, 2..3, 1).await[..], [Err(_)]));
+    assert!(errors.text().contains("has lost what it had on disk"));
 }
 
 /// Sends a log to a member that takes `pace` for each part.
 async fn send_log(pace: Duration) {
     const REQUESTS: u64 = 200;
     const ENTRIES: u64 = 20;
-    let network = Arc::new(MemoryNetwork::new());
-    let address: Addr = "memory:b".parse().expect("an address");
-    let listener = network.listen(&address).await.expect("a free name");
-    let recording = tokio::spawn(record(listener, Recorder::new(pace)));
-    let mut member = member(network, &address).await;
-    let at = |index| {
-        RaftLogId::from(Position {
-            term: Term(1),
-            index,
-        })
-    };
+    let mut member = Recorder::new(pace).connect().await;
+    let answers = send(&mut member, 0..REQUESTS, ENTRIES).await;
+    let last = |request: u64| at((request + 1) * ENTRIES - 1);
+    for (request, answer) in (0..).zip(&answers) {
+        let acknowledged = answer.as_ref().expect("a connection");
+        assert_eq!(acknowledged, &Ok(Some(last(request))), "request {request}");
+    }
+    assert_eq!(answers.len() as u64, REQUESTS);
+}
+
+fn at(index: u64) -> RaftLogId {
+    RaftLogId::from(Position {
+        term: Term(1),
+        index,
+    })
+}
+
+/// Pipelines the requests with these numbers, each with `entries` large entries.
+async fn send(
+    member: &mut Member,
+    requests: Range<u64>,
+    entries: u64,
+) -> Vec<Result<AppendResult<Types>, RaftError>> {
     let body = Bytes::from(vec![0; MAX_PAYLOAD_BYTES / 2]);
-    let requests = (0..REQUESTS).map(move |request| {
-        let first = request * ENTRIES;
+    let requests = requests.map(move |request| {
+        let first = request * entries;
         AppendEntriesRequest::<Types> {
             vote: RaftVote::new_committed(1, MemberId(1)),
             prev_log_id: first.checked_sub(1).map(at),
-            entries: (first..first + ENTRIES)
+            entries: (first..first + entries)
                 .map(|index| RaftEntry {
                     log_id: at(index),
                     payload: EntryPayload::Normal(Data(body.clone())),
@@ -256,12 +307,5 @@ async fn send_log(pace: Duration) {
     });
     let option = RPCOption::new(Duration::from_secs(1));
     let opened = member.stream_append(iter(requests), option).await;
-    let answers: Vec<_> = opened.expect("it is there").collect().await;
-    let last = |request: u64| at((request + 1) * ENTRIES - 1);
-    for (request, answer) in (0..).zip(&answers) {
-        let acknowledged = answer.as_ref().expect("a connection");
-        assert_eq!(acknowledged, &Ok(Some(last(request))), "request {request}");
-    }
-    assert_eq!(answers.len() as u64, REQUESTS);
-    recording.abort();
+    opened.expect("it is there").collect().await
 }

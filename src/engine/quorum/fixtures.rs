@@ -1,0 +1,119 @@
+//! A cluster in memory for tests on Tokio's paused clock, and the warnings that it logs.
+
+use std::fs;
+use std::future::pending;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tempfile::NamedTempFile;
+use tokio::task::AbortHandle;
+use tokio::time::sleep;
+use tracing::subscriber::{DefaultGuard, NoSubscriber, set_default};
+use tracing::{Dispatch, Level};
+
+use crate::administration::{Client, connect, form};
+use crate::clerk::Clerk;
+use crate::config::MIN_MEMORY;
+use crate::rpc::without_deadline;
+use crate::server::simulated::SimulatedDisk;
+use crate::server::{MemberOptions, Server};
+use crate::testkit::wait_until;
+use crate::transport::{Addr, MemoryNetwork, Network, Servers};
+use crate::types::{ClusterId, MemberId};
+
+pub(super) const TIMEOUT: Duration = Duration::from_mins(1);
+
+/// A running member, with the smallest memory limit.
+pub(super) struct Member {
+    pub(super) id: MemberId,
+    pub(super) address: Addr,
+    pub(super) disk: SimulatedDisk,
+    pub(super) administrator: Client,
+    pub(super) task: AbortHandle,
+}
+
+impl Member {
+    pub(super) async fn start(
+        network: &Arc<dyn Network>,
+        address: Addr,
+        disk: SimulatedDisk,
+    ) -> Self {
+        let mut options = MemberOptions::new("unused".into(), address.clone());
+        options.network = network.clone();
+        options.limits.memory = Some(MIN_MEMORY);
+        let server = Server::bind_simulated(options, &disk).await.unwrap();
+        let task = tokio::spawn(server.run(pending())).abort_handle();
+        let administrator = connect(network, &address).await.unwrap();
+        let description = administrator.describe(without_deadline()).await.unwrap();
+        Self {
+            id: description.member,
+            address,
+            disk,
+            administrator,
+            task,
+        }
+    }
+
+    /// The number of members, if this one leads.
+    pub(super) async fn leads(&self) -> Option<usize> {
+        let members = self.administrator.members(without_deadline()).await;
+        members.unwrap().ok().map(|it| it.len())
+    }
+
+    /// Connects a clerk to this member only.
+    pub(super) async fn clerk(&self, network: &Arc<dyn Network>) -> Clerk {
+        let servers = Servers::of([self.address.clone()]).unwrap();
+        let builder = Clerk::builder(servers).network(network.clone());
+        builder.discovery(false).connect().await.unwrap()
+    }
+}
+
+/// Returns an idle cluster, whose first member leads.
+pub(super) async fn cluster() -> (Arc<dyn Network>, ClusterId, [Member; 3]) {
+    cluster_on(Arc::new(MemoryNetwork::default())).await
+}
+
+pub(super) async fn cluster_on(
+    network: Arc<dyn Network>,
+) -> (Arc<dyn Network>, ClusterId, [Member; 3]) {
+    let start = |number: u64| {
+        let address = format!("memory:{number}").parse().unwrap();
+        Member::start(&network, address, SimulatedDisk::new(number << 32))
+    };
+    let mut members = [start(1).await, start(2).await, start(3).await];
+    let addresses = members.each_ref().map(|it| it.address.clone());
+    let cluster = form(&network, &addresses).await.unwrap();
+    // The paused clock advances only while no member has work.
+    sleep(Duration::from_secs(10)).await;
+    wait_until("a member leads", TIMEOUT, async || {
+        members.rotate_left(1);
+        members[0].leads().await.is_some()
+    })
+    .await;
+    (network, cluster, members)
+}
+
+/// Records what this thread logs.
+pub(super) struct Log {
+    file: NamedTempFile,
+    _default: DefaultGuard,
+}
+
+impl Log {
+    pub(super) fn record(level: Level) -> Self {
+        // While there is only one subscriber, the thread of another test can disable an event for
+        // all threads.
+        static SECOND: OnceLock<Dispatch> = OnceLock::new();
+        SECOND.get_or_init(|| Dispatch::new(NoSubscriber::new()));
+        let file = NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap());
+        Self {
+            file,
+            _default: set_default(subscriber.with_max_level(level).finish()),
+        }
+    }
+
+    pub(super) fn text(&self) -> String {
+        fs::read_to_string(&self.file).unwrap()
+    }
+}
