@@ -214,20 +214,27 @@ impl Administrator {
         led.then_some(()).ok_or_else(late)
     }
 
-    /// Returns the voters other than `member`, and how many of them respond. A new leader waits a
-    /// moment for their first replies.
-    async fn remaining_voters(
-        &self,
-        consensus: &Consensus,
-        member: MemberId,
-    ) -> (Vec<MemberInfo>, usize) {
-        let deadline = Instant::now() + self.0.timeouts.contact;
+    /// Waits until a majority of `members` responds, and has on disk what this leader's log holds
+    /// now. Returns how many do. Replies alone prove too little, because a member whose sync hangs
+    /// answers heartbeats until its disk counts as stalled.
+    async fn count_up_to_date(&self, members: &[MemberId]) -> Result<usize, Refused> {
+        let last = self.leading()?.progress().last;
+        let begun = Instant::now();
+        let is_majority = |count| 2 * count > members.len();
         loop {
-            let left = consensus.members().into_iter();
-            let left: Vec<_> = left.filter(|it| it.votes && it.member != member).collect();
-            let answering = left.iter().filter(|it| it.answers).count();
-            if answering == left.len() || Instant::now() >= deadline {
-                return (left, answering);
+            let consensus = self.leading()?;
+            let mut responding = consensus.members();
+            responding.retain(|it| it.answers && members.contains(&it.member));
+            let has_log = |it: &&MemberInfo| consensus.matched(it.member) >= last;
+            let up_to_date = responding.iter().filter(has_log).count();
+            // Even silent members get a moment, because a new leader has not heard from all yet.
+            let limit = if is_majority(responding.len()) {
+                self.0.timeouts.reply
+            } else {
+                self.0.timeouts.contact
+            };
+            if is_majority(up_to_date) || begun.elapsed() >= limit {
+                return Ok(up_to_date);
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -368,13 +375,19 @@ impl Administration for Administrator {
             return Err(Refused::Unknown(member));
         }
         let is_voter = membership.votes(member);
-        let (left, answering) = self.remaining_voters(consensus, member).await;
+        let others = membership.members.keys().copied();
+        let left: Vec<_> = others
+            .filter(|id| *id != member && membership.votes(*id))
+            .collect();
         if left.is_empty() {
             return Err(Refused::Last(member));
         }
-        if is_voter && answering * 2 <= left.len() {
+        if is_voter {
             let voters = left.len();
-            return Err(Refused::NoMajority { voters, answering });
+            let answering = self.count_up_to_date(&left).await?;
+            if answering * 2 <= voters {
+                return Err(Refused::NoMajority { voters, answering });
+            }
         }
         if member == self.0.me {
             // The next leader removes this member, so the cluster is never without a leader.
@@ -391,21 +404,16 @@ impl Administration for Administrator {
         if !self.raft_state().membership.votes(member) {
             return Err(Refused::Unknown(member));
         }
-        // A failed transfer costs an election, so the target must respond before the transfer
+        // A failed transfer costs an election, so the target must be ready before the transfer
         // begins.
-        let deadline = Instant::now() + self.0.timeouts.contact;
-        let is_silent = |it: &MemberInfo| it.member == member && !it.answers;
-        while let Some(MemberInfo { address, .. }) = consensus.members().into_iter().find(is_silent)
-        {
-            // The target gets until the deadline, because a new leader has not heard from every
-            // member yet.
-            if Instant::now() >= deadline {
-                let why = "it does not respond, and did not take over".to_owned();
-                return self
-                    .leading()
-                    .and(Err(Refused::Unreachable { address, why }));
-            }
-            sleep(POLL_INTERVAL).await;
+        if self.count_up_to_date(&[member]).await? == 0 {
+            let address = self
+                .0
+                .addresses
+                .of(member)
+                .ok_or(Refused::Unknown(member))?;
+            let why = "it is behind or does not respond, and did not take over".to_owned();
+            return Err(Refused::Unreachable { address, why });
         }
         self.hand_over(consensus, member).await
     }

@@ -1,75 +1,101 @@
-use std::future::pending;
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::AbortHandle;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
-use crate::administration::{Client, connect, form};
+use crate::administration::Refused;
+use crate::clerk::Clerk;
+use crate::config::Timing;
 use crate::engine::quorum::entry::{Entry, Membership};
+use crate::engine::quorum::fixtures::{Member, TIMEOUT, cluster};
 use crate::engine::quorum::protocol::{Append, Appended, ConsensusClient, Position, Vote};
 use crate::rpc::{Batcher, Purpose, dial, without_deadline};
-use crate::server::simulated::SimulatedDisk;
-use crate::server::{MemberOptions, Server};
 use crate::service::Versions;
 use crate::testkit::wait_until;
-use crate::transport::{Addr, MemoryNetwork, Network};
-use crate::types::{ClusterId, MemberId, Term};
+use crate::types::Term;
 
-const TIMEOUT: Duration = Duration::from_mins(1);
+const NO_MAJORITY: Refused = Refused::NoMajority {
+    voters: 2,
+    answering: 1,
+};
 
-struct Member {
-    id: MemberId,
-    address: Addr,
-    disk: SimulatedDisk,
-    administrator: Client,
-    task: AbortHandle,
+/// Returns a cluster whose member at `index` has just begun a sync that takes `sync_time`.
+async fn syncing(index: usize, sync_time: Duration) -> (Clerk, [Member; 3]) {
+    let (network, _, members) = cluster().await;
+    let clerk = members[0].clerk(&network).await;
+    members[index].disk.set_sync_time(sync_time);
+    assert_eq!(clerk.lock("before").await, Ok(true));
+    (clerk, members)
 }
 
-impl Member {
-    async fn start(network: &Arc<dyn Network>, number: u64) -> Self {
-        let address: Addr = format!("memory:{number}").parse().unwrap();
-        let mut options = MemberOptions::new("unused".into(), address.clone());
-        options.network = network.clone();
-        let disk = SimulatedDisk::new(number << 32);
-        let server = Server::bind_simulated(options, &disk).await.unwrap();
-        let task = tokio::spawn(server.run(pending())).abort_handle();
-        let administrator = connect(network, &address).await.unwrap();
-        let description = administrator.describe(without_deadline()).await.unwrap();
-        Self {
-            id: description.member,
-            address,
-            disk,
-            administrator,
-            task,
+#[tokio::test(start_paused = true)]
+async fn a_removal_is_refused_if_the_rest_would_need_a_follower_whose_sync_hangs() {
+    for (removed, seconds) in [(2, 2), (2, 0), (0, 2)] {
+        let (clerk, members) = syncing(1, TIMEOUT).await;
+        sleep(Duration::from_secs(seconds)).await;
+        let leader = &members[0].administrator;
+        let reply = leader.remove(without_deadline(), members[removed].id).await;
+        assert_eq!(reply.unwrap(), Err(NO_MAJORITY));
+        assert_eq!(clerk.lock("after").await, Ok(true));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_removal_is_refused_if_the_rest_would_need_a_leader_whose_sync_hangs() {
+    let (clerk, [leader, _, healthy]) = syncing(0, TIMEOUT).await;
+    sleep(Duration::from_secs(2)).await;
+    let reply = leader
+        .administrator
+        .remove(without_deadline(), healthy.id)
+        .await;
+    assert!(
+        matches!(reply, Ok(Err(Refused::NoMajority { .. }))),
+        "{reply:?}"
+    );
+    leader.disk.set_sync_time(Duration::ZERO);
+    assert_eq!(clerk.lock("after").await, Ok(true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_whose_sync_hangs_gets_no_leadership_and_is_removed_at_once() {
+    let (_clerk, [leader, hung, _]) = syncing(1, TIMEOUT).await;
+    sleep(Duration::from_secs(2)).await;
+    let reply = leader
+        .administrator
+        .transfer(without_deadline(), hung.id)
+        .await;
+    assert!(
+        matches!(reply, Ok(Err(Refused::Unreachable { .. }))),
+        "{reply:?}"
+    );
+    let begun = Instant::now();
+    let reply = leader
+        .administrator
+        .remove(without_deadline(), hung.id)
+        .await;
+    assert_eq!(reply.unwrap(), Ok(()));
+    assert!(begun.elapsed() < Timing::default().election_timeout);
+}
+
+/// Under load, the follower never has the leader's newest entry.
+#[tokio::test(start_paused = true)]
+async fn a_removal_waits_for_a_slow_follower_under_load() {
+    let (clerk, [leader, _, other]) = syncing(1, Duration::from_millis(1_200)).await;
+    tokio::spawn(async move {
+        while clerk
+            .lock("load")
+            .await
+            .and(clerk.unlock("load").await)
+            .is_ok()
+        {
+            sleep(Duration::from_millis(100)).await;
         }
-    }
-
-    /// The number of members, if this one leads.
-    async fn leads(&self) -> Option<usize> {
-        let members = self.administrator.members(without_deadline()).await;
-        members.unwrap().ok().map(|it| it.len())
-    }
-}
-
-/// Returns an idle cluster, whose first member leads.
-async fn cluster() -> (Arc<dyn Network>, ClusterId, [Member; 3]) {
-    let network: Arc<dyn Network> = Arc::new(MemoryNetwork::default());
-    let mut members = [
-        Member::start(&network, 1).await,
-        Member::start(&network, 2).await,
-        Member::start(&network, 3).await,
-    ];
-    let addresses = members.each_ref().map(|it| it.address.clone());
-    let cluster = form(&network, &addresses).await.unwrap();
-    // The paused clock advances only while no member has work.
-    sleep(TIMEOUT).await;
-    wait_until("a member leads", TIMEOUT, async || {
-        members.rotate_left(1);
-        members[0].leads().await.is_some()
-    })
-    .await;
-    (network, cluster, members)
+    });
+    sleep(Duration::from_millis(200)).await;
+    let reply = leader
+        .administrator
+        .remove(without_deadline(), other.id)
+        .await;
+    assert_eq!(reply.unwrap(), Ok(()));
 }
 
 #[tokio::test(start_paused = true)]
