@@ -7,6 +7,12 @@
 //! The log is also kept in memory, and its sizes here are those in memory. It has the budget that a
 //! pair has for unacknowledged commands: a quarter for entries before the snapshot, a half for
 //! those after it, and a quarter for those that arrive while the next snapshot is written.
+//!
+//! Within that budget, a leader also keeps the entries that a member needs to catch up. Otherwise a
+//! member whose snapshot takes longer than the interval between two would get one after another.
+
+#[cfg(test)]
+mod catch_up_tests;
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -75,6 +81,7 @@ pub(super) async fn compact(
             .snapshot
             .and_then(|last| consensus.excess(last, kept_bytes));
         if let Some(last) = by_bytes.max(purge_by_count(&progress, kept_entries)) {
+            let last = limit_purge(consensus, member, last, budget);
             consensus.purge(last).await?;
             if consensus.log_memory(..) > budget {
                 consensus.disconnect_members_before(last);
@@ -85,6 +92,31 @@ pub(super) async fn compact(
             consensus.compact().await?;
         }
     }
+}
+
+/// Returns how far to purge, up to `last`, so that each member keeps the entries that it lacks if
+/// they fit into `budget`.
+fn limit_purge(consensus: &Consensus, member: &Shared, last: u64, budget: u64) -> u64 {
+    let purged = consensus.progress().purged.unwrap_or(0);
+    let at_risk = consensus
+        .replicated()
+        .filter(|(_, reached)| (purged..last).contains(reached));
+    let mut limit = last;
+    for (id, reached) in at_risk {
+        if consensus.log_memory(reached + 1..) <= budget {
+            limit = limit.min(reached);
+            continue;
+        }
+        let warning = format!(
+            "member {id} needs a new snapshot: the entries that it lacks exceed the {} MiB that \
+             --max-memory leaves for the log. If this repeats, raise that limit or lower the load",
+            budget >> 20
+        );
+        if let Some(skipped) = member.warnings.pass(&warning) {
+            tracing::warn!("{warning}{skipped}");
+        }
+    }
+    limit
 }
 
 fn threshold_of(member: &Shared, trigger: Trigger) -> u64 {

@@ -14,6 +14,7 @@ mod membership;
 mod network;
 mod read_ahead;
 mod runtime;
+mod sent_snapshots;
 mod state_machine;
 mod stored;
 #[cfg(test)]
@@ -40,6 +41,7 @@ use self::election::Elections;
 use self::log_store::LogStore;
 pub(super) use self::membership::ChangeError;
 use self::network::Members;
+use self::sent_snapshots::SentSnapshots;
 pub(super) use self::state_machine::FromLog;
 use self::state_machine::StateMachine;
 use self::types::{Data, OnRejection, Types, entry_of};
@@ -69,6 +71,7 @@ pub(super) struct Consensus {
     /// The last term in which this member has handed over; 0 for none.
     handed_over: Arc<AtomicU64>,
     leaders: Arc<stored::Leaders>,
+    sent_snapshots: SentSnapshots,
 }
 
 /// The progress of the log.
@@ -114,10 +117,11 @@ impl Consensus {
         let me = link_config.from;
         let timeouts = link_config.timeouts;
         let links = Links::new(link_config);
+        let sent_snapshots = SentSnapshots::default();
         let raft = Raft::new(
             me,
             config::config(timeouts, kept_entries)?,
-            Members::new(links.clone()),
+            Members::new(links.clone(), sent_snapshots.clone()),
             log.clone(),
             StateMachine::new(driver, snapshots),
         );
@@ -132,6 +136,7 @@ impl Consensus {
             timeouts,
             handed_over: Arc::default(),
             leaders: Arc::default(),
+            sent_snapshots,
         })
     }
 

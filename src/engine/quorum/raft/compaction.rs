@@ -3,6 +3,7 @@
 use std::ops::RangeBounds;
 
 use super::{Consensus, Stopped};
+use crate::types::MemberId;
 
 impl Consensus {
     /// Begins to write a snapshot, unless one is being written.
@@ -14,6 +15,19 @@ impl Consensus {
     /// while it is sending any of those entries.
     pub(in crate::engine::quorum) async fn purge(&self, last: u64) -> Result<(), Stopped> {
         Ok(self.raft.trigger().purge_log(last).await?)
+    }
+
+    /// The members to which this leader is replicating, each with the last entry that it has or is
+    /// getting in a snapshot.
+    pub(in crate::engine::quorum) fn replicated(&self) -> impl Iterator<Item = (MemberId, u64)> {
+        self.members().into_iter().filter_map(|it| {
+            let sent = self.sent_snapshots.to(it.member);
+            let last = self.matched(it.member).max(sent.last)?;
+            // On a slow network, a snapshot delays the heartbeats.
+            let is_active = sent.is_in_flight()
+                || self.is_followed_by(it.member) && !self.is_disconnected(it.member);
+            is_active.then_some((it.member, last))
+        })
     }
 
     /// Ends the replication that postpones a purge up to `last`. Those members then get a snapshot.

@@ -22,6 +22,7 @@ use tarpc::client::RpcError;
 use tokio::task::unconstrained;
 
 use super::acknowledged::Acknowledged;
+use super::sent_snapshots::SentSnapshots;
 use super::types::{RaftVote, Types, body_of};
 use crate::config::MAX_PAYLOAD_BYTES;
 use crate::engine::quorum::disk::SnapshotFile;
@@ -43,13 +44,15 @@ pub(super) type RaftError = RPCError<Types>;
 pub(super) struct Members {
     links: Links,
     acknowledged: BTreeMap<MemberId, Acknowledged>,
+    sent_snapshots: SentSnapshots,
 }
 
 impl Members {
-    pub(super) const fn new(links: Links) -> Self {
+    pub(super) const fn new(links: Links, sent_snapshots: SentSnapshots) -> Self {
         Self {
             links,
             acknowledged: BTreeMap::new(),
+            sent_snapshots,
         }
     }
 }
@@ -59,6 +62,7 @@ impl Members {
 pub(super) struct Member {
     id: MemberId,
     acknowledged: Acknowledged,
+    sent_snapshots: SentSnapshots,
     link: Link,
     links: Links,
     address: Addr,
@@ -71,6 +75,7 @@ impl RaftNetworkFactory<Types> for Members {
         Member {
             id: target,
             acknowledged: self.acknowledged.entry(target).or_default().clone(),
+            sent_snapshots: self.sent_snapshots.clone(),
             link: self.links.to(target, address),
             links: self.links.clone(),
             address: address.clone(),
@@ -310,12 +315,14 @@ impl NetSnapshot<Types> for Member {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         // The snapshot gets a connection of its own, so that it delays no heartbeat.
         let link = self.links.separate(self.id, &self.address);
-        let sent = snapshot::send(
-            link,
-            vote.into(),
-            (&snapshot.meta).into(),
-            snapshot.snapshot,
-        );
+        let sent = async {
+            // A member that is down must not hold the log, so the connection comes first.
+            link.client().await.map_err(unreachable)?;
+            let last = snapshot.meta.last_log_id.map(|at| at.index);
+            let _in_flight = self.sent_snapshots.begin(self.id, last);
+            let meta = (&snapshot.meta).into();
+            snapshot::send(link, vote.into(), meta, snapshot.snapshot).await
+        };
         tokio::select! {
             biased;
             closed = cancel => Err(closed.into()),

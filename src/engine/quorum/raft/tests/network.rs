@@ -22,6 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Level;
 
 use super::super::network::{Member, Members, RaftError};
+use super::super::sent_snapshots::SentSnapshots;
 use super::super::types::{Data, RaftEntry, RaftLogId, RaftVote, Types};
 use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES, MAX_PAYLOAD_BYTES, Timing};
 use crate::engine::quorum::core::Timeouts;
@@ -70,7 +71,7 @@ pub(super) fn link_config(network: Arc<dyn Network>) -> LinkConfig {
 }
 
 async fn member(network: Arc<dyn Network>, address: &Addr) -> Member {
-    let mut members = Members::new(Links::new(link_config(network)));
+    let mut members = Members::new(Links::new(link_config(network)), SentSnapshots::default());
     members.new_client(MemberId(2), address).await
 }
 

@@ -1,0 +1,147 @@
+//! A member returns behind a slow network, while the leader writes snapshots under load.
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::try_join_all;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, copy, duplex, split};
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
+use tracing::Level;
+
+use crate::clerk::Clerk;
+use crate::engine::quorum::fixtures::{Log, Member, TIMEOUT, cluster_on};
+use crate::rpc::without_deadline;
+use crate::testkit::wait_until;
+use crate::transport::{Addr, BoxFuture, Listener, MemoryNetwork, Network, Stream};
+
+/// The bandwidth of the bottleneck. The snapshot of 1 MB takes 2.5 s.
+const BYTES_PER_MILLISECOND: usize = 400;
+
+/// The bottleneck's queue has room for a whole snapshot, behind which the heartbeats wait.
+const QUEUE_BYTES: usize = 2 << 20;
+
+const WARNING: &str = "--max-memory leaves";
+
+/// A network in which all new connections to one address share a bottleneck.
+#[derive(Debug, Default)]
+struct SlowNetwork {
+    network: MemoryNetwork,
+    bottleneck: OnceLock<(Addr, Arc<Semaphore>)>,
+}
+
+impl Network for SlowNetwork {
+    fn connect<'a>(&'a self, addr: &'a Addr) -> BoxFuture<'a, io::Result<Stream>> {
+        async move {
+            let server = self.network.connect(addr).await?;
+            let Some((_, wire)) = self.bottleneck.get().filter(|(slow, _)| slow == addr) else {
+                return Ok(server);
+            };
+            let (near, far) = duplex(QUEUE_BYTES);
+            tokio::spawn(forward(far, server, wire.clone()));
+            Ok(Stream::new(near))
+        }
+        .boxed()
+    }
+
+    fn listen<'a>(&'a self, addr: &'a Addr) -> BoxFuture<'a, io::Result<Listener>> {
+        self.network.listen(addr)
+    }
+}
+
+async fn forward(client: DuplexStream, server: Stream, wire: Arc<Semaphore>) -> io::Result<()> {
+    let (mut requests, mut to_client) = split(client);
+    let (mut replies, mut to_server) = split(server);
+    tokio::spawn(async move { copy(&mut replies, &mut to_client).await });
+    let mut queue = Vec::with_capacity(QUEUE_BYTES);
+    while requests.read_buf(&mut queue).await? > 0 {
+        let _permit = wire.acquire().await;
+        for packet in queue.chunks(BYTES_PER_MILLISECOND) {
+            sleep(Duration::from_millis(1)).await;
+            to_server.write_all(packet).await?;
+        }
+        queue.clear();
+    }
+    to_server.shutdown().await
+}
+
+/// A name of 1 kB.
+fn name(number: usize) -> String {
+    format!("{number:01000}")
+}
+
+/// Returns a leader, its clerk, and a member that has just returned and needs a snapshot.
+async fn returned() -> (Member, Clerk, Member) {
+    let slow = Arc::<SlowNetwork>::default();
+    let (network, _, [leader, _, absent]) = cluster_on(slow.clone()).await;
+    absent.task.abort();
+    let clerk = leader.clerk(&network).await;
+    for batch in 1..=50 {
+        let locks = (0..20).map(|number| clerk.lock(name(20 * batch + number)));
+        try_join_all(locks).await.unwrap();
+    }
+    // These entries cause a snapshot of the whole state.
+    for _ in 0..20 {
+        churn(&clerk, 20, Duration::from_millis(100)).await;
+    }
+    let bottleneck = (absent.address.clone(), Arc::new(Semaphore::new(1)));
+    slow.bottleneck.set(bottleneck).unwrap();
+    let member = Member::start(&network, absent.address, absent.disk.copy()).await;
+    (leader, clerk, member)
+}
+
+/// Adds 2 kB to the log for each of `names`, and then pauses.
+async fn churn(clerk: &Clerk, names: usize, pause: Duration) {
+    try_join_all((0..names).map(|it| clerk.lock(name(it))))
+        .await
+        .unwrap();
+    try_join_all((0..names).map(|it| clerk.unlock(name(it))))
+        .await
+        .unwrap();
+    sleep(pause).await;
+}
+
+async fn until_caught_up(leader: &Member, member: &Member) {
+    wait_until("the member catches up", TIMEOUT / 3, async || {
+        let members = leader.administrator.members(without_deadline()).await;
+        let mut members = members.unwrap().unwrap().into_iter();
+        members.any(|it| it.member == member.id && it.lag.is_some_and(|lag| lag < 10))
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_catches_up_although_newer_snapshots_pass_the_one_in_flight() {
+    let warnings = Log::record(Level::WARN);
+    let (leader, clerk, member) = returned().await;
+    tokio::spawn(async move {
+        loop {
+            churn(&clerk, 1, Duration::from_millis(9)).await;
+        }
+    });
+    until_caught_up(&leader, &member).await;
+    assert!(!warnings.text().contains(WARNING), "{}", warnings.text());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_memory_limit_wins_over_a_snapshot_in_flight_and_a_warning_names_it() {
+    let warnings = Log::record(Level::WARN);
+    let (leader, clerk, member) = returned().await;
+    for _ in 0..60 {
+        churn(&clerk, 20, Duration::from_millis(30)).await;
+    }
+    assert_eq!(warnings.text().matches(WARNING).count(), 1);
+    let mut log_bytes = 0;
+    for file in leader
+        .disk
+        .names()
+        .iter()
+        .filter(|it| it.starts_with("log-"))
+    {
+        leader.disk.tamper(file, |bytes| log_bytes += bytes.len());
+    }
+    assert!(log_bytes < 1_500_000, "{log_bytes} bytes");
+    until_caught_up(&leader, &member).await;
+}
