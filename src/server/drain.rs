@@ -19,7 +19,10 @@ const FEW: usize = 200;
 
 /// The least time between two connections that are shed, unless the timeout is too short for that.
 /// A millisecond: TLS handshakes then take less than half of a core.
-const INTERVAL: Duration = Duration::from_millis(1);
+const MIN_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The longest such time, so that a timeout of years still lets a server stop.
+const MAX_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How many connections use up a long timeout. Fewer take their share of it, so that a small fleet
 /// does not wait for the whole timeout. With 25 s, connections are 3 ms apart.
@@ -46,7 +49,8 @@ impl Shared {
     /// Sheds a positive number of `connections`, evenly and within `limit`.
     async fn shed(&self, connections: usize, limit: Duration) {
         let count = u32::try_from(connections).unwrap_or(u32::MAX);
-        let interval = INTERVAL.max(limit / LARGE_FLEET).min(limit / count);
+        let unhurried = (limit / LARGE_FLEET).clamp(MIN_INTERVAL, MAX_INTERVAL);
+        let interval = unhurried.min(limit / count);
         let begun = Instant::now();
         tracing::info!(connections, "stopping: moving clients to other servers");
         for shed in 1..=count {

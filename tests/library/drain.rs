@@ -61,6 +61,7 @@ async fn many_connections_close_one_by_one_and_within_the_timeout() {
 async fn a_long_timeout_slows_the_drain_of_many_connections_only() {
     assert_eq!(closing_times(800, SECOND * 24, true).await, [0, 12, 18]);
     assert_eq!(closing_times(200, SECOND * 24, true).await, [0; 3]);
+    assert_eq!(closing_times(202, Duration::MAX, true).await, [0, 20, 20]);
 }
 
 #[tokio::test(start_paused = true)]
