@@ -58,9 +58,10 @@ async fn a_worker_finishes_its_drain_after_its_wrapper_has_exited() {
 }
 
 #[tokio::test]
-async fn a_new_watchdog_sends_no_second_sigterm_when_the_lock_is_lost() {
+async fn at_a_loss_a_new_watchdog_signals_only_the_processes_that_have_begun_since() {
     let fixture = Fixture::new().await;
-    let command = format!("exec {}", script(&fixture, "worker", WORKER));
+    let worker = WORKER.replace("&& echo drained", "; echo drained with $?");
+    let command = format!("exec {}", script(&fixture, "worker", &worker));
     let (mut run, token) = draining(&fixture, &command).await;
     let watchdog = run.watchdog().await;
     kill_process(watchdog, Signal::KILL).expect("it runs");
@@ -69,7 +70,7 @@ async fn a_new_watchdog_sends_no_second_sigterm_when_the_lock_is_lost() {
     })
     .await;
     fixture.break_lock("x", &token).await;
-    assert_eq!(run.rest().await.0, "drained\n");
+    assert_eq!(run.rest().await.0, "drained with 143\n");
     assert_eq!(run.exited().await.code(), Some(75));
 }
 
