@@ -15,6 +15,8 @@ pub mod leader;
 mod now;
 mod overload;
 pub mod pair;
+#[cfg(feature = "testkit")]
+mod pause;
 #[cfg(feature = "quorum")]
 mod quorum;
 mod report;
@@ -38,6 +40,8 @@ pub use self::leader::{QuotaTable, Usage};
 pub use self::now::Now;
 use self::overload::OverloadControl;
 use self::pair::PairHandle;
+#[cfg(feature = "testkit")]
+pub(crate) use self::pause::Pause;
 #[cfg(all(feature = "quorum", feature = "testkit"))]
 pub use self::quorum::simulated;
 #[cfg(feature = "quorum")]
@@ -83,6 +87,8 @@ pub(crate) struct PairConfig {
     /// Throttles warnings that repeat.
     pub(crate) warnings: Arc<Warnings>,
     pub(crate) metrics: Arc<Metrics>,
+    #[cfg(feature = "testkit")]
+    pub(crate) pause: Pause,
 }
 
 /// The number of a connection, in the order in which they were accepted.
@@ -131,6 +137,8 @@ impl Engine {
         match config {
             EngineConfig::Pair(config) => {
                 let (pair, driver, locator) = PairHandle::new(&config);
+                #[cfg(feature = "testkit")]
+                let driver = config.pause.clone().govern(driver);
                 let mut tasks = JoinSet::new();
                 tasks.spawn(async { match driver.await {} });
                 tasks.spawn(async { match locator.await {} });

@@ -104,6 +104,9 @@ pub struct ServerConfig {
     pub wall_clock: WallClock,
     /// How connections are authenticated and authorized. Default: not at all.
     pub trust: Trust,
+    /// Pauses the task that owns the state.
+    #[cfg(feature = "testkit")]
+    pub(crate) pause: crate::engine::Pause,
 }
 
 impl ServerConfig {
@@ -121,6 +124,8 @@ impl ServerConfig {
             network: Arc::new(SystemNetwork::default()),
             wall_clock: WallClock::default(),
             trust: Trust::default(),
+            #[cfg(feature = "testkit")]
+            pause: crate::engine::Pause::default(),
         }
     }
 
@@ -137,6 +142,8 @@ impl ServerConfig {
             wall_clock: self.wall_clock,
             warnings: warnings.clone(),
             metrics: metrics.clone(),
+            #[cfg(feature = "testkit")]
+            pause: self.pause.clone(),
         }
     }
 

@@ -1,19 +1,22 @@
 //! Runs a pair or a cluster inside a test, with fault injection (feature `testkit`).
 //!
-//! - [`Pair`] runs two servers, as processes or threads. It can kill, pause and restart them, lose
-//!   their replies, and cut the connections between them. It uses [`Proxy`] and [`Process`].
+//! - [`Pair`] runs two servers, as processes, as threads or in memory. It can kill, pause and
+//!   restart them, lose their replies, and cut the connections between them. It uses [`Proxy`] and
+//!   [`Process`].
 //! - [`Faults`] has what a pair and a cluster have in common. An [`Uplink`] cuts off one client.
 //! - [`Recorder`] records the calls of clients and their answers as a [`History`].
 //! - [`linearizability`] and the [`invariants`] check a history. A [`HistoryChecker`] checks one
 //!   that is too long to keep. [`holders`] checks owned locks.
 //!
-//! The servers run in real time, so the kit panics if Tokio's clock is paused.
+//! A pair [in memory](PairOptions::memory) follows Tokio's clock, so a test may pause that. All
+//! other servers run in real time, and the kit panics if the clock is paused.
 
 #[cfg(feature = "quorum")]
 mod cluster;
 mod faults;
 mod final_state;
 mod host;
+mod in_memory;
 mod node;
 mod pair;
 mod process;

@@ -1,10 +1,11 @@
-//! Where a server runs: in its own process, or on a thread of this one.
+//! Where a server runs: in its own process, on a thread of this one, or on the test's runtime.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::server::{Server, ServerConfig};
+use crate::testkit::in_memory::InMemory;
 use crate::testkit::task::Task;
 use crate::testkit::{Process, wait_until};
 use crate::types::ServerId;
@@ -16,6 +17,8 @@ pub(super) enum Hosting {
     Processes { program: PathBuf, args: Vec<String> },
     /// Each on its own thread of this process.
     Threads,
+    /// As tasks of the test's runtime, without sockets.
+    Memory,
 }
 
 impl Hosting {
@@ -28,14 +31,19 @@ impl Hosting {
                 let args = arguments(&config).chain(args.iter().cloned());
                 Process::start(name, program, args, log).map(Host::Process)
             }
-            Self::Threads => Task::start(name, |stop| async {
-                let server = Server::bind(config).await.expect("the address is reserved");
+            Self::Threads => Task::start(name, |stop| {
                 let stop = async { stop.await.expect("the sender waits for the server to end") };
-                server.run(stop).await.expect("a server does not fail");
+                serve(config, stop)
             })
             .map(Host::Thread),
+            Self::Memory => Ok(Host::Memory(InMemory::start(config))),
         }
     }
+}
+
+pub(super) async fn serve(config: ServerConfig, stop: impl Future<Output = ()>) {
+    let server = Server::bind(config).await.expect("the address is reserved");
+    server.run(stop).await.expect("a server does not fail");
 }
 
 /// The log file of a server that runs as a process.
@@ -72,6 +80,7 @@ fn arguments(config: &ServerConfig) -> impl Iterator<Item = String> {
 pub(super) enum Host {
     Process(Process),
     Thread(Task),
+    Memory(InMemory),
 }
 
 impl Host {
@@ -79,6 +88,7 @@ impl Host {
         match self {
             Self::Process(process) => drop(process.kill()),
             Self::Thread(task) => task.kill(),
+            Self::Memory(server) => server.kill(),
         }
     }
 
@@ -86,6 +96,7 @@ impl Host {
         match self {
             Self::Process(process) => process.stop(),
             Self::Thread(task) => task.stop(),
+            Self::Memory(server) => server.pause.begin(),
         }
     }
 
@@ -93,6 +104,7 @@ impl Host {
         match self {
             Self::Process(process) => process.wake(),
             Self::Thread(task) => task.wake(),
+            Self::Memory(server) => server.pause.end(),
         }
     }
 
@@ -101,6 +113,7 @@ impl Host {
         match self {
             Self::Process(process) => process.terminate(),
             Self::Thread(task) => task.terminate(),
+            Self::Memory(server) => server.shutdown.cancel(),
         }
     }
 
@@ -114,6 +127,12 @@ impl Host {
             Self::Thread(task) => {
                 wait_until("the end of the server", timeout, async || task.is_over()).await;
                 task.kill();
+            }
+            Self::Memory(server) => {
+                let ended = tokio::time::timeout(timeout, &mut server.task).await;
+                ended
+                    .expect("the server ends")
+                    .expect("the server does not panic");
             }
         }
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::host::Host;
 use super::wait::expect_running_clock;
 use super::{Proxy, Reserved};
+use crate::transport::Addr;
 use crate::types::ServerId;
 
 /// How long a server may take to stop: ten times what a loaded machine needs.
@@ -27,7 +28,9 @@ pub(super) struct Node {
 impl Node {
     /// Prepares one of `count` servers.
     pub(super) async fn new(id: ServerId, count: usize, listen: Reserved) -> Self {
-        expect_running_clock();
+        if !matches!(listen.addr(), Addr::Memory(_)) {
+            expect_running_clock();
+        }
         let mut links = BTreeMap::new();
         for other in ServerId::first(count).filter(|other| *other != id) {
             links.insert(other, proxy(&listen).await);

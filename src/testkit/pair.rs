@@ -5,8 +5,8 @@
 //! clients --> front of B --> B --> link to A --> A
 //! ```
 //! The list of servers has the addresses of the fronts, so clients and servers are configured as in
-//! production. A scenario can run on processes or on threads of the test's process, and each fault
-//! means the same on both.
+//! production. A scenario can run on processes, on threads or in memory, and each fault means the
+//! same on all.
 
 mod faults;
 mod inspect;
@@ -15,6 +15,7 @@ mod options;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -23,9 +24,10 @@ pub use self::options::PairOptions;
 use super::Proxy;
 use super::host::Hosting;
 use super::node::Node;
+use super::proxy::KitNetwork;
 use super::wait::expect_running_clock;
 use crate::clerk::Clerk;
-use crate::transport::{Addr, Servers};
+use crate::transport::{Addr, Network, Servers, SystemNetwork};
 use crate::types::ServerId;
 
 /// How long the test kit waits for a condition: ten times what a loaded machine needs.
@@ -67,8 +69,8 @@ impl Pair {
     ///
     /// # Panics
     ///
-    /// If Tokio's clock is paused, or the pair cannot be started, or is not whole within half a
-    /// minute.
+    /// If the pair cannot be started, or is not whole within half a minute. Also if Tokio's clock
+    /// is paused, unless the pair is [in memory](PairOptions::memory).
     ///
     /// # Cancel safety
     ///
@@ -114,6 +116,22 @@ impl Pair {
         &self.servers
     }
 
+    /// The network on which the servers are, for [`network`](crate::ClerkBuilder::network).
+    #[must_use]
+    pub fn network(&self) -> Arc<dyn Network> {
+        if self.options.is_in_memory() {
+            Arc::new(KitNetwork)
+        } else {
+            Arc::new(SystemNetwork::default())
+        }
+    }
+
+    fn expect_fitting_clock(&self) {
+        if !self.options.is_in_memory() {
+            expect_running_clock();
+        }
+    }
+
     /// Connects a new client to the pair.
     ///
     /// # Panics
@@ -124,8 +142,10 @@ impl Pair {
     ///
     /// Safe.
     pub async fn clerk(&self) -> Clerk {
-        expect_running_clock();
-        Clerk::connect(self.servers.clone())
+        self.expect_fitting_clock();
+        Clerk::builder(self.servers.clone())
+            .network(self.network())
+            .connect()
             .await
             .expect("a server of the pair answers")
     }

@@ -1,4 +1,4 @@
-//! A fault-injecting proxy on real sockets, in front of one server.
+//! A fault-injecting proxy in front of one server, on real sockets or in memory.
 //!
 //! A fault is in effect when its method returns, even for existing connections: from then on, no
 //! byte passes and no connection is accepted that the fault forbids.
@@ -8,6 +8,8 @@
 //! hangs.
 
 mod carry;
+mod latency;
+mod memory;
 mod socket;
 mod wire;
 
@@ -22,6 +24,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 use self::carry::Gauge;
+pub(super) use self::memory::KitNetwork;
+use self::memory::MemoryWire;
 use self::wire::{Command, Wire, wires};
 use super::Reserved;
 use crate::transport::Addr;
@@ -101,17 +105,21 @@ pub struct Flow {
 #[derive(Debug)]
 pub struct Proxy {
     listen: Reserved,
-    /// Locked until a command is executed, so there is one at a time.
-    commands: Mutex<mpsc::Sender<Command>>,
+    carrier: Carrier,
     traffic: Arc<Mutex<Traffic>>,
 }
 
-/// A change that the task of a proxy makes.
+/// What executes the controls of a proxy.
 #[derive(Debug)]
+enum Carrier {
+    /// The way to its task. Locked until a command is executed, so there is one at a time.
+    Sockets(Mutex<mpsc::Sender<Command>>),
+    Memory(Arc<MemoryWire>),
+}
+
+/// A change that the task of a proxy makes.
 enum Control {
-    Change(fn(&mut Faults)),
-    Delay(Direction, Duration),
-    Hole(Direction, Option<usize>),
+    Change(Box<dyn FnOnce(&mut Faults) + Send>),
     Refuse,
     Listen,
     Reset,
@@ -122,6 +130,7 @@ enum Control {
 struct Faults {
     /// Whether new connections are accepted without connecting to the server.
     silent: bool,
+    round_trip: Duration,
     requests: Treatment,
     replies: Treatment,
 }
@@ -161,7 +170,7 @@ impl Proxy {
     /// # Errors
     ///
     /// If there is no free port, if the socket file cannot be created, or if the server is on a
-    /// memory network.
+    /// memory network other than that of [`PairOptions::memory`](super::PairOptions::memory).
     ///
     /// # Cancel safety
     ///
@@ -174,6 +183,14 @@ impl Proxy {
             faults: seen,
             traffic: Arc::clone(&traffic),
         };
+        if KitNetwork::has(&upstream) {
+            let wire = MemoryWire::open(listen.addr().clone(), upstream, faults, gauge);
+            return Ok(Self {
+                listen,
+                carrier: Carrier::Memory(wire),
+                traffic,
+            });
+        }
         let mut wire = Wire::new(listen.addr().clone(), upstream, faults, gauge);
         let (commands, received) = mpsc::channel(1);
         let (opened, open) = tokio::sync::oneshot::channel();
@@ -186,7 +203,7 @@ impl Proxy {
         open.await.map_err(|_| io::ErrorKind::BrokenPipe)??;
         Ok(Self {
             listen,
-            commands: Mutex::new(commands),
+            carrier: Carrier::Sockets(Mutex::new(commands)),
             traffic,
         })
     }
@@ -206,7 +223,12 @@ impl Proxy {
     /// Ends every fault: the proxy listens and passes everything. Resets connections that have lost
     /// bytes.
     pub fn pass(&self) {
-        self.send(Control::Change(|faults| *faults = Faults::default()));
+        self.change(|faults| {
+            *faults = Faults {
+                round_trip: faults.round_trip,
+                ..Faults::default()
+            };
+        });
         self.send(Control::Listen);
     }
 
@@ -235,53 +257,58 @@ impl Proxy {
     /// Accepts connections but passes nothing in either direction, until [`Self::pass`]. The bytes
     /// sent meanwhile arrive then, because a network that recovers retransmits them.
     pub fn blackhole(&self) {
-        self.send(Control::Change(|faults| {
+        self.change(|faults| {
             faults.silent = true;
             faults.requests.held = true;
             faults.replies.held = true;
-        }));
+        });
     }
 
     /// Holds back the bytes of a direction, and the end of its connections, until
     /// [`Self::release`].
     pub fn hold(&self, direction: Direction) {
-        self.send(Control::Change(match direction {
-            Direction::Requests => |faults| faults.requests.held = true,
-            Direction::Replies => |faults| faults.replies.held = true,
-        }));
+        self.change(move |faults| faults.of_mut(direction).held = true);
     }
 
     /// Passes on what [`Self::hold`] held back, in order.
     pub fn release(&self, direction: Direction) {
-        self.send(Control::Change(match direction {
-            Direction::Requests => |faults| faults.requests.held = false,
-            Direction::Replies => |faults| faults.replies.held = false,
-        }));
+        self.change(move |faults| faults.of_mut(direction).held = false);
     }
 
     /// Discards the server's replies, but passes requests, until [`Self::pass`].
     pub fn drop_replies(&self) {
-        self.send(Control::Change(|faults| {
+        self.change(|faults| {
             faults.replies.discarded = true;
             faults.replies.held = false;
-        }));
+        });
     }
 
     /// Delays each chunk of a direction; zero ends this. The order is kept, so chunks that follow
     /// each other within `delay` wait for each other.
     pub fn delay(&self, direction: Direction, delay: Duration) {
-        self.send(Control::Delay(direction, delay));
+        self.change(move |faults| faults.of_mut(direction).delay = delay);
+    }
+
+    /// Puts the server one `round_trip` away: each byte takes half of it, and opening a connection
+    /// takes a whole one. Unlike [`Self::delay`], it lets no chunk wait for another, and outlasts
+    /// [`Self::pass`]. Zero ends it.
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        self.change(move |faults| faults.round_trip = round_trip);
     }
 
     /// Loses large packets of a direction, like a broken tunnel. Once more than `bytes` arrive
     /// together on a connection, it stays open, but carries nothing more in this direction.
     pub fn lose_larger_than(&self, direction: Direction, bytes: usize) {
-        self.send(Control::Hole(direction, Some(bytes)));
+        self.change(move |faults| faults.of_mut(direction).hole = Some(bytes));
     }
 
     /// Ends [`Self::lose_larger_than`], for connections that have not lost anything yet.
     pub fn lose_nothing(&self, direction: Direction) {
-        self.send(Control::Hole(direction, None));
+        self.change(move |faults| faults.of_mut(direction).hole = None);
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Faults) + Send + 'static) {
+        self.send(Control::Change(Box::new(change)));
     }
 
     /// Sends a command to the proxy's task, and waits until it is executed.
@@ -290,7 +317,10 @@ impl Proxy {
     ///
     /// If the task is gone or cannot listen, because no test can rely on the proxy then.
     fn send(&self, control: Control) {
-        let commands = self.commands.lock().unwrap_or_else(PoisonError::into_inner);
+        let commands = match &self.carrier {
+            Carrier::Sockets(commands) => commands.lock().unwrap_or_else(PoisonError::into_inner),
+            Carrier::Memory(wire) => return wire.execute(control),
+        };
         let (done, executed) = std::sync::mpsc::sync_channel(1);
         commands
             .try_send((control, done))
@@ -312,6 +342,10 @@ fn beside(upstream: &Addr) -> io::Result<Reserved> {
             name.push(format!(".{}", NEXT.fetch_add(1, Ordering::Relaxed)));
             Ok(Reserved::unix(path.with_file_name(name)))
         }
-        Addr::Memory(_) => Err(io::ErrorKind::Unsupported.into()),
+        Addr::Memory(_) if KitNetwork::has(upstream) => Ok(Reserved::memory()),
+        Addr::Memory(_) => Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            format!("`{upstream}` is not on the test kit's network: use `PairOptions::memory()`"),
+        )),
     }
 }

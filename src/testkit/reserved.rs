@@ -12,6 +12,7 @@ use std::path::PathBuf;
 
 use tokio::net::TcpSocket;
 
+use super::proxy::KitNetwork;
 use crate::platform;
 use crate::transport::Addr;
 
@@ -54,6 +55,14 @@ impl Reserved {
     pub fn unix(path: impl Into<PathBuf>) -> Self {
         Self {
             addr: Addr::Unix(path.into()),
+            _socket: None,
+        }
+    }
+
+    /// Makes an address of the kit's network in memory.
+    pub(super) fn memory() -> Self {
+        Self {
+            addr: KitNetwork::new_address(),
             _socket: None,
         }
     }

@@ -1,10 +1,14 @@
 //! Partitions one client from the servers, while all other clients continue.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use super::Proxy;
+use super::proxy::KitNetwork;
 use crate::clerk::{Clerk, ClerkBuilder};
 use crate::transport::Servers;
 
-/// A separate path to the servers, which a test can cut.
+/// A separate path to the servers, which a test can cut or delay.
 ///
 /// Give one to each replica of an application, to test what it does when it loses its lock.
 ///
@@ -37,7 +41,8 @@ impl Uplink {
     ///
     /// # Panics
     ///
-    /// If this machine has no ports left, or the servers are on a memory network.
+    /// If this machine has no ports left, or the servers are on a memory network other than that of
+    /// [`PairOptions::memory`](super::PairOptions::memory).
     ///
     /// # Cancel safety
     ///
@@ -58,7 +63,18 @@ impl Uplink {
     /// Returns a builder for a clerk that uses only this path. Its
     /// [`discovery`](ClerkBuilder::discovery) must stay off, or it finds a way around the cut.
     pub fn builder(&self) -> ClerkBuilder {
-        Clerk::builder(self.addresses.clone()).discovery(false)
+        let builder = Clerk::builder(self.addresses.clone()).discovery(false);
+        if self.addresses.addresses().iter().all(KitNetwork::has) {
+            return builder.network(Arc::new(KitNetwork));
+        }
+        builder
+    }
+
+    /// Puts the servers one `round_trip` away; zero ends this. See [`Proxy::set_round_trip`].
+    pub fn delay(&self, round_trip: Duration) {
+        for proxy in &self.proxies {
+            proxy.set_round_trip(round_trip);
+        }
     }
 
     /// Passes nothing until [`Self::mend`]. As in a network partition, neither side is told.

@@ -15,7 +15,7 @@ fn pause(waited: Duration) -> Duration {
 ///
 /// # Panics
 ///
-/// If it does not hold within `timeout`. The message names `what` was expected.
+/// If it does not hold within `timeout` of real time. The message names `what` was expected.
 ///
 /// # Cancel safety
 ///
@@ -44,12 +44,14 @@ where
     let caller = std::panic::Location::caller();
     async move {
         let start = Instant::now();
+        // The pauses follow Tokio's clock, so that a test on a paused clock repeats.
+        let by_tokio = tokio::time::Instant::now();
         while !condition().await {
             assert!(
                 start.elapsed() < timeout,
                 "waited {timeout:?} in vain, at {caller}, for: {what}"
             );
-            tokio::time::sleep(pause(start.elapsed())).await;
+            tokio::time::sleep(pause(by_tokio.elapsed())).await;
         }
     }
 }
@@ -64,7 +66,7 @@ pub(super) fn expect_running_clock() {
     assert!(
         !by_tokio.elapsed().is_zero(),
         "Tokio's clock is paused, but the test kit's servers run in real time, so every timeout \
-         would expire before they reply: remove `start_paused` or `pause()`, and use short leases"
+         would expire before they reply: use `PairOptions::memory()`, or do not pause the clock"
     );
 }
 

@@ -34,6 +34,11 @@ impl MemoryNetwork {
         Self::default()
     }
 
+    #[cfg(feature = "testkit")]
+    pub(crate) fn has_listener(&self, addr: &Addr) -> bool {
+        name(addr).is_ok_and(|name| self.names().contains_key(name))
+    }
+
     async fn connect_to(&self, addr: &Addr) -> io::Result<Stream> {
         let listener = self.names().get(name(addr)?).cloned();
         let (near, far) = duplex(BUFFER_BYTES);

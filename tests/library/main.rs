@@ -9,6 +9,7 @@ mod drain;
 mod fence;
 mod leader_example;
 mod link;
+mod memory_kit;
 mod mutex;
 mod names;
 mod overload;

@@ -34,6 +34,7 @@ impl Pair {
         let mut config = self.options.config(self.servers.clone(), server);
         config.listen = Some(self.behind.address(server).clone());
         config.peer_addr = Some(self.link_to(server.peer()).addr().clone());
+        config.network = self.network();
         let host = self.options.hosting.run(config, self.directory.path());
         host.expect("the server can be started")
     }

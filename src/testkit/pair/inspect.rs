@@ -1,6 +1,5 @@
 //! The state of a pair, for tests.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Pair, SOON};
@@ -8,9 +7,7 @@ use crate::clerk::{ServerReport, is_whole, status, status_of};
 use crate::service::{RoleName, ServerStatus};
 use crate::testkit::host::log_file;
 use crate::testkit::invariants::FinalState;
-use crate::testkit::wait::expect_running_clock;
 use crate::testkit::{History, final_state, wait_until};
-use crate::transport::{Network, SystemNetwork};
 use crate::types::ServerId;
 
 /// How long a server may take to report its status before it counts as silent.
@@ -24,9 +21,8 @@ impl Pair {
     ///
     /// Safe.
     pub async fn reports(&self) -> Vec<ServerReport> {
-        expect_running_clock();
-        let network: Arc<dyn Network> = Arc::new(SystemNetwork::default());
-        status(&network, &self.behind, STATUS_TIMEOUT).await
+        self.expect_fitting_clock();
+        status(&self.network(), &self.behind, STATUS_TIMEOUT).await
     }
 
     /// Returns the status of a server; `None` if it does not answer.
@@ -35,13 +31,12 @@ impl Pair {
     ///
     /// Safe.
     pub async fn status(&self, server: ServerId) -> Option<ServerStatus> {
-        expect_running_clock();
-        let network: Arc<dyn Network> = Arc::new(SystemNetwork::default());
-        let report = status_of(&network, &self.behind, server, STATUS_TIMEOUT).await;
+        self.expect_fitting_clock();
+        let report = status_of(&self.network(), &self.behind, server, STATUS_TIMEOUT).await;
         report.status.ok()
     }
 
-    /// Returns the log of all runs of a server that is a process. Empty for one on a thread.
+    /// Returns the log of all runs of a server that is a process. Empty for any other.
     #[must_use]
     pub fn log(&self, server: ServerId) -> String {
         let bytes = std::fs::read(log_file(self.directory.path(), server)).unwrap_or_default();

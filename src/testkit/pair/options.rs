@@ -10,7 +10,7 @@ use crate::testkit::Reserved;
 use crate::transport::Servers;
 use crate::types::ServerId;
 
-/// How to run a [`Pair`](super::Pair): as processes or threads, with which sockets and timing.
+/// How to run a [`Pair`](super::Pair): where, and with which sockets and timing.
 ///
 /// # Examples
 ///
@@ -36,6 +36,14 @@ impl PairOptions {
     /// Runs each server on its own thread of this process.
     pub fn threads() -> Self {
         Self::new(Hosting::Threads)
+    }
+
+    /// Runs the servers as tasks of the test's runtime, on a network in memory. They follow Tokio's
+    /// clock, so under `start_paused` a lease of minutes passes in a moment.
+    ///
+    /// A clerk reaches them only over [`Pair::network`](super::Pair::network).
+    pub fn memory() -> Self {
+        Self::new(Hosting::Memory)
     }
 
     /// Runs each server as a process of `program`, which must be `lockd`.
@@ -67,14 +75,14 @@ impl PairOptions {
         self
     }
 
-    /// Sets the timeouts of servers on threads. Processes only use its `peer_timeout`; set the
+    /// Sets the timeouts of servers in this process. Processes only use its `peer_timeout`; set the
     /// others with [`Self::args`].
     pub const fn timing(mut self, timing: Timing) -> Self {
         self.timing = timing;
         self
     }
 
-    /// Sets the limits of servers on threads.
+    /// Sets the limits of servers in this process.
     pub const fn limits(mut self, limits: Limits) -> Self {
         self.limits = limits;
         self
@@ -88,8 +96,14 @@ impl PairOptions {
         self
     }
 
+    pub(super) const fn is_in_memory(&self) -> bool {
+        matches!(self.hosting, Hosting::Memory)
+    }
+
     pub(super) fn listen(&self, server: ServerId, directory: &Path) -> io::Result<Reserved> {
-        if self.unix {
+        if self.is_in_memory() {
+            Ok(Reserved::memory())
+        } else if self.unix {
             Ok(Reserved::unix(directory.join(server.to_string())))
         } else {
             Reserved::tcp()

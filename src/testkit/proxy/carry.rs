@@ -4,12 +4,15 @@
 //! The faults change only on the thread that forwards, and there is no await between the check and
 //! the write. So once a fault is injected, no byte passes that the fault forbids.
 
+use std::future::poll_fn;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
 
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use super::latency::DelayLine;
 use super::socket::Socket;
 use super::{Direction, Faults, Flow, Treatment};
 use crate::testkit::Traffic;
@@ -46,6 +49,10 @@ impl Gauge {
 pub(super) async fn carry(client: Socket, upstream: Addr, mut gauge: Gauge) -> End {
     let _open = Open::count(&gauge);
     let _ = gauge.faults.wait_for(|faults| !faults.silent).await;
+    let handshake = gauge.faults.borrow().round_trip;
+    if !handshake.is_zero() {
+        sleep(handshake).await;
+    }
     let server = match Socket::connect(&upstream).await {
         Ok(server) => server,
         Err(error) if is_refusal(&error) => return End::Refused,
@@ -97,14 +104,16 @@ struct Pump {
     gauge: Gauge,
     /// Whether bytes of this stream were discarded, so that later ones make no sense.
     lost: bool,
+    line: DelayLine,
 }
 
 impl Pump {
-    const fn new(direction: Direction, gauge: Gauge) -> Self {
+    fn new(direction: Direction, gauge: Gauge) -> Self {
         Self {
             direction,
             gauge,
             lost: false,
+            line: DelayLine::default(),
         }
     }
 
@@ -119,7 +128,7 @@ impl Pump {
             }
             if length == 0 {
                 self.gate().await;
-                return to.shutdown_write();
+                return to.shutdown_write().await;
             }
             let hole = self.gauge.treatment(self.direction).hole;
             if hole.is_some_and(|bytes| length > bytes) {
@@ -145,13 +154,14 @@ impl Pump {
     /// Reads bytes. Returns an error when the stream may pass again although it has lost bytes.
     async fn read(&mut self, from: &Socket, buffer: &mut [u8]) -> io::Result<usize> {
         let direction = self.direction;
-        let lost = self.lost;
+        let mut faults = self.gauge.faults.clone();
+        let latency = || self.gauge.faults.borrow().latency(direction);
         tokio::select! {
             biased;
-            _ = self.gauge.faults.wait_for(|faults| lost && !faults.of(direction).discarded) => {
+            _ = faults.wait_for(|faults| !faults.of(direction).discarded), if self.lost => {
                 Err(io::ErrorKind::ConnectionReset.into())
             }
-            length = from.read(buffer) => length,
+            length = self.line.read(from, buffer, latency) => length,
         }
     }
 
@@ -166,21 +176,28 @@ impl Pump {
             if self.lost {
                 return Err(io::ErrorKind::ConnectionReset.into());
             }
-            match self.write(chunk, to) {
-                Ok(length) => chunk = &chunk[length..],
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => to.writable().await?,
-                Err(error) => return Err(error),
-            }
+            let length = poll_fn(|cx| self.poll_write(cx, chunk, to)).await?;
+            chunk = &chunk[length..];
         }
         Ok(())
     }
 
-    /// Writes and counts in one step, so that the receiver of bytes finds them counted.
-    fn write(&self, chunk: &[u8], to: &Socket) -> io::Result<usize> {
+    /// Writes and counts in one step, so that the receiver of bytes finds them counted. Writes
+    /// nothing if a fault has begun during the wait for room.
+    fn poll_write(
+        &self,
+        cx: &mut Context<'_>,
+        chunk: &[u8],
+        to: &Socket,
+    ) -> Poll<io::Result<usize>> {
+        let treatment = self.gauge.treatment(self.direction);
+        if treatment.held || treatment.discarded {
+            return Poll::Ready(Ok(0));
+        }
         self.count(|flow| {
-            let length = to.try_write(chunk)?;
+            let length = ready!(to.poll_write(cx, chunk))?;
             flow.passed += length as u64;
-            Ok(length)
+            Poll::Ready(Ok(length))
         })
     }
 

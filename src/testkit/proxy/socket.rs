@@ -1,11 +1,16 @@
-//! TCP and Unix sockets as one type, which resets its connection by default.
+//! TCP, Unix and memory sockets as one type, which resets its connection by default.
 
+use std::future::poll_fn;
 use std::io;
+use std::pin::Pin;
+use std::sync::Mutex;
+use std::task::{Context, Poll};
 
-use rustix::net::{Shutdown, shutdown};
+use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
-use crate::transport::Addr;
+use super::memory::{KitNetwork, locked};
+use crate::transport::{self, Addr, Network as _};
 
 /// A listening socket. Once it is dropped, connections are refused.
 #[derive(Debug)]
@@ -38,7 +43,8 @@ impl Listener {
 /// A connected socket. Dropping it resets the connection; [`Socket::close`] closes it normally.
 #[derive(Debug)]
 pub(super) struct Socket {
-    stream: Stream,
+    /// The pumps of both directions poll it, from one task.
+    stream: Mutex<Stream>,
     abrupt: bool,
 }
 
@@ -46,14 +52,16 @@ pub(super) struct Socket {
 enum Stream {
     Tcp(TcpStream),
     Unix(UnixStream),
+    Memory(transport::Stream),
 }
 
-/// Calls a method that both kinds of streams have.
+/// Calls a method that all kinds of streams have.
 macro_rules! on_stream {
     ($socket:expr, $stream:ident => $call:expr) => {
-        match &$socket.stream {
+        match &mut *locked(&$socket.stream) {
             Stream::Tcp($stream) => $call,
             Stream::Unix($stream) => $call,
+            Stream::Memory($stream) => $call,
         }
     };
 }
@@ -63,47 +71,44 @@ impl Socket {
         match addr {
             Addr::Tcp(host_port) => Self::tcp(TcpStream::connect(host_port).await?),
             Addr::Unix(path) => UnixStream::connect(path).await.map(Self::unix),
-            Addr::Memory(_) => Err(io::ErrorKind::Unsupported.into()),
+            Addr::Memory(_) => KitNetwork.connect(addr).await.map(Self::memory),
         }
     }
 
     fn tcp(stream: TcpStream) -> io::Result<Self> {
         stream.set_nodelay(true)?;
-        Ok(Self {
-            stream: Stream::Tcp(stream),
-            abrupt: true,
-        })
+        Ok(Self::new(Stream::Tcp(stream)))
     }
 
     const fn unix(stream: UnixStream) -> Self {
+        Self::new(Stream::Unix(stream))
+    }
+
+    pub(super) const fn memory(stream: transport::Stream) -> Self {
+        Self::new(Stream::Memory(stream))
+    }
+
+    const fn new(stream: Stream) -> Self {
         Self {
-            stream: Stream::Unix(stream),
+            stream: Mutex::new(stream),
             abrupt: true,
         }
     }
 
     /// Reads at least one byte, or returns 0 at the end of the stream.
     pub(super) async fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
-        loop {
-            on_stream!(self, stream => stream.readable().await)?;
-            match on_stream!(self, stream => stream.try_read(buffer)) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                result => return result,
-            }
-        }
+        let buffer = &mut ReadBuf::new(buffer);
+        poll_fn(|cx| on_stream!(self, stream => Pin::new(stream).poll_read(cx, buffer))).await?;
+        Ok(buffer.filled().len())
     }
 
-    pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        on_stream!(self, stream => stream.try_write(bytes))
-    }
-
-    pub(super) async fn writable(&self) -> io::Result<()> {
-        on_stream!(self, stream => stream.writable().await)
+    pub(super) fn poll_write(&self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        on_stream!(self, stream => Pin::new(stream).poll_write(cx, bytes))
     }
 
     /// Tells the other end that nothing more will follow.
-    pub(super) fn shutdown_write(&self) -> io::Result<()> {
-        on_stream!(self, stream => shutdown(stream, Shutdown::Write)).map_err(io::Error::from)
+    pub(super) async fn shutdown_write(&self) -> io::Result<()> {
+        poll_fn(|cx| on_stream!(self, stream => Pin::new(stream).poll_shutdown(cx))).await
     }
 
     pub(super) fn close(mut self) {
@@ -113,7 +118,7 @@ impl Socket {
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        if let (true, Stream::Tcp(stream)) = (self.abrupt, &self.stream) {
+        if let (true, Stream::Tcp(stream)) = (self.abrupt, &*locked(&self.stream)) {
             // Setting the linger time fails only if the connection is already closed.
             let _ = stream.set_zero_linger();
         }

@@ -127,16 +127,6 @@ impl Wire {
                 self.faults.send_modify(change);
                 Ok(())
             }
-            Control::Delay(direction, delay) => {
-                self.faults
-                    .send_modify(|faults| faults.of_mut(direction).delay = delay);
-                Ok(())
-            }
-            Control::Hole(direction, bytes) => {
-                self.faults
-                    .send_modify(|faults| faults.of_mut(direction).hole = bytes);
-                Ok(())
-            }
             Control::Refuse => {
                 self.reach = Reach::Closed;
                 Ok(())

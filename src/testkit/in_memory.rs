@@ -1,0 +1,70 @@
+//! A server on the test's own runtime, which can be killed and paused.
+//!
+//! A pause stops the task that accepts connections, and the task that owns the state. Every reply
+//! and every decision needs the latter, so the other tasks only move bytes, as a kernel would.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Poll;
+
+use futures::future::{BoxFuture, FutureExt as _};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::host::serve;
+use crate::engine::Pause;
+use crate::server::ServerConfig;
+
+/// A server that runs or has ended. Dropping it kills it.
+pub(super) struct InMemory {
+    /// Shared with the task, because an abort would free the server's address only later.
+    server: Arc<Mutex<Option<BoxFuture<'static, ()>>>>,
+    pub(super) task: AbortOnDropHandle<()>,
+    pub(super) pause: Pause,
+    /// Asks for a graceful end.
+    pub(super) shutdown: CancellationToken,
+}
+
+impl InMemory {
+    pub(super) fn start(config: ServerConfig) -> Self {
+        let pause = config.pause.clone();
+        let shutdown = CancellationToken::new();
+        let serving = serve(config, shutdown.clone().cancelled_owned());
+        let server = Arc::new(Mutex::new(Some(pause.clone().govern(serving).boxed())));
+        let polled = server.clone();
+        let task = tokio::spawn(poll_fn(move |cx| {
+            let mut server = polled.lock().unwrap_or_else(PoisonError::into_inner);
+            server
+                .as_mut()
+                .map_or(Poll::Ready(()), |it| it.poll_unpin(cx))
+        }));
+        Self {
+            server,
+            task: AbortOnDropHandle::new(task),
+            pause,
+            shutdown,
+        }
+    }
+
+    pub(super) fn kill(&self) {
+        *self.server.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        let has_panicked = self.server.is_poisoned();
+        assert!(
+            !has_panicked || std::thread::panicking(),
+            "the server panicked"
+        );
+    }
+}
+
+impl Drop for InMemory {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+impl fmt::Debug for InMemory {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("InMemory").finish_non_exhaustive()
+    }
+}
