@@ -15,7 +15,6 @@
 //! see whether an unanswered attempt was executed, so an [`AskError`] says whether any may have
 //! been.
 
-mod backlog;
 pub(super) mod backoff;
 pub(super) mod clusters;
 pub(super) mod connection;
@@ -27,6 +26,7 @@ mod fast_path;
 mod in_flight;
 pub(super) mod orphans;
 mod retry_policy;
+mod send_queue;
 mod sequence;
 pub(super) mod server_list;
 pub(super) mod single_flight;
@@ -40,13 +40,12 @@ use std::time::Duration;
 use futures::future::{FutureExt, ready};
 use tokio::time::{Instant, timeout_at};
 
-pub(super) use self::backlog::BacklogEntry;
 use self::driven::{Driven, expect_runtime};
 pub(super) use self::error::{AskError, FailedAttempts, Overload};
 pub(super) use self::failover::Failover;
 use self::failover::Reply;
 pub(super) use self::fast_path::Call;
-pub(super) use self::in_flight::CallPermit;
+pub(super) use self::in_flight::{CallPermit, Place};
 pub(super) use self::retry_policy::{RenewalState, RetryPolicy, admission_pause};
 pub(super) use self::sequence::{NumberedCall, OpenSession};
 use self::server_list::{Route, ServerList};

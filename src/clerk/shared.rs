@@ -24,7 +24,6 @@ use super::call::{AskError, OpenSession, TimeLimit, typed};
 use super::error::Unavailable;
 use super::session::exit::Exit;
 use super::session::own::OwnLocks;
-use super::session::sending::SendOrder;
 use crate::config::{
     CALL_TIMEOUT, CALLS_IN_FLIGHT, CALLS_PER_CONNECTION, CLOSE_SESSION_TIMEOUT, MIN_RENEWAL_PAUSE,
 };
@@ -47,7 +46,6 @@ pub(super) struct Shared {
     /// The terms of the clerk's sessions with a lease.
     pub(super) terms: Arc<SessionTerms>,
     pub(super) own: OwnLocks,
-    pub(super) order: SendOrder,
     pub(super) exit: Exit,
     /// The runtime that created the clerk.
     pub(super) runtime: Handle,
@@ -81,7 +79,6 @@ impl Shared {
             is_timeout_set: timeout.is_some(),
             terms: Arc::new(terms),
             own: OwnLocks::default(),
-            order: SendOrder::default(),
             exit: Exit::default(),
             runtime: Handle::current(),
             watches: Semaphore::new(LONG_POLLS),

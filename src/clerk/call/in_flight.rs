@@ -1,18 +1,26 @@
-//! Limits the calls that a clerk has in flight, with a semaphore. Otherwise a burst of calls would
-//! time out in the servers' queues, and delay the renewal of the lease.
+//! Limits the calls that a clerk has in flight. Otherwise a burst of calls would time out in the
+//! servers' queues, and delay the renewal of the lease. The [`SendQueue`] decides who is next.
 
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use tokio::runtime;
 use tokio::time::{Instant, timeout_at};
 
-use super::driven::started;
+use super::driven::expect_runtime;
+use super::send_queue::{EntryId, SendQueue};
 use super::server_list::ServerList;
 use super::single_flight::locked;
 use super::{AskError, TimeLimit};
 use crate::config::{CALLS_IN_FLIGHT, RELEASES_IN_FLIGHT};
+use crate::service::AcquireOptions;
+use crate::types::LockName;
+
+/// Each runtime has its own line for a lock, so one that is blocked holds up no other.
+pub(super) type Queue = SendQueue<(runtime::Id, LockName), Waker>;
 
 /// A shorter silence of the servers is not reported as an outage while calls are queued. 1 s: a
 /// runtime with thousands of busy tasks can be that late to read a reply.
@@ -30,20 +38,108 @@ impl CallPermit {
 
 impl Drop for CallPermit {
     fn drop(&mut self) {
-        self.0.permits.add_permits(1);
+        self.0.change_queue(SendQueue::return_permit);
+    }
+}
+
+/// The place of a call in the send queue. Dropping it leaves the queue.
+#[derive(Debug)]
+pub(in crate::clerk) struct Place {
+    servers: Arc<ServerList>,
+    id: EntryId,
+    /// When the request found no permit free, until it is answered. A place that is dropped with
+    /// this time shows that its caller has given up.
+    waits_since: Option<Instant>,
+}
+
+impl Place {
+    /// Waits until the earlier requests for the lock are sent, and for a permit.
+    pub(in crate::clerk) async fn turn(
+        &mut self,
+        limit: &mut TimeLimit,
+    ) -> Result<CallPermit, AskError> {
+        self.waits_since = (!self.servers.has_permit()).then(Instant::now);
+        self.permit(limit).await
+    }
+
+    async fn permit(&self, limit: &mut TimeLimit) -> Result<CallPermit, AskError> {
+        let servers = &self.servers;
+        servers.change_queue(|queue| queue.ask(self.id, Instant::now()));
+        let turn = poll_fn(|cx| {
+            if locked(&servers.queue).take_turn(self.id, cx.waker().clone()) {
+                Poll::Ready(CallPermit(servers.clone()))
+            } else {
+                Poll::Pending
+            }
+        });
+        servers.wait_queued(turn, limit).await
+    }
+
+    /// Lets the next request for the lock follow. It does not wait for the reply, so the two share
+    /// a round trip. The price is that retries, as in a failover, have no order.
+    pub(in crate::clerk) fn note_sent(&self) {
+        self.servers.change_queue(|queue| queue.leave(self.id));
+    }
+
+    pub(in crate::clerk) fn note_answered(mut self) {
+        self.waits_since = None;
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.servers.change_queue(|queue| {
+            queue.leave(self.id);
+            if let Some(since) = self.waits_since {
+                queue.note_given_up(since.elapsed());
+            }
+        });
     }
 }
 
 impl ServerList {
+    /// Changes the send queue, and wakes the calls that have got a permit.
+    fn change_queue(&self, change: impl FnOnce(&mut Queue)) {
+        let mut queue = locked(&self.queue);
+        change(&mut queue);
+        let wakers = queue.grant(Instant::now);
+        // The mutex is unlocked first, because waking a task drops it while its runtime shuts down.
+        drop(queue);
+        wakers.into_iter().for_each(Waker::wake);
+    }
+
+    pub(in crate::clerk) fn free_permits(&self) -> usize {
+        locked(&self.queue).free_permits()
+    }
+
+    /// Whether a request for `name` would overtake another one if it were sent now.
+    pub(in crate::clerk) fn has_unsent(&self, name: &LockName) -> bool {
+        locked(&self.queue).has_line(|| (expect_runtime().id(), name.clone()))
+    }
+
+    /// Takes a place for a call that cannot be sent at once, or for such a `request` for a lock.
+    pub(in crate::clerk) fn join(
+        self: &Arc<Self>,
+        request: Option<(&LockName, AcquireOptions)>,
+    ) -> Place {
+        let request =
+            request.map(|(name, options)| ((expect_runtime().id(), name.clone()), options));
+        Place {
+            servers: self.clone(),
+            id: locked(&self.queue).join(request),
+            waits_since: None,
+        }
+    }
+
     /// Whether a call would get a permit at once.
     pub(in crate::clerk) fn has_permit(&self) -> bool {
-        self.permits.available_permits() > 0
+        self.free_permits() > 0
     }
 
     /// Records the time of a reply if other calls may be queued. Otherwise it does not read the
     /// clock.
     pub(super) fn note_answer(&self) {
-        if self.permits.available_permits() <= CALLS_IN_FLIGHT - RELEASES_IN_FLIGHT {
+        if self.free_permits() <= CALLS_IN_FLIGHT - RELEASES_IN_FLIGHT {
             self.note_progress();
         }
     }
@@ -58,26 +154,10 @@ impl ServerList {
         self: &Arc<Self>,
         limit: &mut TimeLimit,
     ) -> Result<CallPermit, AskError> {
-        let Ok(permit) = self.permits.try_acquire() else {
-            return self.wait_queued(self.queue_for_permit(), limit).await;
-        };
-        permit.forget();
-        Ok(CallPermit(self.clone()))
-    }
-
-    /// Joins the queue for permits at once, and not only when the result is polled.
-    pub(in crate::clerk) fn queue_for_permit(self: &Arc<Self>) -> BoxFuture<'static, CallPermit> {
-        let servers = self.clone();
-        started(Box::pin(async move {
-            let permit = servers.permits.acquire().await;
-            permit.expect("the semaphore is never closed").forget();
-            CallPermit(servers)
-        }))
-    }
-
-    /// Continues a `limit` after a wait behind earlier calls.
-    pub(in crate::clerk) fn resume(&self, limit: &mut TimeLimit) {
-        limit.resume(*locked(&self.progress));
+        if locked(&self.queue).try_take_permit() {
+            return Ok(CallPermit(self.clone()));
+        }
+        self.join(None).permit(limit).await
     }
 
     /// Whether the servers have answered queued calls for most of the last `time`.
@@ -97,7 +177,7 @@ impl ServerList {
             let mut event = pin!(event);
             loop {
                 let happened = timeout_at(limit.deadline, &mut event).await;
-                self.resume(limit);
+                limit.resume(*locked(&self.progress));
                 if limit.now >= limit.deadline {
                     return Err(self.unanswered());
                 }

@@ -14,13 +14,14 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use futures::future::{FutureExt as _, join_all};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::backoff::jittered;
 use super::connection::{Connection, Dialer, Live};
+use super::in_flight::Queue;
 use super::single_flight::locked;
 use crate::config::{
     ATTEMPT_TIMEOUT, CALLS_IN_FLIGHT, MAX_SERVERS, SPARE_PROBE_INTERVAL, SPARE_REDIALS,
@@ -36,10 +37,7 @@ pub(in crate::clerk) struct ServerList {
     /// In the user's order.
     pub(in crate::clerk) given: Vec<Arc<Connection>>,
     pub(in crate::clerk) hedge_delay: Duration,
-    /// A permit for each call in flight.
-    pub(in crate::clerk) permits: Semaphore,
-    /// Of the requests that had to wait for a permit, how long the last abandoned one had waited.
-    pub(in crate::clerk) given_up_after: Mutex<Option<Duration>>,
+    pub(super) queue: Mutex<Queue>,
     /// When a call last got a reply while other calls may have been queued.
     pub(in crate::clerk) progress: Mutex<Option<Instant>>,
     /// Notified when requests go to another connection, so that long polls move there too.
@@ -102,8 +100,7 @@ impl ServerList {
             given: servers.addresses().iter().map(connect).collect(),
             dialer,
             hedge_delay,
-            permits: Semaphore::new(CALLS_IN_FLIGHT),
-            given_up_after: Mutex::default(),
+            queue: Mutex::new(Queue::new(CALLS_IN_FLIGHT)),
             progress: Mutex::default(),
             moved: Notify::new(),
             successor: Reconnected::default(),
@@ -121,8 +118,7 @@ impl ServerList {
         Arc::new(Self {
             dialer: self.dialer.clone(),
             given: all.iter().map(Connection::reconnected).collect(),
-            permits: Semaphore::new(CALLS_IN_FLIGHT),
-            given_up_after: Mutex::default(),
+            queue: Mutex::new(Queue::new(CALLS_IN_FLIGHT)),
             progress: Mutex::default(),
             moved: Notify::new(),
             successor: Reconnected::default(),

@@ -13,10 +13,9 @@ use tracing::field::Empty;
 
 use super::guard::{LockGuard, TryAcquired};
 use crate::clerk::Clerk;
-use crate::clerk::call::TimeLimit;
 use crate::clerk::call::driven::Driven;
+use crate::clerk::call::{Place, TimeLimit};
 use crate::clerk::error::{AcquireError, LossReason, Unavailable};
-use crate::clerk::session::order::Place;
 use crate::clerk::session::{
     AcquireAnswer, Alternatives, EntryTerms, GrantTerms, HoldLimit, PendingAcquisition,
     SessionHandle, Waiter,
@@ -194,10 +193,16 @@ impl TimedRequest {
         shared
             .exit
             .watch_current_runtime(&*shared.servers.dialer.network);
+        let options = AcquireOptions {
+            mode: self.mode,
+            waits,
+        };
         loop {
             let ready = self.clerk.sessions.ready(name, limit.now);
             let ready = ready.filter(|_| self.ticket.is_none());
-            let place = ready.is_none().then(|| shared.order.join(name, self.mode));
+            let place = ready
+                .is_none()
+                .then(|| shared.servers.join(Some((name, options))));
             // Even if nobody polls the future, a waiter with a time limit must leave the queue, and
             // a grant must start its hold limit. So those requests need a driven round.
             let is_plain = (!waits || self.limit.is_none()) && self.at_most.is_none();

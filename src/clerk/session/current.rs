@@ -117,7 +117,7 @@ impl Sessions {
         let shared = &handle.session.shared;
         let is_ready = handle.session.is_ready()
             && !shared.has_dropped(name)
-            && !shared.order.has_unsent(name)
+            && !shared.servers.has_unsent(name)
             && shared.servers.route().is_some();
         (is_ready && !shared.is_closed()).then_some(handle)
     }

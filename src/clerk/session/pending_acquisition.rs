@@ -11,10 +11,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::acquisition::Acquisition;
 use super::acquisitions::{GrantTerms, Known};
 use super::current::SessionHandle;
-use super::order::Place;
 use super::{GuardState, GuardView, Kind, LeasedSession};
 use crate::clerk::call::driven::{Driven, expect_runtime};
-use crate::clerk::call::{AskError, BacklogEntry, Call, NumberedCall, TimeLimit, typed};
+use crate::clerk::call::{AskError, Call, Place, TimeLimit, typed};
 use crate::clerk::error::{AcquireError, LossReason, ReleaseError};
 use crate::clerk::shared::Shared;
 use crate::config::WAITER_LEASE;
@@ -63,7 +62,7 @@ impl PendingAcquisition {
         options: AcquireOptions,
         attributes: &AcquireAttributes,
         terms: GrantTerms,
-        place: Option<Place>,
+        mut place: Option<Place>,
         limit: &mut TimeLimit,
     ) -> Result<Option<AcquireAnswer>, AcquireError> {
         let session = handle.session.clone();
@@ -71,38 +70,32 @@ impl PendingAcquisition {
         let after = limit.after;
         let failed = |error: AskError| error.unavailable(after);
         session.shared.released(name, limit).await.map_err(failed)?;
-        let lock = name.clone();
-        let attributes = attributes.clone();
-        let send = move |number: NumberedCall, permit, limit| {
-            let id = number.id(handle.session.client);
-            let pending = Self::new(handle, number.seq, lock.clone(), terms);
-            let view = pending.view();
-            let call = Call {
-                request: Request::acquire(id, lock, options, attributes),
-                permit,
-                number,
-                limit,
-                unless: || async move { granted(&view.session, &view.acquisition).await },
-            };
-            // A cancellation drops the call first, so that no retry follows the entry's release.
-            (call.send(), pending)
+        let permit = match &mut place {
+            Some(place) => place.turn(limit).await,
+            None => servers.acquire_permit(limit).await,
         };
-        let mut backlog = BacklogEntry::new(servers);
-        let was_in_line = place.is_some();
-        let ((reply, pending), place) = if let Some(place) = place {
-            let ordered = session.send_in_order(place, &mut backlog, limit, send);
-            Box::pin(ordered).await.map_err(failed)?
-        } else {
-            let (number, permit) = session.begin_call(servers, limit).await.map_err(failed)?;
-            (send(number, permit, *limit), None)
-        };
+        let permit = permit.map_err(failed)?;
+        let number = session.opened.next_number(limit).await.map_err(failed)?;
+        let id = number.id(session.client);
+        let pending = Self::new(handle, number.seq, name.clone(), terms);
+        let view = pending.view();
+        // Without an open connection, only its answer shows that a request was sent.
+        let sent_at_once = place.as_ref().filter(|_| servers.route().is_some());
+        // A cancellation drops the call before `pending`, so that no retry follows the release.
+        let reply = Call::send(Call {
+            request: Request::acquire(id, name.clone(), options, attributes.clone()),
+            permit,
+            number,
+            limit: *limit,
+            unless: || async move { granted(&view.session, &view.acquisition).await },
+        });
+        sent_at_once.inspect(|place| place.note_sent());
         let asked = reply.await;
-        drop(place);
-        if !matches!(asked, Ok(Err(AskError::Unanswered(_)))) {
-            backlog.answered();
-        }
-        if was_in_line && matches!(asked, Ok(Ok(_))) && session.shared.order.has_unsent(name) {
-            servers.note_progress();
+        if let Some(place) = place.filter(|_| !matches!(asked, Ok(Err(AskError::Unanswered(_))))) {
+            place.note_answered();
+            if matches!(asked, Ok(Ok(_))) && servers.has_unsent(name) {
+                servers.note_progress();
+            }
         }
         if let Some(reason) = session.lease.loss() {
             session.lease.end(reason);

@@ -31,7 +31,7 @@ async fn calls_of_every_kind_fail_over_and_free_their_permits_unpolled() {
         assert!(poll!(call).is_pending());
     }
     sleep(2 * TIMEOUT).await;
-    let permits = clerk.shared.servers.permits.available_permits();
+    let permits = clerk.shared.servers.free_permits();
     assert_eq!(permits, CALLS_IN_FLIGHT);
     assert_eq!(calls.map(FutureExt::now_or_never), [Some(true); 5]);
 }
