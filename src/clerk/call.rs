@@ -18,7 +18,6 @@
 pub(super) mod backoff;
 pub(super) mod clusters;
 pub(super) mod connection;
-mod dial_budget;
 pub(super) mod driven;
 mod error;
 mod failover;

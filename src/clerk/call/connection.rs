@@ -20,7 +20,6 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backoff::Backoff;
-use super::dial_budget;
 use super::orphans::open_session;
 use super::single_flight::{SingleFlight, locked};
 use crate::clerk::error::AttemptError;
@@ -228,7 +227,7 @@ impl Connection {
         let addr = self.addr.clone();
         let owner = Arc::downgrade(self);
         state.dials.spawn(async move {
-            let dial = dial_budget::in_turn(&addr, rpc::open(&*network, &addr, purpose));
+            let dial = rpc::open(&*network, &addr, purpose);
             let dialled = timeout(TCP_USER_TIMEOUT, dial).await;
             if let (Ok(dialled), Some(owner)) = (dialled, owner.upgrade()) {
                 owner.end_dial(match dialled {
