@@ -5,12 +5,13 @@
 //! - **Order.** The requests for one lock form a *line*, in the order of the program. They enter the
 //!   queue for permits in that order, so none holds a permit while an earlier one lacks one. Only
 //!   the first of a line may be sent.
-//! - **Turns.** A line admits only as many requests to the queue as can hold its lock together. The
-//!   next ones follow at the back, so the waiters of a lock hold up neither its releases nor other
-//!   locks.
+//! - **Turns.** A line admits only as many requests to the queue as can hold its lock together, and
+//!   no more than its share. The next ones follow at the back, so the waiters of a lock hold up
+//!   neither its releases nor other locks.
 //! - **Deferral.** If callers give up after a time limit, a long queue sends each request just
 //!   before its caller gives up, and no caller gets a lock. So a request that has waited half as
-//!   long as the last one that gave up goes to the back, unless a conflicting one would overtake it.
+//!   long as the last one that gave up goes to the back, unless a conflicting request would
+//!   overtake it.
 
 #[cfg(test)]
 mod tests;
@@ -33,6 +34,10 @@ const MAX_DEFERRALS: u32 = 2;
 /// would advance by one request for each pass of a busy runtime over its tasks. If all were woken,
 /// a crowd for one lock would fill that runtime.
 const WOKEN_TOGETHER: usize = 8;
+
+/// How many requests a line may admit to a short queue. Beyond that, a line gets half of the queue.
+/// With 64, a crowd of readers alone costs another lock a third of its rate in the table of loads.
+const MIN_SHARE: usize = 32;
 
 /// Names a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -63,7 +68,7 @@ pub(super) struct SendQueue<K, W> {
 struct Entry<K, W> {
     /// The line of a request for a lock, and its position there.
     line: Option<(K, u64)>,
-    /// It is admitted once its line has fewer admitted requests than this.
+    /// It is admitted only while its line has fewer admitted requests than this.
     window: usize,
     /// None while it only keeps its place, as before its session is open.
     asked_at: Option<Instant>,
@@ -252,7 +257,8 @@ impl<K: Clone + Eq + Hash, W> SendQueue<K, W> {
     fn admit(&mut self, key: &K) {
         while let Some((&position, &id)) = self.lines[key].behind.first_key_value() {
             let entry = &self.entries[&id];
-            if entry.asked_at.is_none() || self.lines[key].admitted.len() >= entry.window {
+            let window = entry.window.min(MIN_SHARE.max(self.queue.len() / 2));
+            if entry.asked_at.is_none() || self.lines[key].admitted.len() >= window {
                 return;
             }
             let line = self.line(key);

@@ -191,3 +191,15 @@ fn a_line_wakes_eight_requests_at_a_time() {
     }
     assert_eq!(model.woken, readers[..8]);
 }
+
+#[test]
+fn a_crowd_gets_half_of_the_queue_within_bounds() {
+    for (others, admitted) in [(0, 32), (100, 99), (1_000, 256)] {
+        let mut model = Model::new(512, false);
+        for call in 0..others + 500 {
+            model.join((call >= others).then_some((0, waiting(LockMode::Shared))));
+        }
+        model.ask_all();
+        assert_eq!(model.queue.lines[&0].admitted.len(), admitted);
+    }
+}
