@@ -79,9 +79,12 @@ export class SessionPool {
     );
   }
 
+  /** Sessions beyond the limit are the last resort, as other locks would keep them open. */
   #leastUsed(name: string): Session | undefined {
     let best: Session | undefined;
+    let count = 0;
     for (const session of this.#sessions) {
+      if (count++ === SESSIONS && best !== undefined) break;
       if (session.size < (best?.size ?? Infinity) && session.accepts(name)) best = session;
       if (best?.size === 0) break;
     }

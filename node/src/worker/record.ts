@@ -9,7 +9,7 @@ import { now } from "../clock";
 import { LockError } from "../errors";
 import type { JobTerms } from "../messages";
 import type { Signal } from "./aborter";
-import type { Call } from "./failover";
+import type { Call, Reply } from "./failover";
 import type { Session } from "./session";
 
 /** Throws `lost` if the servers say that the job no longer holds its lock. */
@@ -30,9 +30,14 @@ export async function record(
     yieldsToLimit: () => now() > start + timing.waiterTimeout,
     signal,
   };
-  // An attempt that is cut short may leave the session holding the record.
-  session.retire();
-  const { body } = await lanes.release.run(() => session.call(call), signal);
+  let reply: Reply | undefined;
+  try {
+    reply = await lanes.release.run(() => session.call(call), signal);
+  } finally {
+    // An attempt that is cut short may leave the session holding the record.
+    if (reply === undefined || reply.isRepeated || reply.body.error !== undefined) session.retire();
+  }
+  const { body } = reply;
   if (body.error === "not_held") throw new LockError("lost", "it was broken");
   if (body.error !== undefined) throw new LockError("invalid", String(body.message));
 }
