@@ -67,7 +67,7 @@ export class Client {
     checkCredentials(settings.files);
     this.#settings = JSON.stringify(settings);
     this.#timing = settings.timing;
-    this.#tasks = new Tasks();
+    this.#tasks = new Tasks(this.#settings);
   }
 
   /**

@@ -22,7 +22,10 @@ import { CLEANUP_MS, type Timing } from "./timing";
 /** How many callers have a place, and so keep their order against other processes. */
 const PLACES = 8;
 
-/** The same for callers that can hold the lock together, and so get in together after a writer. */
+/**
+ * The same for callers that can hold the lock together, and so get in together after a writer. Each
+ * place takes a session, so they fall back to `PLACES` if the wait is long or sessions run out.
+ */
 const SHARED_PLACES = 64;
 
 /** The queue sheds load when it has lost this many more places than it was granted. */
@@ -55,6 +58,8 @@ interface Place {
   caller: Caller;
   since: number;
   isQueued: boolean;
+  /** Whether a limit of the servers has refused it a session. */
+  wasLimited?: boolean;
 }
 
 export class LocalQueue {
@@ -67,6 +72,7 @@ export class LocalQueue {
   /** The number of the last grant that a warning has covered. */
   #warnedOf = 0;
   #places: Place[] = [];
+  #sharedPlaces = SHARED_PLACES;
   #lostPlaces = 0;
   #backlog = new Set<Caller>();
   /** The callers of the backlog that do not wait. */
@@ -139,7 +145,7 @@ export class LocalQueue {
     const maxHolders = (MAX_RENEWALS_PER_SECOND * this.#timing.renewalInterval) / 1000;
     const room = maxHolders - this.#holders.size;
     for (const caller of this.#backlog) {
-      const fitting = Math.min(capacityOf(caller.terms) - this.#holders.size, SHARED_PLACES);
+      const fitting = Math.min(capacityOf(caller.terms) - this.#holders.size, this.#sharedPlaces);
       if (this.#places.length >= Math.min(Math.max(fitting, PLACES), room)) break;
       this.#backlog.delete(caller);
       this.#tries.delete(caller);
@@ -188,8 +194,15 @@ export class LocalQueue {
   }
 
   #receive(place: Place, report: Report): void {
+    if (report.type === "limited") {
+      place.wasLimited = true;
+      if (this.#places.some((it) => it.isQueued)) this.#shrink();
+      return;
+    }
     if (report.type === "queued") {
+      const mustShrink = this.#waitsLong(place) || this.#places.some((it) => it.wasLimited);
       place.isQueued = true;
+      if (mustShrink) this.#shrink();
       this.#heldAt = now();
     } else if (report.type === "held" || report.type === "ended") {
       if (report.type === "held") this.#serveInOrder(place);
@@ -199,6 +212,22 @@ export class LocalQueue {
     }
     this.#noteAnswer(place.task, report.type === "ended" ? report.outcome : undefined);
     this.#advance();
+  }
+
+  /** Whether a regular renewal has found all places queued. A probe may renew much earlier. */
+  #waitsLong({ since }: Place): boolean {
+    const isOld = now() - since > this.#timing.renewalInterval / 2;
+    return isOld && this.#places.every((place) => place.isQueued);
+  }
+
+  /** Returns the waiters beyond `PLACES` to the backlog, which frees their sessions. */
+  #shrink(): void {
+    this.#sharedPlaces = PLACES;
+    const surplus = this.#places.slice(PLACES).filter((place) => place.caller.terms.waits);
+    if (surplus.length === 0) return;
+    this.#places = this.#places.filter((place) => !surplus.includes(place));
+    this.#backlog = new Set([...surplus.map((place) => place.caller), ...this.#backlog]);
+    for (const place of surplus) void this.#cancel(place);
   }
 
   /** Requests that are sent together may overtake each other, but their callers must not. */
@@ -218,6 +247,7 @@ export class LocalQueue {
     this.#holders.set(lock, ++this.#grants);
     this.#lostPlaces = Math.max(this.#lostPlaces - 1, 0);
     if (isQueued) this.#heldAt = now();
+    if (!this.#places.some((place) => place.isQueued)) this.#sharedPlaces = SHARED_PLACES;
     caller.settle(lock);
   }
 

@@ -49,8 +49,11 @@ export type Command = Ending | "expire" | "probe";
 
 export type Ending = "release" | "succeed" | "cancel";
 
-/** `stop` closes all sessions, and ends the worker. */
-export type ToWorker = [task: number, message: Order | Command] | "stop";
+/**
+ * - `closed`: the last client with these settings is closed or garbage.
+ * - `stop`: closes all sessions, and ends the worker.
+ */
+export type ToWorker = [task: number, message: Order | Command] | { closed: string } | "stop";
 
 export type FromWorker = [task: number, report: Report][];
 
@@ -66,6 +69,8 @@ export interface Grant {
 export type Progress =
   /** The request is in the servers' queue. Each renewal repeats this. */
   | { type: "queued" }
+  /** A limit of the servers has refused the request a session. It keeps asking. */
+  | { type: "limited" }
   | Grant
   | { type: "renewed"; safeUntil: number }
   /** A renewal is late, and the message says what each server did. */

@@ -54,9 +54,11 @@ export class Task {
 /** The tasks of one client. */
 export class Tasks {
   readonly #running = new Set<Task>();
+  readonly #settings: string;
 
-  constructor() {
-    Thread.retain(this);
+  constructor(settings: string) {
+    this.#settings = settings;
+    Thread.retain(this, settings);
   }
 
   start(order: Order): Task {
@@ -70,6 +72,6 @@ export class Tasks {
   async close(message: string): Promise<void> {
     for (const task of this.#running) task.listener?.({ type: "lost", message });
     await Promise.all(Array.from(this.#running, (task) => task.end("cancel")));
-    await Thread.release(this);
+    await Thread.release(this, this.#settings);
   }
 }

@@ -5,6 +5,10 @@
  * the last valid credentials, and no thread can start once the working directory is deleted. It
  * keeps the process alive only while somebody awaits a report. When the process exits, all holders
  * are told, and then their locks are freed.
+ *
+ * A test runner such as jest loads the package into a new `vm` context for each file. The thread's
+ * listeners keep that whole context alive, so its clients never become garbage. There, the thread
+ * also ends when it is idle.
  */
 
 import tls from "node:tls";
@@ -36,15 +40,17 @@ export interface WorkerData {
 /** A program that makes a client for each job must not start a thread for each. */
 const LINGER_MS = 10_000;
 
+/** Node's own classes belong to the main context. */
+const IS_SANDBOXED = !(Worker instanceof Function);
+
 let current: Thread | undefined;
 
-/** How many clients are neither closed nor garbage. */
-let users = 0;
+/** How many clients are neither closed nor garbage, by their settings. */
+const users = new Map<string, number>();
 let lingerTimer: NodeJS.Timeout | undefined;
 
-/** A test runner loads the package again for each file, whose clients may never be closed. */
-const unclosed = new FinalizationRegistry<undefined>(() => {
-  users--;
+const unclosed = new FinalizationRegistry<string>((settings) => {
+  removeUser(settings);
   clearTimeout(lingerTimer);
   lingerTimer = setTimeout(() => void Thread.stopIfUnused(), LINGER_MS).unref();
 });
@@ -59,25 +65,26 @@ export class Thread {
   /** The rest of the batch that is being delivered. A listener may call `drain` meanwhile. */
   #batch: Iterable<[number, Report]> = [];
   #lastTask = 0;
+  #idleTimer: NodeJS.Timeout | undefined;
 
   static get(): Thread {
     return (current ??= new Thread());
   }
 
-  /** Keeps the thread until `user` is released or collected. */
-  static retain(user: object): void {
-    users++;
-    unclosed.register(user, undefined, user);
+  /** Keeps the thread, and its state for `settings`, until `user` is released or collected. */
+  static retain(user: object, settings: string): void {
+    users.set(settings, (users.get(settings) ?? 0) + 1);
+    unclosed.register(user, settings, user);
   }
 
-  static release(user: object): Promise<void> {
-    if (unclosed.unregister(user)) users--;
+  static release(user: object, settings: string): Promise<void> {
+    if (unclosed.unregister(user)) removeUser(settings);
     return Thread.stopIfUnused();
   }
 
   static async stopIfUnused(): Promise<void> {
     const thread = current;
-    if (thread === undefined || users > 0) return;
+    if (thread === undefined || users.size > 0) return;
     thread.#stop();
     await within(CLEANUP_MS, thread.#exited);
   }
@@ -146,11 +153,20 @@ export class Thread {
     if (report.type === "ended") {
       this.#listeners.delete(task);
       this.keepAlive(task, false);
+      if (IS_SANDBOXED) this.#stopWhenIdle();
     }
     listener?.(report);
   }
 
+  #stopWhenIdle(): void {
+    clearTimeout(this.#idleTimer);
+    this.#idleTimer = setTimeout(() => {
+      if (this.#listeners.size === 0) this.#stop();
+    }, LINGER_MS).unref();
+  }
+
   #stop(): void {
+    clearTimeout(this.#idleTimer);
     if (current !== this) return;
     current = undefined;
     this.post("stop");
@@ -164,6 +180,16 @@ export class Thread {
     this.#stop();
     Atomics.wait(this.#stopped, 0, 0, CLEANUP_MS);
   };
+}
+
+function removeUser(settings: string): void {
+  const others = (users.get(settings) ?? 0) - 1;
+  if (others > 0) {
+    users.set(settings, others);
+  } else {
+    users.delete(settings);
+    current?.post({ closed: settings });
+  }
 }
 
 function startWorker(port: MessagePort, stopped: Int32Array, env: NodeJS.ProcessEnv): Worker {

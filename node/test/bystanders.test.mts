@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { Client, type LockOptions } from "lockservice";
 
@@ -12,7 +13,16 @@ import { Contenders } from "../src/worker/contenders";
 import { Servers } from "../src/worker/failover";
 import { Hold } from "../src/worker/hold";
 import { SessionPool } from "../src/worker/pool";
-import { GRANTED, mock, NO_TOKENS, OPENED, QUEUED, refusal, RENEWED } from "./support/mock.mjs";
+import {
+  DONE,
+  GRANTED,
+  mock,
+  NO_TOKENS,
+  OPENED,
+  QUEUED,
+  refusal,
+  RENEWED,
+} from "./support/mock.mjs";
 import { PATIENCE, until } from "./support/programs.mjs";
 
 const client = (urls: string) => new Client({ urls, leaseMs: 600_000, timeoutMs: 600_000 });
@@ -28,13 +38,18 @@ function worker(t: TestContext, urls: string, timing: Partial<Timing> = {}) {
     const contenders = locks.get(name) ?? new Contenders();
     locks.set(name, contenders);
     const reports: Report[] = [];
+    let onReport: ((report: Report) => void) | undefined;
+    const next = () => new Promise<Report>((resolve) => (onReport = resolve));
     const all = {
       parameters: { name },
       mode: "exclusive",
       waits: true,
       atMostMs: Infinity,
     } as const;
-    const hold = new Hold(pool, contenders, { ...all, ...terms }, (it) => reports.push(it));
+    const hold = new Hold(pool, contenders, { ...all, ...terms }, (it) => {
+      reports.push(it);
+      onReport?.(it);
+    });
     void hold.run(0);
     t.after(() => {
       // The cleanup would go on for a lease after the mock has closed.
@@ -43,12 +58,14 @@ function worker(t: TestContext, urls: string, timing: Partial<Timing> = {}) {
     });
     const is = (type: Report["type"]) => until(() => reports.find((it) => it.type === type));
     const outcome = async () => ((await is("ended")) as { outcome: Outcome }).outcome;
-    return { hold, is, outcome };
+    return { hold, is, next, outcome };
   };
   return { servers, pool, start };
 }
 
 const reader = (value: string) => ({ mode: "shared", parameters: { name: "a", value } }) as const;
+
+const JOB = { job: { parameters: { once: "key" }, keptMs: 1000 } };
 
 const CASES: Record<string, (t: TestContext) => Promise<void>> = {
   async "requests that fit a lock together are sent together, and served in order"(t) {
@@ -96,17 +113,75 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     await pool.close();
   },
 
-  async "60 readers queue behind a writer together"(t) {
+  async "60 readers queue together behind each writer, and keep 8 places in a long wait"(t) {
+    let phase: "first writer" | "long wait" | "second writer" = "first writer";
+    const isGranted = (it: URLSearchParams) =>
+      phase === "second writer" && Number(it.get("value")) < 8;
+    const answer = (_: number, it: URLSearchParams) => (isGranted(it) ? GRANTED : QUEUED);
     const server = await mock(t, {
+      try: answer,
+      wait: (count, it) => sleep(500).then(() => answer(count, it)),
+      renew: () => (phase === "long wait" ? RENEWED : undefined),
+    });
+    await using locks = client(server.url);
+    const read = (_: unknown, index: number) =>
+      locks.acquire("a", { mode: "shared", value: String(index) });
+    void Promise.allSettled(Array.from({ length: 60 }, read));
+    await until(() => server.sessions.size === 60);
+    phase = "long wait";
+    await until(() => server.sessions.size === 8);
+    phase = "second writer";
+    await until(() => server.sessions.size === 60);
+  },
+
+  async "queued readers give their sessions back as soon as they meet a quota"(t) {
+    let refusals = 0;
+    const server = await mock(t, {
+      open(count): typeof OPENED {
+        if (server.sessions.size < 20) return [201, `{"session": "${count}"}`];
+        refusals++;
+        return refusal(429, "quota");
+      },
       try: () => QUEUED,
       wait: () => undefined,
-      renew: () => NO_TOKENS,
+      renew: () => undefined,
     });
     await using locks = client(server.url);
     void Promise.allSettled(
       Array.from({ length: 60 }, () => locks.acquire("a", { mode: "shared" })),
     );
-    await until(() => server.sessions.size === 60);
+    await until(() => refusals > 0 && server.sessions.size === 8);
+  },
+
+  async "jobs between long holders take no more sessions"(t) {
+    const server = await mock(t);
+    const { start } = worker(t, server.url);
+    for (let count = 0; count < 96; count++) await start(`early ${count}`).next();
+    for (let count = 0; count < 60; count++) {
+      const job = start("job", JOB);
+      await job.next();
+      await start(`holder ${count}`).next();
+      job.hold.command("succeed");
+      await job.next();
+    }
+    assert.ok(server.sessions.size <= 48, `${server.sessions.size} sessions`);
+  },
+
+  async "a session takes no more locks after a recording that was repeated or failed"(t) {
+    for (const first of [DONE, ...[503, 403, 409].map((status) => refusal(status, "any"))]) {
+      const server = await mock(t, {
+        open: (count) => (count === 2 || count === 3 ? refusal(429, "quota") : OPENED),
+        record: (count) => (count === 1 ? first : DONE),
+      });
+      const { start } = worker(t, server.url);
+      await start("holder").next();
+      const job = start("job", JOB);
+      await job.next();
+      job.hold.command("succeed");
+      await job.next();
+      await start("later").next();
+      assert.equal(server.count("open"), first === DONE ? 3 : 4);
+    }
   },
 
   async "each reader that may have reached the queue first polls"(t) {

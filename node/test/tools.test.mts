@@ -10,7 +10,7 @@ import { LockError } from "lockservice";
 
 import { adoptClock, now, shareClock } from "../src/clock";
 import { mock } from "./support/mock.mjs";
-import { PATIENCE, Program, temporaryDirectory } from "./support/programs.mjs";
+import { PATIENCE, Program, temporaryDirectory, until } from "./support/programs.mjs";
 import { LONG_LEASE_MS } from "./support/servers.mjs";
 
 async function output(t: TestContext, source: string): Promise<string> {
@@ -118,6 +118,43 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
       console.log(process.listenerCount("exit") - listeners);
       await request(() => console.log("ran"));`;
     assert.equal(await output(t, source), "0\nran");
+  },
+
+  async "in a test runner's sandbox, the worker thread ends when idle, not under a holder"(t) {
+    const source = `import { readFileSync } from "node:fs";
+      import { createRequire } from "node:module";
+      import { runInNewContext } from "node:vm";
+      const require = createRequire(process.cwd() + "/");
+      const code = readFileSync(require.resolve("lockservice"), "utf8");
+      const [idle, busy] = [{}, {}].map((module) => {
+        runInNewContext(code, { module, require, process, Buffer, URL, AbortController });
+        return new module.exports.Client({ leaseMs: 600_000, timeoutMs: 60_000 });
+      });
+      const timer = setInterval(() => {}, 1000);
+      const lock = await busy.acquire("held");
+      await busy.request("a", () => {});
+      ${WORKER_EXIT}
+      await idle.request("a", () => {});
+      await exit;
+      clearInterval(timer);
+      await lock.release();
+      await idle.request("a", () => console.log("ran"));`;
+    assert.equal(await output(t, source), "ran");
+  },
+
+  async "a quiet client keeps one connection, and a closed or collected one none"(t) {
+    const [quiet, gone] = [await mock(t), await mock(t)];
+    const source = `${COLLECT}
+      const burst = (it) => Promise.all(["a", "b", "c"].map((name) => it.request(name, () => {})));
+      globalThis.kept = [locks, new Client({ urls: "${gone.url}", timeoutMs: 60_000 })];
+      for (const client of kept) await burst(client);
+      await kept[1].close();
+      await new Client({ leaseMs: ${LONG_LEASE_MS}, timeoutMs: 60_000 }).close();
+      await (() => burst(new Client({ urls: "${gone.url}", timeoutMs: 61_000 })))();
+      console.log("quiet");`;
+    await Program.script(t, [quiet.url], LONG_LEASE_MS, source).line();
+    await until(async () => (await gone.connections()) === 0 && (await quiet.connections()) <= 1);
+    assert.equal(await quiet.connections(), 1);
   },
 
   async "a quiet client outlasts other clients, and its working directory"(t) {

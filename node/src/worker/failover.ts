@@ -115,6 +115,11 @@ export class Servers {
     return this.#all.some((it) => it !== server && it.closeSpareConnection());
   }
 
+  /** Leaves up to `kept` of them for each URL. */
+  closeIdleConnections(kept: number): void {
+    for (const server of this.#all) server.closeIdleConnections(kept);
+  }
+
   /** The pause after `failures` failed attempts, with jitter. None until all servers had one. */
   backoff(failures: number): number {
     const rounds = Math.floor(failures / this.#all.length);

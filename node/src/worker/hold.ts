@@ -165,6 +165,7 @@ export class Hold implements Entry, Contender {
     const retryAtLimit = (error: unknown) => {
       if (!(error instanceof LimitError) || this.#isCancelled) throw error;
       this.#state = "pending";
+      this.#report({ type: "limited" });
       this.#pool.servers.lastCauses = `; ${error.message}`;
       this.#limitPending(deadline);
       return this.#contenders.atLimit.run(() => send(false), signal);

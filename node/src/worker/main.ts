@@ -13,7 +13,7 @@ import { failure, Hold } from "./hold";
 import { observe } from "./observe";
 import { SessionPool } from "./pool";
 
-/** How often the pools without a session or a task are dropped. */
+/** How often the worker frees what its clients no longer need. */
 const SWEEP_MS = 10_000;
 
 interface Task {
@@ -27,12 +27,15 @@ interface Task {
 interface Service {
   servers: Servers;
   locks: Map<string, Contenders>;
+  /** Whether it has had a task or a session since the last sweep. */
+  wasUsed: boolean;
 }
 
 /** What the clients share whose settings are equal. */
 interface Client {
   service: Service;
   pool: SessionPool;
+  isOpen: boolean;
 }
 
 const { port, clock, stopped, minTlsVersion } = workerData as WorkerData;
@@ -43,10 +46,15 @@ const reports: FromWorker = [];
 
 adoptClock(clock);
 tls.DEFAULT_MIN_VERSION = minTlsVersion;
-setInterval(forgetClients, SWEEP_MS);
+setInterval(sweep, SWEEP_MS);
 
 port.on("message", (message: ToWorker) => {
   if (message === "stop") return void stop();
+  if ("closed" in message) {
+    const client = clients.get(message.closed);
+    if (client !== undefined) client.isOpen = false;
+    return;
+  }
   const [number, content] = message;
   if (typeof content === "string") tasks.get(number)?.command(content);
   else start(number, content);
@@ -62,6 +70,8 @@ function start(number: number, order: Order): void {
     reports.push([number, report]);
   };
   const client = clientOf(order.settings);
+  client.isOpen = true;
+  client.service.wasUsed = true;
   const task =
     order.type === "acquire"
       ? startHold(client, order, report)
@@ -108,18 +118,35 @@ function clientOf(json: string): Client {
   const service: Service = services.get(key) ?? {
     servers: new Servers(settings),
     locks: new Map(),
+    wasUsed: true,
   };
-  const client = { service, pool: new SessionPool(service.servers, settings.name) };
+  const client = { service, pool: new SessionPool(service.servers, settings.name), isOpen: true };
   services.set(key, service);
   clients.set(json, client);
   return client;
 }
 
-/** A program may give each of its jobs a client with a name of its own. */
+/** A program may give each of its jobs a client with a name or a timeout of its own. */
+function sweep(): void {
+  forgetClients();
+  const needed = new Set(Array.from(clients.values(), (client) => client.service));
+  for (const [key, service] of services) {
+    if (service.wasUsed) {
+      service.wasUsed = false;
+    } else if (needed.has(service)) {
+      service.servers.closeIdleConnections(1);
+    } else {
+      service.servers.closeIdleConnections(0);
+      services.delete(key);
+    }
+  }
+}
+
 function forgetClients(): void {
   const used = new Set(Array.from(tasks.values(), (task) => task.pool));
-  for (const [json, { pool }] of clients) {
-    if (pool.isEmpty && !used.has(pool)) clients.delete(json);
+  for (const [json, { service, pool, isOpen }] of clients) {
+    if (!pool.isEmpty || used.has(pool)) service.wasUsed = true;
+    else if (!isOpen) clients.delete(json);
   }
 }
 

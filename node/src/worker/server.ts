@@ -114,6 +114,11 @@ export class Server {
     return spare !== undefined;
   }
 
+  /** Leaves the latest `kept` of them. */
+  closeIdleConnections(kept: number): void {
+    while (this.#idle.length > kept) this.#idle[0]?.close();
+  }
+
   #encode({ method, path, session, parameters, wait }: Request): string {
     const form = encodeForm(wait ? { ...parameters, wait: `${wait}ms` } : parameters);
     const query = method === "GET" ? `?${form}` : "";

@@ -5,6 +5,7 @@ import { createServer, type IncomingMessage } from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import type { TestContext } from "node:test";
+import { promisify } from "node:util";
 
 /** A status and a body. `undefined` leaves the request unanswered. */
 export type Response = [number, string] | undefined;
@@ -76,7 +77,8 @@ export async function mock(t: TestContext, handlers: Handlers = {}) {
     server.close().closeAllConnections();
   });
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  return { url, steps, ports, sessions, answered, dropped, count };
+  const connections = promisify(server.getConnections.bind(server));
+  return { url, steps, ports, sessions, answered, dropped, count, connections };
 }
 
 function stepOf({ method, url = "" }: IncomingMessage, body: string): Step {
