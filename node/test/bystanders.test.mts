@@ -115,9 +115,11 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
 
   async "60 readers queue together behind each writer, and keep 8 places in a long wait"(t) {
     let phase: "first writer" | "long wait" | "second writer" = "first writer";
-    const isGranted = (it: URLSearchParams) =>
-      phase === "second writer" && Number(it.get("value")) < 8;
-    const answer = (_: number, it: URLSearchParams) => (isGranted(it) ? GRANTED : QUEUED);
+    let holders = 0;
+    const answer = (_: number, it: URLSearchParams) => {
+      if (phase !== "second writer") return QUEUED;
+      return Number(it.get("value")) < 8 ? GRANTED : until(() => holders === 8 && QUEUED);
+    };
     const server = await mock(t, {
       try: answer,
       wait: (count, it) => sleep(500).then(() => answer(count, it)),
@@ -125,7 +127,7 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     });
     await using locks = client(server.url);
     const read = (_: unknown, index: number) =>
-      locks.acquire("a", { mode: "shared", value: String(index) });
+      locks.acquire("a", { mode: "shared", value: String(index) }).then(() => holders++);
     void Promise.allSettled(Array.from({ length: 60 }, read));
     await until(() => server.sessions.size === 60);
     phase = "long wait";
