@@ -188,8 +188,8 @@ pub const REDIAL_DELAY_MIN: Duration = Duration::from_millis(100);
 /// within a call's timeout.
 pub const REDIAL_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// How long a clerk awaits a dial that may be queued behind many others, and remembers that a
-/// server is full. 8 s: as long as possible while a call has the time for another dial.
+/// How long a clerk awaits a dial that may be queued behind many others. 8 s: as long as possible
+/// while a call has the time for another dial.
 pub const OVERLOAD_REDIAL_DELAY: Duration = Duration::from_secs(8);
 
 /// The longest pause before a holder repeats a failed renewal; at most a 20th of its lease.
@@ -248,8 +248,8 @@ pub const RENEWALS_IN_LEASE: u32 = 4;
 /// to the requests of an idle holder with the default lease.
 pub const LONG_POLL_HOLD: Duration = Duration::from_mins(1);
 
-/// How much of a lease is left, in percent, when a holder stops backing off from slow or full
-/// servers. 37: time for a failover, before `lockc run` stops its command at 25.
+/// How much of a lease is left, in percent, when a holder stops backing off from slow servers.
+/// 37: time for a failover, before `lockc run` stops its command at 25.
 pub const LEASE_LEFT_TO_HURRY: u32 = 37;
 
 /// How often a session that waits for a lock checks that its server still reaches a leader. 2 s:

@@ -72,8 +72,7 @@ impl ServerList {
     pub(in crate::clerk) async fn check_given(&self, begun: Instant) -> Result<(), MixedClusters> {
         let dial_time = self.preferred().open().map(|live| live.dial_time);
         let deadline = begun + self.hedge_delay + 2 * dial_time.unwrap_or_default();
-        let is_due = |it: &&Arc<Connection>| !it.is_full(begun) && !self.is_disconnected();
-        for server in self.given.iter().filter(is_due) {
+        for server in self.given.iter().filter(|_| !self.is_disconnected()) {
             if let Ok(Ok(_)) = timeout_at(deadline, server.connect()).await
                 && let Err(AttemptError::MixedClusters(mix)) = self.connect(server).await
             {

@@ -129,12 +129,6 @@ impl Connection {
         locked(&self.state).live.is_some()
     }
 
-    /// Whether the server has recently rejected a dial because of its connection limit.
-    pub(in crate::clerk) fn is_full(&self, now: Instant) -> bool {
-        matches!(&locked(&self.state).dial, Some((until, Some(error)))
-            if error.is_connection_limit() && now < *until + OVERLOAD_REDIAL_DELAY)
-    }
-
     /// Returns the connection if it needs no dial.
     pub(in crate::clerk) fn open(&self) -> Option<Arc<Live>> {
         locked(&self.state).live.clone().filter(|it| it.is_open())
@@ -210,15 +204,6 @@ impl Connection {
             (_, Some((_, Some(error)))) => Err(error.clone()),
             _ => Err(AttemptError::NoConnection),
         }
-    }
-
-    /// Waits up to `limit` for a dial that is overdue. Returns whether there is a connection then.
-    pub(in crate::clerk) async fn opens_within(&self, limit: Duration) -> bool {
-        let ended = self.dial_ended.notified();
-        if !limit.is_zero() && self.open().is_none() {
-            let _ = timeout(limit, ended).await;
-        }
-        self.open().is_some()
     }
 
     /// Starts a dial, and returns the time at which it becomes overdue.

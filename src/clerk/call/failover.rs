@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::backoff::jittered;
 use super::connection::{Connection, Live};
-use super::retry_policy::{self, Attempt, Candidate, Reach, Retry, RetryPolicy};
+use super::retry_policy::{self, Attempt, Candidate, Retry, RetryPolicy};
 use super::server_list::{Route, ServerList};
 use super::{AskError, FailedAttempts, Overload, TimeLimit};
 use crate::clerk::error::{AttemptError, AttemptReport, ServerAttempts};
@@ -171,8 +171,8 @@ impl<'a> Failover<'a> {
     /// Returns when to ask which server; none while attempts run at all of them.
     fn next_attempt(&self, now: Instant) -> Option<(Instant, usize)> {
         let preferred = self.position(&self.servers.preferred()).unwrap_or(0);
-        let servers: Vec<_> = self.tracks.iter().map(|it| it.candidate(now)).collect();
-        (self.policy).next_attempt(&servers, preferred, now.max(self.paused_until))
+        let servers: Vec<_> = self.tracks.iter().map(Track::candidate).collect();
+        retry_policy::next_attempt(&servers, preferred, now.max(self.paused_until))
     }
 
     /// Connects to a server. [`handle`](Self::handle) sends the request once that has succeeded.
@@ -182,14 +182,7 @@ impl<'a> Failover<'a> {
         track.attempt = self.policy.connecting(now);
         let servers = self.servers;
         let server = track.server.clone();
-        let grace = self.policy.dial_grace(servers.given.len());
-        let connected = async move {
-            let mut live = servers.connect(&server).await;
-            if matches!(live, Err(AttemptError::NoConnection)) && server.opens_within(grace).await {
-                live = servers.connect(&server).await;
-            }
-            (index, Event::Connected(live))
-        };
+        let connected = async move { (index, Event::Connected(servers.connect(&server).await)) };
         self.running.push(connected.boxed());
     }
 
@@ -406,15 +399,11 @@ impl Track {
         matches!(self.attempt, Attempt::Sent { hedge } if hedge > now)
     }
 
-    fn candidate(&self, now: Instant) -> Candidate {
+    fn candidate(&self) -> Candidate {
         Candidate {
             attempt: self.attempt,
             tries: self.report.attempts,
-            reach: match self.server.open() {
-                Some(_) => Reach::Connected,
-                None if self.server.is_full(now) => Reach::Full,
-                None => Reach::NeedsDial,
-            },
+            needs_dial: self.server.open().is_none(),
             is_unproven: self.server.is_unproven(),
         }
     }

@@ -77,7 +77,7 @@ pub(in crate::clerk) struct RetryPolicy {
     urgency: Urgency,
 }
 
-/// How far an attempt may be deferred to spare slow or full servers.
+/// How far an attempt may be deferred to spare slow servers.
 #[derive(Debug, Clone, Copy)]
 enum Urgency {
     /// By half of the time that remains until the call's deadline.
@@ -126,24 +126,15 @@ pub(super) enum Attempt {
     Sent { hedge: Instant },
 }
 
-/// What [`RetryPolicy::next_attempt`] knows of one server.
+/// What [`next_attempt`] knows of one server.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Candidate {
     pub(super) attempt: Attempt,
     /// The number of attempts at this server so far.
     pub(super) tries: u32,
-    pub(super) reach: Reach,
+    pub(super) needs_dial: bool,
     /// Whether the address was advertised but never reached. It may be unroutable from here.
     pub(super) is_unproven: bool,
-}
-
-/// What it takes to send a request to a server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reach {
-    Connected,
-    NeedsDial,
-    /// The server has recently rejected a dial because of its connection limit.
-    Full,
 }
 
 impl RetryPolicy {
@@ -215,13 +206,6 @@ impl RetryPolicy {
         Attempt::Connecting { hedge }
     }
 
-    /// The extra time for a slow dial before any redial, because a fleet queues for TLS handshakes.
-    /// Zero for a single address: that may be a load balancer, where a redial can reach another
-    /// server.
-    pub(super) fn dial_grace(&self, addresses: usize) -> Duration {
-        self.grace * u32::from(addresses > 1)
-    }
-
     /// The deadlines of an attempt that was `sent` to a server with this recent `latency`.
     pub(super) fn reply_deadlines(&self, sent: Instant, latency: Duration) -> ReplyDeadlines {
         let due = sent + self.hold;
@@ -235,44 +219,6 @@ impl RetryPolicy {
             probe: repeat - probe_delay,
             repeat,
         }
-    }
-
-    /// Returns when to ask which of the `servers`; none while attempts run at all of them.
-    ///
-    /// Ties go to the server with the fewest tries, then to a connected server, and then in list
-    /// order from the `preferred` server on.
-    pub(super) fn next_attempt(
-        &self,
-        servers: &[Candidate],
-        preferred: usize,
-        earliest: Instant,
-    ) -> Option<(Instant, usize)> {
-        let ranks = servers.iter().enumerate().filter_map(|(index, server)| {
-            let Attempt::Idle(ready) = server.attempt else {
-                return None;
-            };
-            let hedges = servers.iter().filter_map(|other| self.hedge(other, server));
-            let at = hedges.fold(ready.max(earliest), Instant::max);
-            let needs_dial = server.reach != Reach::Connected;
-            Some((at, server.tries, needs_dial, index < preferred, index))
-        });
-        ranks.min().map(|(at, .., index)| (at, index))
-    }
-
-    /// Until when the attempt at the server `running` delays an attempt at the server `next`.
-    fn hedge(&self, running: &Candidate, next: &Candidate) -> Option<Instant> {
-        let (Attempt::Connecting { hedge } | Attempt::Sent { hedge }) = running.attempt else {
-            return None;
-        };
-        if running.is_unproven && !next.is_unproven {
-            return None;
-        }
-        Some(match next.reach {
-            // A full server will probably refuse the dial, so a hedge there is deferred until time
-            // runs short.
-            Reach::Full => self.defer(hedge, hedge + self.attempt_timeout),
-            Reach::Connected | Reach::NeedsDial => hedge,
-        })
     }
 
     /// The longest delay between a failover and the search for the leader. Zero for a call.
@@ -345,6 +291,42 @@ impl Retry {
             any_server,
         }
     }
+}
+
+impl Candidate {
+    /// Until when the attempt at this server delays an attempt at the server `next`.
+    fn delays(&self, next: &Self) -> Option<Instant> {
+        let (Attempt::Connecting { hedge } | Attempt::Sent { hedge }) = self.attempt else {
+            return None;
+        };
+        (!self.is_unproven || next.is_unproven).then_some(hedge)
+    }
+}
+
+/// Returns when to ask which of the `servers`; none while attempts run at all of them.
+///
+/// Ties go to the server with the fewest tries, then to a connected server, and then in list
+/// order from the `preferred` server on.
+pub(super) fn next_attempt(
+    servers: &[Candidate],
+    preferred: usize,
+    earliest: Instant,
+) -> Option<(Instant, usize)> {
+    let ranks = servers.iter().enumerate().filter_map(|(index, server)| {
+        let Attempt::Idle(ready) = server.attempt else {
+            return None;
+        };
+        let hedges = servers.iter().filter_map(|other| other.delays(server));
+        let at = hedges.fold(ready.max(earliest), Instant::max);
+        Some((
+            at,
+            server.tries,
+            server.needs_dial,
+            index < preferred,
+            index,
+        ))
+    });
+    ranks.min().map(|(at, .., index)| (at, index))
 }
 
 /// How long a clerk pauses after overloaded servers have refused it a session. It has `waited` this

@@ -50,9 +50,6 @@ type Fifo = BTreeMap<u64, EntryId>;
 #[derive(Debug)]
 pub(super) struct SendQueue<K, W> {
     free_permits: usize,
-    /// How many requests a line admits at most. Half of the permits: a crowd for one lock then
-    /// delays other locks by at most half a round trip.
-    max_admitted: usize,
     entries: HashMap<EntryId, Entry<K, W>, RandomState>,
     lines: HashMap<K, Line, RandomState>,
     /// The calls that wait for a permit.
@@ -93,7 +90,6 @@ impl<K: Clone + Eq + Hash, W> SendQueue<K, W> {
     pub(super) fn new(permits: usize) -> Self {
         Self {
             free_permits: permits,
-            max_admitted: permits / 2,
             entries: HashMap::default(),
             lines: HashMap::default(),
             queue: Fifo::new(),
@@ -127,7 +123,7 @@ impl<K: Clone + Eq + Hash, W> SendQueue<K, W> {
     pub(super) fn join(&mut self, request: Option<(K, AcquireOptions)>) -> EntryId {
         let position = self.next_number();
         let id = EntryId(position);
-        let mut window = self.max_admitted;
+        let mut window = usize::MAX;
         if let Some((key, options)) = &request {
             let line = self.lines.entry(key.clone()).or_default();
             line.behind.insert(position, id);
@@ -136,7 +132,7 @@ impl<K: Clone + Eq + Hash, W> SendQueue<K, W> {
             }
             // A try is over with its reply, so it need not fit into the lock.
             if options.waits {
-                window = window.min(options.mode.most_holders() as usize);
+                window = options.mode.most_holders() as usize;
             }
         }
         let entry = Entry {

@@ -113,17 +113,6 @@ async fn make_room_at_backup(pair: &mut Pair) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_short_call_still_asks_a_server_that_was_full_a_moment_ago() {
-    let mut pair = with_full_backup().await;
-    pair.a.on_others(Reply::Never);
-    let clerk = tokio::spawn(pair.builder().timeout(Duration::from_secs(1)).connect());
-    sleep(HEDGE_DELAY / 2).await;
-    make_room_at_backup(&mut pair).await;
-    let clerk = clerk.await.expect("no panic");
-    assert!(clerk.is_ok(), "{clerk:?}");
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_suspect_connection_is_used_again_if_the_server_has_no_room_for_another() {
     let pair = with_full_backup().await;
     let network = Arc::new(Diverted(pair.network.clone(), AtomicBool::new(false)));
@@ -166,16 +155,6 @@ async fn a_holder_that_must_fail_over_soon_retries_a_server_that_is_full() {
     let ((), elapsed) = timed(pair.b.was_asked_to(Kind::KeepAlive, 1)).await;
     assert!(elapsed < DIAL_TIMEOUT, "{elapsed:?}");
     assert_eq!(guard.state(), GuardState::Held);
-}
-
-#[tokio::test(start_paused = true)]
-async fn slow_calls_do_not_redial_a_server_that_is_full() {
-    let pair = with_full_backup().await;
-    let network = Distant::new(&pair.network, |_, _| Duration::ZERO);
-    let clerk = pair.builder().network(network.clone()).connect().await;
-    pair.a.on_every_call(Reply::Late(5 * HEDGE_DELAY));
-    clerk.expect("answered").lock("x").await.expect("answered");
-    assert_eq!(network.dials().len(), 2);
 }
 
 #[tokio::test(start_paused = true)]

@@ -85,49 +85,41 @@ fn the_pauses_of_a_renewal_fit_into_its_lease() {
 }
 
 #[test]
-fn a_running_attempt_delays_the_next_server_by_what_reaching_that_one_takes() {
+fn a_running_attempt_delays_the_next_server_unless_only_that_one_is_proven() {
     let now = Instant::now();
-    let server = |attempt, reach, is_unproven| Candidate {
+    let server = |attempt, needs_dial, is_unproven| Candidate {
         attempt,
         tries: 0,
-        reach,
+        needs_dial,
         is_unproven,
     };
     let next = |is_unproven, next| {
-        let running = server(call(now).connecting(now), Reach::NeedsDial, is_unproven);
-        assert_eq!(call(now).next_attempt(&[running], 0, now), None);
-        let next = call(now).next_attempt(&[running, next], 0, now);
+        let running = server(call(now).connecting(now), true, is_unproven);
+        assert_eq!(next_attempt(&[running], 0, now), None);
+        let next = next_attempt(&[running, next], 0, now);
         next.map(|(at, _)| (at - now).as_millis())
     };
-    let idle = |reach, is_unproven| server(Attempt::Idle(now), reach, is_unproven);
-    assert_eq!(next(false, idle(Reach::Connected, false)), Some(300));
-    assert_eq!(next(false, idle(Reach::Full, false)), Some(3_300));
-    assert_eq!(next(true, idle(Reach::NeedsDial, false)), Some(0));
-    assert_eq!(next(true, idle(Reach::NeedsDial, true)), Some(300));
+    let idle = |needs_dial, is_unproven| server(Attempt::Idle(now), needs_dial, is_unproven);
+    assert_eq!(next(false, idle(false, false)), Some(300));
+    assert_eq!(next(true, idle(true, false)), Some(0));
+    assert_eq!(next(true, idle(true, true)), Some(300));
 }
 
 #[test]
 fn the_least_tried_server_comes_first_then_a_connected_one_then_the_preferred_one() {
-    use Reach::{Connected, NeedsDial};
     let now = Instant::now();
-    let first = |servers: [(u32, Reach); 3]| {
-        let servers = servers.map(|(tries, reach)| Candidate {
+    let first = |servers: [(u32, bool); 3]| {
+        let servers = servers.map(|(tries, needs_dial)| Candidate {
             attempt: Attempt::Idle(now),
             tries,
-            reach,
+            needs_dial,
             is_unproven: false,
         });
-        call(now).next_attempt(&servers, 1, now).map(|it| it.1)
+        next_attempt(&servers, 1, now).map(|it| it.1)
     };
-    assert_eq!(first([(0, Connected); 3]), Some(1));
-    assert_eq!(
-        first([(0, Connected), (0, NeedsDial), (0, NeedsDial)]),
-        Some(0)
-    );
-    assert_eq!(
-        first([(1, Connected), (1, Connected), (0, NeedsDial)]),
-        Some(2)
-    );
+    assert_eq!(first([(0, false); 3]), Some(1));
+    assert_eq!(first([(0, false), (0, true), (0, true)]), Some(0));
+    assert_eq!(first([(1, false), (1, false), (0, true)]), Some(2));
 }
 
 #[test]
@@ -148,14 +140,6 @@ fn a_failure_pauses_the_other_servers_only_if_it_has_cost_them_work() {
     assert_eq!(after(full), (ms(105), None));
     assert_eq!(after(Refusal::NotReady.into()), (ms(5), Some(ms(100))));
     assert_eq!(after(overloaded.into()), (ms(5), Some(ms(105))));
-}
-
-#[test]
-fn only_a_holder_with_several_addresses_gives_a_slow_dial_more_time() {
-    let now = Instant::now();
-    let policy = RetryPolicy::renewal(HEDGE_DELAY, holder(now), now);
-    assert_eq!([1, 2].map(|it| policy.dial_grace(it)), [ms(0), ms(2_500)]);
-    assert_eq!(call(now).dial_grace(2), ms(0));
 }
 
 #[test]

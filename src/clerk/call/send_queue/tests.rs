@@ -163,14 +163,14 @@ proptest! {
     }
 
     #[test]
-    fn properties_of_turns_a_crowd_sends_one_writer_or_half_of_the_permits_before_another_name(
+    fn properties_of_turns_a_crowd_sends_one_writer_or_its_readers_before_another_name(
         crowds in prop::collection::vec((any::<bool>(), 1..20_usize), 0..5),
     ) {
         let mut model = Model::new(PERMITS, false);
         let mut ahead = 0;
         for (name, (reads, size)) in (1..).zip(crowds) {
             let mode = if reads { LockMode::Shared } else { LockMode::Exclusive };
-            ahead += if reads { size.min(PERMITS / 2) } else { 1 };
+            ahead += if reads { size } else { 1 };
             for _ in 0..size {
                 model.join(Some((name, waiting(mode))));
             }
@@ -193,8 +193,8 @@ fn a_line_wakes_eight_requests_at_a_time() {
 }
 
 #[test]
-fn a_crowd_gets_half_of_the_queue_within_bounds() {
-    for (others, admitted) in [(0, 32), (100, 99), (1_000, 256)] {
+fn a_crowd_gets_half_of_the_queue_unless_that_is_short() {
+    for (others, admitted) in [(0, 32), (100, 99), (1_000, 500)] {
         let mut model = Model::new(512, false);
         for call in 0..others + 500 {
             model.join((call >= others).then_some((0, waiting(LockMode::Shared))));
