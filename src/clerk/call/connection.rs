@@ -24,7 +24,7 @@ use super::orphans::open_session;
 use super::single_flight::{SingleFlight, locked};
 use crate::clerk::error::AttemptError;
 use crate::config::{
-    ATTEMPT_TIMEOUT, CALLS_PER_CONNECTION, DEADLINE_SLACK, DIAL_TIMEOUT, LONGEST_WAIT,
+    ATTEMPT_TIMEOUT, CALLS_PER_CONNECTION, DEADLINE_SLACK, DIAL_TIMEOUT, HEDGE_DELAY, LONGEST_WAIT,
     OVERLOAD_REDIAL_DELAY, REDIAL_DELAY_MAX, REDIAL_DELAY_MIN, RETRY_DELAY_MAX, RETRY_DELAY_MIN,
     TCP_USER_TIMEOUT,
 };
@@ -50,8 +50,8 @@ pub(in crate::clerk) struct Connection {
     /// The cluster that advertised the address; none if the user gave it. From this host, an
     /// advertised address may be unroutable, or reach another server.
     pub(in crate::clerk) advertised_by: Option<ClusterId>,
-    /// Whether redials wait for [`OVERLOAD_REDIAL_DELAY`] until the first dial has succeeded.
-    expects_slow_dial: bool,
+    /// Whether a redial may reach another server.
+    may_be_balancer: bool,
     /// The cluster that the server named last, for [`clusters`](super::clusters).
     pub(in crate::clerk) named: Mutex<Option<ClusterId>>,
     state: Mutex<State>,
@@ -92,24 +92,24 @@ impl Connection {
         dialer: Dialer,
         addr: Addr,
         advertised_by: Option<ClusterId>,
-        expects_slow_dial: bool,
+        may_be_balancer: bool,
     ) -> Arc<Self> {
         Arc::new(Self {
             dialer,
             addr,
             advertised_by,
-            expects_slow_dial,
+            may_be_balancer,
             named: Mutex::default(),
             state: Mutex::default(),
             dial_ended: Notify::new(),
         })
     }
 
-    /// A new connection to the same server.
+    /// A new connection to the same server, for work that cannot wait for a slow dial.
     pub(in crate::clerk) fn reconnected(self: &Arc<Self>) -> Arc<Self> {
         let dialer = self.dialer.clone();
         let addr = self.addr.clone();
-        let new = Self::new(dialer, addr, self.advertised_by, false);
+        let new = Self::new(dialer, addr, self.advertised_by, true);
         *locked(&new.named) = *locked(&self.named);
         new
     }
@@ -226,19 +226,27 @@ impl Connection {
                 });
             }
         });
-        // At startup or at an advertised address, many clients dial at once (a thundering herd),
-        // and their handshakes queue at the server. So such a dial gets more time.
-        let is_first = state.live.is_none();
-        let expects_slow_dial =
-            self.advertised_by.is_some() || (is_first && self.expects_slow_dial);
-        let redial_delay = if expects_slow_dial {
-            OVERLOAD_REDIAL_DELAY
-        } else {
-            DIAL_TIMEOUT
-        };
-        let overdue = now + redial_delay;
+        let overdue = now + self.redial_delay(state);
         state.dial = Some((overdue, None));
         overdue
+    }
+
+    /// How long a dial may take before another one begins beside it.
+    fn redial_delay(&self, state: &State) -> Duration {
+        // At startup or at an advertised address, many clients dial at once (a thundering herd),
+        // and their handshakes queue at the server. So such a dial gets more time.
+        if self.advertised_by.is_some() || (state.live.is_none() && !self.may_be_balancer) {
+            return OVERLOAD_REDIAL_DELAY;
+        }
+        // A balancer may pass each dial to the server that has fallen silent. So dials are hedged
+        // as requests are, until as many are pending as at the usual pace.
+        let is_silent = state.live.as_ref().is_some_and(|it| it.is_suspect());
+        let usual_dials = TCP_USER_TIMEOUT.as_secs() / DIAL_TIMEOUT.as_secs();
+        if self.may_be_balancer && is_silent && (state.dials.len() as u64) < usual_dials {
+            HEDGE_DELAY
+        } else {
+            DIAL_TIMEOUT
+        }
     }
 
     fn end_dial(&self, dialled: Result<Arc<Live>, AttemptError>) {
@@ -297,7 +305,11 @@ impl Live {
 
     pub(in crate::clerk) fn is_open(&self) -> bool {
         let is_broken = self.is_broken.load(Ordering::Relaxed) || self.batcher.has_ended();
-        !is_broken && !self.is_suspect.load(Ordering::Relaxed)
+        !is_broken && !self.is_suspect()
+    }
+
+    fn is_suspect(&self) -> bool {
+        self.is_suspect.load(Ordering::Relaxed)
     }
 
     fn set_suspect(&self, is_suspect: bool) {

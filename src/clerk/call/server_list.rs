@@ -92,10 +92,9 @@ impl ServerList {
         hedge_delay: Duration,
         discovers: bool,
     ) -> Arc<Self> {
-        // A single address may be a load balancer, where a quick redial can reach another server.
-        let expects_slow_dial = servers.addresses().len() > 1;
+        let may_be_balancer = servers.addresses().len() == 1;
         let connect =
-            |addr: &Addr| Connection::new(dialer.clone(), addr.clone(), None, expects_slow_dial);
+            |addr: &Addr| Connection::new(dialer.clone(), addr.clone(), None, may_be_balancer);
         Arc::new(Self {
             given: servers.addresses().iter().map(connect).collect(),
             dialer,
@@ -272,7 +271,8 @@ impl ServerList {
         addresses.retain(|addr| self.given.iter().all(|given| given.addr != *addr));
         let connect = |addr: Addr| {
             let known = state.learned.iter().find(|it| it.addr == addr).cloned();
-            known.unwrap_or_else(|| Connection::new(self.dialer.clone(), addr, Some(cluster), true))
+            known
+                .unwrap_or_else(|| Connection::new(self.dialer.clone(), addr, Some(cluster), false))
         };
         state.learned = addresses.into_iter().map(connect).collect();
         state.source = Some((cluster, applied));

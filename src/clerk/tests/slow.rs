@@ -30,6 +30,23 @@ async fn a_dial_that_hangs_is_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_single_address_that_falls_silent_gets_ten_quick_dials() {
+    let mut pair = Pair::up().await;
+    pair.servers = "memory:a".parse().expect("a list");
+    let network = Distant::new(&pair.network, |_, dial| TIMEOUT * u32::from(dial > 0));
+    let builder = pair.builder().timeout(ATTEMPT_TIMEOUT + 15 * HEDGE_DELAY);
+    let clerk = builder.network(network.clone()).connect().await;
+    pair.a.on_every_call(Reply::Never);
+    pair.a.set_role(None);
+    clerk
+        .expect("answered")
+        .lock("x")
+        .await
+        .expect_err("it hangs");
+    assert_eq!(network.dials().len(), 1 + 10);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_distant_clerk_does_not_fail_over_to_another_cluster() {
     let pair = Pair::up().await;
     pair.a.advertise(1, 0, &[]);
