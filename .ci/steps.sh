@@ -27,7 +27,7 @@ ROOT_TESTS=(--test hosts --test memory)
 # The system tests that keep every core busy. They run one at a time, so that they starve no other.
 LOADS=(
     a_large_snapshot a_server_with_many_holders more_observers_than_a_connection
-    thousands_of_handshakes two_hundred_waiters
+    thousands_of_handshakes two_hundred_waiters a_hundred_distant_clerks
 )
 
 check_features() {
@@ -340,6 +340,7 @@ step() {
         root) cargo test --locked "${ROOT_TESTS[@]}" ;;
         exhaustive) check_exhaustively ;;
         contract) cargo test --locked --test contract -- --ignored ;;
+        loads) tests/loads/run check ;;
         fencing) check_fencing ;;
         extras) check_extras ;;
         monitoring) check_monitoring ;;

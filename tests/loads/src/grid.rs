@@ -1,0 +1,185 @@
+//! The cells of the table: which combinations of load, distance and fault are run.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Callers {
+    /// They share one clerk.
+    Tasks(u32),
+    Clerks(u32),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Names {
+    One,
+    Hundred,
+    /// One for each caller.
+    Own,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Requests {
+    Writers,
+    Readers,
+    Both,
+    /// Each keeps a shared lock until the end, with this lease.
+    Holders(Duration),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Addresses {
+    All,
+    /// Only the first primary's. The clerk discovers the other.
+    One,
+    /// All, behind one at which no dial ever ends.
+    BlackHole,
+    /// One that leads to each server in turn, without discovery.
+    Balancer,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Event {
+    None,
+    /// All callers begin at once, with clerks that have not connected.
+    ColdStart,
+    Kill,
+    Hang,
+    Drain,
+}
+
+const ROUND_TRIPS: [(&str, u64); 3] = [("1ms", 1), ("40ms", 40), ("150ms", 150)];
+const CALLERS: [(&str, Callers); 7] = [
+    ("1-task", Callers::Tasks(1)),
+    ("16-tasks", Callers::Tasks(16)),
+    ("300-tasks", Callers::Tasks(300)),
+    ("1000-tasks", Callers::Tasks(1_000)),
+    ("16-clerks", Callers::Clerks(16)),
+    ("50-clerks", Callers::Clerks(50)),
+    ("200-clerks", Callers::Clerks(200)),
+];
+const NAMES: [(&str, Names); 3] = [
+    ("1-name", Names::One),
+    ("100-names", Names::Hundred),
+    ("own-names", Names::Own),
+];
+const REQUESTS: [(&str, Requests); 5] = [
+    ("writers", Requests::Writers),
+    ("readers", Requests::Readers),
+    ("both", Requests::Both),
+    ("hold-3s", Requests::Holders(Duration::from_secs(3))),
+    ("hold-10s", Requests::Holders(Duration::from_secs(10))),
+];
+/// In round trips.
+const PATIENCE: [(&str, Option<u32>); 3] = [
+    ("patient", None),
+    ("3-trips", Some(3)),
+    ("7-trips", Some(7)),
+];
+const ADDRESSES: [(&str, Addresses); 4] = [
+    ("all", Addresses::All),
+    ("one", Addresses::One),
+    ("black-hole", Addresses::BlackHole),
+    ("balancer", Addresses::Balancer),
+];
+const EVENTS: [(&str, Event); 5] = [
+    ("none", Event::None),
+    ("cold", Event::ColdStart),
+    ("kill", Event::Kill),
+    ("hang", Event::Hang),
+    ("drain", Event::Drain),
+];
+
+/// Every cell that has all labels of one of these sets is in the table.
+const COVERED_FULLY: [[&str; 3]; 2] = [
+    ["150ms", "all", "none"],
+    ["own-names", "hold-3s", "7-trips"],
+];
+
+/// One program under one set of conditions.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Cell {
+    labels: [&'static str; 7],
+    pub(crate) round_trip: Duration,
+    pub(crate) callers: Callers,
+    pub(crate) names: Names,
+    pub(crate) requests: Requests,
+    pub(crate) patience: Option<Duration>,
+    pub(crate) addresses: Addresses,
+    pub(crate) event: Event,
+}
+
+impl Cell {
+    /// Returns the cells of the table. Beyond [`COVERED_FULLY`], every two values meet in one.
+    pub(crate) fn grid() -> Vec<Self> {
+        let is_covered = |cell: &Self| COVERED_FULLY.iter().any(|labels| cell.has(labels));
+        let (mut grid, others): (Vec<_>, Vec<_>) = (0..).map_while(Self::nth).partition(is_covered);
+        let mut met: BTreeSet<_> = grid.iter().flat_map(Self::pairs).collect();
+        let new_pairs =
+            |cell: &Self, met: &BTreeSet<_>| cell.pairs().filter(|it| !met.contains(it)).count();
+        // A greedy cover: the cells that add the most pairs come first.
+        let most = others.iter().map(|cell| new_pairs(cell, &met)).max();
+        for least in (1..=most.unwrap_or(0)).rev() {
+            for cell in &others {
+                if new_pairs(cell, &met) >= least {
+                    met.extend(cell.pairs());
+                    grid.push(*cell);
+                }
+            }
+        }
+        grid
+    }
+
+    /// Returns the combination with this number, in which each dimension is one digit.
+    pub(crate) fn nth(mut number: usize) -> Option<Self> {
+        let event = digit(&mut number, &EVENTS);
+        let addresses = digit(&mut number, &ADDRESSES);
+        let patience = digit(&mut number, &PATIENCE);
+        let requests = digit(&mut number, &REQUESTS);
+        let names = digit(&mut number, &NAMES);
+        let callers = digit(&mut number, &CALLERS);
+        let distance = ROUND_TRIPS.get(number)?;
+        let round_trip = Duration::from_millis(distance.1);
+        Some(Self {
+            labels: [
+                distance.0,
+                callers.0,
+                names.0,
+                requests.0,
+                patience.0,
+                addresses.0,
+                event.0,
+            ],
+            round_trip,
+            callers: callers.1,
+            names: names.1,
+            requests: requests.1,
+            // The extra third keeps a deadline from coinciding with a reply.
+            patience: patience.1.map(|trips| round_trip * trips + round_trip / 3),
+            addresses: addresses.1,
+            event: event.1,
+        })
+    }
+
+    pub(crate) fn has(&self, labels: &[&str]) -> bool {
+        labels.iter().all(|label| self.labels.contains(label))
+    }
+
+    fn pairs(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
+        let labels = self.labels.iter().enumerate();
+        labels.flat_map(|(index, one)| self.labels[..index].iter().map(|other| (*one, *other)))
+    }
+}
+
+fn digit<T: Copy>(number: &mut usize, values: &[T]) -> T {
+    let value = values[*number % values.len()];
+    *number /= values.len();
+    value
+}
+
+impl fmt::Display for Cell {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.labels.join(" "))
+    }
+}

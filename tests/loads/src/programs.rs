@@ -1,0 +1,119 @@
+//! The programs of a cell: its callers, and two bystanders. They use only released API.
+
+use std::fmt::Debug;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::client::{AcquireError, Clerk, LockGuard, ReleaseError};
+use crate::grid::{Cell, Names, Requests};
+use crate::outcome::{DONE, LOST, Outcome};
+
+/// Enough for a failover at the longest distance.
+const BYSTANDER_PATIENCE: Duration = Duration::from_secs(3);
+
+/// What the programs of a cell share.
+pub(crate) struct Programs {
+    pub(crate) cell: Cell,
+    /// Earlier completions do not count, as queues take time to fill.
+    pub(crate) counts_from: Instant,
+    pub(crate) end: Instant,
+    /// The pause after each request, which keeps a long cell cheap.
+    pub(crate) think_time: Duration,
+    pub(crate) outcome: Mutex<Outcome>,
+}
+
+impl Programs {
+    pub(crate) async fn caller(self: Arc<Self>, clerk: Clerk, caller: u32) {
+        let mut random = fastrand::Rng::with_seed(caller.into());
+        loop {
+            match self.acquire(&clerk, caller, &mut random).await {
+                Ok(guard) if matches!(self.cell.requests, Requests::Holders(_)) => {
+                    let is_lost = timeout_at(self.end, guard.lost()).await.is_ok();
+                    return self.count(if is_lost { LOST } else { DONE });
+                }
+                Ok(guard) => self.release(guard, DONE).await,
+                Err(cause) => self.count(&cause),
+            }
+            sleep(self.think_time).await;
+        }
+    }
+
+    async fn acquire(
+        &self,
+        clerk: &Clerk,
+        caller: u32,
+        random: &mut fastrand::Rng,
+    ) -> Result<LockGuard, String> {
+        let name = match self.cell.names {
+            Names::One => 0,
+            Names::Hundred => random.u32(..100),
+            Names::Own => caller,
+        };
+        let request = clerk.request(name.to_string());
+        let request = match self.cell.requests {
+            Requests::Writers => request,
+            Requests::Both if random.bool() => request,
+            Requests::Both | Requests::Readers | Requests::Holders(_) => request.shared(),
+        };
+        let acquired = match self.cell.patience {
+            None => request.acquire().await,
+            Some(limit) if caller.is_multiple_of(2) => request.timeout(limit).acquire().await,
+            // The other callers drop their requests, so the clerk does not know their limit.
+            Some(limit) => timeout(limit, request.acquire())
+                .await
+                .map_err(|_| "Dropped")?,
+        };
+        acquired.map_err(|error| cause(&error))
+    }
+
+    /// Takes the free lock `name` again and again: alone, or as several readers `together`.
+    pub(crate) async fn bystander(self: Arc<Self>, clerk: Clerk, name: &str, together: u32) {
+        let once = async |_| {
+            let request = clerk.request(name).timeout(BYSTANDER_PATIENCE);
+            let request = if together > 1 {
+                request.shared()
+            } else {
+                request
+            };
+            match request.acquire().await {
+                Ok(guard) => self.release(guard, name).await,
+                Err(error) => self.count(&format!("{name}-{}", cause(&error))),
+            }
+        };
+        loop {
+            join_all((0..together).map(&once)).await;
+            sleep(self.think_time).await;
+        }
+    }
+
+    async fn release(&self, guard: LockGuard, completion: &str) {
+        match guard.release().await {
+            Ok(()) if Instant::now() < self.counts_from => {}
+            Ok(()) => self.count(completion),
+            Err(ReleaseError::Lost(_)) => self.count(LOST),
+            Err(error) => self.count(&format!("release-{}", variant(&error))),
+        }
+    }
+
+    fn count(&self, name: &str) {
+        self.outcome.lock().expect("no panic").add(name, 1);
+    }
+}
+
+fn cause(error: &AcquireError) -> String {
+    match error {
+        AcquireError::Unavailable(reason) => variant(reason),
+        error => variant(error),
+    }
+}
+
+/// The name of an enum's variant. A `match` would not compile with every release.
+fn variant(error: &impl Debug) -> String {
+    format!("{error:?}")
+        .chars()
+        .take_while(char::is_ascii_alphabetic)
+        .collect()
+}

@@ -1,0 +1,144 @@
+//! Runs one cell: starts the servers and the clerks, and injects the event.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::join_all;
+use lockservice::testkit::{Pair, PairOptions};
+use lockservice::{ServerId, Timing};
+use tokio::runtime::Builder;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::client::Clerk;
+use crate::grid::{Callers, Cell, Event, Requests};
+use crate::outcome::{DIALS, HANDLER, Outcome, READERS};
+use crate::programs::Programs;
+use crate::route::Route;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// How long a cell without holders or an event lasts, in round trips.
+const ROUND_TRIPS: u32 = 45;
+
+/// The lease of callers that are no holders.
+const LEASE: Duration = Duration::from_secs(10);
+
+pub(crate) fn run(cell: Cell) -> Outcome {
+    // The clerk's jitter comes from this generator.
+    fastrand::seed(0);
+    let runtime = Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build();
+    runtime.expect("a runtime").block_on(play(cell))
+}
+
+async fn play(cell: Cell) -> Outcome {
+    let mut pair = start_servers(cell).await;
+    let route = Route::to(&pair);
+    let clerks = start_clerks(cell, &route).await;
+    let programs = Arc::new(schedule(cell));
+    let mut tasks = start_programs(&programs, &clerks);
+    sleep_until(programs.counts_from).await;
+    match cell.event {
+        Event::None | Event::ColdStart => {}
+        Event::Kill => pair.kill(ServerId::A),
+        Event::Hang => pair.stop(ServerId::A),
+        Event::Drain => pair.terminate(ServerId::A).await,
+    }
+    // The holders report at the end itself.
+    sleep_until(programs.end + Duration::from_millis(1)).await;
+    while let Some(ended) = tasks.try_join_next() {
+        ended.expect("no program panics");
+    }
+    let mut outcome = programs.outcome.lock().expect("no panic").clone();
+    outcome.add(DIALS, route.dials.load(Relaxed));
+    outcome
+}
+
+async fn start_servers(cell: Cell) -> Pair {
+    let mut timing = Timing::default();
+    timing.drain_timeout = 4 * SECOND;
+    let pair = Pair::start(PairOptions::memory().timing(timing)).await;
+    for server in ServerId::BOTH {
+        pair.front(server).set_round_trip(cell.round_trip);
+    }
+    pair
+}
+
+/// Unless the start is cold, each clerk has its session. They open them over one lease, so that the
+/// event meets every phase of a renewal.
+async fn start_clerks(cell: Cell, route: &Arc<Route>) -> Vec<Clerk> {
+    let count = match cell.callers {
+        Callers::Tasks(_) => 1,
+        Callers::Clerks(count) => count,
+    };
+    let start = async |number: u32| {
+        let clerk = route
+            .builder(cell.addresses)
+            .lease(lease(cell))
+            .connect_lazily();
+        let clerk = clerk.expect("valid options");
+        if cell.event != Event::ColdStart {
+            sleep(lease(cell) * number / count).await;
+            drop(
+                clerk
+                    .acquire(format!("first/{number}"))
+                    .await
+                    .expect("a free lock"),
+            );
+        }
+        clerk
+    };
+    join_all((0..count).map(start)).await
+}
+
+const fn lease(cell: Cell) -> Duration {
+    match cell.requests {
+        Requests::Holders(lease) => lease,
+        Requests::Writers | Requests::Readers | Requests::Both => LEASE,
+    }
+}
+
+fn schedule(cell: Cell) -> Programs {
+    let is_short = cell.event == Event::None && !matches!(cell.requests, Requests::Holders(_));
+    let (warm_up, length, think_time) = if is_short {
+        let length = cell.round_trip * ROUND_TRIPS;
+        (length / 3, length, Duration::ZERO)
+    } else {
+        (SECOND, lease(cell) + 3 * SECOND, lease(cell) / 10)
+    };
+    Programs {
+        cell,
+        counts_from: Instant::now() + warm_up,
+        end: Instant::now() + length,
+        think_time,
+        outcome: Mutex::default(),
+    }
+}
+
+fn start_programs(programs: &Arc<Programs>, clerks: &[Clerk]) -> JoinSet<()> {
+    let cell = programs.cell;
+    let (Callers::Tasks(callers) | Callers::Clerks(callers)) = cell.callers;
+    // Callers that began together would also give up together, which hides a collapse.
+    let spread = match cell.event {
+        Event::ColdStart => Duration::ZERO,
+        _ => (programs.counts_from - Instant::now()) / 2,
+    };
+    let mut tasks = JoinSet::new();
+    for (caller, clerk) in (0..callers).zip(clerks.iter().cycle()) {
+        let program = programs.clone().caller(clerk.clone(), caller);
+        tasks.spawn(sleep(spread * caller / callers).then(|()| program));
+    }
+    for (name, together) in [(HANDLER, 1), (READERS, 8)] {
+        tasks.spawn(
+            programs
+                .clone()
+                .bystander(clerks[0].clone(), name, together),
+        );
+    }
+    tasks
+}
