@@ -5,8 +5,9 @@ use std::sync::{Arc, Barrier};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use lockservice::clerk::{Clerk, GuardState, LossReason};
-use lockservice::testkit::{Pair, PairOptions, wait_until};
+use lockservice::testkit::{Pair, PairOptions, Uplink, wait_until};
 use lockservice::transport::Servers;
 use lockservice::types::Token;
 use tokio::runtime::{Builder, Runtime};
@@ -42,6 +43,31 @@ fn a_task_that_blocks_its_runtime_sees_that_its_lock_is_broken() {
             thread::park_timeout(Duration::from_millis(10));
         }
         assert_eq!(guard.lost().await, LossReason::Broken);
+    });
+    fixture.end();
+}
+
+/// The standby thread has to dial for all of them at once.
+#[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+fn a_hundred_distant_clerks_of_one_blocked_thread_keep_their_locks() {
+    let fixture = Fixture::new();
+    runtime(Builder::new_current_thread()).block_on(async {
+        let uplink = Uplink::to(fixture.pair.servers()).await;
+        uplink.delay(Duration::from_millis(150));
+        let hold = async |number: u32| {
+            let clerk = uplink
+                .builder()
+                .lease(Duration::from_secs(3))
+                .connect()
+                .await;
+            let guard = clerk.expect("answered").acquire(number.to_string()).await;
+            guard.expect("it is free")
+        };
+        let guards = join_all((0..100).map(hold)).await;
+        fixture.observing()();
+        let lost = guards.iter().filter(|it| it.state() == GuardState::Lost);
+        assert_eq!(lost.count(), 0);
     });
     fixture.end();
 }
