@@ -66,6 +66,8 @@ use self::scheduler::Scheduler;
 pub use self::token_lead::TokenLead;
 #[doc(hidden)]
 pub use self::trust::Trust;
+#[cfg(feature = "testkit")]
+pub(crate) use crate::engine::Pause;
 #[doc(hidden)]
 pub use crate::engine::WallClock;
 use crate::engine::{Budget, Engine, EngineConfig, PairConfig};
@@ -106,7 +108,7 @@ pub struct ServerConfig {
     pub trust: Trust,
     /// Pauses the task that owns the state.
     #[cfg(feature = "testkit")]
-    pub(crate) pause: crate::engine::Pause,
+    pub(crate) pause: Pause,
 }
 
 impl ServerConfig {
@@ -125,7 +127,7 @@ impl ServerConfig {
             wall_clock: WallClock::default(),
             trust: Trust::default(),
             #[cfg(feature = "testkit")]
-            pause: crate::engine::Pause::default(),
+            pause: Pause::default(),
         }
     }
 

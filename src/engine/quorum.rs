@@ -28,8 +28,6 @@ mod core;
 pub(crate) mod disk;
 mod driver;
 mod entry;
-#[cfg(test)]
-mod fixtures;
 mod latency;
 mod link;
 mod membership;
@@ -44,6 +42,8 @@ mod report;
 mod serve;
 mod status;
 mod storage;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -1,7 +1,7 @@
 //! Reports fencing tokens that are ahead of the clock.
 //!
 //! A restored or new state takes its tokens from the clock. So once a wrong clock or an operator
-//! has raised tokens beyond the clock, a restore repeats them unless the operator raises them again.
+//! has raised tokens beyond the clock, a restore repeats them unless they are raised again.
 
 use std::convert::Infallible;
 use std::fmt;

@@ -4,9 +4,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::server::{Server, ServerConfig};
+use crate::server::ServerConfig;
 use crate::testkit::in_memory::InMemory;
-use crate::testkit::task::Task;
+use crate::testkit::task::{Task, serve};
 use crate::testkit::{Process, wait_until};
 use crate::types::ServerId;
 
@@ -39,11 +39,6 @@ impl Hosting {
             Self::Memory => Ok(Host::Memory(InMemory::start(config))),
         }
     }
-}
-
-pub(super) async fn serve(config: ServerConfig, stop: impl Future<Output = ()>) {
-    let server = Server::bind(config).await.expect("the address is reserved");
-    server.run(stop).await.expect("a server does not fail");
 }
 
 /// The log file of a server that runs as a process.
@@ -131,7 +126,7 @@ impl Host {
             Self::Memory(server) => {
                 let ended = tokio::time::timeout(timeout, &mut server.task).await;
                 ended
-                    .expect("the server ends")
+                    .expect("the server ends in time, as it is not paused")
                     .expect("the server does not panic");
             }
         }

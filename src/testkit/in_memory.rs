@@ -12,9 +12,8 @@ use futures::future::{BoxFuture, FutureExt as _};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::host::serve;
-use crate::engine::Pause;
-use crate::server::ServerConfig;
+use super::task::serve;
+use crate::server::{Pause, ServerConfig};
 
 /// A server that runs or has ended. Dropping it kills it.
 pub(super) struct InMemory {

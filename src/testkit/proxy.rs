@@ -183,7 +183,7 @@ impl Proxy {
             faults: seen,
             traffic: Arc::clone(&traffic),
         };
-        if KitNetwork::has(&upstream) {
+        if Reserved::is_in_memory(&upstream) {
             let wire = MemoryWire::open(listen.addr().clone(), upstream, faults, gauge);
             return Ok(Self {
                 listen,
@@ -342,7 +342,7 @@ fn beside(upstream: &Addr) -> io::Result<Reserved> {
             name.push(format!(".{}", NEXT.fetch_add(1, Ordering::Relaxed)));
             Ok(Reserved::unix(path.with_file_name(name)))
         }
-        Addr::Memory(_) if KitNetwork::has(upstream) => Ok(Reserved::memory()),
+        Addr::Memory(_) if Reserved::is_in_memory(upstream) => Ok(Reserved::memory()),
         Addr::Memory(_) => Err(io::Error::new(
             io::ErrorKind::Unsupported,
             format!("`{upstream}` is not on the test kit's network: use `PairOptions::memory()`"),

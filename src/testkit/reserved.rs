@@ -9,12 +9,14 @@
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::net::TcpSocket;
 
-use super::proxy::KitNetwork;
 use crate::platform;
 use crate::transport::Addr;
+
+const MEMORY_PREFIX: &str = "testkit-";
 
 /// An address on this machine that no other process gets while this value exists.
 ///
@@ -61,10 +63,18 @@ impl Reserved {
 
     /// Makes an address of the kit's network in memory.
     pub(super) fn memory() -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
         Self {
-            addr: KitNetwork::new_address(),
+            // All are equally long, so the sizes of messages do not depend on other tests.
+            addr: Addr::Memory(format!("{MEMORY_PREFIX}{number:08}")),
             _socket: None,
         }
+    }
+
+    /// Whether [`Self::memory`] has made `addr`.
+    pub(super) fn is_in_memory(addr: &Addr) -> bool {
+        matches!(addr, Addr::Memory(name) if name.starts_with(MEMORY_PREFIX))
     }
 
     /// The address.

@@ -12,6 +12,8 @@ use std::thread::JoinHandle;
 use tokio::runtime::Builder;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::server::{Server, ServerConfig};
+
 /// A command to a running server.
 #[derive(Debug)]
 enum Command {
@@ -128,6 +130,12 @@ impl fmt::Debug for Task {
             .field("paused", &self.paused.is_some())
             .finish_non_exhaustive()
     }
+}
+
+/// Runs a server of a pair until `stop` completes.
+pub(super) async fn serve(config: ServerConfig, stop: impl Future<Output = ()>) {
+    let server = Server::bind(config).await.expect("the address is reserved");
+    server.run(stop).await.expect("a server does not fail");
 }
 
 /// Runs `server` until it ends or is killed.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Proxy;
 use super::proxy::KitNetwork;
+use super::{Proxy, Reserved};
 use crate::clerk::{Clerk, ClerkBuilder};
 use crate::transport::Servers;
 
@@ -64,7 +64,12 @@ impl Uplink {
     /// [`discovery`](ClerkBuilder::discovery) must stay off, or it finds a way around the cut.
     pub fn builder(&self) -> ClerkBuilder {
         let builder = Clerk::builder(self.addresses.clone()).discovery(false);
-        if self.addresses.addresses().iter().all(KitNetwork::has) {
+        if self
+            .addresses
+            .addresses()
+            .iter()
+            .all(Reserved::is_in_memory)
+        {
             return builder.network(Arc::new(KitNetwork));
         }
         builder

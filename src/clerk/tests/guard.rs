@@ -427,22 +427,3 @@ async fn a_watcher_tells_another_task_of_the_loss_and_of_nothing_else() {
     assert_eq!(lost, None);
     assert_eq!(watcher.state(), GuardState::Lost);
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_holder_awaits_a_slow_handshake_instead_of_dialling_again() {
-    let pair = Pair::up().await;
-    let network = Distant::new(&pair.network, |_, earlier| {
-        LEASE / 2 * u32::from(earlier >= 2)
-    });
-    let builder = pair.builder().network(network.clone()).lease(4 * LEASE);
-    let clerk = builder.connect().await.expect("answered");
-    let guard = clerk.acquire("x").await.expect("granted");
-    pair.a.was_asked_to(Kind::Poll, 1).await;
-    pair.a.hang_up();
-    pair.b.hang_up();
-    sleep(2 * LEASE).await;
-    assert_eq!(
-        (network.dials().len(), guard.state()),
-        (4, GuardState::Held)
-    );
-}

@@ -11,9 +11,6 @@
 //! Within that budget, a leader also keeps the entries that a member needs to catch up. Otherwise a
 //! member whose snapshot takes longer than the interval between two would get one after another.
 
-#[cfg(test)]
-mod catch_up_tests;
-
 use std::convert::Infallible;
 use std::time::Duration;
 

@@ -16,7 +16,6 @@ use super::latency::DelayLine;
 use super::socket::Socket;
 use super::{Direction, Faults, Flow, Treatment};
 use crate::testkit::Traffic;
-use crate::transport::Addr;
 
 /// How a connection ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,16 +43,20 @@ impl Gauge {
     }
 }
 
-/// Transfers bytes between `client` and `upstream` until the connection ends. Dropping this resets
-/// it.
-pub(super) async fn carry(client: Socket, upstream: Addr, mut gauge: Gauge) -> End {
+/// Transfers bytes between `client` and the server that `dial` reaches, until the connection ends.
+/// Dropping this resets it.
+pub(super) async fn carry(
+    client: Socket,
+    dial: impl Future<Output = io::Result<Socket>>,
+    mut gauge: Gauge,
+) -> End {
     let _open = Open::count(&gauge);
     let _ = gauge.faults.wait_for(|faults| !faults.silent).await;
     let handshake = gauge.faults.borrow().round_trip;
     if !handshake.is_zero() {
         sleep(handshake).await;
     }
-    let server = match Socket::connect(&upstream).await {
+    let server = match dial.await {
         Ok(server) => server,
         Err(error) if is_refusal(&error) => return End::Refused,
         Err(_) => return End::Over,

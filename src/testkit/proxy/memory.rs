@@ -8,19 +8,17 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock, Mutex, Weak};
 
 use tokio::io::duplex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::carry::{End, Gauge, carry};
-use super::socket::Socket;
+use super::socket::{Socket, locked};
 use super::{Control, Faults};
 use crate::transport::{Addr, BoxFuture, Listener, MemoryNetwork, Network, Stream};
-
-const PREFIX: &str = "testkit-";
 
 /// How many bytes a connection buffers in each direction before its writer waits.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -31,21 +29,6 @@ static PROXIES: Mutex<BTreeMap<Addr, Weak<MemoryWire>>> = Mutex::new(BTreeMap::n
 /// The network of all servers and proxies that the kit runs in memory.
 #[derive(Debug)]
 pub(in crate::testkit) struct KitNetwork;
-
-impl KitNetwork {
-    pub(in crate::testkit) fn new_address() -> Addr {
-        static NEXT: AtomicU64 = AtomicU64::new(0);
-        // All addresses are equally long, so the sizes of messages do not depend on other tests.
-        Addr::Memory(format!(
-            "{PREFIX}{:08}",
-            NEXT.fetch_add(1, Ordering::Relaxed)
-        ))
-    }
-
-    pub(in crate::testkit) fn has(addr: &Addr) -> bool {
-        matches!(addr, Addr::Memory(name) if name.starts_with(PREFIX))
-    }
-}
 
 impl Network for KitNetwork {
     fn connect<'a>(&'a self, addr: &'a Addr) -> BoxFuture<'a, io::Result<Stream>> {
@@ -111,9 +94,11 @@ impl MemoryWire {
     fn accept(&self) -> Stream {
         let (near, far) = duplex(BUFFER_BYTES);
         let client = Socket::memory(Stream::new(far));
+        let upstream = self.upstream.clone();
+        let dial = async move { KitNetwork.connect(&upstream).await.map(Socket::memory) };
         let mut connections = locked(&self.connections);
         while connections.try_join_next().is_some() {}
-        connections.spawn(carry(client, self.upstream.clone(), self.gauge.clone()));
+        connections.spawn(carry(client, dial, self.gauge.clone()));
         Stream::new(near)
     }
 }
@@ -126,9 +111,4 @@ impl Drop for MemoryWire {
 
 fn proxy_at(addr: &Addr) -> Option<Arc<MemoryWire>> {
     locked(&PROXIES).get(addr)?.upgrade()
-}
-
-/// Locks state that changes in single steps, so that a poisoned lock is sound.
-pub(super) fn locked<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,14 +3,13 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::sync::Mutex;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
-use super::memory::{KitNetwork, locked};
-use crate::transport::{self, Addr, Network as _};
+use crate::transport::{self, Addr};
 
 /// A listening socket. Once it is dropped, connections are refused.
 #[derive(Debug)]
@@ -71,7 +70,7 @@ impl Socket {
         match addr {
             Addr::Tcp(host_port) => Self::tcp(TcpStream::connect(host_port).await?),
             Addr::Unix(path) => UnixStream::connect(path).await.map(Self::unix),
-            Addr::Memory(_) => KitNetwork.connect(addr).await.map(Self::memory),
+            Addr::Memory(_) => Err(io::ErrorKind::Unsupported.into()),
         }
     }
 
@@ -123,4 +122,9 @@ impl Drop for Socket {
             let _ = stream.set_zero_linger();
         }
     }
+}
+
+/// Locks state that changes in single steps, so that a poisoned lock is sound.
+pub(super) fn locked<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
 }

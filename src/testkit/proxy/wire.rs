@@ -143,7 +143,9 @@ impl Wire {
     fn connect(&mut self, client: io::Result<Socket>) {
         // `accept` fails for a client that left before it was accepted, which is harmless.
         if let Ok(client) = client {
-            let carried = carry(client, self.upstream.clone(), self.gauge.clone());
+            let upstream = self.upstream.clone();
+            let dial = async move { Socket::connect(&upstream).await };
+            let carried = carry(client, dial, self.gauge.clone());
             self.connections.push(Box::pin(carried));
         }
     }

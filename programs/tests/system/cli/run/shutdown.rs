@@ -16,14 +16,14 @@ const LOCKC: &str = env!("CARGO_BIN_EXE_lockc");
 /// Prints its lock's token. After SIGTERM it drains in a child, which prints its id and stops. A
 /// second SIGTERM kills either process. `lockc` sends SIGCONT after any SIGTERM of its own, so the
 /// drain ends only when that danger is over.
-const WORKER: &str = r#"drain() {
+const WORKER: &str = r"drain() {
     trap - TERM
     sh -c 'echo $$; kill -STOP $$' && echo drained
     exit
 }
 trap drain TERM
 echo $LOCK_TOKEN
-while :; do sleep 0.05; done 2>&-"#;
+while :; do sleep 0.05; done 2>&-";
 
 /// Writes a script, and returns the command that runs it.
 fn script(fixture: &Fixture, name: &str, text: &str) -> String {

@@ -17,8 +17,8 @@ use super::store::{drive, vote};
 use crate::engine::quorum::Storage;
 use crate::engine::quorum::disk::simulated::SimulatedDisk;
 use crate::engine::quorum::entry::Entry;
-use crate::engine::quorum::fixtures::Log;
 use crate::engine::quorum::protocol::{Append, Appended, Candidacy, Position};
+use crate::engine::quorum::tests::fixtures::Log;
 use crate::transport::MemoryNetwork;
 use crate::types::{MemberId, Term};
 

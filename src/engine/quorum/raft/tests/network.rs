@@ -28,7 +28,6 @@ use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES, MAX_PAYLOAD_BYTES, Timing};
 use crate::engine::quorum::core::Timeouts;
 use crate::engine::quorum::disk::simulated::SimulatedDisk;
 use crate::engine::quorum::disk::{LogPosition, SnapshotStore};
-use crate::engine::quorum::fixtures::Log;
 use crate::engine::quorum::link::{LinkConfig, Links};
 use crate::engine::quorum::metadata::tests::store_on;
 use crate::engine::quorum::protocol::{
@@ -37,6 +36,7 @@ use crate::engine::quorum::protocol::{
 };
 use crate::engine::quorum::raft::RaftState;
 use crate::engine::quorum::raft_state::Addresses;
+use crate::engine::quorum::tests::fixtures::Log;
 use crate::rpc::serve::{AdmissionControl, Cost, Idle, answer_requests};
 use crate::rpc::{greet, server_transport, welcome};
 use crate::service::{Answer, Answers, Detailed, Refusal, Request};

@@ -21,19 +21,19 @@ use crate::testkit::wait_until;
 use crate::transport::{Addr, MemoryNetwork, Network, Servers};
 use crate::types::{ClusterId, MemberId};
 
-pub(super) const TIMEOUT: Duration = Duration::from_mins(1);
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A running member, with the smallest memory limit.
-pub(super) struct Member {
-    pub(super) id: MemberId,
-    pub(super) address: Addr,
-    pub(super) disk: SimulatedDisk,
-    pub(super) administrator: Client,
-    pub(super) task: AbortHandle,
+pub(crate) struct Member {
+    pub(crate) id: MemberId,
+    pub(crate) address: Addr,
+    pub(crate) disk: SimulatedDisk,
+    pub(crate) administrator: Client,
+    pub(crate) task: AbortHandle,
 }
 
 impl Member {
-    pub(super) async fn start(
+    pub(crate) async fn start(
         network: &Arc<dyn Network>,
         address: Addr,
         disk: SimulatedDisk,
@@ -55,13 +55,13 @@ impl Member {
     }
 
     /// The number of members, if this one leads.
-    pub(super) async fn leads(&self) -> Option<usize> {
+    pub(crate) async fn leads(&self) -> Option<usize> {
         let members = self.administrator.members(without_deadline()).await;
         members.unwrap().ok().map(|it| it.len())
     }
 
     /// Connects a clerk to this member only.
-    pub(super) async fn clerk(&self, network: &Arc<dyn Network>) -> Clerk {
+    pub(crate) async fn clerk(&self, network: &Arc<dyn Network>) -> Clerk {
         let servers = Servers::of([self.address.clone()]).unwrap();
         let builder = Clerk::builder(servers).network(network.clone());
         builder.discovery(false).connect().await.unwrap()
@@ -69,11 +69,11 @@ impl Member {
 }
 
 /// Returns an idle cluster, whose first member leads.
-pub(super) async fn cluster() -> (Arc<dyn Network>, ClusterId, [Member; 3]) {
+pub(crate) async fn cluster() -> (Arc<dyn Network>, ClusterId, [Member; 3]) {
     cluster_on(Arc::new(MemoryNetwork::default())).await
 }
 
-pub(super) async fn cluster_on(
+pub(crate) async fn cluster_on(
     network: Arc<dyn Network>,
 ) -> (Arc<dyn Network>, ClusterId, [Member; 3]) {
     let start = |number: u64| {
@@ -94,13 +94,13 @@ pub(super) async fn cluster_on(
 }
 
 /// Records what this thread logs.
-pub(super) struct Log {
+pub(crate) struct Log {
     file: NamedTempFile,
     _default: DefaultGuard,
 }
 
 impl Log {
-    pub(super) fn record(level: Level) -> Self {
+    pub(crate) fn record(level: Level) -> Self {
         // While there is only one subscriber, the thread of another test can disable an event for
         // all threads.
         static SECOND: OnceLock<Dispatch> = OnceLock::new();
@@ -113,7 +113,7 @@ impl Log {
         }
     }
 
-    pub(super) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         fs::read_to_string(&self.file).unwrap()
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use tracing::Level;
 
 use crate::clerk::Clerk;
-use crate::engine::quorum::fixtures::{Log, Member, TIMEOUT, cluster_on};
+use crate::engine::quorum::tests::fixtures::{Log, Member, TIMEOUT, cluster_on};
 use crate::rpc::without_deadline;
 use crate::testkit::wait_until;
 use crate::transport::{Addr, BoxFuture, Listener, MemoryNetwork, Network, Stream};

@@ -1,0 +1,4 @@
+//! Tests of whole members, and what the tests of their parts share.
+
+mod catch_up;
+pub(super) mod fixtures;
