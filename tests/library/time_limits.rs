@@ -41,6 +41,22 @@ async fn readers_of_one_free_lock_pass_a_full_send_queue_together() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_try_passes_a_full_send_queue_together_with_the_earlier_waiters_of_its_lock() {
+    let server = Alone::start().await;
+    let _held = server.clerk().await.acquire("x").await.expect("free");
+    let (_, clerk) = Link::clerk(&server, ROUND_TRIP).await;
+    let _batch = batch(&clerk, 2).await;
+    let _waiters: JoinSet<_> = (0..100).map(|_| clerk.request("x").acquire()).collect();
+    sleep(ROUND_TRIP / 2).await;
+    let tried = clerk
+        .request("x")
+        .timeout(ROUND_TRIP * 4)
+        .try_acquire()
+        .await;
+    assert!(tried.is_ok(), "{tried:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_crowd_for_one_lock_does_not_hold_up_a_request_for_another() {
     let server = Alone::start().await;
     let (_, clerk) = Link::clerk(&server, ROUND_TRIP).await;

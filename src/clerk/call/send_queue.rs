@@ -2,12 +2,13 @@
 //!
 //! Calls get their permits first come, first served. Three rules apply to requests for locks:
 //!
-//! - **Order.** The requests for one lock form a *line*, in the order of the program. They enter the
-//!   queue for permits in that order, so none holds a permit while an earlier one lacks one. Only
-//!   the first of a line may be sent.
+//! - **Order.** The requests for one lock form a *line*, in the order of the program. They enter
+//!   the queue for permits in that order, so none holds a permit while an earlier one lacks one.
+//!   Only the first of a line may be sent.
 //! - **Turns.** A line admits only as many requests to the queue as can hold its lock together, and
 //!   no more than its share. The next ones follow at the back, so the waiters of a lock hold up
-//!   neither its releases nor other locks.
+//!   neither its releases nor other locks. A try waits for no holder, so up to a try only the share
+//!   applies.
 //! - **Deferral.** If callers give up after a time limit, a long queue sends each request just
 //!   before its caller gives up, and no caller gets a lock. So a request that has waited half as
 //!   long as the last one that gave up goes to the back, unless a conflicting request would
@@ -65,8 +66,8 @@ pub(super) struct SendQueue<K, W> {
 struct Entry<K, W> {
     /// The line of a request for a lock, and its position there.
     line: Option<(K, u64)>,
-    /// It is admitted only while its line has fewer admitted requests than this.
-    window: usize,
+    /// How many such requests can hold its lock together.
+    most_holders: u32,
     /// None while it only keeps its place, as before its session is open.
     asked_at: Option<Instant>,
     /// Its last position in the queue for permits.
@@ -84,6 +85,8 @@ struct Line {
     behind: Fifo,
     /// The position of the last request that is no reader.
     last_writer: u64,
+    /// The position of the last request that does not wait for the lock.
+    last_try: u64,
 }
 
 impl<K: Clone + Eq + Hash, W> SendQueue<K, W> {
@@ -123,21 +126,19 @@ impl<K: Clone + Eq + Hash, W> SendQueue<K, W> {
     pub(super) fn join(&mut self, request: Option<(K, AcquireOptions)>) -> EntryId {
         let position = self.next_number();
         let id = EntryId(position);
-        let mut window = usize::MAX;
         if let Some((key, options)) = &request {
             let line = self.lines.entry(key.clone()).or_default();
             line.behind.insert(position, id);
             if options.mode != LockMode::Shared {
                 line.last_writer = position;
             }
-            // A try is over with its reply, so it need not fit into the lock.
-            if options.waits {
-                window = options.mode.most_holders() as usize;
+            if !options.waits {
+                line.last_try = position;
             }
         }
         let entry = Entry {
+            most_holders: request.as_ref().map_or(0, |(_, it)| it.mode.most_holders()),
             line: request.map(|(key, _)| (key, position)),
-            window,
             asked_at: None,
             queued_at: None,
             has_permit: false,
@@ -253,7 +254,10 @@ impl<K: Clone + Eq + Hash, W> SendQueue<K, W> {
     fn admit(&mut self, key: &K) {
         while let Some((&position, &id)) = self.lines[key].behind.first_key_value() {
             let entry = &self.entries[&id];
-            let window = entry.window.min(MIN_SHARE.max(self.queue.len() / 2));
+            let mut window = MIN_SHARE.max(self.queue.len() / 2);
+            if position > self.lines[key].last_try {
+                window = window.min(entry.most_holders as usize);
+            }
             if entry.asked_at.is_none() || self.lines[key].admitted.len() >= window {
                 return;
             }

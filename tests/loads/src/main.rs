@@ -106,8 +106,8 @@ mod tests {
 
     #[test]
     fn holders_with_the_default_lease_outlast_a_hung_primary_behind_a_balancer() {
-        let outcome = run("40ms 50-clerks own-names hold-10s patient balancer hang").to_string();
-        assert!(outcome.starts_with("done=50 "), "{outcome}");
+        let outcome = run("150ms 200-clerks own-names hold-10s patient balancer hang").to_string();
+        assert!(outcome.starts_with("done=200 "), "{outcome}");
     }
 
     /// In each of them, 0.6.0 is the control.
