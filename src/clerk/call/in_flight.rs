@@ -7,20 +7,16 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use tokio::runtime;
 use tokio::time::{Instant, timeout_at};
 
 use super::driven::expect_runtime;
 use super::send_queue::{EntryId, SendQueue};
-use super::server_list::ServerList;
+use super::server_list::{Queue, ServerList};
 use super::single_flight::locked;
 use super::{AskError, TimeLimit};
 use crate::config::{CALLS_IN_FLIGHT, RELEASES_IN_FLIGHT};
 use crate::service::AcquireOptions;
 use crate::types::LockName;
-
-/// Each runtime has its own line for a lock, so one that is blocked holds up no other.
-pub(super) type Queue = SendQueue<(runtime::Id, LockName), Waker>;
 
 /// A shorter silence of the servers is not reported as an outage while calls are queued. 1 s: a
 /// runtime with thousands of busy tasks can be that late to read a reply.

@@ -11,9 +11,11 @@
 
 use std::mem::discriminant;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::task::Waker;
 use std::time::Duration;
 
 use futures::future::{FutureExt as _, join_all};
+use tokio::runtime;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
@@ -21,14 +23,17 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::backoff::jittered;
 use super::connection::{Connection, Dialer, Live};
-use super::in_flight::Queue;
+use super::send_queue::SendQueue;
 use super::single_flight::locked;
 use crate::config::{
     ATTEMPT_TIMEOUT, CALLS_IN_FLIGHT, MAX_SERVERS, SPARE_PROBE_INTERVAL, SPARE_REDIALS,
 };
 use crate::service::ServerStatus;
 use crate::transport::{Addr, Servers};
-use crate::types::ClusterId;
+use crate::types::{ClusterId, LockName};
+
+/// Each runtime has its own line for a lock, so one that is blocked holds up no other.
+pub(super) type Queue = SendQueue<(runtime::Id, LockName), Waker>;
 
 /// The servers of a clerk.
 #[derive(Debug)]
