@@ -31,6 +31,7 @@ const FOLLOWER_DOWN: Told = Told {
     ],
 };
 
+/// A member logs a return only if it has warned of the absence, so a row must wait for that first.
 const FOLLOWER_BACK: &[(Who, &str)] = &[(Leader, "at {F} is back"), (Third, "at {F} is back")];
 
 /// The follower runs, and takes no part.
@@ -79,7 +80,11 @@ const ONLY_LEADER: Told = Told {
         "LockdNotWhole {L}",
         "LockdNobodyLeads",
     ],
-    logs: &[(Leader, "WARN*there is no leader*{F}*{T}")],
+    logs: &[
+        (Leader, "WARN*there is no leader*{F}*{T}"),
+        (Leader, "WARN* at {F} is unreachable"),
+        (Leader, "WARN* at {T} is unreachable"),
+    ],
 };
 
 const ALL_DOWN: Told = Told {
@@ -226,7 +231,11 @@ rows! {
     a_disk_is_full: "a disk is full", ClusterWithFaultyDisks,
         async |site| fail_disk(site, Errno::NOSPC).await,
         Told {
-            logs: &[(Follower, "free some space"), (Leader, "WARN* at {F} is unreachable")],
+            logs: &[
+                (Follower, "free some space"),
+                (Leader, "WARN* at {F} is unreachable"),
+                (Third, "WARN* at {F} is unreachable"),
+            ],
             ..FOLLOWER_DOWN
         },
         Site::heal, FOLLOWER_BACK;
@@ -234,7 +243,11 @@ rows! {
     a_disk_fails: "a disk fails", ClusterWithFaultyDisks,
         async |site| fail_disk(site, Errno::IO).await,
         Told {
-            logs: &[(Follower, "(os error 5)"), (Leader, "WARN* at {F} is unreachable")],
+            logs: &[
+                (Follower, "(os error 5)"),
+                (Leader, "WARN* at {F} is unreachable"),
+                (Third, "WARN* at {F} is unreachable"),
+            ],
             ..FOLLOWER_DOWN
         },
         Site::heal, FOLLOWER_BACK;
