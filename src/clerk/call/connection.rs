@@ -9,7 +9,7 @@
 //! first or the server is at its connection limit.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -33,7 +33,7 @@ use crate::service::{
     Answer, Extensible, LockServiceClient, LockServiceRequest, Refusal, Request, ServerStatus,
 };
 use crate::transport::{Addr, Network, Stream};
-use crate::types::ClusterId;
+use crate::types::{ClusterId, ServerId, View};
 
 /// How a clerk dials, and as whom.
 #[derive(Debug, Clone)]
@@ -85,6 +85,8 @@ pub(in crate::clerk) struct Live {
     /// Whether a probe has gone unanswered, and no reply has come since.
     is_suspect: AtomicBool,
     status: SingleFlight<ServerStatus, AttemptError>,
+    /// Which server of a pair this is, once a status has said so.
+    server: OnceLock<ServerId>,
 }
 
 impl Connection {
@@ -300,6 +302,7 @@ impl Live {
             is_broken: AtomicBool::new(false),
             is_suspect: AtomicBool::new(false),
             status: SingleFlight::default(),
+            server: OnceLock::new(),
         })
     }
 
@@ -367,10 +370,17 @@ impl Live {
 
     async fn status(self: Arc<Self>) -> Result<ServerStatus, AttemptError> {
         let client = LockServiceClient::from(self.batcher.clone());
-        match client.status(until(Instant::now() + LONGEST_WAIT)).await {
-            Ok(Extensible(status)) => Ok(*status),
-            Err(error) => Err(self.classify(error.into())),
+        let reply = client.status(until(Instant::now() + LONGEST_WAIT)).await;
+        let Extensible(status) = reply.map_err(|error| self.classify(error.into()))?;
+        if let Some(server) = status.server {
+            self.server.get_or_init(|| server);
         }
+        Ok(*status)
+    }
+
+    /// Whether the server is known to belong to a pair, and to be the primary of `view`.
+    pub(in crate::clerk) fn is_primary_of(&self, view: View) -> bool {
+        self.server.get() == Some(&view.primary)
     }
 
     /// Asks for the status, once for all callers. Without a reply within `limit`, later requests

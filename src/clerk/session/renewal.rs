@@ -74,7 +74,7 @@ impl Renewal<'_> {
             tokio::select! {
                 biased;
                 () = self.session.acquisitions.reconciliation_due() => {
-                    self.servers.refresh();
+                    self.follow_view(&route);
                     self.reconcile(None).await?;
                 }
                 polled = self.poll(&route) => match polled {
@@ -85,6 +85,17 @@ impl Renewal<'_> {
                 },
                 () = moved => {}
             }
+        }
+    }
+
+    /// Looks for the leader and the members of a new view, unless `route` ends at its primary.
+    ///
+    /// A pair makes two views when its backup restarts. A fleet's status requests would then queue
+    /// until they time out, and each clerk would replace a connection that works.
+    fn follow_view(self, route: &Route) {
+        let (_, view) = self.session.acquisitions.revision();
+        if !route.live.is_primary_of(view) {
+            self.servers.refresh();
         }
     }
 

@@ -197,6 +197,7 @@ impl Fake {
         member.applied = Some(applied);
         let status = &mut self.script().status;
         status.cluster = Some(ClusterId(cluster));
+        status.server = None;
         status.member = Some(member);
         status.servers = servers.iter().map(ToString::to_string).collect();
         status.leader = status.servers.first().cloned();

@@ -59,6 +59,23 @@ async fn a_new_view_costs_a_session_one_exchange_and_loses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_holder_looks_for_the_leader_only_if_the_new_view_has_another_primary() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    let _guards = guards(&clerk, ["x"]).await;
+    sleep(SOON).await;
+    let before = pair.a.status_requests();
+
+    pair.a.enters(view(0).next(ServerId::A), &[(0, Some(1))]);
+    reconciled(&pair.a, 1).await;
+    assert_eq!(pair.a.status_requests(), before);
+
+    pair.a.enters(view(2), &[(0, Some(1))]);
+    reconciled(&pair.a, 2).await;
+    assert_eq!(pair.a.status_requests(), before + 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_guard_that_the_servers_did_not_keep_is_lost_at_once_and_others_are_not() {
     let pair = Pair::up().await;
     let clerk = pair.clerk().await;
