@@ -2,6 +2,10 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
+use jiff::{SignedDuration, Timestamp};
+
 use crate::options::{self, DurationError};
 use lockservice::clerk::Remember;
 
@@ -17,7 +21,7 @@ const LEAST_BARE_SECONDS: u64 = 1_000_000_000;
 pub(crate) enum PeriodError {
     #[error(transparent)]
     Duration(#[from] DurationError),
-    #[error("months and years differ in length: use `--once KEY` with `--remember`, or days")]
+    #[error("months and years differ in length: use a schedule such as `@monthly`, or days")]
     Calendar,
 }
 
@@ -58,23 +62,16 @@ fn since_epoch(text: &str) -> Option<Duration> {
         let is_unix_time = text.starts_with('@') || seconds >= LEAST_BARE_SECONDS;
         return is_unix_time.then(|| Duration::from_secs(seconds));
     }
-    let utc = |text: &str| {
-        let time = humantime::parse_rfc3339(text).ok()?;
-        time.duration_since(UNIX_EPOCH).ok()
+    // The pieces are combined here, because jiff's timestamps end a day before the year 9999 does.
+    let pieces = Pieces::parse(text).ok()?;
+    let offset = match pieces.time() {
+        Some(_) => pieces.to_numeric_offset()?.duration_since(Offset::UTC),
+        None => SignedDuration::ZERO,
     };
-    if !text.contains('T') {
-        return utc(&format!("{text}T00:00:00Z"));
+    if offset.abs() >= SignedDuration::from_hours(24) || pieces.time_zone_annotation().is_some() {
+        return None;
     }
-    if text.ends_with('Z') {
-        return utc(text);
-    }
-    // humantime parses only UTC, so the zone's offset is parsed separately, as a time of day.
-    let (local, zone) = text.split_at(text.rfind(['+', '-'])?);
-    let local = utc(&format!("{local}Z"))?;
-    let offset = utc(&format!("1970-01-01T{}:00Z", &zone[1..]))?;
-    if zone.starts_with('+') {
-        local.checked_sub(offset)
-    } else {
-        Some(local + offset)
-    }
+    let local = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    let epoch = Offset::UTC.to_datetime(Timestamp::UNIX_EPOCH);
+    (local.duration_since(epoch) - offset).try_into().ok()
 }

@@ -71,7 +71,7 @@ Examples:
   lockc run --permits 3 api/calls -- ./call  run at most three at a time
   lockc run a -- sh -c 'one; two'            several commands
   lockc run --once-per 1h a -- ./report      once an hour, on any one machine
-  lockc run --once $(date +%F) a -- ./bill   once for each date
+  lockc run --once-per '0 3 * * *' a -- ./b  once a day, from 03:00 local time
   lockc run --once v7 --remember forever a -- ./migrate
   lockc run --any gpu/0 gpu/1 -- ./train     one of them: $LOCK_NAME says which
 

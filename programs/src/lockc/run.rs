@@ -18,14 +18,17 @@ mod job;
 mod killed;
 mod launch;
 mod left;
+mod occurrence;
 mod options;
 mod process;
 mod report;
+mod schedule;
 mod signals;
 mod stragglers;
 mod supervise;
 mod terminal;
 mod watchdog;
+mod zone;
 
 use std::env;
 use std::fs;
@@ -41,6 +44,7 @@ pub(super) use self::options::{GRACE_IN_LEASE, RunOptions};
 pub(super) use self::signals::note_ignored as note_ignored_signals;
 
 use self::acquire::{Hold, Wanted};
+use self::occurrence::{Occurrence, OccurrenceError};
 use self::options::{NoNameError, Terms, TermsError};
 use self::signals::{catch_forwarded, stop_job};
 use self::supervise::{Cut, Ended, supervise};
@@ -55,7 +59,7 @@ use crate::lockc::session_name::session_name;
 use crate::output::stderr;
 use crate::platform;
 use crate::signals::Signals;
-use lockservice::clerk::{Clerk, Once, OnceError, OnceGuard, ReleaseError};
+use lockservice::clerk::{Clerk, LockGuard, Once, OnceError, OnceGuard, ReleaseError};
 use lockservice::types::LockName;
 
 /// The entry point of the subprocesses that `lockc run` starts from this executable: the watchdog,
@@ -75,6 +79,8 @@ enum Unfinished {
     Terms(#[from] TermsError),
     #[error(transparent)]
     NoName(#[from] NoNameError),
+    #[error(transparent)]
+    Occurrence(#[from] OccurrenceError),
     #[error(transparent)]
     NoLock(#[from] RequestError),
     #[error("{0}; a job that runs once needs the right to `lock` {1}, and {1}/.once*")]
@@ -101,7 +107,7 @@ impl Unfinished {
             Self::Once(OnceError::NotRecorded(_) | OnceError::RecordHeld(_)) => Exit::Unavailable,
             Self::NoProc | Self::System(_) | Self::CutShort(Cut::NoWatchdog(_)) => Exit::Internal,
             Self::CutShort(_) | Self::Lost(_) | Self::Once(OnceError::Lost(_)) => Exit::Lost,
-            Self::Terms(_) | Self::NoName(_) | Self::Once(_) => Exit::Usage,
+            Self::Terms(_) | Self::NoName(_) | Self::Occurrence(_) | Self::Once(_) => Exit::Usage,
         }
     }
 }
@@ -156,9 +162,8 @@ async fn acquire_and_run(
     begun: Instant,
     timeout: Duration,
 ) -> Result<Exit, Unfinished> {
-    let now = SystemTime::now();
-    let at = options.at.map_or(now, |at| at.time(now));
-    let wanted = Wanted::new(clerk, options, at)?.at_most(terms.hold_limit());
+    let occurrence = Occurrence::of(options, SystemTime::now())?;
+    let wanted = Wanted::new(clerk, options, occurrence.as_ref())?.at_most(terms.hold_limit());
     report::unexpanded_key(options);
     let request = &options.request;
     let names = options.names();
@@ -170,9 +175,12 @@ async fn acquire_and_run(
         acquired = request.acquire(clerk, names, begun, job, attempt) => acquired,
     };
     match acquired {
-        Ok(Some(Once::Due(hold))) => run_under(hold, signals, terms, options, timeout).await,
+        Ok(Some(Once::Due(hold))) => {
+            let period = occurrence.and_then(|it| it.period);
+            run_under(hold, period, signals, terms, options, timeout).await
+        }
         Ok(Some(Once::Done)) => {
-            report::skipped(options, at);
+            report::skipped(options, occurrence.and_then(|it| it.start()));
             Ok(Exit::Yes)
         }
         Ok(None) => Ok(request.refuse(clerk, names, "not run").await),
@@ -185,6 +193,7 @@ async fn acquire_and_run(
 
 async fn run_under(
     hold: Hold,
+    period: Option<u64>,
     signals: &mut Signals,
     terms: Terms,
     options: &RunOptions,
@@ -208,7 +217,7 @@ async fn run_under(
         left,
     } = supervise(
         &options.command(),
-        &environment(&hold),
+        &environment(guard, period),
         guard,
         signals,
         terms,
@@ -274,16 +283,13 @@ async fn record(
 }
 
 /// The variables that tell the command about its lock.
-fn environment(hold: &Hold) -> Vec<(&'static str, String)> {
-    let guard = hold.guard();
+fn environment(guard: &LockGuard, period: Option<u64>) -> Vec<(&'static str, String)> {
     let mut environment = vec![
         (nesting::NAME, guard.name().to_string()),
         ("LOCK_TOKEN", guard.token().to_string()),
         (nesting::SESSION, guard.session().to_string()),
     ];
-    if let Hold::Job(job, _) = hold {
-        environment.extend(job.period().map(|it| ("LOCK_PERIOD", it.to_string())));
-    }
+    environment.extend(period.map(|it| ("LOCK_PERIOD", it.to_string())));
     environment
 }
 

@@ -73,11 +73,12 @@ fn block(heading: &str) -> &'static str {
 
 /// Returns the commands `lockc run` of a recipe, without the syntax of a scheduler around them.
 fn runs(heading: &str) -> Vec<String> {
-    let without_lists = block(heading).replace(", ", " ").replace(']', "");
+    let unwrapped = block(heading).replace("\\\n", "").replace(",\n", ", ");
+    let without_lists = unwrapped.replace(", ", " ").replace(']', "");
     let commands = without_lists.lines();
     let commands = commands.filter_map(|line| line.split_once("lockc run "));
     let script = |(_, rest): (_, &str)| {
-        let rest = rest.replace("\\%", "%").replace("/usr/local/bin/", "./");
+        let rest = rest.replace("/usr/local/bin/", "./");
         format!("exec lockc run --lease $CONTRACT_LEASE {rest}")
     };
     commands.map(script).collect()

@@ -1,13 +1,14 @@
 //! What `lockc run` asks for: one lock, any one of several, or the lock of a job that is due.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use super::occurrence::Occurrence;
 use super::options::RunOptions;
 use crate::lockc::outage::JobTimes;
 use crate::lockc::request::QueueTime;
 use lockservice::clerk::{
     AcquireError, AnyRequest, Clerk, LockGuard, LockRequest, Once, OnceError, OnceGuard,
-    OnceRequest, Remember,
+    OnceRequest,
 };
 use lockservice::types::Lifetime;
 
@@ -34,33 +35,25 @@ impl Hold {
 }
 
 impl Wanted {
-    /// Builds the request. `at` fixes the period of a job, however often the request is repeated.
+    /// Builds the request, which is for a job if there is an `occurrence`.
     pub(super) fn new(
         clerk: &Clerk,
         options: &RunOptions,
-        at: SystemTime,
+        occurrence: Option<&Occurrence>,
     ) -> Result<Self, OnceError> {
         let name = &options.name;
         let value = options.request.value.as_deref();
-        let once = match (&options.once, options.once_per) {
-            (Some(key), _) => clerk.once(name, key),
-            (None, Some(period)) => clerk.once_per(name, period).at(at),
-            (None, None) if options.any.is_empty() => {
-                return Ok(Self::One(options.request.request(clerk, name)));
-            }
-            (None, None) => {
-                let any = clerk.request_any(&options.any);
-                return Ok(Self::Any(value.into_iter().fold(any, AnyRequest::value)));
-            }
-        };
-        let once = match options.remember {
-            None | Some(Remember::Default) => once,
-            Some(Remember::For(time)) => once.remember(time),
-            Some(Remember::Forever) => once.remember_forever(),
-        };
-        let lifetime = once.check()?;
-        let once = value.into_iter().fold(once, OnceRequest::value);
-        Ok(Self::Once(once, lifetime))
+        if let Some(occurrence) = occurrence {
+            let once = occurrence.request(clerk, name);
+            let lifetime = once.check()?;
+            let once = value.into_iter().fold(once, OnceRequest::value);
+            Ok(Self::Once(once, lifetime))
+        } else if options.any.is_empty() {
+            Ok(Self::One(options.request.request(clerk, name)))
+        } else {
+            let any = clerk.request_any(&options.any);
+            Ok(Self::Any(value.into_iter().fold(any, AnyRequest::value)))
+        }
     }
 
     /// Limits how long the lock is held, if there is a `limit`.

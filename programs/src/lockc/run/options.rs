@@ -5,13 +5,16 @@ mod tests;
 
 use std::ffi::OsString;
 use std::slice;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use clap::builder::ArgPredicate;
 use clap::{ArgAction, Args, ValueHint};
+use jiff::tz::TimeZone;
 
 use super::at::At;
-use crate::jobs;
+use super::schedule::{Schedule, ScheduleError};
+use super::zone;
+use crate::jobs::{self, PeriodError};
 use crate::lockc::request::RequestOptions;
 use crate::options::{self, DurationError};
 use lockservice::clerk::Remember;
@@ -43,22 +46,36 @@ pub(in crate::lockc) struct RunOptions {
     pub(super) name: LockName,
     #[command(flatten)]
     pub(in crate::lockc) request: RequestOptions,
-    /// Run only until the command has succeeded once in this period: whole seconds, 1s to 366d
+    /// Run only until the command has succeeded once in this period: `1h`, `@daily`, `0 3 * * MON`
     ///
     /// Whoever comes later in the period, on any machine, exits with 0 without running it. After a
-    /// failure, the next candidate runs it. Periods count from the Unix epoch, by this machine's
-    /// clock when `lockc` starts; `LOCK_PERIOD` has the first second. So a week begins on Thursday
-    /// at 00:00 UTC. The command runs again if its machine dies before the success is recorded, or
-    /// if a pair loses both servers.
+    /// failure, the next candidate runs it. The command runs again if its machine dies before the
+    /// success is recorded, or if a pair loses both servers. This machine's clock at the start of
+    /// `lockc` decides the period, and `LOCK_PERIOD` has its first second.
+    ///
+    /// A schedule has the five fields of crontab(5). A period lasts from one of its times to the
+    /// next, and a start up to a minute early counts for the coming one. `lockc` schedules nothing.
+    ///
+    /// A duration is whole seconds, from 1s to 366d. Its periods count from the Unix epoch, so a
+    /// week begins on Thursday at 00:00 UTC.
     #[arg(
         long,
-        value_name = "DURATION",
-        value_parser = jobs::period,
+        value_name = "PERIOD",
+        value_parser = OncePer::parse,
         allow_hyphen_values = true,
         group = "occasion",
         conflicts_with_all = ["shared", "permits", "any", "at_least"]
     )]
-    pub(super) once_per: Option<Duration>,
+    pub(super) once_per: Option<OncePer>,
+    /// Time zone of the schedule, such as Europe/Berlin; default: this machine's
+    #[arg(
+        long,
+        value_name = "ZONE",
+        value_parser = zone::named,
+        requires = "once_per",
+        conflicts_with = "once"
+    )]
+    pub(super) time_zone: Option<TimeZone>,
     /// Like --once-per, for a key such as a date or a version
     #[arg(
         long,
@@ -69,8 +86,8 @@ pub(in crate::lockc) struct RunOptions {
     pub(super) once: Option<String>,
     /// Take the period that contains this time, or the start of `lockc` plus or minus this offset
     ///
-    /// `+5m` allows for a scheduler whose clock is up to five minutes ahead, and `+3d` lets a week
-    /// begin on Monday. A time is Unix time in seconds, a date in UTC, or RFC 3339.
+    /// Use it to make up for a missed period. An offset is written `-1h` or `+5m`. A time is Unix
+    /// time in seconds, a date (its midnight in UTC), or RFC 3339.
     #[arg(
         long,
         value_name = "TIME",
@@ -83,7 +100,7 @@ pub(in crate::lockc) struct RunOptions {
     /// How long a success is remembered, or `forever`; default: a day for --once
     ///
     /// Whole seconds, from a second or one period to 3660d. The default for --once-per is two
-    /// periods, and at least a period and a minute; for a period of up to a day, at most a day.
+    /// periods, and at least a period and a minute; for a duration of up to a day, at most a day.
     /// `lockc ls NAME/.once` lists the records of successes, and `lockc break` removes one.
     #[arg(
         long,
@@ -146,6 +163,34 @@ pub(in crate::lockc) struct RunOptions {
         value_hint = ValueHint::CommandWithArguments
     )]
     command: Vec<OsString>,
+}
+
+/// The value of `--once-per`.
+#[derive(Debug, Clone)]
+pub(super) enum OncePer {
+    Duration(Duration),
+    Schedule(Schedule),
+}
+
+/// Why a text is not a valid value for `--once-per`.
+#[derive(Debug, thiserror::Error)]
+enum OncePerError {
+    #[error(transparent)]
+    Duration(#[from] PeriodError),
+    #[error(transparent)]
+    Schedule(#[from] ScheduleError),
+}
+
+impl OncePer {
+    fn parse(text: &str) -> Result<Self, OncePerError> {
+        let may_be_schedule = text.contains(['*', '@']) || text.split_whitespace().count() >= 5;
+        match (Schedule::parse(text), jobs::period(text)) {
+            (Ok(schedule), _) => Ok(Self::Schedule(schedule)),
+            (_, Ok(length)) => Ok(Self::Duration(length)),
+            (Err(error), _) if may_be_schedule => Err(error.into()),
+            (_, Err(error)) => Err(error.into()),
+        }
+    }
 }
 
 /// Why a text is not a valid value for `--at-least`.
@@ -248,6 +293,11 @@ impl RunOptions {
     pub(super) fn command(&self) -> Vec<OsString> {
         let program = (!self.any.is_empty()).then(|| self.name.as_str().into());
         program.into_iter().chain(self.command.clone()).collect()
+    }
+
+    /// The time that selects the period of a program that starts at `now`.
+    pub(super) fn time(&self, now: SystemTime) -> SystemTime {
+        self.at.map_or(now, |at| at.time(now))
     }
 
     pub(super) fn terms(&self) -> Result<Terms, TermsError> {

@@ -1,22 +1,18 @@
 //! What `lockc run` says about a job that runs once.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use super::options::RunOptions;
 use crate::exit::complain;
 use crate::text::counted;
 use lockservice::types::Lifetime;
 
-/// Reports that the command has succeeded already. `time` is in its period.
-pub(super) fn skipped(options: &RunOptions, time: SystemTime) {
-    let occasion = match (&options.once, options.once_per) {
-        (Some(key), _) => format!("for the key `{key}`"),
-        (None, period) => {
-            let now = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-            let over = now.as_secs() % period.map_or(1, |it| it.as_secs());
-            let start = humantime::format_rfc3339_seconds(time - Duration::from_secs(over));
-            format!("in the period that began at {start}")
-        }
+/// Reports that the command has succeeded already, for its key or in the period from `start`.
+pub(super) fn skipped(options: &RunOptions, start: Option<SystemTime>) {
+    let key = options.once.as_deref().unwrap_or_default();
+    let occasion = match start.map(humantime::format_rfc3339_seconds) {
+        Some(start) => format!("in the period that began at {start}"),
+        None => format!("for the key `{key}`"),
     };
     let name = options.name.as_str();
     let message = format!("not run: {name} has succeeded already {occasion}");

@@ -6,6 +6,7 @@ mod once;
 #[cfg(target_os = "linux")]
 mod remember;
 mod schedulers;
+mod schedules;
 mod tickets;
 
 use std::fs;

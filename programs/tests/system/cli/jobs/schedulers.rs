@@ -1,12 +1,14 @@
-//! The recipe for cron, in the situations that a scheduler brings about.
+//! The recipes for jobs, in the situations that a scheduler brings about.
 
 use std::fs;
 
+use futures::future::join_all;
 use lockservice::testkit::wait_until;
 use rustix::process::Signal;
 
 use super::{Ended, on_both_engines, recipe};
 use crate::support::group::{Group, TIMEOUT};
+use crate::support::program::Program;
 
 /// The command of the hourly job, with `ours` in place of `written`.
 fn hourly(written: &str, ours: &str) -> String {
@@ -22,7 +24,7 @@ fn hourly(written: &str, ours: &str) -> String {
 async fn a_period_can_be_chosen_and_a_slow_job_builds_no_backlog() {
     on_both_engines(async |group| {
         group.install("report", "echo $LOCK_PERIOD; cat").await;
-        let at = |time| hourly("--at +5m", &format!("--at {time}"));
+        let at = |time| hourly("@hourly", &format!("1h --at {time}"));
         let mut slow = group.start_script(&at("1970-01-01T04:00:00+02:00"));
         assert_eq!(slow.line().await, "7200");
         let next = group.script(&hourly("-w 50m", "-w 0.1")).await;
@@ -77,7 +79,7 @@ async fn standbys_take_over_after_an_outage_that_outlasts_their_lease_and_timeou
     group.install("report", "echo ran >> runs").await;
     let brief = "lockc run --lease 5s --timeout 5s";
     let plain = |words: &str| format!("exec {brief} {words} reports/hourly -- true");
-    let job = hourly("--at +5m", "--at @0").replace("lockc run", brief);
+    let job = hourly("@hourly", "@hourly --at 2021-04-05").replace("lockc run", brief);
     let holder = group.script("lockc lock reports/hourly").await;
     holder.expect(0, "");
     let standbys = [job.clone(), plain("-w 1h")].map(|it| group.start_script(&it));
@@ -125,6 +127,60 @@ async fn only_a_timeout_that_was_set_ends_the_wait_for_a_record() {
             ended.err.contains("its record was not confirmed"),
             "{ended:?}"
         );
+    })
+    .await;
+}
+
+/// The commands of all recipes for jobs, without the syntax of a scheduler around them.
+fn commands_of_recipes() -> Vec<String> {
+    let headings = [
+        "A cron job on several machines",
+        "A systemd timer",
+        "A Kubernetes CronJob",
+        "A migration",
+    ];
+    let text = headings.map(recipe).concat();
+    let text = text.replace("\\\n", "").replace(",\n", ", ");
+    let text = text.replace(", ", " ").replace(']', "");
+    let text = text.replace("/usr/local/bin/", "./");
+    let commands = text.lines().filter_map(|it| it.split_once("lockc run "));
+    let script = |(_, rest)| format!("unset LOCK_TIMEOUT; exec lockc run {rest}");
+    commands.map(script).collect()
+}
+
+#[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+async fn each_recipe_runs_once_through_an_outage_at_its_start_and_one_at_its_end() {
+    let commands = commands_of_recipes();
+    assert_eq!(commands.len(), 5);
+    on_both_engines(async |group| {
+        for work in ["report", "upgrade"] {
+            group.install(work, "echo run$LOCK_PERIOD; cat").await;
+        }
+        let signal_all = |signal| (0..group.size()).for_each(|it| group.signal(it, signal));
+        let end_outage = async || {
+            // The outage outlasts the default timeout and lease.
+            let control = group.script("lockc --timeout 13s run a -- true").await;
+            control.expect(69, "no server answered");
+            signal_all(Signal::CONT);
+        };
+
+        signal_all(Signal::STOP);
+        let mut jobs: Vec<_> = commands.iter().map(|it| group.start_script(it)).collect();
+        end_outage().await;
+        let runs = join_all(jobs.iter_mut().map(Program::line)).await;
+
+        group.leader().await;
+        signal_all(Signal::STOP);
+        jobs.iter_mut().for_each(Program::close_stdin);
+        end_outage().await;
+        for ((job, run), command) in jobs.into_iter().zip(runs).zip(&commands) {
+            Ended::of(job).await.expect(0, "waiting for a server");
+            let again = group.script(command).await;
+            assert_eq!(again.code, Some(0), "{again:?}");
+            // The next period may have begun meanwhile.
+            assert_ne!(again.out.trim(), run);
+        }
     })
     .await;
 }

@@ -1,0 +1,113 @@
+//! Which run of a job the options of `lockc run` mean. That is decided once, at the start.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+
+use super::at::At;
+use super::options::{OncePer, RunOptions};
+use super::schedule::Schedule;
+use super::zone::{self, ZoneError};
+use lockservice::clerk::{Clerk, Occasion, OnceError, OnceRequest, Remember};
+use lockservice::types::{Lifetime, LockName};
+
+/// One run of a job.
+#[derive(Debug)]
+pub(super) struct Occurrence {
+    occasion: Occasion,
+    remember: Remember,
+    /// The start of its period, as Unix time. None with `--once`.
+    pub(super) period: Option<u64>,
+}
+
+/// Why the options mean no run.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OccurrenceError {
+    #[error(transparent)]
+    Record(#[from] OnceError),
+    #[error(transparent)]
+    Zone(#[from] ZoneError),
+    #[error("--time-zone requires a schedule such as `@daily`: a duration counts in UTC")]
+    ZoneWithoutSchedule,
+    #[error("the period of a schedule must lie between the years 1970 and 5000")]
+    OutOfRange,
+}
+
+impl Occurrence {
+    /// The run of a program that starts at `now`. None if the options name no job.
+    pub(super) fn of(
+        options: &RunOptions,
+        now: SystemTime,
+    ) -> Result<Option<Self>, OccurrenceError> {
+        let occasion = match (&options.once, &options.once_per) {
+            (Some(key), _) => Occasion::Key(key.clone()),
+            (None, None) => return Ok(None),
+            (None, Some(OncePer::Duration(length))) => Occasion::Period(*length),
+            (None, Some(OncePer::Schedule(schedule))) => {
+                let given = options.time_zone.clone();
+                let zone = given.map_or_else(zone::of_machine, Ok)?;
+                let run = Self::scheduled(options, schedule, &zone, now);
+                return run.map(Some).ok_or(OccurrenceError::OutOfRange);
+            }
+        };
+        if options.time_zone.is_some() {
+            return Err(OccurrenceError::ZoneWithoutSchedule);
+        }
+        let remember = options.remember.unwrap_or(Remember::Default);
+        let record = occasion.record(&options.name, remember, options.time(now))?;
+        Ok(Some(Self {
+            occasion,
+            remember,
+            period: record.period,
+        }))
+    }
+
+    fn scheduled(
+        options: &RunOptions,
+        schedule: &Schedule,
+        zone: &TimeZone,
+        now: SystemTime,
+    ) -> Option<Self> {
+        let time = Timestamp::try_from(options.time(now)).ok()?;
+        let period = match options.at {
+            Some(At::Time(_)) => schedule.period_at(time, zone)?,
+            _ => schedule.period_of_start(time, zone)?,
+        };
+        let now = Timestamp::try_from(now).ok()?;
+        let longest = Lifetime::LONGEST.duration();
+        let beyond = |end| period.lifetime_beyond(end, now).min(longest);
+        let remember = match options.remember {
+            None | Some(Remember::Default) => Remember::For(beyond(period.next_end)),
+            // Periods differ in length, so an error here would strike only on some days.
+            Some(Remember::For(time)) => Remember::For(time.max(beyond(period.end))),
+            Some(Remember::Forever) => Remember::Forever,
+        };
+        Some(Self {
+            occasion: Occasion::Key(period.key()),
+            remember,
+            period: Some(period.start.as_second().try_into().ok()?),
+        })
+    }
+
+    /// The start of its period.
+    pub(super) fn start(&self) -> Option<SystemTime> {
+        Some(UNIX_EPOCH + Duration::from_secs(self.period?))
+    }
+
+    /// The request for this run of the job `name`.
+    pub(super) fn request(&self, clerk: &Clerk, name: &LockName) -> OnceRequest {
+        let request = match &self.occasion {
+            Occasion::Key(key) => clerk.once(name, key),
+            Occasion::Period(length) => {
+                let request = clerk.once_per(name, *length);
+                self.start().into_iter().fold(request, OnceRequest::at)
+            }
+        };
+        match self.remember {
+            Remember::Default => request,
+            Remember::For(time) => request.remember(time),
+            Remember::Forever => request.remember_forever(),
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! `lockc run --once-per` with a schedule.
+
+use std::time::UNIX_EPOCH;
+
+use super::on_both_engines;
+use crate::support::group::Group;
+
+const PRINT_PERIOD: &str = "job -- printenv LOCK_PERIOD";
+
+#[tokio::test]
+async fn a_scheduled_time_is_a_key_that_outlasts_the_next_two() {
+    on_both_engines(async |group| {
+        let run = async |words: &str| {
+            let run = "TZ=America/Chicago lockc run --once-per '0 3 * * MON-FRI'";
+            group.script(&format!("{run} {words} {PRINT_PERIOD}")).await
+        };
+        let in_berlin = async |at| run(&format!("--time-zone Europe/Berlin --at {at}")).await;
+        let friday = in_berlin("2021-04-09T03:00:00+02:00").await;
+        assert_eq!(friday.expect(0, "for 97 hours"), "1617930000\n");
+        let weekend = in_berlin("2021-04-12T02:59:59+02:00").await;
+        assert_eq!(weekend.expect(0, "began at 2021-04-09T01:00:00Z"), "");
+        let by_key = group.script("lockc run --once 2021-04-09T01:00:00.000Z job -- false");
+        by_key.await.expect(0, "succeeded already");
+
+        let in_chicago = run("--at 2021-04-10 --remember 2d").await;
+        assert_eq!(in_chicago.expect(0, "for 73 hours"), "1617955200\n");
+        let longer = run("--at 2021-04-20 --remember 2d").await;
+        longer.expect(0, "for 2 days");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_early_start_counts_for_the_coming_time() {
+    on_both_engines(async |group| {
+        let new_year = 1_609_459_200;
+        let now = UNIX_EPOCH.elapsed().expect("a later time").as_secs();
+        let offset = now - (new_year - 59);
+        let run = format!("TZ=UTC lockc run -q --once-per @yearly --at -{offset} {PRINT_PERIOD}");
+        let period = group.script(&run).await.expect(0, "");
+        assert_eq!(period, format!("{new_year}\n"));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_bad_schedule_or_zone_is_a_usage_error_that_names_the_cause() {
+    let group = Group::pair();
+    for (words, said) in [
+        ("'0 3 * *'", "five fields"),
+        ("'0 0 3 * * *'", "but found 6"),
+        ("'0 24 1 1 1'", "hour (0-23)"),
+        ("'*/0 * * * *'", "zero"),
+        ("'0 3 30 2 *'", "never fires"),
+        ("@reboot", "expected @hourly"),
+        ("1month", "@monthly"),
+        ("@daily --time-zone Europe/Bärlin", "unknown time zone"),
+        ("@daily --time-zone Etc/Unknown", "unknown time zone"),
+        ("@daily", "this machine's time zone"),
+        ("1d --time-zone UTC", "requires a schedule"),
+        ("@daily --time-zone UTC --at 9999-12-31", "1970 and 5000"),
+        ("@weekly --time-zone UTC --at @0", "1970 and 5000"),
+    ] {
+        let run = format!("TZ=Nowhere/Town lockc run --once-per {words} {PRINT_PERIOD}");
+        assert_eq!(group.script(&run).await.expect(2, said), "");
+    }
+}
