@@ -58,6 +58,8 @@ impl Schedule {
 
     /// The period that contains `time`. None beyond the years that croner searches.
     pub(super) fn period_at(&self, time: Timestamp, zone: &TimeZone) -> Option<Period> {
+        // In a repeated hour, croner would round a fraction of a second up.
+        let time = Timestamp::from_second(time.as_second()).ok()?;
         let time = time.to_zoned_datetime(zone.clone());
         let start = self.0.find_previous_occurrence(&time, true).ok()?;
         let start = start.timestamp();

@@ -57,6 +57,7 @@ fn times_of_systemd(event: &str, count: usize) -> Option<Vec<Timestamp>> {
 
 /// No time here is skipped or repeated, as systemd differs from cron in those.
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn a_year_of_periods_begins_at_the_times_that_systemd_computes() {
     for (schedule, event, count) in [
         ("0 3 * * MON-FRI", "Mon..Fri 03:00", 262),
@@ -101,6 +102,7 @@ fn a_fixed_time_has_one_period_when_the_clocks_change_and_a_wildcard_follows_the
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn a_daily_job_has_a_period_for_each_day_of_a_year() {
     for schedule in ["@daily", "45 1 * * *", "15 2 * * *", "30 23 * * *"] {
         for zone in ZONES {
