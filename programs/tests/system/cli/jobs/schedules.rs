@@ -33,12 +33,12 @@ async fn a_scheduled_time_is_a_key_that_outlasts_the_next_two() {
 #[tokio::test]
 async fn an_early_start_counts_for_the_coming_time() {
     on_both_engines(async |group| {
-        let new_year = 1_609_459_200;
         let now = UNIX_EPOCH.elapsed().expect("a later time").as_secs();
-        let offset = now - (new_year - 59);
-        let run = format!("TZ=UTC lockc run -q --once-per @yearly --at -{offset} {PRINT_PERIOD}");
+        let midnight = now - now % 86_400;
+        let offset = now - (midnight - 59);
+        let run = format!("TZ=UTC lockc run -q --once-per @daily --at -{offset} {PRINT_PERIOD}");
         let period = group.script(&run).await.expect(0, "");
-        assert_eq!(period, format!("{new_year}\n"));
+        assert_eq!(period, format!("{midnight}\n"));
     })
     .await;
 }
