@@ -1,10 +1,12 @@
-"""Real servers of both engines, for the scripts that test replicas in several languages."""
+"""Real servers of both engines, for the scripts that test replicas or train a build."""
 
 import contextlib
+import enum
 import json
 import os
 import pathlib
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -30,25 +32,61 @@ def kill(process: subprocess.Popen[bytes]) -> None:
         process.wait()
 
 
+def free_addresses(count: int) -> list[str]:
+    with contextlib.ExitStack() as stack:
+        bound = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
+        return [f"127.0.0.1:{it.getsockname()[1]}" for it in bound]
+
+
+class Transport(enum.Enum):
+    """How clients reach the servers. The value precedes an address in a URL."""
+
+    UNIX = ""
+    TCP = "http://"
+    TLS = "https://"
+
+
 class Site:
     """Servers and replicas in a directory, all of which end with `stack`."""
 
-    def __init__(self, stack: contextlib.ExitStack, programs: str, count: int) -> None:
+    def __init__(
+        self,
+        stack: contextlib.ExitStack,
+        programs: str,
+        count: int,
+        transport: Transport = Transport.UNIX,
+    ) -> None:
         self.stack = stack
         self.place = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        sockets = [f"unix:{self.place}/{number}" for number in range(count)]
+        if transport is Transport.UNIX:
+            addresses = [f"unix:{self.place}/{number}" for number in range(2 * count)]
+        else:
+            addresses = free_addresses(2 * count)
+        rpc = addresses[:count]
+        http = addresses[count:]
         self.env = {
             "PATH": f"{programs}:{os.environ['PATH']}",
-            "LOCK_SERVERS": ",".join(sockets),
-            "LOCK_URLS": ",".join(f"{socket}.http" for socket in sockets),
+            "LOCK_SERVERS": ",".join(rpc),
+            "LOCK_URLS": ",".join(transport.value + address for address in http),
         }
+        options = self.issue_certificates() if transport is Transport.TLS else []
         self.commands = []
-        for number, socket in enumerate(sockets):
-            member = ["member", "--bootstrap", f"--listen={socket}", f"--data-dir={number}.data"]
+        for number, address in enumerate(rpc):
+            member = ["member", "--bootstrap", f"--listen={address}", f"--data-dir={number}.data"]
             role = [["primary", "backup"][number], "--peer-timeout=8s"] if count == 2 else member
-            self.commands.append(["lockd", *role, f"--http={socket}.http"])
+            self.commands.append(["lockd", *role, f"--http={http[number]}", *options])
         self.servers = [self.start(command, quiet=True) for command in self.commands]
         self.wait_until_whole()
+
+    def issue_certificates(self) -> list[str]:
+        """Gives the clients a certificate, and returns the options for the servers' own."""
+        tls = f"{self.place}/tls"
+        command = ["lockc", "cert", "init", tls]
+        subprocess.run(command, env=self.env, stdout=subprocess.DEVNULL, check=True)
+        self.env["LOCK_TLS_CA"] = f"{tls}/ca.pem"
+        self.env["LOCK_TLS_CERT"] = f"{tls}/client.pem"
+        self.env["LOCK_TLS_KEY"] = f"{tls}/client-key.pem"
+        return [f"--tls-cert={tls}/127.0.0.1.pem", f"--tls-key={tls}/127.0.0.1-key.pem"]
 
     def start(self, command: list[str], quiet: bool = False, **env: str) -> subprocess.Popen[bytes]:
         process = subprocess.Popen(
