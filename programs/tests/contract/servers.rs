@@ -1,16 +1,18 @@
 //! The `lockd` processes that many cells share, and the fault that all of them meet at once.
 
 use std::cell::RefCell;
-use std::fmt::{self, Display, Formatter, Write as _};
+use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-use lockservice::testkit::{Process, Reserved};
+use lockservice::testkit::Process;
 use lockservice::transport::Addr;
 use lockservice::{Clerk, ClerkBuilder, Error, LockGuard, Unavailable};
+use lockservice_test_support::deployment::{
+    Access, Engine, Ports, Variables, builder_from, leader_once_whole, tls_options,
+};
 use lockservice_test_support::wait::{PATIENCE, Verdict, ensure, until};
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::sync::{OnceCell, watch};
@@ -19,9 +21,6 @@ use crate::situations::LONG_LEASE;
 
 pub(crate) const LOCKC: &str = env!("CARGO_BIN_EXE_lockc");
 const LOCKD: &str = env!("CARGO_BIN_EXE_lockd");
-
-/// Environment variables.
-pub(crate) type Variables = Vec<(String, String)>;
 
 /// The identities of [`Fault::Policy`]. The first is the judge's; the others say what strikes them.
 const IDENTITIES: [&str; 4] = ["judge", "sessions", "calls", "leaver"];
@@ -32,22 +31,6 @@ const NEXT_POLICY: &str = "access.next";
 
 const QUOTAS: &str = "[quota.sessions]\nsessions = 1\n\
                       [quota.calls]\ncalls-per-second = 1\nlocks = 1\n";
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Engine {
-    Pair,
-    Cluster,
-}
-
-impl Engine {
-    pub(crate) const BOTH: [Self; 2] = [Self::Pair, Self::Cluster];
-}
-
-impl Display for Engine {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        f.write_str(["pair", "cluster"][*self as usize])
-    }
-}
 
 /// What happens to the servers once all their cells are ready for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,8 +63,7 @@ pub(crate) struct Servers {
 pub(crate) struct Site {
     fault: Fault,
     processes: Vec<Process>,
-    rpc: Vec<Reserved>,
-    http: Vec<Reserved>,
+    ports: Ports,
     dir: TempDir,
 }
 
@@ -154,17 +136,10 @@ impl Servers {
 
 impl Site {
     async fn start(engine: Engine, fault: Fault, cells: usize) -> Verdict<Self> {
-        let count = [2, 3][engine as usize];
-        let ports = || {
-            (0..count)
-                .map(|_| Reserved::tcp())
-                .collect::<Result<_, _>>()
-        };
         let mut site = Self {
             fault,
             processes: Vec::new(),
-            rpc: ports()?,
-            http: ports()?,
+            ports: Ports::reserve(engine.servers())?,
             // The data is kept in memory if possible, because a sync on a busy disk can stall a
             // cluster for a whole lease.
             dir: tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?,
@@ -172,19 +147,18 @@ impl Site {
         if fault == Fault::Policy {
             site.create_policy().await?;
         }
-        for server in 0..count {
+        for server in 0..engine.servers() {
             let words = site.command_line(engine, server, cells);
             let log = site.dir.path().join(format!("log{server}"));
-            let process = Process::start("lockd", "env".as_ref(), words.split(' '), log)?;
+            let process = Process::start("lockd", "env".as_ref(), words, log)?;
             site.processes.push(process);
         }
         Ok(site)
     }
 
     /// Returns the arguments of `env` that run a server.
-    fn command_line(&self, engine: Engine, server: usize, cells: usize) -> String {
+    fn command_line(&self, engine: Engine, server: usize, cells: usize) -> Vec<String> {
         let dir = self.dir.path().display();
-        let servers = list(&self.rpc());
         // Long timeouts keep a busy machine from causing a failover, which in a pair would be a
         // split brain. A cluster whose leader is to fail keeps the default election timeout,
         // because each failed election takes longer than the last.
@@ -193,90 +167,64 @@ impl Site {
             (Fault::LeaderHung, Engine::Pair) => 2,
             _ => 20,
         };
-        let role = match engine {
-            Engine::Pair => format!("{} --peer-timeout={silence}", ["primary", "backup"][server]),
-            Engine::Cluster => format!(
-                "member --bootstrap --data-dir={dir}/data{server} --listen={} \
-                 --election-timeout={silence}",
-                self.rpc[server].addr()
-            ),
-        };
-        let options = match self.fault {
+        let mut words = vec!["-i".to_owned(), LOCKD.to_owned()];
+        words.extend(engine.arguments(&self.ports, self.path(), server, silence));
+        match self.fault {
             // A cell has up to three sessions.
-            Fault::SessionLimit => format!(" --max-clients={}", 3 * cells + 8),
+            Fault::SessionLimit => words.push(format!("--max-clients={}", 3 * cells + 8)),
             // A cell has up to two connections, and HTTP may use only 25 % of the limit.
-            Fault::ConnectionLimit => format!(" --max-connections={}", 8 * cells + 16),
-            Fault::Policy => format!(
-                " --tls-cert={dir}/tls/127.0.0.1.pem --tls-key={dir}/tls/127.0.0.1-key.pem \
-                 --tls-ca={dir}/tls/ca.pem --tls-crl={dir}/crl --access={dir}/access"
-            ),
-            _ => String::new(),
-        };
-        let http = self.http[server].addr();
-        format!("-i {LOCKD} {role} --servers={servers} --http={http}{options}")
+            Fault::ConnectionLimit => words.push(format!("--max-connections={}", 8 * cells + 16)),
+            Fault::Policy => {
+                words.extend(tls_options(self.path()));
+                words.push(format!("--tls-crl={dir}/crl"));
+                words.push(format!("--access={dir}/access"));
+            }
+            _ => {}
+        }
+        words
     }
 
     pub(crate) fn rpc(&self) -> Vec<Addr> {
-        self.rpc.iter().map(|it| it.addr().clone()).collect()
+        self.ports.rpc.clone()
     }
 
     pub(crate) fn http(&self) -> Vec<Addr> {
-        self.http.iter().map(|it| it.addr().clone()).collect()
+        self.ports.http.clone()
     }
 
     /// Returns the variables by which a client reaches the servers at these addresses alone.
     pub(crate) fn variables(&self, identity: &str, rpc: &[Addr], http: &[Addr]) -> Variables {
-        let dir = self.dir.path().display();
-        let is_tls = self.fault == Fault::Policy;
-        let scheme = if is_tls { "https" } else { "http" };
-        let urls: Vec<_> = http.iter().map(|it| format!("{scheme}://{it}")).collect();
-        let mut variables = vec![
-            ("LOCK_SERVERS", list(rpc)),
-            ("LOCK_NO_DISCOVERY", "true".to_owned()),
-            ("LOCK_URLS", urls.join(",")),
-            ("no_proxy", "*".to_owned()),
-        ];
-        if is_tls {
-            variables.extend([
-                ("LOCK_TLS_CA", format!("{dir}/tls/ca.pem")),
-                ("LOCK_TLS_CERT", format!("{dir}/{identity}.pem")),
-                ("LOCK_TLS_KEY", format!("{dir}/{identity}-key.pem")),
-            ]);
-        }
-        let variables = variables.into_iter();
-        variables.map(|(name, it)| (name.to_owned(), it)).collect()
+        let access = Access {
+            rpc,
+            http,
+            discovers: false,
+            certificate: (self.fault == Fault::Policy).then(|| (self.path(), identity)),
+        };
+        access.variables()
     }
 
     fn client(&self, identity: &str, servers: &[Addr]) -> Verdict<ClerkBuilder> {
-        let variables = self.variables(identity, servers, &[]);
-        let look_up = |name| variables.iter().find(|it| it.0 == name);
-        let builder = ClerkBuilder::from_variables(|name| Some(look_up(name)?.1.clone().into()))?;
-        Ok(builder.timeout(PATIENCE))
+        Ok(builder_from(&self.variables(identity, servers, &[]))?.timeout(PATIENCE))
     }
 
-    /// Runs `lockc` in the servers' directory, and returns its output.
-    async fn lockc(&self, words: &str) -> Verdict<String> {
+    /// Runs `lockc` in the servers' directory.
+    async fn lockc(&self, words: &str) -> Verdict {
         let mut lockc = Command::new(LOCKC);
         lockc
             .env_clear()
             .current_dir(&self.dir)
             .args(words.split(' '));
         lockc.envs(self.variables(IDENTITIES[0], &self.rpc(), &[]));
-        Ok(String::from_utf8(lockc.output().await?.stdout)?)
+        let output = lockc.output().await?;
+        ensure!(output.status.success(), "lockc {words}: {output:?}");
+        Ok(())
     }
 
     /// Waits until any server can be lost, and returns the one that leads.
     async fn leader(&self) -> Verdict<usize> {
-        let mut leader = None;
-        let is_whole = async || {
-            let status: Value = serde_json::from_str(&self.lockc("status --json").await?)?;
-            let mut servers = status["servers"].as_array().into_iter().flatten();
-            leader = servers.position(|it| it["role"] == "primary" || it["role"] == "leader");
-            Ok(status["whole"] == true)
-        };
-        let waited = until("whole servers", is_whole).await;
-        let leader = leader.filter(|_| waited.is_ok());
-        Ok(leader.ok_or_else(|| format!("{waited:?}, no leader:\n{}", self.processes[0].log()))?)
+        let variables = self.variables(IDENTITIES[0], &self.rpc(), &[]);
+        let leader = leader_once_whole(&builder_from(&variables)?.connect_lazily()?).await;
+        Ok(leader.map_err(|error| format!("{error:?}:\n{}", self.processes[0].log()))?)
     }
 
     fn signal(&self, server: usize, signal: Signal) -> Verdict {
@@ -323,9 +271,4 @@ impl Site {
     fn path(&self) -> &Path {
         self.dir.path()
     }
-}
-
-fn list(addresses: &[Addr]) -> String {
-    let addresses: Vec<_> = addresses.iter().map(Addr::to_string).collect();
-    addresses.join(",")
 }

@@ -2,19 +2,19 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::env::{current_exe, vars_os};
+use std::env::current_exe;
 use std::fs::{self, File};
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::process::Stdio;
 use std::rc::Rc;
 use std::time::Duration;
 
 use lockservice::testkit::Proxy;
+use lockservice_test_support::process_group::{OutputLines, ProcessGroup, clean_command};
 use lockservice_test_support::wait::{Verdict, ensure, until};
-use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::process::{Child, ChildStdout, Command};
+use rustix::process::Signal;
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::Command;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
@@ -99,8 +99,7 @@ impl Recorder {
         }
     }
 
-    async fn read(self: Rc<Self>, client: Client, stdout: ChildStdout) {
-        let mut lines = BufReader::new(stdout).lines();
+    async fn read(self: Rc<Self>, client: Client, mut lines: OutputLines) {
         while let Ok(Some(line)) = lines.next_line().await {
             let report = serde_json::from_str(&line).map_err(Into::into);
             if let Err(error) = report.and_then(|it| self.record(it)) {
@@ -116,7 +115,7 @@ pub(crate) struct Driver {
     /// Its only way to the servers. A client without proxies cannot be cut off.
     pub(crate) proxies: Vec<Proxy>,
     command: RefCell<Command>,
-    process: RefCell<Group>,
+    process: RefCell<Process>,
     recorder: Rc<Recorder>,
 }
 
@@ -127,7 +126,7 @@ impl Driver {
         proxies: Vec<Proxy>,
         recorder: Rc<Recorder>,
     ) -> Verdict<Self> {
-        let process = RefCell::new(Group::spawn(client, &mut command, &recorder)?);
+        let process = RefCell::new(Process::spawn(client, &mut command, &recorder)?);
         Ok(Self {
             client,
             proxies,
@@ -179,11 +178,11 @@ impl Driver {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        self.process.borrow().signal(signal);
+        self.process.borrow().group.signal(signal);
     }
 
     pub(crate) fn kill_and_replace(&self) -> Verdict {
-        let next = Group::spawn(self.client, &mut self.command.borrow_mut(), &self.recorder)?;
+        let next = Process::spawn(self.client, &mut self.command.borrow_mut(), &self.recorder)?;
         drop(self.process.replace(next));
         self.recorder.finish_all(self.client, &Outcome::Killed);
         Ok(())
@@ -200,7 +199,7 @@ impl Driver {
             self.signal(Signal::KILL);
             return Ok(());
         }
-        let status = self.process.borrow_mut().leader.try_wait()?;
+        let status = self.process.borrow_mut().group.leader.try_wait()?;
         let has_succeeded = status.is_some_and(|it| it.success());
         ensure!(
             has_succeeded,
@@ -211,26 +210,26 @@ impl Driver {
     }
 
     pub(crate) fn ensure_running(&self) -> Verdict {
-        match self.process.borrow_mut().leader.try_wait()? {
+        match self.process.borrow_mut().group.leader.try_wait()? {
             Some(status) => Err(format!("the driver {} has exited: {status}", self.client).into()),
             None => Ok(()),
         }
     }
 }
 
-/// The process group of a driver, which is killed when this is dropped.
-struct Group {
-    leader: Child,
+/// The running process of a driver, whose group is killed when this is dropped.
+struct Process {
+    group: ProcessGroup,
     stdin: mpsc::Sender<String>,
 }
 
-impl Group {
+impl Process {
     fn spawn(client: Client, command: &mut Command, recorder: &Rc<Recorder>) -> Verdict<Self> {
-        let spawned = command.spawn();
+        let spawned = ProcessGroup::spawn(command);
         let program = command.as_std().get_program().display();
-        let mut leader = spawned.map_err(|error| format!("cannot run {program}: {error}"))?;
-        spawn_local(Rc::clone(recorder).read(client, leader.stdout.take().expect("a pipe")));
-        let mut pipe = leader.stdin.take().expect("a pipe");
+        let (group, mut pipe, stdout) =
+            spawned.map_err(|error| format!("cannot run {program}: {error}"))?;
+        spawn_local(Rc::clone(recorder).read(client, stdout));
         let (stdin, mut lines) = mpsc::channel::<String>(BACKLOG);
         spawn_local(async move {
             while let Some(line) = lines.recv().await {
@@ -238,29 +237,13 @@ impl Group {
                 let _ = pipe.write_all(line.as_bytes()).await;
             }
         });
-        Ok(Self { leader, stdin })
-    }
-
-    fn signal(&self, signal: Signal) {
-        if let Some(group) = self
-            .leader
-            .id()
-            .and_then(|it| Pid::from_raw(it.cast_signed()))
-        {
-            let _ = kill_process_group(group, signal);
-        }
-    }
-}
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        self.signal(Signal::KILL);
+        Ok(Self { group, stdin })
     }
 }
 
 /// Returns the command that starts a driver, but for the variables that name the servers.
 pub(crate) fn command(client: Client, settings: &Settings, dir: &Path) -> Verdict<Command> {
-    let mut command = Command::new(match client.language {
+    let mut command = clean_command(match client.language {
         // The rival is a control, so it always has today's library.
         Language::Rust if client.index > 0 => settings.rust_driver.clone(),
         Language::Rust | Language::Lockc => current_exe()?,
@@ -276,13 +259,9 @@ pub(crate) fn command(client: Client, settings: &Settings, dir: &Path) -> Verdic
             .arg(root().join("python/tests/stress/stress_driver.py")),
         Language::Node => command.arg("stress.mjs"),
     };
-    for (name, _) in vars_os().filter(|it| it.0.as_encoded_bytes().starts_with(b"LOCK_")) {
-        command.env_remove(name);
-    }
     command.env("LOCK_SESSION_NAME", client.to_string());
-    command.stdin(Stdio::piped()).stdout(Stdio::piped());
     command.stderr(File::create(dir.join(format!("{client}.log")))?);
-    command.current_dir(dir).process_group(0);
+    command.current_dir(dir);
     Ok(command)
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use lockservice_test_support::deployment::Engine;
 use lockservice_test_support::wait::Verdict;
 
 use crate::history::Program;
@@ -11,7 +12,6 @@ use crate::judge::Ruling;
 use crate::judge::bystanders::{Score, score};
 use crate::judge::regressions::{combine, compare};
 use crate::run::{Course, run};
-use crate::servers::Engine;
 use crate::settings::Settings;
 
 /// Both runs are repeated while a bystander seems worse, as they do not share their seconds.

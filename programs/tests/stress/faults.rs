@@ -9,6 +9,7 @@ use futures::FutureExt as _;
 use futures::future::try_join_all;
 use lockservice::Token;
 use lockservice::testkit::Proxy;
+use lockservice_test_support::deployment::Engine;
 use lockservice_test_support::wait::{Verdict, until};
 use rustix::process::Signal;
 
@@ -17,7 +18,6 @@ use crate::controls::grants;
 use crate::history::{Effect, Span};
 use crate::load::{self, one_in, pause, pick};
 use crate::protocol::Time;
-use crate::servers::Engine;
 use crate::stage::Stage;
 use crate::ways::Language;
 

@@ -34,8 +34,8 @@ mod ways;
 use std::process::ExitCode;
 
 use libtest_mimic::{Arguments, Trial};
+use lockservice_test_support::deployment::Engine;
 
-use self::servers::Engine;
 use self::settings::{Settings, variable};
 
 fn main() -> ExitCode {
@@ -44,7 +44,7 @@ fn main() -> ExitCode {
     }
     let mut tests = judge::tests::all();
     tests.extend(seeds::tests());
-    for engine in [Engine::Pair, Engine::Cluster] {
+    for engine in Engine::BOTH {
         let test = move || seeds::run(engine, &Settings::from_env()?, seeds::judge_seed);
         tests.push(Trial::test(format!("seeds::{engine}"), test));
         // It needs the release that `scripts/compare-release` builds.

@@ -8,10 +8,11 @@ use std::path::Path;
 
 use lockservice::testkit::Process;
 use lockservice::transport::Addr;
+use lockservice_test_support::deployment::Ports;
 use lockservice_test_support::wait::{Verdict, ensure, until};
 use tokio::net::TcpStream;
 
-use crate::servers::{Ports, Servers};
+use crate::servers::Servers;
 use crate::settings::on_path;
 
 pub(crate) struct Nginx {

@@ -10,6 +10,7 @@ use std::path::Path;
 
 use fastrand::Rng;
 use futures::future::{join, join_all, join3, try_join, try_join_all};
+use lockservice_test_support::deployment::Engine;
 use lockservice_test_support::wait::{Verdict, until};
 use tokio::runtime::Builder;
 use tokio::task::LocalSet;
@@ -17,7 +18,6 @@ use tokio::task::LocalSet;
 use crate::history::History;
 use crate::load::{self, draw_way};
 use crate::protocol::{Request, Time};
-use crate::servers::Engine;
 use crate::settings::Settings;
 use crate::stage::Stage;
 use crate::ways::{Language, Way};

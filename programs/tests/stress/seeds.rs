@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use libtest_mimic::Trial;
+use lockservice_test_support::deployment::Engine;
 use lockservice_test_support::wait::{Verdict, ensure};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::history::{Attempt, History};
 use crate::judge::{self, Finding, Ruling};
 use crate::run::Course;
-use crate::servers::Engine;
 use crate::settings::Settings;
 
 /// By how many the runs without a verdict may outnumber those with one, before the test gives up.

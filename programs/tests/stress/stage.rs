@@ -9,13 +9,14 @@ use futures::future::try_join_all;
 use lockservice::Clerk;
 use lockservice::testkit::Proxy;
 use lockservice::transport::Addr;
+use lockservice_test_support::deployment::Engine;
 use lockservice_test_support::wait::Verdict;
 
 use crate::clients::{self, Driver, Recorder};
 use crate::history::{Client, Disturbance, Effect, History, Span};
 use crate::nginx::Nginx;
 use crate::protocol::{RUNNING, Time};
-use crate::servers::{Engine, Servers};
+use crate::servers::Servers;
 use crate::settings::Settings;
 use crate::ways::{Language, Way};
 

@@ -9,7 +9,9 @@
     reason = "only tests use this crate"
 )]
 
+pub mod deployment;
 pub mod launch;
+pub mod process_group;
 pub mod terminal;
 pub mod testbed;
 pub mod wait;

@@ -1,19 +1,20 @@
 //! Starts the processes of a cell, each in a process group of its own.
 
-use std::env::vars_os;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use lockservice_test_support::deployment::Variables;
+use lockservice_test_support::process_group::{OutputLines, ProcessGroup, clean_command};
+use rustix::process::Signal;
 use tempfile::TempDir;
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
-use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::{ChildStdin, Command};
 
 use crate::protocol::Order;
-use crate::servers::{LOCKC, Variables};
+use crate::servers::LOCKC;
 use crate::situations::Situation;
 use crate::variable;
 use crate::ways::{Ability, Way};
@@ -64,7 +65,7 @@ impl Launcher {
             ("CONTRACT_NESTING", situation.nesting.map(Into::into)),
         ];
         let settings = settings.into_iter();
-        let settings = settings.filter_map(|(name, value)| Some((name.to_owned(), value?)));
+        let settings = settings.filter_map(|(name, value)| Some((name, value?)));
         launcher.variables.extend(settings);
         Ok(launcher)
     }
@@ -87,10 +88,7 @@ impl Launcher {
     }
 
     pub(super) fn command(&self, program: &str) -> Command {
-        let mut command = Command::new(program);
-        for (name, _) in vars_os().filter(|it| it.0.as_encoded_bytes().starts_with(b"LOCK_")) {
-            command.env_remove(name);
-        }
+        let mut command = clean_command(program);
         command.envs(self.variables.iter().cloned());
         command.current_dir(self.path());
         command
@@ -99,12 +97,11 @@ impl Launcher {
     pub(super) fn spawn(&self, command: &mut Command) -> io::Result<Process> {
         let stderr = self.path().join("stderr");
         command.stderr(File::options().create(true).append(true).open(stderr)?);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.process_group(0).spawn()?;
+        let (group, stdin, stdout) = ProcessGroup::spawn(command)?;
         Ok(Process {
-            stdin: child.stdin.take().expect("a pipe"),
-            stdout: BufReader::new(child.stdout.take().expect("a pipe")).lines(),
-            child,
+            group,
+            stdin,
+            stdout,
             is_terminated: false,
         })
     }
@@ -112,9 +109,9 @@ impl Launcher {
 
 /// The leader of a process group, which is killed when this is dropped.
 pub(super) struct Process {
-    child: Child,
+    group: ProcessGroup,
     stdin: ChildStdin,
-    stdout: Lines<BufReader<ChildStdout>>,
+    stdout: OutputLines,
     /// Whether it was sent SIGTERM.
     pub(super) is_terminated: bool,
 }
@@ -132,7 +129,7 @@ impl Process {
 
     /// Cancel safe.
     pub(super) async fn exited(&mut self) -> io::Result<ExitStatus> {
-        self.child.wait().await
+        self.group.leader.wait().await
     }
 
     /// Executes [`Order::Terminate`] or [`Order::Kill`].
@@ -143,20 +140,6 @@ impl Process {
             _ => panic!("a program cannot be told `{order}`"),
         };
         self.is_terminated |= signal == Signal::TERM;
-        // Once the group leader has been reaped, `id` returns `None`, because its process id may
-        // belong to another process group by then.
-        if let Some(group) = self
-            .child
-            .id()
-            .and_then(|id| Pid::from_raw(id.cast_signed()))
-        {
-            let _ = kill_process_group(group, signal);
-        }
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.signal(Order::Kill);
+        self.group.signal(signal);
     }
 }
