@@ -82,10 +82,10 @@ impl TrustFiles {
         let mut refused = None;
         let mut warned = None;
         loop {
-            tokio::select! {
-                _ = looks.tick() => {}
-                _ = hang_ups.recv() => refused = None,
-            }
+            let is_signalled = tokio::select! {
+                _ = looks.tick() => false,
+                _ = hang_ups.recv() => true,
+            };
             let files = self.clone();
             // The files are read on a blocking thread, so that a hung disk does not stall the
             // server.
@@ -105,7 +105,7 @@ impl TrustFiles {
                 Err(error) => {
                     RELOADS.add("refused");
                     let error = error.to_string();
-                    if refused.as_ref() != Some(&error) {
+                    if is_signalled || refused.as_ref() != Some(&error) {
                         tracing::error!(
                             target: AUDIT,
                             "the certificates and the access policy stay as they were: {error}"
@@ -113,6 +113,9 @@ impl TrustFiles {
                         refused = Some(error);
                     }
                 }
+            }
+            if is_signalled {
+                tracing::info!("SIGHUP: the files for TLS and access were read again");
             }
             let soon = self.expiry();
             if let Some(text) = soon.filter(|_| soon != warned) {

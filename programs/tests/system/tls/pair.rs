@@ -72,15 +72,16 @@ impl Pair {
         self.lockd(server).args(options).run(self.path()).await
     }
 
-    /// Has a server read its files again, and waits until it has said `result` since the last call.
-    /// It may have said so before the signal, as it also reads them at intervals.
+    /// Sends SIGHUP, and waits until the server has obeyed it. It must have said `result` since the
+    /// last call, but perhaps before the signal, as it also reads its files at intervals.
     pub(crate) async fn reload(&self, server: usize, result: &str) {
         let id = self.process(server).id();
         let reloaded_at = || self.reloaded_at.lock().expect("no test panicked with it");
         let from = reloaded_at().get(&id).copied().unwrap_or(0);
         self.signal(server, Signal::HUP);
         wait_until(result, TIMEOUT, async || {
-            self.log(server)[from..].contains(result)
+            let said = &self.log(server)[from..];
+            said.contains("SIGHUP: the files") && said.contains(result)
         })
         .await;
         reloaded_at().insert(id, self.log(server).len());

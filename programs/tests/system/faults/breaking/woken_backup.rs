@@ -22,9 +22,10 @@ async fn pair_with_a_stopped_backup(recorder: &Recorder) -> Pair {
     pair
 }
 
-/// Wakes B and kills A. Returns whether B dropped its state. On a busy machine, B may be synced
-/// before the kill; then it has the whole state.
-async fn wake_and_kill(pair: &mut Pair) -> bool {
+/// Wakes B and kills A, and checks that B drops its state. A is stopped first, or it might sync B
+/// before the kill.
+async fn wake_and_kill(pair: &mut Pair) {
+    pair.stop(A);
     pair.wake(B);
     pair.kill(A);
     let mut role = RoleName::Backup;
@@ -33,12 +34,7 @@ async fn wake_and_kill(pair: &mut Pair) -> bool {
         role != RoleName::Backup
     })
     .await;
-    if role == RoleName::Standalone {
-        let clerk = pair.clerk().await;
-        assert!(!clerk.lock("x").await.expect("an answer"), "it is held");
-        assert!(!clerk.unlock("old").await.expect("an answer"));
-    }
-    role == RoleName::Starting
+    assert_eq!(role, RoleName::Starting);
 }
 
 /// `hears` is whether B receives what A sent while B was stopped.
@@ -48,9 +44,7 @@ async fn wakes_as_its_primary_dies(hears: bool) {
     if !hears {
         pair.link_to(B).hold(Direction::Requests);
     }
-    if !wake_and_kill(&mut pair).await {
-        return;
-    }
+    wake_and_kill(&mut pair).await;
     let asked = pair.front(B).traffic().requests.passed;
     let builder = Clerk::builder(pair.servers().clone()).timeout(TIMEOUT);
     let late = tokio::spawn(builder.connect());
@@ -104,7 +98,6 @@ async fn a_woken_backup_whose_primary_dies_at_once_does_not_answer_what_lies_in_
         wake_and_kill(&mut pair).await;
         pair.run(A);
         pair.wait_whole().await;
-        // B may have relayed the call to A just before A was killed.
         let answer = call.await.expect("no panic");
         assert!(
             matches!(answer, Ok(false) | Err(CallError::SessionLost)),
