@@ -197,11 +197,15 @@ impl Consensus {
                 }
             }
             if metrics.changed().await.is_err() {
-                let ended = self.raft.metrics().borrow_watched().running_state.clone();
-                let why = ended.err().map(|fatal| fatal.to_string());
-                return Stopped(why.unwrap_or_else(|| "it has ended".to_owned()));
+                return Stopped(self.cause_of_stop().to_string());
             }
         }
+    }
+
+    /// Why openraft has ended.
+    fn cause_of_stop(&self) -> Fatal<Types> {
+        let state = self.raft.metrics().borrow_watched().running_state.clone();
+        state.err().unwrap_or(Fatal::Stopped)
     }
 
     pub(super) fn link_to(&self, member: MemberId, address: &Addr) -> Link {

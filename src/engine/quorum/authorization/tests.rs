@@ -1,15 +1,14 @@
-use std::future::pending;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::administration::{connect, form};
+use crate::administration::form;
 use crate::engine::quorum::protocol::{
     Append, Candidacy, ConsensusClient, SnapshotMeta, SnapshotPart, Transfer, Unanswered, Vote,
 };
+use crate::engine::quorum::tests::fixtures::Member;
 use crate::rpc::{Batcher, Purpose, dial, without_deadline};
 use crate::server::simulated::SimulatedDisk;
-use crate::server::{MemberOptions, Server};
 use crate::service::Versions;
 use crate::transport::{Addr, MemoryNetwork, Network};
 use crate::types::{MemberId, Term};
@@ -18,17 +17,9 @@ use crate::types::{MemberId, Term};
 async fn a_member_cannot_lead_or_stand_in_the_name_of_another() {
     let network: Arc<dyn Network> = Arc::new(MemoryNetwork::default());
     let addresses: [Addr; 1] = ["memory:a".parse().unwrap()];
-    let mut options = MemberOptions::new("unused".into(), addresses[0].clone());
-    options.network = network.clone();
-    let server = Server::bind_simulated(options, &SimulatedDisk::new(1 << 32)).await;
-    tokio::spawn(server.unwrap().run(pending()));
+    let disk = SimulatedDisk::new(1 << 32);
+    let to = Member::start(&network, addresses[0].clone(), disk).await.id;
     let cluster = form(&network, &addresses).await.unwrap();
-    let administrator = connect(&network, &addresses[0]).await.unwrap();
-    let to = administrator
-        .describe(without_deadline())
-        .await
-        .unwrap()
-        .member;
 
     let from = MemberId(2);
     let stream = dial(

@@ -147,7 +147,7 @@ impl Consensus {
             });
         });
         asked.await?;
-        own.await.map_err(|_| Fatal::Stopped)
+        own.await.map_err(|_| self.cause_of_stop())
     }
 
     pub(super) fn other_voters<'a>(

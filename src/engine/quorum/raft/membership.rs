@@ -48,7 +48,7 @@ impl Consensus {
     /// Gives a learner a vote.
     pub(in crate::engine::quorum) async fn promote(&self, id: MemberId) -> Result<(), ChangeError> {
         let change = ChangeMembers::AddVoterIds([id].into());
-        self.change(change, true).await
+        self.change(change).await
     }
 
     /// Leaves joint consensus.
@@ -56,7 +56,7 @@ impl Consensus {
         // An empty change proposes the new configuration of the joint pair, and changes nothing
         // else.
         let change = ChangeMembers::AddVoterIds([].into());
-        self.change(change, false).await
+        self.change(change).await
     }
 
     /// Changes the address of a member.
@@ -66,7 +66,7 @@ impl Consensus {
         address: Addr,
     ) -> Result<(), ChangeError> {
         let change = ChangeMembers::SetNodes([(id, address)].into());
-        self.change(change, true).await
+        self.change(change).await
     }
 
     /// Removes a member.
@@ -81,17 +81,13 @@ impl Consensus {
         } else {
             ChangeMembers::RemoveNodes(ids)
         };
-        self.change(change, false).await
+        self.change(change).await
     }
 
-    /// With `retain`, a voter that the change removes stays as a learner.
-    async fn change(
-        &self,
-        change: ChangeMembers<MemberId, Addr>,
-        retain: bool,
-    ) -> Result<(), ChangeError> {
+    /// A voter that the change removes does not stay as a learner.
+    async fn change(&self, change: ChangeMembers<MemberId, Addr>) -> Result<(), ChangeError> {
         self.until_established().await;
-        let changed = self.raft.change_membership(change, retain).await;
+        let changed = self.raft.change_membership(change, false).await;
         changed.map(drop).map_err(change_error)
     }
 

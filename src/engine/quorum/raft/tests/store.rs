@@ -198,15 +198,15 @@ async fn a_member_confirms_no_leader_once_it_has_begun_to_write_a_later_vote() {
     assert!(!log.follows(leader));
 }
 
+#[test]
+fn openraft_does_not_restore_a_restarted_leader() {
+    let config = config(Timeouts::new(&Timing::default()), 1).expect("it is valid");
+    assert_eq!(config.enable_leader_restore, Some(false));
+}
+
 /// The disk does not say whether a candidate has won, so nothing after a restart may depend on it.
 #[test]
 fn the_settings_of_openraft_allow_to_skip_the_second_write_of_a_vote() {
-    let config = config(Timeouts::new(&Timing::default()), 1).expect("it is valid");
-    assert_eq!(
-        config.enable_leader_restore,
-        Some(false),
-        "a restarted leader must ask for pre-votes"
-    );
     // openraft grants a vote that is at least the stored one. Its default type of leader id orders
     // the candidates of one term, so that a vote for a higher candidate can replace a vote for a
     // lower one.
