@@ -280,3 +280,16 @@ fn the_axum_handler_of_the_manual_is_that_of_the_example() {
     let (handler, _) = rest.split_once("```").expect("its end");
     assert!(include_str!("../../examples/axum/src/main.rs").contains(handler));
 }
+
+#[test]
+fn the_readme_quotes_the_trait_as_it_is() {
+    let readme = include_str!("../../README.md");
+    let (_, block) = readme.split_once("#[tarpc::service]").expect("the trait");
+    let (quoted, _) = block.split_once("// ...").expect("an omission");
+    for line in quoted.lines() {
+        assert!(
+            include_str!("../../src/service.rs").contains(line),
+            "{line}"
+        );
+    }
+}
