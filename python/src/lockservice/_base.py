@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from types import FunctionType
 from typing import Any, Generic, Optional, TypeVar
 
 from . import _native
 from ._connection import Connection
+from ._decorator import check_decorated, warn_once
 from ._errors import InvalidArgument
 from ._info import Entry, entries
 from ._lock import BaseLock
@@ -35,23 +37,26 @@ class BaseOnce:
     """A job that succeeds once for each key or period."""
 
     _at_most: Optional[float] = None  # the pickles of 0.4.0 lack it
+    _offset: Optional[float] = None  # the pickles of 0.6.0 lack it
 
     def __init__(
         self,
         connection: Connection,
         name: str,
         occasion: Callable[[], tuple[str | None, float]],
-        at: datetime | None,
+        at: datetime | timedelta | None,
         remember: Remember | None,
         timeout: Duration | None,
         at_most: Duration | None,
     ) -> None:
         expect("name", name, str, "a string")
-        expect("at", at, (datetime, type(None)), "a datetime")
+        expect("at", at, (datetime, timedelta, type(None)), "a datetime or a timedelta")
         self._connection = connection
         self._name = name
         self._occasion = occasion
-        self._schedule = None if at is None else seconds("at", at.timestamp()), lifetime(remember)
+        fixed = seconds("at", at.timestamp()) if isinstance(at, datetime) else None
+        self._schedule = fixed, lifetime(remember)
+        self._offset = at.total_seconds() if isinstance(at, timedelta) else None
         self._timeout = wait_limit(timeout)
         self._at_most = hold_limit(at_most)
         self._unused = [True]
@@ -60,9 +65,22 @@ class BaseOnce:
         if self._timeout != 0:
             self._connection.own.warn(owner, [self._name])
         clerk = self._connection.clerk()
+        at, remember = self._schedule
+        if self._offset is not None:
+            at = seconds("at", time.time() + self._offset)
         return clerk.once(
-            self._name, self._occasion(), self._schedule, self._timeout, self._at_most
+            self._name, self._occasion(), (at, remember), self._timeout, self._at_most
         )
+
+    def _use_as_decorator(self, job: object, *, is_async: bool) -> None:
+        check_decorated(job, is_async=is_async)
+        at, _ = self._schedule
+        if at is not None:
+            warn_once(
+                job,
+                "has a fixed `at`, so all its calls count for one period: "
+                "pass a timedelta, or use `with` inside the function",
+            )
 
     def _use_as_block(self) -> None:
         try:
@@ -115,6 +133,9 @@ class BaseClient(Generic[L, R, J]):
         Each argument but `lease` overrides a `LOCK_*` variable. `lease` is how long locks stay held
         when the servers hear nothing of this process, and `timeout` how long a call waits for the
         servers. Others see `name` in `show`.
+
+        A `timeout` or `LOCK_TIMEOUT` that is set, even to the default of 10 s, also ends a job's
+        wait to record its success in an outage. The job may then run again.
         """
         expect("name", name, (str, type(None)), "a string")
         if servers is not None and not isinstance(servers, str):
@@ -152,7 +173,8 @@ class BaseClient(Generic[L, R, J]):
         `weight`. Others see `value` in `show` and `observe`.
 
         `at_most` after its grant, the lock is lost. It is freed a second later, even if the program
-        hangs. The other locks and the jobs take this limit too.
+        hangs. If the process dies, the lock stays held until its lease ends. The other locks and
+        the jobs take this limit too.
         """
         terms = Terms(name, value, shared, permits, weight).checked()
         return self._lock_type(self, [name], AskOne(terms, at_most=hold_limit(at_most)), timeout)
@@ -228,6 +250,9 @@ class BaseClient(Generic[L, R, J]):
 
         If `key` is a function, it is called for each run. Use that with a decorator. A success
         is remembered for a day, or for `remember`: whole seconds up to 3,660 days, or "forever".
+
+        `timeout` limits the wait for the lock. From 2 s on, it also covers outages, each for at
+        most half as long as a success is remembered.
         """
         return self._once_type(
             self._connection, name, Occasion(key), None, remember, timeout, at_most
@@ -238,12 +263,14 @@ class BaseClient(Generic[L, R, J]):
         name: str,
         period: Duration,
         *,
-        at: datetime | None = None,
+        at: datetime | timedelta | None = None,
         timeout: Duration | None = None,
         remember: Remember | None = None,
         at_most: Duration | None = None,
     ) -> J:
         """Like `once`, for the period that contains `at`, or the start of the run.
+
+        A timedelta as `at` is added to the start of each run. Use that with a decorator.
 
         Periods are whole seconds, and at most 366 days. They count from the Unix epoch, so a week
         begins on Thursday at 00:00 UTC. `remember` must be at least one period.

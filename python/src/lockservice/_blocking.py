@@ -154,7 +154,7 @@ class Once(BaseOnce):
 
     def __call__(self, job: Callable[P, T]) -> Callable[P, T | None]:
         """Returns a function that calls `job` if it is due, and otherwise returns None."""
-        check_decorated(job, is_async=False)
+        self._use_as_decorator(job, is_async=False)
 
         @functools.wraps(job)
         def run(*args: P.args, **kwargs: P.kwargs) -> T | None:

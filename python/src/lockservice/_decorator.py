@@ -48,11 +48,15 @@ def check_result(function: object, result: T) -> T:
             result.close()
         raise TypeError(f"the function must finish its work before it returns, but gave {result!r}")
     if inspect.isawaitable(result):
-        name = getattr(function, "__qualname__", type(function).__qualname__)
-        _warn_once(f"{getattr(function, '__module__', '')}.{name}")
+        warn_once(function, "returned an awaitable, and counts as done: is an `await` missing?")
     return result
 
 
+def warn_once(function: object, problem: str) -> None:
+    name = getattr(function, "__qualname__", type(function).__qualname__)
+    _log_once(f"{getattr(function, '__module__', '')}.{name}", problem)
+
+
 @functools.cache
-def _warn_once(function: str) -> None:
-    logger.warning("%s returned an awaitable, and counts as done: is an `await` missing?", function)
+def _log_once(function: str, problem: str) -> None:
+    logger.warning("%s %s", function, problem)

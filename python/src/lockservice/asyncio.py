@@ -265,7 +265,7 @@ class Once(BaseOnce):
         self, job: Callable[P, Awaitable[T]]
     ) -> Callable[P, Coroutine[Any, Any, T | None]]:
         """Returns a function that awaits `job` if it is due, and otherwise returns None."""
-        check_decorated(job, is_async=True)
+        self._use_as_decorator(job, is_async=True)
 
         @functools.wraps(job)
         async def run(*args: P.args, **kwargs: P.kwargs) -> T | None:
