@@ -19,13 +19,14 @@ use tokio::sync::mpsc::{Receiver, channel};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let clerk = ClerkBuilder::from_env()?.connect().await?;
+    let clerk = ClerkBuilder::from_env()?.connect_lazily()?;
     serve(clerk, ticks()).await
 }
 
 async fn serve(clerk: Clerk, mut ticks: Receiver<SystemTime>) -> Result<(), Box<dyn Error>> {
     let mut sigterm = signal(SignalKind::terminate())?;
     let hourly = clerk.once_per("reports/hourly", Duration::from_hours(1));
+    let hourly = hourly.timeout(Duration::from_mins(50));
     loop {
         let wait = async { Some(hourly.clone().at(ticks.recv().await?).begin().await) };
         let begun = tokio::select! {
@@ -33,13 +34,17 @@ async fn serve(clerk: Clerk, mut ticks: Receiver<SystemTime>) -> Result<(), Box<
             _ = sigterm.recv() => None, // also a signal that came during the last run
             begun = wait => begun,
         };
-        let Some(begun) = begun else { break };
-        if let Once::Due(job) = begun? {
-            tokio::select! {
-                result = report(&job) => result?,
-                _ = job.lost() => continue,
+        match begun {
+            None => break,
+            Some(Err(error)) => eprintln!("not run: {error}"),
+            Some(Ok(Once::Done)) => {}
+            Some(Ok(Once::Due(job))) => {
+                tokio::select! {
+                    result = report(&job) => result?,
+                    _ = job.lost() => continue,
+                }
+                job.succeed().await?;
             }
-            job.succeed().await?;
         }
     }
     clerk.close().await;

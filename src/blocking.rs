@@ -103,8 +103,28 @@ impl Clerk {
     /// # }
     /// ```
     pub fn connect_with(builder: ClerkBuilder) -> Result<Self, ConnectError> {
+        Self::start(builder.connect())
+    }
+
+    /// Creates a clerk without connecting, so that a program can start while the servers are down.
+    /// The first call connects.
+    ///
+    /// # Errors
+    ///
+    /// [`ConnectError`], as [`ClerkBuilder::connect_lazily`].
+    ///
+    /// # Panics
+    ///
+    /// In a task of Tokio, and if the system starts no thread.
+    pub fn connect_lazily(builder: ClerkBuilder) -> Result<Self, ConnectError> {
+        Self::start(async { builder.connect_lazily() })
+    }
+
+    fn start(
+        connect: impl Future<Output = Result<clerk::Clerk, ConnectError>>,
+    ) -> Result<Self, ConnectError> {
         let runtime = RuntimeThread::start();
-        let clerk = runtime.block_on(builder.connect())?;
+        let clerk = runtime.block_on(connect)?;
         runtime.releases.get_or_init(|| clerk.pending_releases());
         Ok(Self { clerk, runtime })
     }

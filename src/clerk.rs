@@ -60,7 +60,7 @@ pub use self::hold::any::AnyRequest;
 pub use self::hold::guard::{GuardWatcher, LockGuard, LockGuards, TryAcquired};
 pub use self::hold::mutex::{CohortGuard, CohortMutex};
 #[doc(hidden)]
-pub use self::hold::once::{Occasion, Remember};
+pub use self::hold::once::{Occasion, Remember, outage_time_left};
 pub use self::hold::once::{Once, OnceGuard, OnceRequest};
 pub use self::hold::request::LockRequest;
 pub use self::hold::ticket::TicketGuard;

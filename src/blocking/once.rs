@@ -63,7 +63,8 @@ impl OnceRequest {
         self
     }
 
-    /// Limits how long the request waits for the lock, not the job. Default: no limit.
+    /// Limits how long the request waits for the lock, not the job. Default: no limit. The time
+    /// also covers outages: see [`clerk::OnceRequest::timeout`].
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.request = self.request.timeout(timeout);
         self

@@ -24,6 +24,7 @@ use crate::types::{Lease, SessionId, SessionName};
 
 impl Clerk {
     /// Connects to the servers with the default timeouts. Waits for servers that are not up yet.
+    /// A service that must start while they are down uses [`ClerkBuilder::connect_lazily`].
     ///
     /// # Errors
     ///
@@ -108,8 +109,8 @@ impl ClerkBuilder {
     /// Too low, and calls fail during a failover; too high, and a caller learns late that no server
     /// is there.
     ///
-    /// Setting it also limits how long a job [waits to record](super::OnceGuard::succeed) its
-    /// success in an outage.
+    /// Setting it, even to 10 s, also ends a job's [wait to record](super::OnceGuard::succeed) its
+    /// success in an outage. The job may then run again.
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self

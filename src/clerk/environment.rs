@@ -40,6 +40,9 @@ impl ClerkBuilder {
     /// An empty variable counts as unset. The builder's methods override the variables. The files
     /// are read before this returns.
     ///
+    /// A `LOCK_TIMEOUT` that is set, even to 10 s, also ends a job's
+    /// [wait to record](super::OnceGuard::succeed) its success in an outage.
+    ///
     /// # Errors
     ///
     /// [`EnvError`] if a value or a file is invalid. Also if a file is named and the feature `tls`

@@ -7,6 +7,8 @@ mod blocking;
 mod demand;
 mod drain;
 mod fence;
+mod job_outages;
+mod job_recipes;
 mod leader_example;
 mod link;
 mod memory_kit;

@@ -4,16 +4,12 @@
 //! queue retries until its `-w` expires. A job that runs once retries in two more cases, because
 //! its period would otherwise be skipped: with `-w` even before it has queued, and without `-w`
 //! once it has queued. But a job must not miss another candidate's record of success: see
-//! [`OUTAGES_IN_RECORD`].
+//! `outage_time_left`.
 
 use std::time::Duration;
 
+use lockservice::clerk::outage_time_left;
 use tokio::time::Instant;
-
-/// A job gives up when the time since its last contact with a server reaches this fraction of its
-/// record's lifetime. The fraction is a half, because the job may be the only candidate that is cut
-/// off, and may have last read the record a quarter of the lifetime before that contact.
-const OUTAGES_IN_RECORD: u32 = 2;
 
 /// The times of a job that runs once.
 #[derive(Debug, Clone, Copy)]
@@ -69,7 +65,7 @@ impl OutagePolicy {
 
 impl JobTimes {
     fn end(self, now: Instant, silence: Duration) -> Instant {
-        now + (self.remembered / OUTAGES_IN_RECORD).saturating_sub(silence)
+        now + outage_time_left(self.remembered, silence)
     }
 }
 

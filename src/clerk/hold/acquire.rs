@@ -341,6 +341,12 @@ impl TimedRequest {
         let _ = timeout(HEDGE_DELAY, over).await;
     }
 
+    /// When the time limit ends. None for a try, and for a limit that covers only the queue.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let limit = self.limit.filter(|_| self.limits_reply && !self.is_try)?;
+        Some(limit.deadline)
+    }
+
     /// The time limit, if `error` says only that it has ended before a reply.
     pub(super) fn ended_limit(&self, error: &AcquireError) -> Option<TimeLimit> {
         let lacks_reply = matches!(

@@ -15,15 +15,18 @@
 //!   several times within that time, and once more when its time limit ends.
 
 mod guard;
+mod outage;
 mod record;
 mod recording;
 
+use std::sync::Mutex;
 use std::time::{Duration, SystemTime};
 
 use futures::TryFutureExt as _;
 use tokio::time::{sleep, timeout};
 
 pub use self::guard::{Once, OnceGuard};
+pub use self::outage::outage_time_left;
 pub use self::record::{Occasion, Remember};
 
 use super::acquire::{AcquireTerms, TimedRequest};
@@ -31,7 +34,9 @@ use super::guard::TryAcquired;
 use super::with_lock::blocking;
 use crate::clerk::call::TimeLimit;
 use crate::clerk::call::driven::Driven;
+use crate::clerk::call::single_flight::locked;
 use crate::clerk::error::{AcquireError, LossReason, OnceError};
+use crate::clerk::session::Sent;
 use crate::clerk::{Clerk, IntoLockName, checked};
 use crate::service::Request;
 use crate::types::{Lifetime, LockName, LockValue, NameError, Record};
@@ -39,6 +44,8 @@ use crate::types::{Lifetime, LockName, LockValue, NameError, Record};
 /// How long the last read of a record may outlast the time limit of its request. 1.5 s: enough for
 /// a distant server, and half of the 3 s by which the contract lets a request be late.
 const LAST_READ: Duration = Duration::from_millis(1_500);
+
+const DONE: TryAcquired<Once> = TryAcquired::Acquired(Once::Done);
 
 impl Clerk {
     /// Returns a request to run the job `name` until it has succeeded once for `key`, such as a
@@ -128,6 +135,11 @@ impl OnceRequest {
     }
 
     /// Limits how long the request waits for the lock, not the job. Default: no limit.
+    ///
+    /// Within this time the request also waits through outages, unless it is a try. It gives up
+    /// when an outage has lasted half as long as a success is remembered, because it could then
+    /// miss another candidate's record. Without a limit, an outage ends the request after the
+    /// clerk's [`timeout`](crate::clerk::ClerkBuilder::timeout), or a waiter after its lease.
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.terms.timeout = Some(timeout);
         self
@@ -295,6 +307,7 @@ impl OnceRequest {
             record: self.occasion.record(&name, self.remember, now)?,
             request: self.terms.begin(self.clerk)?,
             name,
+            last_read: Mutex::new(Sent::now()),
         })
     }
 }
@@ -304,11 +317,24 @@ struct Candidate {
     request: TimedRequest,
     name: LockName,
     record: Record,
+    /// When the last answered read of the record was sent, or else when the request began.
+    last_read: Mutex<Sent>,
 }
 
 impl Candidate {
     async fn decide(self, waits: bool) -> Result<TryAcquired<Once>, AcquireError> {
-        const DONE: TryAcquired<Once> = TryAcquired::Acquired(Once::Done);
+        loop {
+            let error = match self.attempt(waits).await {
+                Err(error) if waits => error,
+                decided => return decided,
+            };
+            if self.outlast(error).await? {
+                return Ok(DONE);
+            }
+        }
+    }
+
+    async fn attempt(&self, waits: bool) -> Result<TryAcquired<Once>, AcquireError> {
         if self.is_recorded(self.request.answer_limit()).await? {
             return Ok(DONE);
         }
@@ -336,15 +362,18 @@ impl Candidate {
             }
             return Ok(DONE);
         }
-        let clerk = self.request.clerk;
-        let record = self.record;
-        Ok(lock.map_or(TryAcquired::Held, |lock| {
-            TryAcquired::Acquired(Once::Due(OnceGuard {
-                lock,
-                clerk,
-                record,
-            }))
-        }))
+        let Some(lock) = lock else {
+            return Ok(TryAcquired::Held);
+        };
+        // An outage during that read may have outlasted the lease.
+        if let Some(reason) = lock.loss() {
+            return Err(reason.into());
+        }
+        Ok(TryAcquired::Acquired(Once::Due(OnceGuard {
+            lock,
+            clerk: self.request.clerk.clone(),
+            record: self.record.clone(),
+        })))
     }
 
     /// Errors if a server would end a long record within a day, so that the job would run again.
@@ -372,8 +401,12 @@ impl Candidate {
         } = &self.request.clerk;
         loop {
             let session = sessions.current(shared, &mut limit).await?;
+            let sent = Sent::now();
             match session.is_owned(&self.record.name, &mut limit).await? {
-                Some(is_owned) => return Ok(is_owned),
+                Some(is_owned) => {
+                    *locked(&self.last_read) = sent;
+                    return Ok(is_owned);
+                }
                 None => limit.resume(None),
             }
         }

@@ -300,6 +300,9 @@ impl LockRequest {
     /// program's threads are blocked (see [`Clerk`]). The clerk's other locks stay held, and so
     /// does a lock that is [retained](LockGuard::retain) for longer.
     ///
+    /// The clerk enforces the limit, not the servers. If the process dies, the lock stays held
+    /// until its [lease](crate::clerk::ClerkBuilder::lease) ends.
+    ///
     /// Work that hangs may wake up while another holder works. Only its
     /// [`token`](LockGuard::token) stops it then: see [`fencing`](crate::fencing).
     ///

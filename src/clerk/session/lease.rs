@@ -51,6 +51,11 @@ impl Sent {
             suspended: suspended(),
         }
     }
+
+    /// The time since then, including any suspension of the machine.
+    pub(in crate::clerk) fn elapsed(self) -> Duration {
+        self.at.elapsed() + suspended().saturating_sub(self.suspended)
+    }
 }
 
 /// The lease of a session: when it expires, or why it has ended.
@@ -182,8 +187,7 @@ impl LeaseState {
 
     /// The time since the last confirmed renewal was sent, including any suspension of the machine.
     pub(super) fn silence(&self) -> Duration {
-        let renewed = self.state.borrow().renewed;
-        renewed.at.elapsed() + suspended().saturating_sub(renewed.suspended)
+        self.state.borrow().renewed.elapsed()
     }
 
     pub(super) fn round_trips(&self) -> RoundTrips {

@@ -1,6 +1,7 @@
 //! A clerk that is created without a connection.
 
 use super::*;
+use crate::suspension::tests::suspend;
 use crate::types::Lease;
 
 fn opens(asked: &[Request]) -> usize {
@@ -183,4 +184,19 @@ async fn what_is_described_wrongly_is_told_at_once() {
         clerk.expect_err("no lease"),
         ConnectError::InvalidLease(lease)
     );
+}
+
+/// Tokio's clock does not count a suspension, so the read that was in flight still has time.
+#[tokio::test(start_paused = true)]
+async fn a_job_that_waits_for_a_server_gives_up_after_a_suspension_as_long_as_its_record() {
+    for (suspension, runs) in [(TIMEOUT, true), (Duration::from_hours(24), false)] {
+        let mut pair = Pair::down();
+        let clerk = pair.builder().connect_lazily().expect("described well");
+        let begun = tokio::spawn(clerk.once("job", "key").timeout(10 * TIMEOUT).begin());
+        sleep(TIMEOUT + TIMEOUT / 4).await;
+        suspend(suspension);
+        pair.start(ServerId::A).await;
+        let begun = begun.await.expect("no panic");
+        assert_eq!(begun.is_ok(), runs, "{begun:?}");
+    }
 }

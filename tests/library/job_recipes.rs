@@ -1,0 +1,117 @@
+//! The recipes for jobs of `docs/library.md`, through an outage at the start of a job and one at
+//! its end. The clock is paused.
+
+use std::error::Error;
+use std::io;
+use std::time::{Duration, SystemTime};
+
+use lockservice::config::LEASE;
+use lockservice::{Clerk, Once};
+use tokio::signal::unix::SignalKind;
+use tokio::sync::mpsc::{Receiver, channel};
+use tokio::time::sleep;
+
+use crate::alone::Alone;
+use crate::link::Link;
+
+tokio::task_local! {
+    static LINK: Link;
+}
+
+#[rustfmt::skip]
+#[expect(unused_qualifications, reason = "the recipe has other imports")]
+async fn reports(clerk: Clerk) -> Result<(), Box<dyn std::error::Error>> {
+    let wait = Duration::from_mins(50);
+    let hourly = clerk.once_per("reports/hourly", Duration::from_hours(1)).timeout(wait);
+    // `Ok` is recorded; after `Err`, the next candidate runs.
+    if hourly.with_guard(async |job| report(job.period()).await).await??.is_none() {
+        println!("done already");
+    }
+    let daily = clerk.once("reports/daily", "2031-04-05").timeout(wait);
+    daily.with_guard(async |job| report(job.period()).await).await??;
+    Ok(())
+}
+
+async fn serve(clerk: Clerk, mut ticks: Receiver<SystemTime>) -> Result<(), Box<dyn Error>> {
+    let mut sigterm = signal(SignalKind::terminate())?;
+    let hourly = clerk.once_per("reports/hourly", Duration::from_hours(1));
+    let hourly = hourly.timeout(Duration::from_mins(50));
+    loop {
+        let wait = async { Some(hourly.clone().at(ticks.recv().await?).begin().await) };
+        let begun = tokio::select! {
+            biased;
+            _ = sigterm.recv() => None, // also a signal that came during the last run
+            begun = wait => begun,
+        };
+        match begun {
+            None => break,
+            Some(Err(error)) => eprintln!("not run: {error}"),
+            Some(Ok(Once::Done)) => {}
+            Some(Ok(Once::Due(job))) => {
+                tokio::select! {
+                    result = report(&job) => result?,
+                    _ = job.lost() => continue,
+                }
+                job.succeed().await?;
+            }
+        }
+    }
+    clerk.close().await;
+    Ok(())
+}
+
+/// A signal that never comes. A real handler would keep SIGTERM from ending the tests.
+#[expect(clippy::unnecessary_wraps, reason = "it stands for Tokio's function")]
+fn signal(_: SignalKind) -> io::Result<Receiver<()>> {
+    let (sender, signals) = channel(1);
+    tokio::spawn(async move { sender.closed().await });
+    Ok(signals)
+}
+
+/// Ends in an outage. That is shorter than the lease, because the server keeps running.
+async fn report<T>(_: T) -> io::Result<()> {
+    sleep(LEASE).await;
+    cut_for(LINK.get(), LEASE / 2);
+    Ok(())
+}
+
+fn cut_for(link: Link, outage: Duration) {
+    link.cut();
+    tokio::spawn(async move {
+        sleep(outage).await;
+        link.heal();
+    });
+}
+
+/// Runs `recipe`, which begins in an outage, and returns how many records it has left.
+async fn records_of(recipe: impl AsyncFnOnce(Clerk) -> Result<(), Box<dyn Error>>) -> usize {
+    let server = Alone::start().await;
+    let (link, builder) = Link::builder(&server, Duration::from_millis(40));
+    cut_for(link.clone(), Duration::from_secs(15));
+    let clerk = builder.connect_lazily().expect("valid options");
+    let ran = Box::pin(LINK.scope(link, recipe(clerk))).await;
+    ran.expect("it outlasts both outages");
+    sleep(2 * LEASE).await;
+    let records = server.clerk().await.list("reports/").await;
+    records.expect("an answer").len()
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_recipe_records_its_jobs() {
+    assert_eq!(records_of(reports).await, 2);
+    let (scheduler, ticks) = channel(1);
+    scheduler.try_send(SystemTime::now()).expect("room");
+    drop(scheduler);
+    assert_eq!(records_of(async |clerk| serve(clerk, ticks).await).await, 1);
+}
+
+#[test]
+fn the_recipes_are_those_of_the_manual() {
+    let functions = include_str!("../../docs/library.md").split("\nasync fn ");
+    let functions = functions.filter_map(|it| Some(it.split_once("\n}\n")?.0));
+    let jobs: Vec<_> = functions.filter(|it| it.contains("clerk.once")).collect();
+    assert_eq!(jobs.len(), 2);
+    for job in jobs {
+        assert!(include_str!("job_recipes.rs").contains(job), "{job}");
+    }
+}
