@@ -5,25 +5,31 @@ from __future__ import annotations
 import asyncio
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import threading
 import time
+from datetime import datetime
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
 import httpx
 import pytest
 from fastapi import Depends, HTTPException, Response
-from support import LOCKD, PATIENCE, ROOT, Servers, free_addresses
+from support import LOCKD, PATIENCE, ROOT, Servers, Start, free_addresses, wait_until
 
 from lockservice import Client, LockLost
 
 
-def run_example(marker: str, page: str = "docs/python.md", **names: object) -> dict[str, Any]:
-    blocks = re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
+def recipe(marker: str, page: str = "docs/python.md") -> str:
+    blocks: list[str] = re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
     (source,) = (block for block in blocks if marker in block)
-    exec(compile(source, page, "exec", dont_inherit=True), names)
+    return source
+
+
+def run_example(marker: str, page: str = "docs/python.md", **names: object) -> dict[str, Any]:
+    exec(compile(recipe(marker, page), page, "exec", dont_inherit=True), names)
     return names
 
 
@@ -100,26 +106,90 @@ def test_the_dependency_refuses_a_def_route(servers: Servers) -> None:
     assert asyncio.run(post(example["app"], "/10")) == 500
 
 
-def test_the_limit_on_a_hold(servers: Servers) -> None:
-    import_feed = Mock()
-    held = run_example("import_feed", import_feed=import_feed)["held"]
-    import_feed.assert_called_once_with(token=held.token)
-
-
-def test_the_scheduled_jobs(servers: Servers) -> None:
-    names = {"customers": lambda: ["a", "b"], "send_report": Mock(), "send_summary": Mock()}
-    run_example("customers", **names)
-    assert (names["send_report"].call_count, names["send_summary"].call_count) == (2, 1)
-
-
 def test_the_scheduled_job_stops_at_its_limit(servers: Servers) -> None:
-    page = (ROOT / "docs/python.md").read_text()
-    (source,) = (it for it in re.findall(r"```python\n(.*?)```", page, re.S) if "customers" in it)
-    source = source.replace("minutes=30", "seconds=1").replace("reports/", "slow/")
+    source = recipe("customers").replace("at_most=1800", "at_most=1").replace("reports/", "slow/")
     send_report = Mock(side_effect=lambda _, token: time.sleep(1.1))
     with pytest.raises(LockLost):
-        exec(source, {"customers": lambda: ["a", "b"], "send_report": send_report})
+        exec(f"{source}hourly()", {"customers": lambda: ["a", "b"], "send_report": send_report})
     assert send_report.call_count <= 1
+
+
+@pytest.mark.parametrize(
+    ("now", "key"),
+    [
+        ("2031-04-05T01:00:00", "2031-04-05T01:00:00.000Z"),
+        ("2031-04-07T00:59:59", "2031-04-06T01:00:00.000Z"),  # almost a day late
+        ("2031-03-30T01:00:01", "2031-03-30T01:00:00.000Z"),  # summer time begins
+        ("2031-10-26T01:30:00", "2031-10-25T01:00:00.000Z"),  # in the repeated hour
+        ("2031-10-26T02:00:01", "2031-10-26T02:00:00.000Z"),
+    ],
+)
+def test_the_calendar_job_shares_its_records_with_lockc(
+    servers: Servers, client: Client, name: str, now: str, key: str
+) -> None:
+    def runs_in_lockc(job: str) -> bool:
+        return bool(servers.lockc("run", f"--once={key}", job, "--", "echo", "ran"))
+
+    def runs_in_python(job: str) -> bool:
+        names: dict[str, Any] = {"client": client, "scheduler": Mock(), "send_summary": Mock()}
+        exec(recipe("CronTrigger").replace("reports/daily", job), names)
+        names["datetime"] = Mock(now=datetime.fromisoformat(f"{now}+00:00").astimezone)
+        names["daily"]()
+        return bool(names["send_summary"].called)
+
+    assert runs_in_python(f"{name}/a") and not runs_in_lockc(f"{name}/a")
+    assert runs_in_lockc(f"{name}/b") and not runs_in_python(f"{name}/b")
+    assert client.show(f"{name}/a/.once/{key}").holders[0].value == "remember=259200s"
+
+
+# What the recipes for jobs leave to the program. A scheduler's job fires at once, a minute late.
+AROUND_A_JOB = """
+from datetime import datetime, timedelta
+from apscheduler.schedulers.background import BackgroundScheduler
+
+def report(*_, **__):
+    print("running")
+    input()
+
+def add_late_job(*args, add_job=BackgroundScheduler.add_job, **options):
+    add_job(*args, **options, next_run_time=datetime.now() - timedelta(minutes=1))
+
+BackgroundScheduler.add_job = add_late_job
+send_report = send_summary = report
+customers = lambda: ["a"]
+client = lockservice.Client()
+scheduler = BackgroundScheduler()
+"""
+
+
+def test_each_recipe_for_a_job_outlasts_an_outage_at_its_start_and_one_at_its_end(
+    own_servers: Servers, start: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def end_outage_after(warning: str) -> None:
+        wait_until(lambda: all(warning in it.stderr() for it in programs))
+        own_servers.send(signal.SIGCONT)
+
+    def is_recorded(job: str) -> bool:
+        return f"{job}/.once" in own_servers.lockc("ls") and not judge.show(job).locked
+
+    # Two recipes have the same job, so one is renamed for all to share the outages.
+    recipes = {
+        "other/hourly": recipe("customers").replace("reports/", "other/") + "hourly()",
+        "reports/daily": recipe("CronTrigger") + "scheduler.start(); signal.pause()",
+        "reports/hourly": recipe("on_sigterm"),
+    }
+    judge = Client(timeout=PATIENCE)
+    monkeypatch.setenv("LOCK_TIMEOUT", "1")
+    own_servers.send(signal.SIGSTOP)
+    programs = [start(AROUND_A_JOB + it) for it in recipes.values()]
+    end_outage_after("waits for a server")
+    assert [it.line() for it in programs] == ["running"] * len(programs)
+    own_servers.send(signal.SIGSTOP)
+    for program in programs:
+        program.proceed()
+    end_outage_after("waits to record")
+    wait_until(lambda: all(map(is_recorded, recipes)))
+    assert not any("Traceback" in it.stderr() for it in programs)
 
 
 def test_the_election(servers: Servers) -> None:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timedelta, timezone
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from support import LONG_LEASE, PATIENCE, SHORT_LEASE, Servers, Start, wait_until
@@ -39,6 +41,69 @@ def test_one_of_several_threads_runs_each_period(client: Client, name: str) -> N
     with ThreadPoolExecutor(4) as pool:
         periods = filter(None, pool.map(run, range(0, 120, 15)))
     assert sorted(periods) == [NOON, NOON + HOUR]
+
+
+def test_a_timedelta_as_at_counts_from_each_call(
+    client: Client,
+    aclient: AsyncClient,
+    name: str,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    ahead = client.once_per(name, HOUR, at=2 * HOUR)(lambda: "ran")
+    behind = aclient.once_per(name, HOUR, at=-HOUR)(AsyncMock(return_value="ran"))
+    for now in NOON, NOON + HOUR:
+        monkeypatch.setattr("lockservice._base.time", Mock(time=now.timestamp))
+        assert [ahead(), ahead(), asyncio.run(behind())] == ["ran", None, "ran"]
+        for at in now + 2 * HOUR, now - HOUR:
+            with client.once_per(name, HOUR, at=at) as due:
+                assert due is None
+    assert "`at`" not in caplog.text
+
+
+def test_a_decorator_warns_once_of_a_fixed_at(caplog: pytest.LogCaptureFixture) -> None:
+    async def coroutine() -> None:
+        pass
+
+    for _ in range(2):
+        Client().once_per("a", HOUR, at=NOON)(lambda: None)
+        AsyncClient().once_per("a", HOUR, at=NOON)(coroutine)
+    for function in "<lambda>", "coroutine":
+        assert caplog.text.count(f"{function} has a fixed `at`") == 1
+
+
+def test_a_job_with_a_timeout_waits_through_an_outage_unless_it_is_stopped(
+    own_servers: Servers, caplog: pytest.LogCaptureFixture
+) -> None:
+    def in_thread(client: Client, name: str, timeout: float | None) -> asyncio.Task[str | None]:
+        job = client.once(name, "a", timeout=timeout)(lambda: "ran")
+        return asyncio.create_task(asyncio.to_thread(job))
+
+    def in_task(name: str) -> asyncio.Task[str | None]:
+        job = aclient.once(name, "a", timeout=PATIENCE)(AsyncMock(return_value="ran"))
+        return asyncio.create_task(job())
+
+    async def main() -> None:
+        patient = [in_thread(client, "thread", PATIENCE), in_task("task")]
+        stopped = in_thread(stopping, "stopped", PATIENCE)
+        cancelled = in_task("cancelled")
+        with pytest.raises(lockservice.Unavailable):
+            await in_thread(client, "unlimited", None)
+        wait_until(lambda: caplog.text.count("waits for a server") == 4)
+        stopping.stop_waiting()
+        cancelled.cancel()
+        with pytest.raises(lockservice.WaitStopped):
+            await stopped
+        with pytest.raises(asyncio.CancelledError):
+            await cancelled
+        own_servers.send(signal.SIGCONT)
+        assert await asyncio.gather(*patient) == ["ran", "ran"]
+
+    client = Client(timeout=1)
+    stopping = Client(timeout=1)
+    aclient = AsyncClient(timeout=1)
+    own_servers.send(signal.SIGSTOP)
+    asyncio.run(main())
 
 
 def test_a_success_is_remembered_for_as_long_as_the_job_says(client: Client, name: str) -> None:
