@@ -31,6 +31,7 @@ mod polls;
 mod quotas;
 mod reads;
 mod record_reserve;
+mod reported;
 mod retentions;
 mod sessions;
 #[cfg(test)]
@@ -50,6 +51,7 @@ pub(crate) use self::polls::Poll;
 use self::polls::Polls;
 pub use self::quotas::{QuotaTable, Usage};
 pub(crate) use self::reads::poll_answer;
+use self::reported::ReportedGrants;
 use self::retentions::{Retentions, grant};
 use self::sessions::current_lease;
 #[cfg(test)]
@@ -69,6 +71,7 @@ pub(crate) struct Leader<T> {
     /// The timers after which the gateway's silent waiters count as dead: see `abandoned.rs`.
     waits: Leases,
     in_flight: CallsInFlight,
+    reported: ReportedGrants,
     retentions: Retentions,
     polls: Polls<T>,
     watches: Watches<T>,
@@ -117,6 +120,7 @@ impl<T> Leader<T> {
             leases,
             waits: Leases::default(),
             in_flight: CallsInFlight::default(),
+            reported: ReportedGrants::new(machine),
             retentions,
             polls: Polls::new(),
             watches: Watches::new(),
@@ -196,6 +200,7 @@ impl<T> Leader<T> {
             }
             Command::Acquire { id, .. } | Command::AcquireWith { id, .. } => {
                 if id.client.is_stateless() {
+                    self.reported.note_acquire(machine, id);
                     // The acquire may have made the session a waiter or a holder, and time spent
                     // waiting for a slow disk must not count as the client's silence. A failed
                     // renewal is ignored, because an `Expire` in flight has no effect after this
@@ -205,12 +210,13 @@ impl<T> Leader<T> {
                     return Err(Refusal::Interrupted);
                 }
             }
-            Command::Release { id, .. } => {
+            Command::Release { id, acquired } => {
                 self.adjust_lease(now, machine, id);
                 // The session may count as a waiter from here on: it may have released its last
                 // lock, or this release may be the fence that follows its first acquire.
                 if id.client.is_stateless() {
                     self.begin_wait(now, machine, id.session);
+                    self.reported.note_release(machine, id, *acquired);
                 }
             }
             Command::Call { .. }

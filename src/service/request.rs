@@ -209,7 +209,8 @@ pub enum Request {
     /// Changes a queue entry of a session of the HTTP gateway, by a call that the leader numbers.
     /// Returns true if it has changed the entry of a holder.
     ChangeEntry {
-        /// The session's next call when the entry was read. Only an older leader uses its number.
+        /// The session's next call when the entry was read, which an older leader uses as the
+        /// change's number. A request that withdraws its own immediate grant sends `acquired`.
         id: CallId,
         /// The name of the lock.
         name: LockName,
@@ -246,7 +247,7 @@ pub enum Request {
 pub enum EntryChange {
     /// Removes the entry, whether it holds or waits.
     Release,
-    /// Removes the entry only if it still waits.
+    /// Removes the entry only if it still waits, or the leader knows that its grant is unreported.
     Withdraw,
     /// Replaces the value of a holder.
     SetValue(LockValue),

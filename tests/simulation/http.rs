@@ -1,19 +1,21 @@
 //! Owners that use the gateway, as HTTP clients do: they repeat requests at any server, send
 //! several of one session at once, and abandon some, which run on. They share locks and the model
-//! with the clerks. Parsing HTTP is left out.
+//! with the clerks. Some turns are jobs, whose acquires arrive again in later turns.
+//! Parsing HTTP is left out.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use futures::future::select_ok;
 use futures::{FutureExt as _, TryFutureExt as _};
 use lockservice::Server;
+use lockservice::clerk::{Occasion, Remember};
 use lockservice::server::{Gateway, GatewayClient, GatewayError, GatewaySession, Secret};
 use lockservice::service::{AcquireAttributes, LockMode, Refusal, SessionTerms};
 use lockservice::transport::Stream;
-use lockservice::types::{Lease, LockName, ServerId, Token};
+use lockservice::types::{Lease, LockName, Record, ServerId, Token};
 use rustix::process::geteuid;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -61,10 +63,18 @@ pub(crate) async fn session(context: &Context, number: usize, owners: &Owners, r
         owners,
         rng,
         running: JoinSet::new(),
+        done: BTreeMap::new(),
     };
     if let Err(wrong) = client.work().await {
         context.report_violation(format!("HTTP owner {number}: {wrong}"));
     }
+}
+
+/// All owners offer the same job for a second.
+fn current_job(name: &LockName) -> Record {
+    let key = Occasion::Key(now().as_secs().to_string());
+    key.record(name, Remember::Default, UNIX_EPOCH)
+        .expect("a short name")
 }
 
 struct Client<'a> {
@@ -74,6 +84,8 @@ struct Client<'a> {
     rng: Rng,
     /// Its requests at the servers.
     running: JoinSet<()>,
+    /// For each lock, the last job that it knows to have succeeded.
+    done: BTreeMap<LockName, Record>,
 }
 
 impl Client<'_> {
@@ -137,11 +149,26 @@ impl Client<'_> {
             1 => LockMode::Permits(NonZeroU32::MIN.saturating_add(1)),
             _ => LockMode::Exclusive,
         };
+        let is_job = mode == LockMode::Exclusive && self.rng.one_in(2);
+        let job = is_job.then(|| current_job(&name));
         let (sent, token) = loop {
             let sent = now();
-            match self.acquire(secret, &name, mode, is_patient).await {
+            match self
+                .acquire(secret, &name, mode, job.as_ref(), is_patient)
+                .await
+            {
                 Ok(token) => break (sent, token),
                 Err(GatewayError::Refused(Refusal::UnknownSession)) => return Ok(false),
+                Err(done @ (GatewayError::Done | GatewayError::DoneButHeld(_))) => {
+                    self.context.note_owner_answer(self.number);
+                    self.done.extend(job.map(|job| (name.clone(), job)));
+                    return Ok(match done {
+                        GatewayError::DoneButHeld(token) => {
+                            self.release(secret, &name, token).await
+                        }
+                        _ => true,
+                    });
+                }
                 Err(_) if is_patient => pass(self.owners.hedge_delay).await,
                 Err(_) => return Ok(now() < sent + Duration::from_secs(1)),
             }
@@ -150,9 +177,50 @@ impl Client<'_> {
         let model = self.context.model();
         let until = sent + self.owners.lease;
         model.granted_over_http(&name, token, mode, until)?;
+        self.repeat_done_job(secret, &name).await?;
+        if let Some(job) = job {
+            self.record(secret, &name, token, job).await?;
+        }
         self.hold(secret, &name, token, until).await?;
         model.given_up_over_http(&name, token);
         Ok(self.release(secret, &name, token).await)
+    }
+
+    /// Delivers late copies of an earlier job's acquire.
+    async fn repeat_done_job(&mut self, secret: Secret, name: &LockName) -> Result<(), String> {
+        let Some(job) = self.done.get(name).cloned() else {
+            return Ok(());
+        };
+        let copies = self.acquire(secret, name, LockMode::Exclusive, Some(&job), false);
+        let granted = copies.await;
+        granted.map_or(Ok(()), |token| {
+            Err(format!("{} is due again, by token {token}", job.name))
+        })
+    }
+
+    /// Records a success by a few requests at once.
+    async fn record(
+        &mut self,
+        secret: Secret,
+        name: &LockName,
+        token: Token,
+        job: Record,
+    ) -> Result<(), String> {
+        let attempts = (0..self.rng.within(1..4)).map(|_| {
+            let name = name.clone();
+            let job = job.clone();
+            let record = async move |client| {
+                let session = GatewaySession::new(&client, secret);
+                session.record(&name, token, &job).await
+            };
+            self.send(record).boxed_local()
+        });
+        match select_ok(attempts).await {
+            Ok(_) => drop(self.done.insert(name.clone(), job)),
+            Err(GatewayError::NotHeld) => self.context.model().taken_over_http(name, token)?,
+            Err(_) => {}
+        }
+        Ok(())
     }
 
     /// Sends a few requests at once, and returns the first grant.
@@ -161,6 +229,7 @@ impl Client<'_> {
         secret: Secret,
         name: &LockName,
         mode: LockMode,
+        job: Option<&Record>,
         is_patient: bool,
     ) -> Result<Token, GatewayError> {
         let copies = if is_patient { 1 } else { self.rng.within(1..5) };
@@ -172,9 +241,10 @@ impl Client<'_> {
                 self.rng.millis(0..short)
             };
             let name = name.clone();
+            let job = job.cloned();
             let is_poll = !is_patient && self.rng.one_in(4);
             let acquire = async move |client| {
-                let session = GatewaySession::new(&client, secret);
+                let session = GatewaySession::new(&client, secret).for_job(job.as_ref());
                 let attributes = AcquireAttributes::default();
                 if is_poll && let Some(grant) = session.poll(&name, mode, &attributes, wait).await?
                 {

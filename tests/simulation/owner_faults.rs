@@ -119,7 +119,9 @@ pub(crate) async fn succeed(context: &Context, owners: &Owners) -> turmoil::Resu
     for succeeded in join_all(owners.names().map(succeed_in)).await {
         succeeded?;
     }
-    let left = clerk.list("owned-").await?;
+    let mut left = clerk.list("owned-").await?;
+    // The records of jobs outlast the run.
+    left.retain(|lock| !lock.name.as_str().contains("/.once/"));
     clerk.close().await;
     if left.is_empty() {
         Ok(())

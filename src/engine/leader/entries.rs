@@ -7,9 +7,9 @@
 //! **A session has one entry for a lock.** The leader proposes an acquire only if the session has
 //! no entry, and no other acquire of that lock is [in flight](super::in_flight).
 //!
-//! **A reported grant stays.** The leader withdraws an entry only while it waits. The entry may
-//! still be granted before that release is applied. So no read reports the grant of an entry whose
-//! release is in flight.
+//! **A reported grant stays.** The leader withdraws an entry only while it waits, or its grant is
+//! [not reported](super::reported). That release takes time to be applied. So no read reports the
+//! grant of an entry whose release is in flight.
 
 use super::sessions::owned_by;
 use super::{Leader, Plan, PlanContext};
@@ -19,6 +19,9 @@ use crate::service::{
     HoldingState, Holdings, Refusal, Request,
 };
 use crate::types::{ClientId, LockName, Seq, SessionId};
+
+/// From this protocol version on, a gateway confirms by `Grants` what `FindEntry` has shown.
+const CONFIRMS_GRANTS: u16 = 15;
 
 impl<T> Leader<T> {
     pub(super) fn acquire_entry(
@@ -60,11 +63,11 @@ impl<T> Leader<T> {
         let id = self.next_id(context, caller.client, caller.session)?;
         let found = self.find_entry(context, id.client, id.session, name)?;
         let entry = found.entry.filter(|entry| entry.acquired == acquired);
-        let applies = entry.is_some_and(|entry| match change {
-            EntryChange::Withdraw => entry.token.is_none(),
+        let is_allowed = match change {
+            EntryChange::Withdraw => self.reported.may_withdraw(caller, acquired),
             EntryChange::Release | EntryChange::SetValue(_) | EntryChange::Retain(_) => true,
-        });
-        if !applies {
+        };
+        if entry.is_none() || !is_allowed {
             return Ok(Plan::Read(Ok(Answer::Call(false))));
         }
         Ok(self.plan_within_quotas(context, &change.as_call(id, acquired)))
@@ -85,6 +88,12 @@ impl<T> Leader<T> {
             Some(entry) if self.in_flight.releases(session, entry.acquired) => {
                 Err(Refusal::NotReady)
             }
+            Some(entry) if entry.token.is_some() && client.is_stateless() => {
+                if context.all_speak(CONFIRMS_GRANTS).is_err() {
+                    self.reported.note_read(session, entry.acquired);
+                }
+                Ok(found)
+            }
             _ => Ok(found),
         }
     }
@@ -104,6 +113,9 @@ impl<T> Leader<T> {
             if is_held && self.in_flight.releases(session, holding.acquired) {
                 holding.state = HoldingState::Queued;
             }
+        }
+        if client.is_stateless() {
+            self.reported.note_page(session, &page);
         }
         Ok(page)
     }

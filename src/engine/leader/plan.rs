@@ -70,7 +70,7 @@ impl PlanContext<'_> {
         InView { view, answer }
     }
 
-    fn all_speak(&self, version: u16) -> Result<Answer, Refusal> {
+    pub(super) fn all_speak(&self, version: u16) -> Result<Answer, Refusal> {
         let older = self.oldest.filter(|it| it.version < version);
         older.map_or(Ok(Answer::Done), |it| Err(it.server.into()))
     }

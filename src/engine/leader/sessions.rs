@@ -99,6 +99,7 @@ impl<T> Leader<T> {
         self.last_seen.forget(session);
         self.leases.end(session);
         self.waits.end(session);
+        self.reported.forget(session);
         self.notify(session);
     }
 }

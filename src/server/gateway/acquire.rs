@@ -153,7 +153,7 @@ impl<'a> Acquisition<'a> {
         loop {
             let sent = Instant::now();
             let is_new = match self.enter(session).await? {
-                Acquired::Granted(token) => return Ok(self.grant(token, true)),
+                Acquired::Granted(token) => return self.accept(session, token).await,
                 Acquired::Held => return Err(self.held().await),
                 Acquired::Queued => true,
                 Acquired::Ended => false,
@@ -166,7 +166,7 @@ impl<'a> Acquisition<'a> {
 
     async fn poll(&self, session: &GatewaySession<'_>) -> Result<Option<Grant>, GatewayError> {
         let is_new = match self.enter(session).await? {
-            Acquired::Granted(token) => return Ok(Some(self.grant(token, true))),
+            Acquired::Granted(token) => return self.accept(session, token).await.map(Some),
             Acquired::Held => return Err(self.crowded()),
             Acquired::Queued => true,
             Acquired::Ended => false,
@@ -179,7 +179,21 @@ impl<'a> Acquisition<'a> {
             EntryState::Queued { .. } => {}
             EntryState::Gone => return Err(GatewayError::Withdrawn),
         }
+        self.client.check_due(session.job).await?;
         Ok(None)
+    }
+
+    /// Returns a grant that this request has got at once, unless the session's job is done.
+    async fn accept(
+        &self,
+        session: &GatewaySession<'_>,
+        token: Token,
+    ) -> Result<Grant, GatewayError> {
+        match self.client.check_due(session.job).await {
+            Ok(()) => Ok(self.grant(token, true)),
+            Err(GatewayError::Done) => Err(GatewayError::DoneButHeld(token)),
+            Err(error) => Err(error),
+        }
     }
 
     /// Makes the session's entry, unless it has one: see [`Request::AcquireEntry`].
@@ -238,7 +252,7 @@ impl<'a> Acquisition<'a> {
         min(self.deadline, Instant::now() + record.read_interval())
     }
 
-    /// Reads the session's entry, and confirms its grant.
+    /// Reads the session's entry, and confirms its grant unless the session's job is done.
     async fn read(&self, session: &GatewaySession<'_>) -> Result<EntryState, GatewayError> {
         let found = session.find(self.name).await?;
         let Some(entry) = found.answer.entry else {
@@ -246,6 +260,9 @@ impl<'a> Acquisition<'a> {
         };
         if entry.mode != self.mode || found.answer.attributes != *self.attributes {
             return Err(GatewayError::OtherMode);
+        }
+        if entry.token.is_some() {
+            self.client.check_due(session.job).await?;
         }
         let acquired = entry.acquired;
         match entry.token {

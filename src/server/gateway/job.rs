@@ -3,6 +3,10 @@
 //! **The read that decides is made under the job's lock.** A request also reads the record before
 //! it queues, and while it waits, because it may wait for longer than a record is kept.
 //!
+//! **A job that is done ends no reported grant.** The request may be a late copy, so it only
+//! withdraws, which the leader refuses for such a grant. The deciding read therefore comes before
+//! the grant is confirmed.
+//!
 //! **Recording does not release the job's lock.** So a repeated request finds the lock as the first
 //! one did, and a lock that is gone always means a loss. Each request continues with whichever step
 //! is missing: take the record, retain it, and leave it.
@@ -30,24 +34,43 @@ impl GatewayClient {
 }
 
 impl GatewaySession<'_> {
-    /// Runs `acquiring`, unless the session's job is done. Then the session gives up what it has of
+    /// Runs `acquiring`, unless the session's job is done. Then the session withdraws its entry for
     /// the lock `name`, which an earlier poll may have made.
     pub(super) async fn unless_done<T>(
         &self,
         name: &LockName,
         acquiring: impl AsyncFnOnce() -> Result<T, GatewayError>,
     ) -> Result<T, GatewayError> {
-        let result = self.decide(acquiring).await;
-        if matches!(result, Err(GatewayError::Done)) {
-            match self.release(name, None).await {
-                Ok(()) | Err(GatewayError::NotHeld) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        result
+        let own = match self.decide(acquiring).await {
+            Err(GatewayError::Done) => None,
+            Err(GatewayError::DoneButHeld(token)) => Some(token),
+            result => return result,
+        };
+        let held = self.withdraw(name, own).await?;
+        Err(held.map_or(GatewayError::Done, GatewayError::DoneButHeld))
     }
 
-    async fn decide<T>(
+    /// Returns the token of a grant that stays. `own` is one that this request has got at once.
+    async fn withdraw(
+        &self,
+        name: &LockName,
+        own: Option<Token>,
+    ) -> Result<Option<Token>, Refusal> {
+        let mut found = self.find(name).await?.answer;
+        let Some(entry) = found.entry else {
+            return Ok(None);
+        };
+        if own.is_some() && own == entry.token {
+            // By this number, the leader knows the request to which it has given the token.
+            found.next_call = entry.acquired;
+        }
+        self.change(name, &found, entry.acquired, EntryChange::Withdraw)
+            .await?;
+        Ok(self.find(name).await?.answer.entry.and_then(|it| it.token))
+    }
+
+    /// Like `unless_done`, but leaves the session's entry to the caller.
+    pub(super) async fn decide<T>(
         &self,
         acquiring: impl AsyncFnOnce() -> Result<T, GatewayError>,
     ) -> Result<T, GatewayError> {
@@ -58,7 +81,7 @@ impl GatewaySession<'_> {
         let result = acquiring().await;
         // The record is read even if the lock was not acquired, because the lock's holder may be
         // another candidate that only reads the record, or one that runs for another key.
-        if matches!(result, Ok(_) | Err(GatewayError::Held(_))) {
+        if matches!(result, Err(GatewayError::Held(_))) {
             self.client.check_due(self.job).await?;
         }
         result

@@ -62,6 +62,9 @@ pub enum GatewayError {
     /// The job has succeeded already. The session neither holds nor awaits its lock.
     #[error("the job has succeeded already")]
     Done,
+    /// The job has succeeded already, and the session holds its lock by this token.
+    #[error("the job has succeeded already, and the session still holds its lock")]
+    DoneButHeld(Token),
     /// Another client uses the name of a job's record as a lock.
     #[error("the job succeeded, but may run again: {0:?} must not be used as a lock")]
     RecordHeld(LockName),

@@ -60,14 +60,17 @@ impl GatewayClient {
         let acquired = tokio::select! {
             biased;
             _ = handing_over.changed() => Err(Refusal::NotReady.into()),
-            acquired = session.unless_done(name, acquiring) => acquired,
+            acquired = session.decide(acquiring) => acquired,
         };
         // After a failure, the session is closed before the response is sent, so that the client's
         // next request has room for a new session.
         if acquired.is_ok() || session.close().await.is_ok() {
             let _ = keep.send(());
         }
-        Ok((secret, acquired?.token))
+        match acquired {
+            Err(GatewayError::DoneButHeld(_)) => Err(GatewayError::Done),
+            acquired => Ok((secret, acquired?.token)),
+        }
     }
 }
 

@@ -62,6 +62,18 @@ struct FailureView {
 #[derive(Serialize)]
 struct DoneView {
     done: bool,
+    /// Not named `token`, which a client may take for the permission to run the job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    held_token: Option<u64>,
+}
+
+impl DoneView {
+    const fn new(held_token: Option<u64>) -> Self {
+        Self {
+            done: true,
+            held_token,
+        }
+    }
 }
 
 impl Failure {
@@ -83,7 +95,9 @@ impl Failure {
             Self::Session(GatewayError::Withdrawn) => (StatusCode::CONFLICT, "withdrawn"),
             Self::Session(GatewayError::OtherMode) => (StatusCode::CONFLICT, "other_mode"),
             Self::Session(GatewayError::RecordHeld(_)) => (StatusCode::CONFLICT, "record_held"),
-            Self::Session(GatewayError::Done) => (StatusCode::ALREADY_REPORTED, "done"),
+            Self::Session(GatewayError::Done | GatewayError::DoneButHeld(_)) => {
+                (StatusCode::ALREADY_REPORTED, "done")
+            }
             Self::Session(GatewayError::Refused(refusal)) => kind_of(*refusal),
             Self::Rejected(Rejection::QuotaUsedUp { .. }) => {
                 (StatusCode::TOO_MANY_REQUESTS, "quota")
@@ -98,8 +112,12 @@ impl Failure {
 
     pub(super) fn answer(self) -> Answer {
         let (status, error) = self.kind();
-        if matches!(self, Self::Session(GatewayError::Done)) {
-            return json(status, &DoneView { done: true });
+        match self {
+            Self::Session(GatewayError::Done) => return json(status, &DoneView::new(None)),
+            Self::Session(GatewayError::DoneButHeld(token)) => {
+                return json(status, &DoneView::new(Some(token.into())));
+            }
+            _ => {}
         }
         let message = self.to_string();
         let lock = match &self {

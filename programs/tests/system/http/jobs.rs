@@ -86,6 +86,34 @@ async fn the_next_candidate_runs_after_a_failure_and_the_others_keep_nothing_aft
 }
 
 #[tokio::test]
+async fn a_late_copy_of_an_acquire_ends_no_reported_grant() {
+    const NEXT: &str = "name=job&once=next&poll=true";
+    for group in [Group::pair(), Group::cluster()] {
+        let api = Api::start(group).await;
+        let first = api.open(0, "lease=1h").await;
+        let second = api.open(0, "lease=1h").await;
+        let keeps = async |session: &str, token: u64| {
+            let held = (208, json!({"done": true, "held_token": token}));
+            for form in [KEY, &format!("{KEY}&poll=true")] {
+                assert_eq!(api.try_acquire(1, session, form).await, held);
+            }
+            let grant = format!("name=job&token={token}");
+            assert_eq!(api.release(1, session, &grant).await, 204);
+        };
+        let token = api.acquire(0, &first, KEY).await;
+        assert_eq!(api.try_acquire(0, &second, NEXT).await.0, 202);
+        assert_eq!(record(&api, 0, &first, KEY, token).await.0, 204);
+        keeps(&first, token).await;
+        keeps(&second, api.acquire(0, &second, NEXT).await).await;
+        keeps(&first, api.acquire(0, &first, NEXT).await).await;
+
+        let token = api.acquire(0, &first, NEXT).await;
+        api.group.signal(0, Signal::KILL);
+        keeps(&first, token).await;
+    }
+}
+
+#[tokio::test]
 async fn a_candidate_does_not_wait_for_another_key_once_its_own_is_done() {
     let api = Api::start(Group::pair()).await;
     let holder = api.open(0, "lease=1h").await;

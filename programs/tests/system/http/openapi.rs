@@ -108,6 +108,7 @@ fn requests<'a>(
             "name=j&token=TOKEN&once=k&remember=1h",
         ),
         ("post", "/v1/locks/acquire", "", other, "name=j&once=k"),
+        ("post", "/v1/locks/acquire", "", one, "name=j&once=k"),
         ("post", "/v1/locks/value", "", one, "name=a&value=w"),
         ("post", "/v1/locks/value", "", one, "name=a&value=w&token=1"),
         ("post", "/v1/sessions/renew", "", one, ""),
@@ -189,6 +190,7 @@ async fn the_openapi_document_describes_every_request_and_answer() {
         "value",
         "weight",
         "period",
+        "held_token",
         "done",
     ] {
         assert!(seen.contains(name), "no answer has `{name}`");

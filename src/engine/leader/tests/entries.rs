@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::engine::leader::reported::ReportedGrants;
 use crate::service::{EntryChange, HoldingState, Outdated, PeerVersion};
 use crate::types::LockName;
 
@@ -68,6 +69,31 @@ impl Gateway {
             acquired: self.id.seq,
             change,
         }
+    }
+
+    /// Withdraws the session's first entry, for another request than the one that made it.
+    fn withdraw_by_other(&self) -> Request {
+        let seq = Seq(2);
+        Request::ChangeEntry {
+            id: CallId { seq, ..self.id },
+            name: name("job"),
+            acquired: self.id.seq,
+            change: EntryChange::Withdraw,
+        }
+    }
+
+    /// Plans a request while the oldest server speaks `version`.
+    fn plan_beside(&mut self, version: u16, request: &Request) -> Plan {
+        let server = Outdated::Server(ServerId::B);
+        let context = PlanContext {
+            now: at(10),
+            machine: &self.engine.machine,
+            view: view(),
+            limits: &self.engine.limits,
+            quotas: &self.engine.quotas,
+            oldest: Some(PeerVersion { server, version }),
+        };
+        self.engine.leader.plan(context, request)
     }
 
     fn find(&self) -> Request {
@@ -146,12 +172,53 @@ fn a_session_gets_one_entry_for_a_lock_and_a_failed_try_writes_nothing() {
 }
 
 #[test]
-fn a_withdrawal_that_arrives_after_the_grant_changes_nothing() {
+fn a_withdrawal_that_arrives_after_the_report_changes_nothing() {
+    let reports: [fn(&mut Gateway); 3] = [
+        |gateway| assert_eq!(gateway.reported(), 1),
+        |gateway| drop(gateway.plan_beside(14, &gateway.find())),
+        |Gateway { engine, .. }| {
+            engine.leader = Leader::new(&engine.machine, Duration::from_hours(1), at(10));
+        },
+    ];
+    for report in reports {
+        let mut gateway = Gateway::queued();
+        gateway.free_job();
+        report(&mut gateway);
+        let id = gateway.id;
+        let fence = Command::Release {
+            id,
+            acquired: id.seq,
+        };
+        let _ = gateway.engine.apply(at(10), &fence);
+        let withdrawn = gateway.read(&gateway.change(EntryChange::Withdraw));
+        assert_eq!(withdrawn, Ok(Answer::Call(false)));
+        assert_eq!(gateway.reported(), 1);
+        gateway.engine.leader.forget(id.session);
+        assert_eq!(gateway.engine.leader.reported, ReportedGrants::default());
+    }
+}
+
+#[test]
+fn a_withdrawal_frees_a_grant_that_is_not_reported() {
     let mut gateway = Gateway::queued();
+    assert_eq!(gateway.reported(), 0);
     gateway.free_job();
-    let withdrawn = gateway.read(&gateway.change(EntryChange::Withdraw));
+    drop(gateway.plan_beside(15, &gateway.find()));
+    let withdrawn = gateway.engine.run(at(10), &gateway.withdraw_by_other());
+    assert_eq!(withdrawn, Ok(Answer::Call(true)));
+}
+
+#[test]
+fn only_its_own_request_withdraws_an_immediate_grant() {
+    let mut gateway = Gateway::new();
+    gateway.free_job();
+    let acquire = gateway.acquire("job", true);
+    gateway.engine.run(at(0), &acquire).expect("granted");
+    let withdrawn = gateway.read(&gateway.withdraw_by_other());
     assert_eq!(withdrawn, Ok(Answer::Call(false)));
-    assert_eq!(gateway.reported(), 1);
+    let own = gateway.change(EntryChange::Withdraw);
+    assert_eq!(gateway.engine.run(at(10), &own), Ok(Answer::Call(true)));
+    assert_eq!(gateway.engine.leader.reported, ReportedGrants::default());
 }
 
 #[test]
@@ -244,17 +311,7 @@ fn a_waiter_that_is_granted_another_lock_at_once_keeps_it_in_silence() {
 fn grants_are_promised_only_if_every_server_speaks_version_15() {
     for (version, is_promised) in [(14, false), (15, true)] {
         let mut gateway = Gateway::new();
-        let request = gateway.grants();
-        let server = Outdated::Server(ServerId::B);
-        let context = PlanContext {
-            now: at(0),
-            machine: &gateway.engine.machine,
-            view: view(),
-            limits: &gateway.engine.limits,
-            quotas: &gateway.engine.quotas,
-            oldest: Some(PeerVersion { server, version }),
-        };
-        let Plan::Read(Ok(Answer::Grants(page))) = gateway.engine.leader.plan(context, &request)
+        let Plan::Read(Ok(Answer::Grants(page))) = gateway.plan_beside(version, &gateway.grants())
         else {
             panic!("not read");
         };

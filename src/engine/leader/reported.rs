@@ -1,0 +1,85 @@
+//! The grants of stateless sessions that a gateway may have reported to its client.
+//!
+//! A candidate whose job is done must give up a grant that its client knows nothing of. But its
+//! request may be a late copy, and the session may by now run another key under that grant. Only
+//! the leader sees the requests of all gateways, so it tells the two cases apart.
+//!
+//! Nothing here is replicated: a new leader counts every grant as reported.
+
+use std::collections::BTreeMap;
+
+use super::retentions::grant;
+use crate::machine::Machine;
+use crate::service::{CallId, HoldingState, Holdings};
+use crate::types::{Seq, SessionId};
+
+/// Which requests may report a grant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Reporter {
+    /// Only the one whose acquire was granted at once.
+    Acquirer,
+    Any,
+}
+
+/// The grants of each session, by the calls that acquired them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct ReportedGrants(BTreeMap<SessionId, BTreeMap<Seq, Reporter>>);
+
+impl ReportedGrants {
+    pub(super) fn new(machine: &Machine) -> Self {
+        let mut reported = Self::default();
+        for (session, info) in machine.sessions() {
+            if info.client.is_stateless() {
+                reported.note_page(session, &machine.holdings(session, Seq(0), usize::MAX));
+            }
+        }
+        reported
+    }
+
+    /// Notes that the acquire `id` was applied. Its answer has the token of an immediate grant.
+    pub(super) fn note_acquire(&mut self, machine: &Machine, id: &CallId) {
+        if grant(machine, id, id.seq).is_some() {
+            let grants = self.0.entry(id.session).or_default();
+            grants.entry(id.seq).or_insert(Reporter::Acquirer);
+        }
+    }
+
+    /// Notes that a read has confirmed the grant of the call `acquired`.
+    pub(super) fn note_read(&mut self, session: SessionId, acquired: Seq) {
+        let grants = self.0.entry(session).or_default();
+        grants.insert(acquired, Reporter::Any);
+    }
+
+    pub(super) fn note_page(&mut self, session: SessionId, page: &Holdings) {
+        for holding in &page.holdings {
+            if matches!(holding.state, HoldingState::Held { .. }) {
+                self.note_read(session, holding.acquired);
+            }
+        }
+    }
+
+    /// Notes that the release `id` was applied. It has had no effect if its number was taken.
+    pub(super) fn note_release(&mut self, machine: &Machine, id: &CallId, acquired: Seq) {
+        if grant(machine, id, acquired).is_none()
+            && let Some(grants) = self.0.get_mut(&id.session)
+        {
+            grants.remove(&acquired);
+            if grants.is_empty() {
+                self.forget(id.session);
+            }
+        }
+    }
+
+    pub(super) fn forget(&mut self, session: SessionId) {
+        self.0.remove(&session);
+    }
+
+    /// Whether no request but that of `caller` can report a grant to the call `acquired`.
+    pub(super) fn may_withdraw(&self, caller: &CallId, acquired: Seq) -> bool {
+        match self.0.get(&caller.session).and_then(|it| it.get(&acquired)) {
+            None => true,
+            Some(Reporter::Acquirer) => caller.seq == acquired,
+            Some(Reporter::Any) => false,
+        }
+    }
+}
