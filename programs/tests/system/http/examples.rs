@@ -95,17 +95,28 @@ impl Job {
 enum Proxy {
     Forwards,
     Silent,
+    Resets,
     Replies(u16),
 }
 
 /// Returns the URL of a proxy in front of the first server.
 async fn proxy(api: &Api, behaviour: watch::Receiver<Proxy>) -> String {
+    proxy_by(api, move || *behaviour.borrow()).await
+}
+
+/// The same for a proxy that treats its first connections as `script` says, and forwards the rest.
+async fn scripted_proxy(api: &Api, script: &'static [Proxy]) -> String {
+    let mut script = script.iter().copied();
+    proxy_by(api, move || script.next().unwrap_or(Proxy::Forwards)).await
+}
+
+async fn proxy_by(api: &Api, mut behaviour: impl FnMut() -> Proxy + Send + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("http://{}", listener.local_addr().expect("it is bound"));
     let server = api.addresses[0].clone();
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            tokio::spawn(serve(client, server.clone(), *behaviour.borrow()));
+            tokio::spawn(serve(client, server.clone(), behaviour()));
         }
     });
     url
@@ -116,6 +127,8 @@ async fn serve(mut client: TcpStream, server: String, proxy: Proxy) -> std::io::
         Proxy::Forwards => {
             copy_bidirectional(&mut client, &mut TcpStream::connect(server).await?).await?;
         }
+        // Closing a connection with unread data resets it.
+        Proxy::Resets => return client.readable().await.map(|()| 0),
         Proxy::Silent => {}
         Proxy::Replies(status) => {
             let reply = format!("HTTP/1.1 {status} Error\r\nContent-Length: 6\r\n\r\n<html>");
@@ -311,27 +324,42 @@ async fn the_poll_loop_of_the_docs_waits_for_the_lock() {
         "url=${{LOCK_URLS%% *}}\n{}echo $token",
         documented("poll=true")
     );
-    let mut job = Job::start(&api.urls(), "", &script);
+    let url = scripted_proxy(&api, &[Proxy::Resets, Proxy::Forwards, Proxy::Resets]).await;
+    let mut job = Job::start(&url, "", &script);
     api.has_waiters(0, "backup", 1).await;
     api.release(0, &holder, "name=backup").await;
     assert!(job.token().await > token);
 }
 
 #[tokio::test]
-async fn the_job_of_the_docs_runs_until_it_has_succeeded() {
+async fn the_job_of_the_docs_runs_until_it_has_succeeded_also_through_outages() {
+    use Proxy::{Forwards, Replies, Resets, Silent};
     let Some(api) = start_if_installed(Group::pair(), ["curl", "jq"]).await else {
         return;
     };
     let recipe = documented("/v1/locks/record").replace("$(date +%s)", "1933124400");
-    for (report, code, output) in [
-        ("sh -c 'echo failed; exit 3'", 3, "failed\n"),
-        ("echo ran", 0, "ran\n"),
-        ("echo again", 0, ""),
+    // The acquire, the recording and the close each fail at first.
+    let outages = &[
+        Resets,
+        Replies(503),
+        Forwards,
+        Resets,
+        Silent,
+        Forwards,
+        Resets,
+    ];
+    let failing = scripted_proxy(&api, outages).await;
+    for (urls, report, code, output) in [
+        (api.urls(), "sh -c 'echo failed; exit 3'", 3, "failed\n"),
+        (failing, "echo ran", 0, "ran\n"),
+        (api.urls(), "echo again", 0, ""),
     ] {
         let recipe = recipe.replace("./report", report);
         let script = format!("url=${{LOCK_URLS%% *}}\n{recipe}");
-        let ended = Job::start(&api.urls(), "", &script).finish().await;
-        assert_eq!(ended, (code, output.to_owned(), String::new()));
+        let (status, out, err) = Job::start(&urls, "", &script).finish().await;
+        assert_eq!((status, &*out), (code, output), "{err}");
+        let (_, lock) = api.ask(0, "GET /v1/lock?name=reports/hourly", "", "").await;
+        assert_eq!(lock["state"], "free");
     }
 }
 
