@@ -1,4 +1,4 @@
-import { inspect } from "node:util";
+import { inspect, types } from "node:util";
 
 import { clearTimeout, setTimeout, within } from "./clock";
 import { checkCredentials } from "./credentials";
@@ -10,8 +10,10 @@ import { HeldLock, type Lock } from "./lock";
 import type { Holder, JobTerms, Outcome, Terms } from "./messages";
 import { isDone } from "./record-watch";
 import { checkOptions, type ClientOptions, invalid, settingsOf, text } from "./settings";
+import { SharedReads } from "./shared-reads";
 import { type Task, Tasks } from "./task";
 import { CLEANUP_MS, type Timing } from "./timing";
+import { WaitLimit } from "./wait-limit";
 
 export interface LockOptions {
   /** Any number of `shared` holders may hold a lock together. Default: `exclusive`. */
@@ -28,7 +30,8 @@ export interface LockOptions {
   value?: string | undefined;
   /**
    * The longest time for which the lock is held, from its grant. Then it is lost, and a second
-   * later it is freed, even if the event loop never runs again. Default: no limit.
+   * later it is freed, even if the event loop never runs again. Default: no limit. If the process
+   * dies, `leaseMs` applies instead: see "A holder that hangs" in docs/contract.md.
    */
   atMostMs?: number | undefined;
 }
@@ -58,7 +61,7 @@ export class Client {
   readonly #tasks: Tasks;
   /** The locks that are held or awaited. */
   readonly #queues = new Map<string, LocalQueue>();
-  readonly #lastReads = new Map<string, Promise<boolean>>();
+  readonly #lastReads = new SharedReads();
   #isClosed = false;
 
   /** Throws `invalid` if an option, a variable or a file cannot be used. */
@@ -185,12 +188,18 @@ export class Client {
   }
 
   /** Returns `null` if a try has failed, or a job is done. */
-  async #acquire(terms: Terms, signal: AbortSignal | undefined): Promise<HeldLock | null> {
+  async #acquire(
+    terms: Terms,
+    signal: AbortSignal | undefined,
+    limit?: WaitLimit,
+  ): Promise<HeldLock | null> {
     const { name } = terms.parameters;
     checkSignal(signal);
     this.#checkOpen();
     const result = await this.#queueOf(name).acquire(terms, signal);
     if (!(result instanceof HeldLock)) {
+      if (limit?.shouldRetry(result, this.#timing.timeout))
+        return this.#acquire(terms, signal, limit);
       if (result.type !== "done") throwIfFailed(`cannot acquire "${name}"`, result, signal);
       return null;
     }
@@ -204,18 +213,15 @@ export class Client {
   async #run(
     name: string,
     job: JobTerms,
-    { signal, atMostMs }: OnceOptions,
+    { signal, waitMs, atMostMs }: OnceOptions,
     work: (lock: Lock) => unknown,
   ): Promise<JobOutcome<unknown>> {
     const plain = termsOf(name, { atMostMs });
     const terms = { ...plain, parameters: { ...plain.parameters, ...job.parameters }, job };
     checkSignal(signal);
-    const lock = await this.#acquire(terms, signal).catch(async (error: unknown) => {
-      // The job may have succeeded while this caller waited behind the run of another key.
-      const isLate = hasTimedOut(signal) && error === signal?.reason && !this.#isClosed;
-      if (isLate && (await this.#lastRead(terms))) return null;
-      throw error;
-    });
+    checkLimit("waitMs", waitMs);
+    const limit = waitMs === undefined ? undefined : new WaitLimit(waitMs, job, signal);
+    const lock = await this.#acquireJob(terms, limit?.signal ?? signal, limit);
     if (lock === null) return { ran: false };
     const value = await releasingOnError(lock, () => work(lock));
     const message = `the job "${name}" has succeeded, and waits for the servers`;
@@ -228,16 +234,27 @@ export class Client {
     return { ran: true, value };
   }
 
-  /** Callers that time out together share one request. */
-  #lastRead(terms: Terms): Promise<boolean> {
-    const key = JSON.stringify(terms.parameters);
-    const read =
-      this.#lastReads.get(key) ?? this.#isDone(terms).finally(() => this.#lastReads.delete(key));
-    this.#lastReads.set(key, read);
-    return read;
+  /** Returns `null` if the job is done. */
+  async #acquireJob(
+    terms: Terms,
+    signal: AbortSignal | undefined,
+    limit: WaitLimit | undefined,
+  ): Promise<HeldLock | null> {
+    try {
+      return await this.#acquire(terms, signal, limit);
+    } catch (error) {
+      // The job may have succeeded while this caller waited behind the run of another key.
+      const isLate = hasTimedOut(signal) && error === signal?.reason;
+      const key = JSON.stringify(terms.parameters);
+      if (isLate && (await this.#lastReads.isDone(key, () => this.#isDone(terms)))) return null;
+      throw error;
+    } finally {
+      limit?.end();
+    }
   }
 
   async #isDone(terms: Terms): Promise<boolean> {
+    if (this.#isClosed) return false;
     const attempt = this.#start({ ...terms, waits: false }, 0);
     const answer = await within(CLEANUP_MS, isDone(attempt));
     if (answer !== undefined) return answer;
@@ -270,13 +287,23 @@ export class Client {
 function optionsAndCallback(rest: unknown[]): [unknown, (lock: unknown) => unknown] {
   const [options, last] = rest.length > 1 ? rest : [{}, rest[0]];
   if (typeof last !== "function") throw invalid("the last argument must be a function");
+  if (types.isGeneratorFunction(last)) {
+    throw invalid("the callback must not be a generator, whose work would run without the lock");
+  }
   return [options, last as (lock: unknown) => unknown];
+}
+
+/** A wrapper of a generator function shows only in its result. */
+function checkFinished(result: unknown): unknown {
+  if (!types.isGeneratorObject(result)) return result;
+  const message = "the callback must finish its work before it returns, but gave a generator";
+  throw new LockError("invalid", message, { mayHaveHappened: true });
 }
 
 /** Runs `work`. If it fails, releases the lock, whose loss then counts for more than that error. */
 async function releasingOnError(lock: Lock, work: () => unknown): Promise<unknown> {
   try {
-    return await work();
+    return checkFinished(await work());
   } catch (cause) {
     await lock[Symbol.asyncDispose]().then(undefined, (loss: unknown) => {
       const { code, message, mayHaveHappened } = loss as LockError;
@@ -295,12 +322,15 @@ function termsOf(name: string, options: LockOptions): Terms {
     if (options[key] !== undefined) parameters[key] = String(options[key]);
   }
   const { atMostMs = Infinity } = options;
-  if (typeof atMostMs !== "number" || !(atMostMs > 0)) {
-    throw invalid(`\`atMostMs\` must be a number above 0, not ${inspect(atMostMs)}`);
-  }
+  checkLimit("atMostMs", atMostMs);
   const plainMode = options.mode === "shared" ? "shared" : "exclusive";
   const mode = options.permits === undefined ? plainMode : "permits";
   return { parameters, mode, waits: !options.ifAvailable, atMostMs };
+}
+
+function checkLimit(option: string, time: unknown): void {
+  if (time === undefined || (typeof time === "number" && time > 0)) return;
+  throw invalid(`\`${option}\` must be a number above 0, not ${inspect(time)}`);
 }
 
 function checkSignal(signal: AbortSignal | undefined): void {

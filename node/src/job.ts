@@ -10,7 +10,15 @@ import { DAY_MS } from "./timing";
 export interface OnceOptions {
   /** Gives up the wait, as `AbortSignal.timeout(ms)` does. It does not affect a running job. */
   signal?: AbortSignal | undefined;
-  /** Limits how long the job holds its lock. A job that takes longer records no success. */
+  /**
+   * Limits the wait, as `AbortSignal.timeout(ms)` does. Within this time, the job also outlasts an
+   * outage of up to half of `rememberMs`. Default: no limit, but an outage ends the wait.
+   */
+  waitMs?: number | undefined;
+  /**
+   * Limits how long the job holds its lock. A job that takes longer records no success. If the
+   * process dies, `leaseMs` applies instead: see "A holder that hangs" in docs/contract.md.
+   */
   atMostMs?: number | undefined;
   /**
    * How long the servers remember a success: whole seconds, from a second or one period to 3,660
@@ -35,7 +43,7 @@ export interface PeriodicJob extends Job {
 /** Whether this call has run the job. If not, the job had succeeded before. */
 export type JobOutcome<T> = { ran: true; value: T } | { ran: false };
 
-export const ONCE_OPTIONS = ["signal", "atMostMs", "rememberMs"];
+export const ONCE_OPTIONS = ["signal", "waitMs", "atMostMs", "rememberMs"];
 
 /** By default, a record outlasts its period by one more period, and at least by this. */
 const LEAST_SKEW_MS = 60_000;
@@ -49,7 +57,9 @@ export function termsOfKey(key: string, { rememberMs }: OnceOptions): JobTerms {
 
 export function termsOfPeriod(periodMs: number, start: Date, options: OnceOptions): JobTerms {
   const parameters = { once_per: `${periodMs}ms`, at: `@${start.getTime() / 1000}` };
-  return remembered(parameters, options.rememberMs, periodMs + Math.max(periodMs, LEAST_SKEW_MS));
+  const withSkew = periodMs + Math.max(periodMs, LEAST_SKEW_MS);
+  const usual = periodMs > DAY_MS ? withSkew : Math.min(withSkew, DAY_MS);
+  return remembered(parameters, options.rememberMs, usual);
 }
 
 /** Returns the beginning of the period that contains `at`. Periods count from the Unix epoch. */
@@ -76,10 +86,14 @@ export function jobOf<E extends object>(lock: Lock, extra: E): Job & E {
 }
 
 function remembered(parameters: Parameters, time: number | undefined, usual: number): JobTerms {
-  if (time === undefined) return { parameters, keptMs: Math.min(usual, DAY_MS) };
+  if (time === undefined) return { parameters, lifetimeMs: usual, keptMs: Math.min(usual, DAY_MS) };
   if (time !== Infinity) checkSeconds("rememberMs", time);
   const remember = time === Infinity ? "forever" : `${time}ms`;
-  return { parameters: { ...parameters, remember }, keptMs: Math.min(time, DAY_MS) };
+  return {
+    parameters: { ...parameters, remember },
+    lifetimeMs: time,
+    keptMs: Math.min(time, DAY_MS),
+  };
 }
 
 /** The servers check the range. */

@@ -81,6 +81,8 @@ export class LocalQueue {
   readonly #passedOver = new Map<Caller, NodeJS.Timeout>();
   /** When the lock was last known to be held. */
   #heldAt = -Infinity;
+  /** When a place was last reported as queued or granted. */
+  #contactAt = -Infinity;
   /** The tasks of the places, also of cancelled ones, that await a response or were probed. */
   readonly #unanswered = new Set<Task>();
   /** Since when those have had no response. */
@@ -199,6 +201,7 @@ export class LocalQueue {
       if (this.#places.some((it) => it.isQueued)) this.#shrink();
       return;
     }
+    if (report.type === "queued" || report.type === "held") this.#contactAt = now();
     if (report.type === "queued") {
       const mustShrink = this.#waitsLong(place) || this.#places.some((it) => it.wasLimited);
       place.isQueued = true;
@@ -259,6 +262,7 @@ export class LocalQueue {
         if (isAlike(caller.terms, place.caller.terms)) caller.settle(outcome);
       }
     } else if (outcome.type === "failed" && outcome.code === "unavailable") {
+      outcome.contactAt = this.#contactAt;
       // A burst takes a moment to arrive, and fails as one.
       const latest = now() - this.#timing.timeout + this.#timing.hedgeDelay;
       for (const caller of this.#backlog) {

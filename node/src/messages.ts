@@ -27,7 +27,9 @@ export interface Terms {
 export interface JobTerms {
   /** Those of `Terms.parameters` that name the record of a success. */
   parameters: Parameters;
-  /** How long the servers keep that record at least, but no more than a day. */
+  /** How long the servers keep that record. */
+  lifetimeMs: number;
+  /** The same, but no more than a day. */
   keptMs: number;
 }
 
@@ -95,4 +97,8 @@ export interface Failure {
   type: "failed";
   code: LockErrorCode;
   message: string;
+  /** Whether no server has taken the request in time, so that a later one may succeed. */
+  isTransient?: boolean;
+  /** When a server last said that a request of this client awaits or has got the lock. */
+  contactAt?: number;
 }

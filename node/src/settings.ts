@@ -29,7 +29,12 @@ export interface ClientOptions {
    * Default: 10,000.
    */
   leaseMs?: number | undefined;
-  /** How long a call waits for the servers. It limits no wait for a lock. Default: 10,000. */
+  /**
+   * How long a call waits for the servers. It limits no wait for a lock. Default: 10,000.
+   *
+   * If it is set, even to 10,000, a job that succeeds in an outage gives up its record after this
+   * time or the lease, whichever is longer, and may then run again.
+   */
   timeoutMs?: number | undefined;
   /** What others see in `lockc show`. Default: `LOCK_SESSION_NAME`, or host, pid and program. */
   name?: string | undefined;

@@ -65,7 +65,7 @@ function worker(t: TestContext, urls: string, timing: Partial<Timing> = {}) {
 
 const reader = (value: string) => ({ mode: "shared", parameters: { name: "a", value } }) as const;
 
-const JOB = { job: { parameters: { once: "key" }, keptMs: 1000 } };
+const JOB = { job: { parameters: { once: "key" }, lifetimeMs: 1000, keptMs: 1000 } };
 
 const CASES: Record<string, (t: TestContext) => Promise<void>> = {
   async "requests that fit a lock together are sent together, and served in order"(t) {

@@ -1,19 +1,32 @@
 /** Jobs that succeed once. The contract's table has the faults of the servers. */
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
+import { getEventListeners, once } from "node:events";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { Client, type Job, type OncePerOptions } from "lockservice";
 
-import { DONE, mock, NO_TOKENS, refusal, type Response } from "./support/mock.mjs";
+import { termsOfPeriod } from "../src/job";
+import { WaitLimit } from "../src/wait-limit";
+import {
+  DONE,
+  GRANTED,
+  HELD,
+  mock,
+  NO_TOKENS,
+  QUEUED,
+  refusal,
+  type Response,
+} from "./support/mock.mjs";
 import { PATIENCE, until } from "./support/programs.mjs";
 import { ENGINES, Servers } from "./support/servers.mjs";
 
 const HOUR = 3_600_000;
 const SKIPPED = { ran: false };
 const RAN = { ran: true, value: "ran" };
+const RECORDED: Response = [208, '{"done": true}'];
+const AWAY = refusal(503, "not_ready");
 
 const succeed = () => "ran";
 const never = () => assert.fail("the job has begun");
@@ -98,12 +111,41 @@ for (const engine of ENGINES) {
       await Promise.all(waiters);
     });
 
+    it("a generator is refused, as its work has not begun", async (name) => {
+      function* plain() {
+        yield never();
+      }
+      async function* later() {
+        yield await sleep(0, "work");
+      }
+      for (const generator of [plain, later] as (() => unknown)[]) {
+        for (const callback of [generator, () => Promise.resolve(generator())]) {
+          const refused = { code: "invalid", mayHaveHappened: callback !== generator };
+          await assert.rejects(locks.once(name, "key", callback), refused);
+          await assert.rejects(locks.request(name, callback), refused);
+        }
+      }
+      assert.deepEqual(await locks.once(name, "key", succeed), RAN);
+    });
+
+    it("`waitMs` ends a wait, and leaves no listener", async (name) => {
+      await using lock = await locks.acquire(name);
+      const { signal } = new AbortController();
+      // On a busy machine, the limit may end before the servers have answered.
+      await until(async () => {
+        const waiting = locks.once(lock.name, "key", { waitMs: 500, signal }, never);
+        return /^TimeoutError.*`waitMs` of 500/.test(await waiting.then(never, String));
+      });
+      assert.deepEqual(getEventListeners(signal, "abort"), []);
+    });
+
     it("bad arguments are named", async (name) => {
       const cases: [number, OncePerOptions, RegExp][] = [
         [1500, {}, /`periodMs`/],
         [367 * 24 * HOUR, {}, /period must be/],
         [HOUR, { at: new Date(NaN) }, /`at`/],
         [HOUR, { at: 1_933_124_400 }, /`at`/],
+        [HOUR, { waitMs: 0 }, /`waitMs`/],
         [HOUR, { rememberMs: 0 }, /`rememberMs`/],
         [HOUR, { rememberMs: 1000 }, /`remember`/],
         [HOUR, { ifAvailable: true } as OncePerOptions, /`ifAvailable`/],
@@ -129,7 +171,7 @@ test("an older server is named, and the job does not begin", PATIENCE, async (t)
     message: new RegExp(`${old.url} must be upgraded`),
   });
   const mixed = await mock(t, { try: () => error(501, "member 2 must be upgraded") });
-  const outcome = new Client({ urls: mixed.url }).once("job", "key", never);
+  const outcome = new Client({ urls: mixed.url }).once("job", "key", { waitMs: HOUR }, never);
   await assert.rejects(outcome, { code: "unavailable", message: /"job": member 2 must be/ });
 });
 
@@ -169,12 +211,95 @@ test("closing the client ends a recording that gets no response", PATIENCE, asyn
 });
 
 test("a session asks for a job only once, as a late copy could free it", PATIENCE, async (t) => {
-  const done: Response = [208, '{"done": true}'];
-  const { url, sessions } = await mock(t, { try: () => done, renew: () => NO_TOKENS });
+  const { url, sessions } = await mock(t, { try: () => RECORDED, renew: () => NO_TOKENS });
   const locks = new Client({ urls: url });
   const used = new Set<unknown>();
   t.mock.method(sessions, "add", (session: unknown) => used.add(session));
   for (const key of ["one", "other"])
     assert.deepEqual(await locks.once("job", key, never), SKIPPED);
   assert.equal(used.size, 2);
+});
+
+test("in an outage, a job ends by `waitMs`, its record or `timeoutMs`", PATIENCE, async (t) => {
+  const { url } = await mock(t, { open: () => AWAY });
+  const locks = new Client({ urls: url, timeoutMs: 200 });
+  const lasts = async (options: OncePerOptions, least: number) => {
+    const start = performance.now();
+    await assert.rejects(locks.once("job", "key", options, never), { code: "unavailable" });
+    assert.ok(performance.now() - start >= least, JSON.stringify(options));
+  };
+  await Promise.all([
+    lasts({}, 0),
+    lasts({ waitMs: 1000 }, 900),
+    lasts({ waitMs: HOUR, rememberMs: 3000 }, 1200),
+  ]);
+});
+
+test("an attempt must end within half of the record's lifetime", () => {
+  const outage = { type: "failed", code: "unavailable", message: "", isTransient: true } as const;
+  for (const [period, half] of [
+    [HOUR, HOUR],
+    [24 * HOUR, 12 * HOUR],
+    [48 * HOUR, 48 * HOUR],
+  ] as const) {
+    const limit = new WaitLimit(Infinity, termsOfPeriod(period, new Date(0), {}), undefined);
+    assert.ok(limit.shouldRetry(outage, 0.99 * half));
+    assert.ok(!limit.shouldRetry(outage, 1.01 * half));
+    limit.end();
+  }
+});
+
+test("the outage of a waiter with `waitMs` counts from its last contact", PATIENCE, async (t) => {
+  let [acquire, renewal] = [QUEUED, NO_TOKENS];
+  const { url, count } = await mock(t, {
+    try: () => acquire,
+    wait: () => sleep(100, acquire),
+    renew: () => renewal,
+  });
+  const locks = new Client({ urls: url, leaseMs: 2000, timeoutMs: 2000 });
+  const outcome = locks.once("job", "key", { waitMs: HOUR, rememberMs: 16_000 }, never);
+  // Counted from the call, the outage would leave no time for a second attempt.
+  await until(() => count("renew") >= 9);
+  const witness = locks.request("job", never);
+  [acquire, renewal] = [AWAY, AWAY];
+  await assert.rejects(witness, { code: "unavailable" });
+  await sleep(1000);
+  acquire = RECORDED;
+  assert.deepEqual(await outcome, SKIPPED);
+});
+
+test("a wait that ends does not trust an older read of the record", PATIENCE, async (t) => {
+  const [first, second] = [new AbortController(), new AbortController()];
+  const timeout = new DOMException("too late", "TimeoutError");
+  const { url, count } = await mock(t, {
+    try(_, parameters) {
+      if (parameters.has("poll")) return QUEUED;
+      if (second.signal.aborted) return RECORDED;
+      second.abort(timeout);
+      return sleep(500, HELD);
+    },
+    wait: () => undefined,
+    renew: () => NO_TOKENS,
+  });
+  const locks = new Client({ urls: url });
+  const early = locks.once("job", "key", { signal: first.signal }, never).catch(String);
+  const late = locks.once("job", "key", { signal: second.signal }, never);
+  await until(() => count("renew") >= 2);
+  first.abort(timeout);
+  assert.deepEqual(await late, SKIPPED);
+  await early;
+});
+
+test("a job that is done frees a grant that a shared session has kept", PATIENCE, async (t) => {
+  let isFull = false;
+  const { url, count } = await mock(t, {
+    open: (number) => (isFull ? refusal(429, "quota") : [201, `{"session": "s${number}"}`]),
+    try: (_, parameters) =>
+      parameters.has("once") ? [208, '{"done": true, "held_token": 7}'] : GRANTED,
+  });
+  await using locks = new Client({ urls: url });
+  await locks.acquire("other");
+  isFull = true;
+  assert.deepEqual(await locks.once("job", "key", never), SKIPPED);
+  await until(() => count("release") > 0);
 });

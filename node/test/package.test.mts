@@ -8,6 +8,7 @@ import { test, type TestContext } from "node:test";
 
 import { buildSync } from "esbuild";
 
+import { withOutages } from "./support/outages.mjs";
 import { PACKAGE, PATIENCE, Program, until } from "./support/programs.mjs";
 import { freeAddresses, LOCKD, Servers } from "./support/servers.mjs";
 
@@ -30,6 +31,10 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
 
   const run = (t: TestContext, ...args: string[]) =>
     new Program(t, process.execPath, args, { cwd, env: { LOCK_URLS: `http://${http}` } });
+  const runThroughOutages = async (t: TestContext, file: string) => {
+    const env = { LOCK_URLS: await withOutages(t, `http://${http}`) };
+    return new Program(t, process.execPath, [file], { cwd, env });
+  };
   const write = (name: string, source: string) => {
     writeFileSync(join(cwd, name), source);
     return join(cwd, name);
@@ -140,30 +145,34 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
     },
 
     async "runs the scheduled job once on three replicas, of which the first is killed"(t) {
-      // The schedule fires each second, and all its dates are moved into one hour.
-      const recipe = documented("../docs/node.md", "node-cron")
-        .replace('"0 * * * *"', '"* * * * * *"')
-        .replace("at: date", "at: new Date(7_200_000 + date.getSeconds())");
-      const source = `${recipe}
-        async function report(period) {
-          console.log("report", period.getTime());
+      // The clock stands just before the planned time, and then a little after it.
+      const planned = "2031-04-05T01:00:00.000Z";
+      const source = `let time = Date.parse("${planned}") - 100;
+        globalThis.Date = class extends Date {
+          constructor(...given) { super(...(given.length > 0 ? given : [time])); }
+          static now() { return time; }
+        };
+        ${documented("../docs/node.md", "node-cron")}
+        time += 1234;
+        async function report(date) {
+          console.log(date.toISOString());
           if (process.argv[2] === "hang") await new Promise(() => {});
         }
         const [task] = cron.getTasks().values();
-        task.on("execution:finished", () => process.exit());`;
-      const first = run(t, write("hourly.mjs", source), "hang");
-      assert.equal(await first.line(), "report 7200000");
-      const others = [run(t, "hourly.mjs"), run(t, "hourly.mjs")];
+        task.on("execution:finished", () => process.exit());
+        task.on("execution:failed", () => process.exit(1));`;
+      const first = run(t, write("daily.mjs", source), "hang");
+      assert.equal(await first.line(), planned);
+      const others = [runThroughOutages(t, "daily.mjs"), runThroughOutages(t, "daily.mjs")];
       first.child.kill("SIGKILL");
-      const outputs = await Promise.all(others.map((replica) => replica.finish()));
-      // On a busy machine, node-cron warns of the seconds that it has missed.
-      assert.deepEqual(outputs.join("\n").match(/^report.*/gm), ["report 7200000"]);
+      const outputs = await Promise.all(others.map(async (replica) => (await replica).finish()));
+      assert.deepEqual(outputs.sort(), ["", planned]);
+      // The job is done for `lockc` too, whose command would fail.
+      await servers.lockc("run", `--once=${planned}`, "reports/daily", "--", "false");
     },
 
     async "runs the graceful shutdown: a standby exits, and the holder finishes its job"(t) {
-      // The test of the schedule uses the recipe's name at the same time.
-      const recipe = documented("../docs/node.md", "SIGTERM").replace("reports/hourly", "graceful");
-      const source = `${recipe}
+      const source = `${documented("../docs/node.md", "SIGTERM")}
         async function report({ signal }) {
           console.log("begun");
           await new Promise((resolve) => process.stdin.once("data", resolve));
@@ -171,10 +180,10 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
         }
         process.on("SIGTERM", () => runReport(new Date()).then(() => console.log("stopping")));
         await runReport(new Date(0));`;
-      const holder = run(t, write("graceful.mjs", source));
+      const holder = await runThroughOutages(t, write("graceful.mjs", source));
       assert.equal(await holder.line(), "begun");
       const [standby, successor] = [run(t, "graceful.mjs"), run(t, "graceful.mjs")];
-      await servers.queued("graceful", 2);
+      await servers.queued("reports/hourly", 2);
       standby.child.kill("SIGTERM");
       assert.equal(await standby.finish(), "stopping");
       // A wrapper such as npm may pass on a signal that its whole process group has got.
@@ -191,7 +200,8 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
     async "runs the migration of the manual"(t) {
       const source = `import { Client } from "lockservice"; const locks = new Client();
         const migrate = () => 7; ${documented("../docs/node.md", "db/migrate")}`;
-      assert.equal(await run(t, write("migrate.mjs", source)).finish(), "migrated: 7");
+      const first = await runThroughOutages(t, write("migrate.mjs", source));
+      assert.equal(await first.finish(), "migrated: 7");
       assert.equal(await run(t, "migrate.mjs").finish(), "migrated before");
     },
 

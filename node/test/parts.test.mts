@@ -73,7 +73,7 @@ test("callers that come during a read of a record share one more", PATIENCE, asy
   const watch = new RecordWatch(() =>
     Object.assign(fakeTask().task, { outcome: new Promise((answer) => reads.push(answer)) }),
   );
-  const job = { parameters: { once: "v1" }, keptMs: 86_400_000 };
+  const job = { parameters: { once: "v1" }, lifetimeMs: 86_400_000, keptMs: 86_400_000 };
   let told = 0;
   for (let caller = 0; caller < 3; caller++) t.after(watch.add(TERMS, job, true, () => told++));
   reads[0]?.({ type: "busy" });

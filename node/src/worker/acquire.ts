@@ -6,9 +6,10 @@
  * that the client drops does not. So a poll is the longest wait, which is dropped early.
  */
 
-import { now } from "../clock";
+import { now, within } from "../clock";
 import { hasCode } from "../errors";
 import type { Terms } from "../messages";
+import { CLEANUP_MS } from "../timing";
 import type { Call } from "./failover";
 import { OutdatedError } from "./server";
 import type { Session } from "./session";
@@ -84,6 +85,10 @@ async function send(session: Session, parameters: Parameters, limits: Limits) {
   try {
     const reply = await session.call(request);
     if (reply.isRepeated) session.taint(parameters.name);
+    if (reply.body.held_token !== undefined) {
+      // The job is done, but a renewal has shown its grant. Later renewals make up for a failure.
+      await within(CLEANUP_MS, session.withdraw(parameters.name)).catch(() => undefined);
+    }
     if (reply.body.done) throw DONE;
     return reply.body.token === undefined ? undefined : BigInt(reply.body.token);
   } catch (error) {

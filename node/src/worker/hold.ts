@@ -10,7 +10,7 @@ import type { Contender, Contenders } from "./contenders";
 import { unavailable } from "./failover";
 import type { SessionPool } from "./pool";
 import { record } from "./record";
-import { LimitError } from "./server";
+import { LimitError, OutdatedError } from "./server";
 import type { Entry, Session } from "./session";
 import { Waiter } from "./waiter";
 
@@ -25,7 +25,8 @@ interface Joined {
 
 export function failure(error: unknown): Failure {
   const code = error instanceof LockError ? error.code : "unavailable";
-  return { type: "failed", code, message: messageOf(error) };
+  const isTransient = hasCode(error, "unavailable") && !(error instanceof OutdatedError);
+  return { type: "failed", code, message: messageOf(error), isTransient };
 }
 
 export class Hold implements Entry, Contender {
@@ -209,7 +210,7 @@ export class Hold implements Entry, Contender {
     const session = await this.#pool.assign(this.#name, this, limits, yieldsToLimit);
     this.#session = session;
     // A proxy may repeat the acquire of a job. If that copy comes late and finds the job done, it
-    // frees whatever the session has of the lock by then.
+    // ends the session's next wait for the lock, and at a server of 0.6.0 even its next grant.
     if (this.terms.job !== undefined) session.taint(this.#name);
     const position = this.#contenders.joins;
     const token = await join(session, this.terms, limits);

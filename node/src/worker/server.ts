@@ -30,6 +30,7 @@ export interface Body {
   tokens?: string[];
   queued?: boolean;
   done?: boolean;
+  held_token?: string;
   broken?: boolean;
   version?: string;
   holders?: { token: string; value?: string; session_name?: string }[];
