@@ -168,7 +168,8 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
       const outputs = await Promise.all(others.map(async (replica) => (await replica).finish()));
       assert.deepEqual(outputs.sort(), ["", planned]);
       // The job is done for `lockc` too, whose command would fail.
-      await servers.lockc("run", `--once=${planned}`, "reports/daily", "--", "false");
+      const period = ["--once-per=0 3 * * *", "--time-zone=Europe/Berlin", `--at=${planned}`];
+      await servers.lockc("run", ...period, "reports/daily", "--", "false");
     },
 
     async "runs the graceful shutdown: a standby exits, and the holder finishes its job"(t) {

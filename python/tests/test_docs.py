@@ -128,7 +128,8 @@ def test_the_calendar_job_shares_its_records_with_lockc(
     servers: Servers, client: Client, name: str, now: str, key: str
 ) -> None:
     def runs_in_lockc(job: str) -> bool:
-        return bool(servers.lockc("run", f"--once={key}", job, "--", "echo", "ran"))
+        period = ["--once-per=0 3 * * *", "--time-zone=Europe/Berlin", f"--at={now}Z"]
+        return bool(servers.lockc("run", *period, job, "--", "echo", "ran"))
 
     def runs_in_python(job: str) -> bool:
         names: dict[str, Any] = {"client": client, "scheduler": Mock(), "send_summary": Mock()}

@@ -209,8 +209,7 @@ pub enum Request {
     /// Changes a queue entry of a session of the HTTP gateway, by a call that the leader numbers.
     /// Returns true if it has changed the entry of a holder.
     ChangeEntry {
-        /// The session's next call when the entry was read, which an older leader uses as the
-        /// change's number. A request that withdraws its own immediate grant sends `acquired`.
+        /// The session's next call when the entry was read. Only an older leader uses its number.
         id: CallId,
         /// The name of the lock.
         name: LockName,
@@ -247,12 +246,17 @@ pub enum Request {
 pub enum EntryChange {
     /// Removes the entry, whether it holds or waits.
     Release,
-    /// Removes the entry only if it still waits, or the leader knows that its grant is unreported.
+    /// Removes the entry only if it still waits.
     Withdraw,
     /// Replaces the value of a holder.
     SetValue(LockValue),
     /// Retains the lock of a holder.
     Retain(Retention),
+    /// Removes the entry of a job that is done, unless an acquire may have returned its grant.
+    Decline {
+        /// Whether the sender's own `AcquireEntry` was answered with the grant.
+        is_own: bool,
+    },
 }
 
 #[cfg(feature = "server")]
@@ -260,7 +264,9 @@ impl EntryChange {
     /// The numbered call that makes this change to the entry of the call `acquired`.
     pub(crate) fn as_call(&self, id: CallId, acquired: Seq) -> Request {
         match self {
-            Self::Release | Self::Withdraw => Request::Release { id, acquired },
+            Self::Release | Self::Withdraw | Self::Decline { .. } => {
+                Request::Release { id, acquired }
+            }
             Self::SetValue(value) => Request::SetValue {
                 id,
                 acquired,

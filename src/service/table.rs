@@ -84,6 +84,8 @@ table! {
     Self::ChangeEntry { id, change: EntryChange::Release | EntryChange::Withdraw, .. }
         => Client(&mut id.client),
         15     "release"        Exempt    Small  Call           None;
+    Self::ChangeEntry { id, change: EntryChange::Decline { .. }, .. } => Client(&mut id.client),
+        17     "release"        Exempt    Small  Call           None;
     // The batcher sends `Poll` instead of `LongPoll` to a server before version 13.
     Self::Poll { client, .. } | Self::LongPoll { client, .. } => Client(client),
         11     "poll"           Exempt    Held   Notifications  None;

@@ -86,7 +86,7 @@ async function send(session: Session, parameters: Parameters, limits: Limits) {
     const reply = await session.call(request);
     if (reply.isRepeated) session.taint(parameters.name);
     if (reply.body.held_token !== undefined) {
-      // The job is done, but a renewal has shown its grant. Later renewals make up for a failure.
+      // The job is done, but a new leader keeps its grant. Later renewals make up for a failure.
       await within(CLEANUP_MS, session.withdraw(parameters.name)).catch(() => undefined);
     }
     if (reply.body.done) throw DONE;

@@ -7,9 +7,9 @@
 //! **A session has one entry for a lock.** The leader proposes an acquire only if the session has
 //! no entry, and no other acquire of that lock is [in flight](super::in_flight).
 //!
-//! **A reported grant stays.** The leader withdraws an entry only while it waits, or its grant is
-//! [not reported](super::reported). That release takes time to be applied. So no read reports the
-//! grant of an entry whose release is in flight.
+//! **A reported grant stays.** The leader withdraws an entry only while it waits, and declines a
+//! grant only if [no acquire has reported it](super::reported). That release takes time to be
+//! applied. So no read reports the grant of an entry whose release is in flight.
 
 use super::sessions::owned_by;
 use super::{Leader, Plan, PlanContext};
@@ -63,11 +63,14 @@ impl<T> Leader<T> {
         let id = self.next_id(context, caller.client, caller.session)?;
         let found = self.find_entry(context, id.client, id.session, name)?;
         let entry = found.entry.filter(|entry| entry.acquired == acquired);
-        let is_allowed = match change {
-            EntryChange::Withdraw => self.reported.may_withdraw(caller, acquired),
+        let applies = entry.is_some_and(|entry| match *change {
+            EntryChange::Withdraw => entry.token.is_none(),
+            EntryChange::Decline { is_own } => {
+                self.reported.may_decline(id.session, acquired, is_own)
+            }
             EntryChange::Release | EntryChange::SetValue(_) | EntryChange::Retain(_) => true,
-        };
-        if entry.is_none() || !is_allowed {
+        });
+        if !applies {
             return Ok(Plan::Read(Ok(Answer::Call(false))));
         }
         Ok(self.plan_within_quotas(context, &change.as_call(id, acquired)))
@@ -115,7 +118,9 @@ impl<T> Leader<T> {
             }
         }
         if client.is_stateless() {
-            self.reported.note_page(session, &page);
+            // An acquire confirms its grant by a page that begins there. A renewal begins at 0.
+            let confirmed = page.holdings.first().filter(|it| it.acquired == from);
+            self.reported.note_holdings(session, confirmed);
         }
         Ok(page)
     }

@@ -1,8 +1,11 @@
-//! The grants of stateless sessions that a gateway may have reported to its client.
+//! The grants of stateless sessions that an acquire may have reported to its client.
 //!
-//! A candidate whose job is done must give up a grant that its client knows nothing of. But its
-//! request may be a late copy, and the session may by now run another key under that grant. Only
-//! the leader sees the requests of all gateways, so it tells the two cases apart.
+//! A candidate whose job is done must give up the grant that it has waited for. But its request may
+//! be a late copy, and the session may by now run another key under that grant. Only the leader
+//! sees the requests of all gateways, so it tells the two cases apart.
+//!
+//! A renewal's list of tokens does not count. It lets no job begin, and a client that renews while
+//! it waits relies on its acquire to free the lock of a job that is done.
 //!
 //! Nothing here is replicated: a new leader counts every grant as reported.
 
@@ -10,7 +13,7 @@ use std::collections::BTreeMap;
 
 use super::retentions::grant;
 use crate::machine::Machine;
-use crate::service::{CallId, HoldingState, Holdings};
+use crate::service::{CallId, Holding, HoldingState};
 use crate::types::{Seq, SessionId};
 
 /// Which requests may report a grant.
@@ -30,7 +33,8 @@ impl ReportedGrants {
         let mut reported = Self::default();
         for (session, info) in machine.sessions() {
             if info.client.is_stateless() {
-                reported.note_page(session, &machine.holdings(session, Seq(0), usize::MAX));
+                let all = machine.holdings(session, Seq(0), usize::MAX);
+                reported.note_holdings(session, &all.holdings);
             }
         }
         reported
@@ -50,8 +54,12 @@ impl ReportedGrants {
         grants.insert(acquired, Reporter::Any);
     }
 
-    pub(super) fn note_page(&mut self, session: SessionId, page: &Holdings) {
-        for holding in &page.holdings {
+    pub(super) fn note_holdings<'a>(
+        &mut self,
+        session: SessionId,
+        holdings: impl IntoIterator<Item = &'a Holding>,
+    ) {
+        for holding in holdings {
             if matches!(holding.state, HoldingState::Held { .. }) {
                 self.note_read(session, holding.acquired);
             }
@@ -74,11 +82,12 @@ impl ReportedGrants {
         self.0.remove(&session);
     }
 
-    /// Whether no request but that of `caller` can report a grant to the call `acquired`.
-    pub(super) fn may_withdraw(&self, caller: &CallId, acquired: Seq) -> bool {
-        match self.0.get(&caller.session).and_then(|it| it.get(&acquired)) {
+    /// Whether no other request can report a grant to the call `acquired`. `is_own` says that this
+    /// request has made that call.
+    pub(super) fn may_decline(&self, session: SessionId, acquired: Seq, is_own: bool) -> bool {
+        match self.0.get(&session).and_then(|it| it.get(&acquired)) {
             None => true,
-            Some(Reporter::Acquirer) => caller.seq == acquired,
+            Some(Reporter::Acquirer) => is_own,
             Some(Reporter::Any) => false,
         }
     }

@@ -3,9 +3,9 @@
 //! **The read that decides is made under the job's lock.** A request also reads the record before
 //! it queues, and while it waits, because it may wait for longer than a record is kept.
 //!
-//! **A job that is done ends no reported grant.** The request may be a late copy, so it only
-//! withdraws, which the leader refuses for such a grant. The deciding read therefore comes before
-//! the grant is confirmed.
+//! **A job that is done ends no grant that an acquire has returned.** The request may be a late
+//! copy, so it only *declines*, which the leader refuses for such a grant. The deciding read
+//! therefore comes before the grant is confirmed.
 //!
 //! **Recording does not release the job's lock.** So a repeated request finds the lock as the first
 //! one did, and a lock that is gone always means a loss. Each request continues with whichever step
@@ -56,17 +56,29 @@ impl GatewaySession<'_> {
         name: &LockName,
         own: Option<Token>,
     ) -> Result<Option<Token>, Refusal> {
-        let mut found = self.find(name).await?.answer;
+        let found = self.find(name).await?.answer;
         let Some(entry) = found.entry else {
             return Ok(None);
         };
-        if own.is_some() && own == entry.token {
-            // By this number, the leader knows the request to which it has given the token.
-            found.next_call = entry.acquired;
-        }
-        self.change(name, &found, entry.acquired, EntryChange::Withdraw)
-            .await?;
+        let is_own = own.is_some() && own == entry.token;
+        // A session that has done the job itself does not wait for it, so its grant is for other
+        // work.
+        let change = if !is_own && self.has_recorded().await? {
+            EntryChange::Withdraw
+        } else {
+            EntryChange::Decline { is_own }
+        };
+        self.change(name, &found, entry.acquired, change).await?;
         Ok(self.find(name).await?.answer.entry.and_then(|it| it.token))
+    }
+
+    /// Whether this session has made the record of its job.
+    async fn has_recorded(&self) -> Result<bool, Refusal> {
+        let Some(record) = self.job else {
+            return Ok(false);
+        };
+        let lock = self.client.inspect(&record.name).await?;
+        Ok(lock.holders().any(|it| it.session == self.secret.session))
     }
 
     /// Like `unless_done`, but leaves the session's entry to the caller.

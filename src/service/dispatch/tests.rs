@@ -267,7 +267,7 @@ pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
     all
 }
 
-fn gateway_exchanges(name: &LockName) -> [(Request, Answer); 5] {
+fn gateway_exchanges(name: &LockName) -> [(Request, Answer); 6] {
     let acquire = Request::AcquireEntry {
         client: CLIENT,
         session: SESSION,
@@ -290,6 +290,12 @@ fn gateway_exchanges(name: &LockName) -> [(Request, Answer); 5] {
         acquired: Seq(1),
         change: EntryChange::Retain(Retention::ZERO),
     };
+    let decline = Request::ChangeEntry {
+        id: ID,
+        name: name.clone(),
+        acquired: Seq(1),
+        change: EntryChange::Decline { is_own: true },
+    };
     let is_recorded = Request::IsRecorded { name: name.clone() };
     let grants = Request::Grants {
         client: CLIENT,
@@ -300,6 +306,7 @@ fn gateway_exchanges(name: &LockName) -> [(Request, Answer); 5] {
         (acquire, Answer::Acquired(Acquired::Queued)),
         (release, Answer::Call(true)),
         (retain, Answer::Call(true)),
+        (decline, Answer::Call(true)),
         (is_recorded, Answer::Call(false)),
         (grants, Answer::Grants(None)),
     ]

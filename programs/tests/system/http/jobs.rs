@@ -114,6 +114,31 @@ async fn a_late_copy_of_an_acquire_ends_no_reported_grant() {
 }
 
 #[tokio::test]
+async fn a_grant_that_only_a_renewal_has_shown_is_freed_unless_its_session_did_the_job() {
+    for group in [Group::pair(), Group::cluster()] {
+        let api = Api::start(group).await;
+        let runner = api.open(0, "lease=1h").await;
+        let waiter = api.open(0, "lease=1h").await;
+        let renew = async |session: &str| {
+            let (_, renewed) = api.ask(1, "POST /v1/sessions/renew", session, "").await;
+            renewed["tokens"][0].as_u64().expect("a grant")
+        };
+        let poll = format!("{KEY}&poll=true");
+        let token = api.acquire(0, &runner, KEY).await;
+        assert_eq!(api.try_acquire(0, &waiter, &poll).await.0, 202);
+        assert_eq!(record(&api, 0, &runner, KEY, token).await.0, 204);
+        assert_eq!(api.release(0, &runner, "name=job").await, 204);
+        let next = "name=job&once=next&poll=true";
+        assert_eq!(api.try_acquire(0, &runner, next).await.0, 202);
+
+        renew(&waiter).await;
+        assert_eq!(api.try_acquire(1, &waiter, &poll).await, done());
+        let held = json!({"done": true, "held_token": renew(&runner).await});
+        assert_eq!(api.try_acquire(1, &runner, &poll).await, (208, held));
+    }
+}
+
+#[tokio::test]
 async fn a_candidate_does_not_wait_for_another_key_once_its_own_is_done() {
     let api = Api::start(Group::pair()).await;
     let holder = api.open(0, "lease=1h").await;

@@ -71,14 +71,16 @@ impl Gateway {
         }
     }
 
-    /// Withdraws the session's first entry, for another request than the one that made it.
-    fn withdraw_by_other(&self) -> Request {
-        let seq = Seq(2);
-        Request::ChangeEntry {
-            id: CallId { seq, ..self.id },
-            name: name("job"),
-            acquired: self.id.seq,
-            change: EntryChange::Withdraw,
+    fn decline(&self, is_own: bool) -> Request {
+        self.change(EntryChange::Decline { is_own })
+    }
+
+    /// The read by which an acquire confirms the session's first grant.
+    fn confirm(&self) -> Request {
+        Request::Grants {
+            client: self.id.client,
+            session: self.id.session,
+            from: self.id.seq,
         }
     }
 
@@ -172,9 +174,18 @@ fn a_session_gets_one_entry_for_a_lock_and_a_failed_try_writes_nothing() {
 }
 
 #[test]
-fn a_withdrawal_that_arrives_after_the_report_changes_nothing() {
+fn a_withdrawal_that_arrives_after_the_grant_changes_nothing() {
+    let mut gateway = Gateway::queued();
+    gateway.free_job();
+    let withdrawn = gateway.read(&gateway.change(EntryChange::Withdraw));
+    assert_eq!(withdrawn, Ok(Answer::Call(false)));
+    assert_eq!(gateway.reported(), 1);
+}
+
+#[test]
+fn a_grant_that_an_acquire_may_have_returned_is_not_declined() {
     let reports: [fn(&mut Gateway); 3] = [
-        |gateway| assert_eq!(gateway.reported(), 1),
+        |gateway| drop(gateway.read(&gateway.confirm())),
         |gateway| drop(gateway.plan_beside(14, &gateway.find())),
         |Gateway { engine, .. }| {
             engine.leader = Leader::new(&engine.machine, Duration::from_hours(1), at(10));
@@ -190,7 +201,7 @@ fn a_withdrawal_that_arrives_after_the_report_changes_nothing() {
             acquired: id.seq,
         };
         let _ = gateway.engine.apply(at(10), &fence);
-        let withdrawn = gateway.read(&gateway.change(EntryChange::Withdraw));
+        let withdrawn = gateway.read(&gateway.decline(true));
         assert_eq!(withdrawn, Ok(Answer::Call(false)));
         assert_eq!(gateway.reported(), 1);
         gateway.engine.leader.forget(id.session);
@@ -199,24 +210,25 @@ fn a_withdrawal_that_arrives_after_the_report_changes_nothing() {
 }
 
 #[test]
-fn a_withdrawal_frees_a_grant_that_is_not_reported() {
+fn a_grant_that_only_a_renewal_has_shown_is_declined() {
     let mut gateway = Gateway::queued();
-    assert_eq!(gateway.reported(), 0);
+    drop(gateway.read(&gateway.confirm()));
     gateway.free_job();
+    assert_eq!(gateway.reported(), 1);
     drop(gateway.plan_beside(15, &gateway.find()));
-    let withdrawn = gateway.engine.run(at(10), &gateway.withdraw_by_other());
+    let withdrawn = gateway.engine.run(at(10), &gateway.decline(false));
     assert_eq!(withdrawn, Ok(Answer::Call(true)));
 }
 
 #[test]
-fn only_its_own_request_withdraws_an_immediate_grant() {
+fn only_its_own_request_declines_an_immediate_grant() {
     let mut gateway = Gateway::new();
     gateway.free_job();
     let acquire = gateway.acquire("job", true);
     gateway.engine.run(at(0), &acquire).expect("granted");
-    let withdrawn = gateway.read(&gateway.withdraw_by_other());
+    let withdrawn = gateway.read(&gateway.decline(false));
     assert_eq!(withdrawn, Ok(Answer::Call(false)));
-    let own = gateway.change(EntryChange::Withdraw);
+    let own = gateway.decline(true);
     assert_eq!(gateway.engine.run(at(10), &own), Ok(Answer::Call(true)));
     assert_eq!(gateway.engine.leader.reported, ReportedGrants::default());
 }
