@@ -30,6 +30,8 @@ mod inspect;
 
 mod call;
 mod error;
+#[cfg(feature = "internals")]
+mod restore;
 mod session;
 mod shared;
 #[cfg(test)]

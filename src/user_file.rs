@@ -1,4 +1,4 @@
-//! Reads the files that users name: configuration, access policy, certificates, keys and tokens.
+//! Reads the files that users name: configuration, policy, certificates, keys, tokens and records.
 //!
 //! Every file has a size limit. Text is UTF-8 or UTF-16, as editors and shells on Windows save it.
 //! No error repeats a file's contents, even if they were given in place of its path.
@@ -39,6 +39,8 @@ impl FileKind {
     pub const CRL: Self = Self::new("CRL", 16);
     /// An access token.
     pub const TOKEN: Self = Self::new("access token", 1);
+    /// Saved records of jobs. The limit has room for an export of over a million.
+    pub const RECORDS: Self = Self::new("records", 256);
 
     const fn new(name: &'static str, max_mebibytes: u64) -> Self {
         Self {
@@ -108,7 +110,9 @@ pub(crate) const MIN_SECRET_BYTES: usize = 16;
 /// Whether a path that cannot be opened may be a key or a token. A token can be any word, with
 /// slashes too, so a path needs evidence: a usual extension, or a part that exists.
 fn may_be_secret(text: &str) -> bool {
-    const EXTENSIONS: [&str; 8] = ["pem", "crt", "cer", "der", "key", "crl", "toml", "token"];
+    const EXTENSIONS: [&str; 9] = [
+        "pem", "crt", "cer", "der", "key", "crl", "toml", "token", "json",
+    ];
     let path = Path::new(text);
     let is_usual = |extension| EXTENSIONS.iter().any(|usual| extension == *usual);
     let exists = |part: &Path| part.parent().is_some() && part.symlink_metadata().is_ok();
@@ -196,6 +200,7 @@ mod tests {
     fn a_missing_path_is_shown_and_a_possible_secret_is_not() {
         for (value, is_shown) in [
             ("token", true),
+            ("records-1933124400.json", true),
             ("missing/billing-key.pem", true),
             ("src/missing/secrets/token", true),
             ("0123456789abcdef", false),

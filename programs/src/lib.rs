@@ -25,6 +25,7 @@ mod options;
 mod output;
 mod platform;
 mod recheck;
+mod records;
 mod signals;
 mod text;
 mod usage;

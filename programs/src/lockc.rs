@@ -8,6 +8,7 @@ mod bench;
 mod cert;
 mod complete;
 mod health;
+mod jobs;
 mod latency;
 mod lazy_client;
 mod locks;
@@ -92,6 +93,7 @@ async fn run(cli: Cli) -> Exit {
         Command::Show(options) => locks::show(client.reader(), &options).await,
         Command::Why(options) => locks::why(client.reader(), &options).await,
         Command::History(options) => locks::history(client.reader(), &options).await,
+        Command::Jobs(options) => jobs::run(client.reader(), options).await,
         Command::Break(options) => locks::break_lock(client.operator(), &options).await,
         Command::Watch(options) => locks::watch(client, &options).await,
         Command::Observe(options) => locks::observe(&client, &options).await,

@@ -13,6 +13,7 @@ use super::access::AccessCommand;
 use super::cert::CertOptions;
 use super::complete::CompleteOptions;
 use super::health::HealthOptions;
+use super::jobs::JobsOptions;
 use super::locks::{
     BreakOptions, ElectOptions, HistoryOptions, LsOptions, ObserveOptions, ShowOptions,
     WatchOptions, WhyOptions,
@@ -28,12 +29,13 @@ use lockservice::types::{LockName, Token};
 const EXAMPLES: &str = "\
 Examples:
   lockc run jobs/nightly -- ./nightly       wait for it, run the job, release it
-  lockc show jobs/nightly                   who holds it, and who waits
-  lockc status                              check the health of the servers";
+  lockc show jobs/nightly                   who holds it, and who waits";
 
 const MORE_HELP: &str = "
+  lockc status                              check the health of the servers
   lockc run -n jobs/nightly -- ./nightly    only if nobody else runs it
   lockc run --once-per 1h a -- ./report     once an hour, on any one machine
+  lockc jobs                                when each such job last succeeded
   export LOCK_TICKET=$(lockc acquire a)     hold it across processes, until
   lockc release                             this, or the end of its lease
   lockc elect leaders/mail                  be the leader until interrupted
@@ -49,7 +51,7 @@ Exit codes:
   0    success; show: held; why: no cycle found; elect: resigned;
        status: a server responded; torture: no violation
   1    already held, or not held; why: possible deadlock; elect: interrupted
-       before it was elected; torture: a violation
+       before it was elected; torture: a violation; jobs check: overdue
   2    usage error
   69   no server responded in time; shell: to none of its commands
   70   internal error
@@ -158,6 +160,12 @@ pub(super) enum Command {
                           lockc run [OPTIONS] --any <NAME>... -- <COMMAND> [ARGUMENT]..."
     )]
     Run(RunOptions),
+    /// List the jobs that run once, check one, or save and restore their records
+    ///
+    /// Prints a row for each job: its last success, by whom, for which key or period, and who runs
+    /// it or waits now. A job is listed from its first success on, for as long as the servers have
+    /// a record of it, or their history has one that has ended.
+    Jobs(JobsOptions),
     /// Take an unowned lock without waiting: prints true, or false if it is held
     ///
     /// The lock stays held when this program exits, until anybody runs `lockc unlock`. To hold a

@@ -74,8 +74,12 @@ pub(super) async fn complete(lockc: Command, default: Cluster, options: Complete
             let names = names(&cluster, typed.text(), options.within).await;
             lines(&typed, names.into_iter().map(Candidate::plain))
         }
+        (WordKind::Job, Some(cluster)) => {
+            let jobs = names::jobs(&cluster, typed.text(), options.within).await;
+            lines(&typed, jobs.into_iter().map(Candidate::plain))
+        }
         (WordKind::Member, Some(cluster)) => lines(&typed, members(&cluster, options.within).await),
-        (WordKind::LockName | WordKind::Member, None) => lines(&typed, []),
+        (WordKind::LockName | WordKind::Job | WordKind::Member, None) => lines(&typed, []),
     };
     match answer::write(answer).await {
         Ok(()) => Exit::Yes,

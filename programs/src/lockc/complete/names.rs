@@ -1,5 +1,6 @@
-//! Fetches the names of locks and members from the servers, for shell completion.
+//! Fetches the names of locks, jobs and members from the servers, for shell completion.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -8,6 +9,7 @@ use super::word_kind::Candidate;
 use crate::cluster::Cluster;
 use crate::escape::escaped;
 use crate::lockc::members::for_leader;
+use crate::records::split;
 use lockservice::clerk::ClerkBuilder;
 use lockservice::service::LockInfo;
 
@@ -26,6 +28,13 @@ pub(super) async fn names(cluster: &Cluster, prefix: &str, within: Duration) -> 
     let mut names: Vec<_> = names.take(MAX_NAMES).collect();
     names.sort();
     names
+}
+
+/// Returns the jobs whose records are among the [`names`].
+pub(super) async fn jobs(cluster: &Cluster, prefix: &str, within: Duration) -> BTreeSet<String> {
+    let job = |name: String| Some(split(&name.parse().ok()?)?.0.to_owned());
+    let names = names(cluster, prefix, within).await;
+    names.into_iter().filter_map(job).collect()
 }
 
 /// Returns the ids of the members, with their addresses as help. Empty if no leader answers.

@@ -13,6 +13,9 @@ use lockservice::types::LockName;
 /// The arguments that take the beginning of a lock's name.
 const PREFIX: &str = "prefix";
 
+/// The argument that takes the name of a job.
+const JOB: &str = "job";
+
 /// The option that names the servers.
 const SERVERS: &str = "servers";
 
@@ -29,6 +32,8 @@ pub(super) struct Found {
 pub(super) enum WordKind {
     /// The name of a lock, or its beginning.
     LockName,
+    /// The name of a job.
+    Job,
     /// The id of a member.
     Member,
     /// One of these candidates. An empty list means that the possible words cannot be enumerated.
@@ -225,6 +230,9 @@ fn is_list(option: &Arg) -> bool {
 
 /// Returns what kind of word a value of `arg` is.
 fn values(arg: &Arg) -> WordKind {
+    if arg.get_id() == JOB {
+        return WordKind::Job;
+    }
     let parser = arg.get_value_parser();
     if parser.type_id() == TypeId::of::<LockName>() || arg.get_id() == PREFIX {
         return WordKind::LockName;

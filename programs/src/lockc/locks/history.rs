@@ -6,18 +6,17 @@ use serde::Serialize;
 
 use super::view::{is_forever, roughly, stamp};
 use crate::escape::escaped;
+use crate::lockc::jobs::{ended_successes, retained_successes};
+use crate::records::{Success, prefix_of};
 use crate::view::history::HistoryView;
 use crate::view::locks::WhyView;
 use crate::view::table::{Column, table};
 use lockservice::clerk::{Clerk, InspectError};
-use lockservice::inspect::{EndedGrant, GrantEnd, History, WaitGraph};
-use lockservice::types::{Lifetime, LockName, SessionName, UnixTime};
+use lockservice::inspect::{EndedGrant, History, WaitGraph};
+use lockservice::types::UnixTime;
 
 /// How many grants `lockc why` shows.
 const LAST_GRANTS: usize = 5;
-
-/// What follows the name of a job in the names of its records of success.
-const RECORDS: [&str; 2] = [Lifetime::KEY_INFIX, Lifetime::PERIOD_INFIX];
 
 /// The answer to `lockc why`.
 pub(in crate::lockc) struct Explanation {
@@ -25,19 +24,6 @@ pub(in crate::lockc) struct Explanation {
     /// `None` if the servers cannot provide a history, as servers before 0.4.0 cannot.
     history: Option<History>,
     last_success: Option<Success>,
-}
-
-/// A record of the success of a job.
-#[derive(Debug, Serialize)]
-struct Success {
-    record: LockName,
-    /// In seconds since 1970.
-    at: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    session_name: Option<SessionName>,
-    /// How much longer the record makes the job skip; `None` if it has ended.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    retained_seconds: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -81,7 +67,7 @@ impl Explanation {
             text.extend(["\n\nLast grants:\n", &grants_table(&history.grants, width)]);
         }
         if let Some(success) = &self.last_success {
-            text.extend(["\n\n", &success.text(now)]);
+            text.extend(["\n\n", &success_text(success, now)]);
         }
         text
     }
@@ -89,53 +75,35 @@ impl Explanation {
 
 /// Finds the newest record of a job: among those that are retained, or else in the history.
 async fn last_success(clerk: &Clerk, job: &str) -> Option<Success> {
-    let prefix = format!("{job}/.once");
-    let is_record = |name: &LockName| {
-        let rest = name.as_str().strip_prefix(job).unwrap_or_default();
-        RECORDS.iter().any(|it| rest.starts_with(it))
+    let prefix = prefix_of(job);
+    let last = |all: Vec<Success>| {
+        let own = all.into_iter().filter(|it| it.is_of(job));
+        own.max_by_key(Success::recency)
     };
-    let locks = clerk.list(&prefix).await.ok()?;
-    let records = locks.iter().filter(|lock| is_record(&lock.name));
-    let holders = records.flat_map(|lock| lock.holders().map(move |holder| (lock, holder)));
-    let retained = holders.filter(|(_, holder)| holder.retained_for.is_some());
-    if let Some((lock, holder)) = retained.max_by_key(|(_, holder)| holder.token) {
-        return Some(Success {
-            record: lock.name.clone(),
-            at: holder.since?.0,
-            session_name: holder.name.clone(),
-            retained_seconds: holder.retained_for.map(|it| it.as_secs()),
-        });
+    match last(retained_successes(clerk, &prefix).await.ok()?) {
+        None => last(ended_successes(clerk, &prefix).await.ok()?),
+        retained => retained,
     }
-    let grants = clerk.history(&prefix).await.ok()?.grants.into_iter();
-    let ended = grants.filter(|it| it.end == GrantEnd::RetentionEnded && is_record(&it.name));
-    ended.max_by_key(|it| it.token).map(|grant| Success {
-        record: grant.name,
-        at: grant.since.0,
-        session_name: grant.session_name,
-        retained_seconds: None,
-    })
 }
 
-impl Success {
-    fn text(&self, now: SystemTime) -> String {
-        let at = UnixTime(self.at).time();
-        let record = escaped(self.record.as_str());
-        let ago = roughly(now.duration_since(at).unwrap_or_default());
-        let by = self.session_name.as_ref();
-        let by = by.map_or_else(String::new, |it| format!(", by {}", escaped(it.as_str())));
-        let effect = match self.retained_seconds.map(Duration::from_secs) {
-            Some(left) if is_forever(left) => {
-                "skips runs for the same key or period forever".to_owned()
-            }
-            Some(left) => format!(
-                "skips runs for the same key or period for {}",
-                roughly(left)
-            ),
-            None => "has ended".to_owned(),
-        };
-        let at = stamp(at);
-        format!("Last success: {ago} ago, {at}{by}.\nIts record {record} {effect}.")
-    }
+fn success_text(success: &Success, now: SystemTime) -> String {
+    let record = escaped(success.record.as_str());
+    let skips = "skips runs for the same key or period";
+    let effect = match success.retained_seconds.map(Duration::from_secs) {
+        Some(left) if is_forever(left) => format!("{skips} forever"),
+        Some(left) => format!("{skips} for {}", roughly(left)),
+        None => "has ended".to_owned(),
+    };
+    let last = when_and_by(success, now);
+    format!("Last success: {last}.\nIts record {record} {effect}.")
+}
+
+/// `12 minutes ago, 2031-04-05 02:04:05 UTC, by cron@web-1`.
+pub(in crate::lockc) fn when_and_by(success: &Success, now: SystemTime) -> String {
+    let at = UnixTime(success.at).time();
+    let ago = roughly(now.duration_since(at).unwrap_or_default());
+    let by = success.by().map(|it| format!(", by {}", escaped(it)));
+    format!("{ago} ago, {}{}", stamp(at), by.unwrap_or_default())
 }
 
 /// The grants, and since when they are complete, for a terminal with `width` columns.

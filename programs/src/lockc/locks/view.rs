@@ -234,7 +234,7 @@ pub(super) fn is_forever(left: Duration) -> bool {
 }
 
 /// Formats a span in the largest unit that fits into it twice.
-pub(super) fn roughly(span: Duration) -> String {
+pub(in crate::lockc) fn roughly(span: Duration) -> String {
     let seconds = span.as_secs();
     let (count, unit) = match seconds {
         0..=119 => (seconds, "second"),

@@ -54,6 +54,7 @@ async fn assert_opens_whole(release: Release) {
 
     let sessions = release.fixture("sessions.txt");
     let locks = release.fixture("locks.jsonl");
+    assert_records_are_read(&site, &locks);
     let has_weights = locks.contains("/weighted");
     let first_sessions = sessions.lines().filter_map(|it| it.split_once(" first "));
     let sources: Vec<_> = first_sessions.map(|(source, _)| source).collect();
@@ -129,6 +130,23 @@ fn assert_ticket_works(site: &Site, source: &str, ticket: &str) {
         let mut lockc = site.lockc(line);
         lockc.env("LOCK_TICKET", ticket).assert().code(code);
     }
+}
+
+/// An export has each record with its time, and an import finds each in the release's listing.
+fn assert_records_are_read(site: &Site, locks: &str) {
+    let export = site.lockc("jobs export").assert().success();
+    let export: Value = serde_json::from_slice(&export.get_output().stdout).expect("JSON");
+    let records = locks.lines().filter(|it| it.contains("/.once"));
+    for (index, line) in records.clone().enumerate() {
+        let lock: Value = serde_json::from_str(line).expect("JSON");
+        assert_eq!(export["records"][index]["record"], lock["name"]);
+        assert_eq!(export["records"][index]["at"], lock["holders"][0]["since"]);
+    }
+    let listing = format!(r#"{{"locks": [{}]}}"#, locks.trim().replace('\n', ","));
+    let import = site.lockc("jobs import -").write_stdin(listing).assert();
+    let summary = String::from_utf8_lossy(&import.get_output().stdout);
+    let present = format!(" {} already present", records.count());
+    assert!(summary.contains(&present), "{import:?}");
 }
 
 fn assert_job_is_remembered(site: &Site, source: &str) {

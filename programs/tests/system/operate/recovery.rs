@@ -22,7 +22,7 @@ async fn run_and_save(site: &Site) -> Application {
     let mut application = Application::start(site).await;
     application.stop().await;
     site.sh("lockc lock flag; lockc run --at-least 1h no-record -- true");
-    site.sh(script("lockc ls --json"));
+    site.sh(script("lockc jobs export"));
     // Tokens are promised to exceed those that are more than a second old.
     tokio::time::sleep(Duration::from_secs(1)).await;
     application
@@ -31,14 +31,11 @@ async fn run_and_save(site: &Site) -> Application {
 fn put_back_and_check(site: &Site, mut application: Application) {
     application.write(site);
     assert_eq!(site.status()["tokens_follow_clock"], true);
-    if Command::new("jq").arg("--version").output().is_err() {
-        return say_skipped("putting records back needs jq");
-    }
     // A regular save may come between the loss and the repair.
-    site.sh(script("lockc ls --json"));
-    site.sh("set -- locks-*.json; cp $1 locks.json");
-    site.sh(script("jq -r"));
-    site.sh(script("jq -r"));
+    site.sh(script("lockc jobs export"));
+    site.sh("set -- records-*.json; cp $1 records.json");
+    site.sh(script("lockc jobs import"));
+    site.sh(script("lockc jobs import"));
     application.check(site);
     let record = site.json("lockc show --json db/migrate/.once/v42");
     assert_eq!(record["holders"][0]["value"], "remember=forever");
@@ -59,13 +56,34 @@ async fn a_restore_from_a_cold_backup() {
 
 #[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
+async fn a_listing_is_put_back_by_an_import_and_by_the_released_script() {
+    let mut site = Site::start(PAIR).await;
+    let mut application = run_and_save(&site).await;
+    for restore in [
+        "lockc jobs import locks.json",
+        include_str!("restore-0.6.0.sh"),
+    ] {
+        if restore.contains("jq") && Command::new("jq").arg("--version").output().is_err() {
+            return say_skipped("the released script needs jq");
+        }
+        site.sh("lockc ls --json > locks.json");
+        site.kill_all();
+        site.start_all().await;
+        site.sh(restore);
+        application.fence = 0;
+        application.check(&site);
+    }
+}
+
+#[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_move_to_servers_that_were_started_before_the_old_ones() {
     for (from, to) in [(PAIR, CLUSTER), (CLUSTER, PAIR)] {
         let new = Site::start(to).await;
         let mut old = Site::start(from).await;
         let application = run_and_save(&old).await;
         old.stop_all().await;
-        new.sh(&format!("cp '{}'/locks-*.json .", old.path().display()));
+        new.sh(&format!("cp '{}'/records-*.json .", old.path().display()));
         put_back_and_check(&new, application);
     }
 }
@@ -77,7 +95,7 @@ async fn a_new_cluster_after_the_loss_of_a_majority() {
     let application = run_and_save(&site).await;
     site.kill_all();
     // A save that fails must leave the last one as it was.
-    let save = format!("export LOCK_TIMEOUT=100ms; {}", script("lockc ls --json"));
+    let save = format!("export LOCK_TIMEOUT=100ms; {}", script("lockc jobs export"));
     assert_eq!(
         site.shell(&save).output().expect("a shell").status.code(),
         Some(69)

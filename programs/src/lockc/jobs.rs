@@ -1,0 +1,91 @@
+//! `lockc jobs`: lists and checks the jobs that run once, and saves their records.
+//!
+//! The timeout applies to each request, not to the command: many records take many requests.
+
+mod check;
+mod file;
+mod import;
+mod options;
+mod table;
+
+use std::time::SystemTime;
+
+use serde_json::to_string_pretty;
+
+use self::options::JobsCommand;
+pub(super) use self::options::JobsOptions;
+use super::lazy_client::{Failure, LazyClient};
+use super::{exit_after, print, print_either};
+use crate::exit::{Exit, complain};
+use crate::records::Success;
+use crate::view::jobs::Jobs;
+use crate::view::table::terminal_width;
+use lockservice::clerk::{Clerk, InspectError, Unavailable};
+
+pub(super) async fn run(mut client: LazyClient, options: JobsOptions) -> Exit {
+    if options.command.is_some() && (options.json || !options.prefix.is_empty()) {
+        let problem = "--prefix and --json apply only to `lockc jobs` without a command";
+        complain("lockc", &problem);
+        return Exit::Usage;
+    }
+    let exit = execute(&mut client, options).await;
+    client.close().await;
+    exit.unwrap_or_else(|failure| failure.report())
+}
+
+async fn execute(client: &mut LazyClient, options: JobsOptions) -> Result<Exit, Failure> {
+    let clerk = client.clerk().await?;
+    Ok(match options.command {
+        None => list(&clerk, &options.prefix, options.json).await?,
+        Some(JobsCommand::Check { job, within }) => {
+            check::check(&clerk, job.as_str(), within).await?
+        }
+        Some(JobsCommand::Export) => export(&clerk).await?,
+        Some(JobsCommand::Import { file }) => import::import(&clerk, &file).await,
+    })
+}
+
+async fn list(clerk: &Clerk, prefix: &str, is_json: bool) -> Result<Exit, InspectError> {
+    let mut jobs = Jobs::new(prefix, usize::MAX);
+    let locks = clerk.list(prefix).await?;
+    jobs.extend(locks.iter().flat_map(Success::retained));
+    jobs.extend(ended_successes(clerk, prefix).await?);
+    let view = jobs.view(&locks);
+    let text = || table::jobs_table(&view.jobs, SystemTime::now(), terminal_width());
+    let printed = print_either(is_json, || to_string_pretty(&view), text);
+    Ok(exit_after(printed.await, Exit::Yes))
+}
+
+/// Prints nothing until it has all records, so that a failure leaves no file that can be imported.
+async fn export(clerk: &Clerk) -> Result<Exit, InspectError> {
+    let successes = retained_successes(clerk, "").await?;
+    if successes.is_empty() {
+        let warning = "warning: the servers have no record that this client may look at";
+        complain("lockc", &warning);
+    }
+    let printed = async { print(&file::format(&successes, SystemTime::now().into())?).await };
+    Ok(exit_after(printed.await, Exit::Yes))
+}
+
+/// The successes of the records with `prefix`.
+pub(super) async fn retained_successes(
+    clerk: &Clerk,
+    prefix: &str,
+) -> Result<Vec<Success>, InspectError> {
+    let locks = clerk.list(prefix).await?;
+    Ok(locks.iter().flat_map(Success::retained).collect())
+}
+
+/// The successes of the ended records with `prefix`, as far as the history has them. Read them
+/// after the retained ones, so that a record which ends in between is not missed.
+pub(super) async fn ended_successes(
+    clerk: &Clerk,
+    prefix: &str,
+) -> Result<Vec<Success>, InspectError> {
+    let grants = match clerk.history(prefix).await {
+        // Servers before 0.4.0 keep no history.
+        Err(InspectError::Unavailable(Unavailable::Outdated(_))) => Vec::new(),
+        history => history?.grants,
+    };
+    Ok(grants.into_iter().filter_map(Success::ended).collect())
+}

@@ -1,0 +1,74 @@
+use super::*;
+
+/// Users keep such files, so every later release must read this one.
+const EXPORT: &str = r#"{"exported_at":1000,"records":[
+{"record":"a/.once-per/60s/900","at":901,"session_name":"ann","retained_seconds":20},
+{"record":"b/.once/forever","at":5,"address":"10.0.0.7:1","retained_seconds":3153600000},
+{"record":"c/.once/longest","at":999,"retained_seconds":316224000}
+]}"#;
+
+const FOREVER: u64 = 3_153_600_000;
+
+/// The time of each success, and the seconds that its record has left.
+fn read(text: &str, now: u64) -> Vec<(u64, u64)> {
+    let saved = parse(text, UnixTime(now)).expect("a valid file");
+    let left = |it: &Saved| it.lifetime.map_or(0, |it| it.duration().as_secs());
+    saved.iter().map(|it| (it.success.at, left(it))).collect()
+}
+
+#[test]
+fn an_export_is_written_as_it_is_read() {
+    let saved = parse(EXPORT, UnixTime(0)).expect("a valid file");
+    let successes: Vec<_> = saved.into_iter().map(|it| it.success).collect();
+    assert_eq!(format(&successes, UnixTime(1_000)).expect("JSON"), EXPORT);
+    assert_eq!(read(&format(&[], UnixTime(0)).expect("JSON"), 0), []);
+}
+
+#[test]
+fn the_time_since_an_export_counts_against_its_records() {
+    for (now, short, longest) in [
+        (0, 22, 316_224_000),
+        (1_021, 1, 316_223_981),
+        (1_022, 0, 316_223_980),
+        (2 * FOREVER, 0, 0),
+    ] {
+        let expected = [(901, short), (5, FOREVER), (999, longest)];
+        assert_eq!(read(EXPORT, now), expected);
+    }
+}
+
+#[test]
+fn a_listing_gives_each_record_its_last_success_and_its_longest_time() {
+    let listing = r#"{"locks": [
+        {"name": "no-record", "holders": [{"since": 1, "retained_seconds": 9}]},
+        {"name": "a/.once/not-retained", "holders": [{"since": 1}]},
+        {"name": "a/.once/twice", "holders": [
+            {"since": 70, "retained_seconds": 10},
+            {"since": 80, "retained_seconds": 50,
+             "session_name": "imported success of 1970-01-01T00:01:00Z"}]}]}"#;
+    assert_eq!(read(listing, 1_000_000), [(70, 52)]);
+}
+
+#[test]
+fn a_file_that_is_cut_off_anywhere_is_refused() {
+    for end in 1..EXPORT.len() {
+        let parsed = parse(&EXPORT[..end], UnixTime(0));
+        assert!(matches!(parsed, Err(FormatError::CutOff)), "{parsed:?}");
+    }
+}
+
+#[test]
+fn an_invalid_file_is_refused_with_the_cause() {
+    for (text, cause) in [
+        (" \r\n", "is empty"),
+        (r#"{"jobs": []}"#, "expected the output"),
+        (r#"{"locks": [], "truncated": true}"#, "cut off"),
+        (&EXPORT.repeat(2), "at line 5"),
+        (&EXPORT.replace("c/.once", "c"), "`c/longest` must have"),
+        (&EXPORT.replace("901", "1933124400000"), "in seconds"),
+        (&EXPORT.replace("retained_", ""), "`retained_seconds`"),
+    ] {
+        let error = parse(text, UnixTime(0)).expect_err(text).to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+}

@@ -1,0 +1,96 @@
+//! Puts a saved record of a job's success back, for `lockc jobs import`.
+//!
+//! The success has happened, so the record is true from its grant on, and needs no lock of the job.
+//! Each record gets a session of its own, because it keeps the name of that session. If the caller
+//! dies before the record is retained, the record ends with the session's lease.
+
+use std::sync::Arc;
+
+use super::call::{AskError, TimeLimit, typed};
+use super::{AcquireError, Clerk, LossReason};
+use crate::service::{
+    AcquireAttributes, AcquireOptions, Acquired, Answer, CallId, LockMode, Opened, Request,
+    SessionTerms,
+};
+use crate::types::{ClientId, Lifetime, LockName, LockValue, Retention, Seq, SessionName};
+
+#[doc(hidden)]
+impl Clerk {
+    /// Adds a holder to the record `name`, and retains it for `lifetime`. Returns false if the name
+    /// is in use as a lock that cannot be shared.
+    ///
+    /// # Errors
+    ///
+    /// [`AcquireError`]. The record may have been retained all the same.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe, but it may or may not be executed. Its session expires.
+    pub async fn restore_record(
+        &self,
+        name: &LockName,
+        lifetime: Lifetime,
+        holder: SessionName,
+    ) -> Result<bool, AcquireError> {
+        if lifetime > Lifetime::DAY {
+            self.restore_step(Request::CheckRecords).await?;
+        }
+        let client = ClientId::of_clerk();
+        let terms = Some(Arc::new(SessionTerms {
+            lease: self.shared.terms.lease,
+            name: Some(holder),
+            inside: None,
+            address: None,
+        }));
+        let opened = self.restore_step(Request::OpenSession { client, terms });
+        let Opened { session, .. } = typed(opened.await?);
+        let first = CallId {
+            client,
+            session,
+            seq: Seq(0),
+            first_incomplete: Seq(0),
+        };
+        let retained = self.acquire_and_retain(first, name, lifetime).await;
+        // An error is ignored, because the session then expires, which leaves the record alone.
+        let close = Request::CloseSession { client, session };
+        let _ = self.restore_step(close).await;
+        retained
+    }
+
+    async fn acquire_and_retain(
+        &self,
+        id: CallId,
+        name: &LockName,
+        lifetime: Lifetime,
+    ) -> Result<bool, AcquireError> {
+        let options = AcquireOptions {
+            mode: LockMode::Shared,
+            waits: false,
+        };
+        let attributes = AcquireAttributes {
+            value: lifetime.value().map(LockValue::new).transpose()?,
+            ..AcquireAttributes::default()
+        };
+        let acquire = Request::acquire(id, name.clone(), options, attributes);
+        if typed::<Acquired>(self.restore_step(acquire).await?) == Acquired::Held {
+            return Ok(false);
+        }
+        let retention = Retention::new(lifetime.retention(lifetime.duration()));
+        let retain = Request::Retain {
+            id: CallId { seq: Seq(1), ..id },
+            acquired: id.seq,
+            retention: retention.expect("a lifetime's retention is at most a day"),
+        };
+        let was_held: bool = typed(self.restore_step(retain).await?);
+        was_held.then_some(true).ok_or(AcquireError::Ended)
+    }
+
+    async fn restore_step(&self, request: Request) -> Result<Answer, AcquireError> {
+        let limit = TimeLimit::new(self.shared.timeout);
+        let asked = self.shared.ask(&request, &limit).await;
+        asked.map_err(|error| match error {
+            AskError::Refused(..) => LossReason::SessionLost.into(),
+            error => error.unavailable(limit.after).into(),
+        })
+    }
+}
