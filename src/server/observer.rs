@@ -161,6 +161,26 @@ impl Observer {
         list(|request| self.request(request), prefix, most).await
     }
 
+    /// One page of the locks whose names begin with `prefix`, for a caller that keeps only some.
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal`] if the server cannot answer now.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub async fn page(&self, prefix: &str, from: crate::service::Cursor) -> Result<Page, Refusal> {
+        let page = self.request(Request::List {
+            prefix: prefix.to_owned(),
+            from,
+            visible: None,
+        });
+        Ok(*Box::<Page>::try_from(page.await?)?)
+    }
+
     /// The holders and waiters of a lock.
     ///
     /// # Errors

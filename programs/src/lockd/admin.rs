@@ -9,6 +9,7 @@ mod inspections;
 mod latency;
 mod metrics;
 mod process;
+mod scan;
 mod site;
 
 use clap::Args;

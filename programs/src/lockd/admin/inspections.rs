@@ -1,7 +1,8 @@
 //! Inspects the servers and their locks, for the admin API.
 //!
 //! One task runs the queries about locks in turn, and caches each result for a second. So any
-//! number of open pages costs no more listings than one page.
+//! number of open pages costs no more listings than one page. Another does so for the jobs, which
+//! take the whole history, and must not delay the locks.
 //!
 //! The status has a separate task, because queries about locks can hang just when the status
 //! matters most. Only concurrent requests share a status: an operator who has just stopped one
@@ -17,6 +18,7 @@ use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
+use super::scan::{self, MAX_LOCKS_SEARCHED};
 use crate::contention::Contention;
 use crate::lockd::http::answer::{self, Answer, MAX_LOCKS, json, text};
 use crate::recheck::recheck;
@@ -38,9 +40,6 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an answer may take. Later questions wait for it.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The maximum number of locks that are searched for deadlocks and for the longest queues.
-const MAX_LOCKS_SEARCHED: usize = 20_000;
-
 /// How many ended grants the status page shows.
 const MAX_GRANTS: usize = 30;
 
@@ -54,6 +53,10 @@ pub(super) enum Question {
     Whole,
     Status,
     Locks {
+        prefix: String,
+        has_records: bool,
+    },
+    Jobs {
         prefix: String,
     },
     Lock {
@@ -82,6 +85,10 @@ impl Question {
             "/api/v1/status" => Self::Status,
             "/api/v1/locks" => Self::Locks {
                 prefix: argument("prefix"),
+                has_records: argument("records") != "false",
+            },
+            "/api/v1/jobs" => Self::Jobs {
+                prefix: argument("prefix"),
             },
             "/api/v1/lock" => Self::Lock {
                 name: argument("name"),
@@ -102,6 +109,7 @@ type PendingQuestion = (Question, Instant, oneshot::Sender<Answer>);
 /// Asks the tasks that inspect.
 pub(super) struct Inspections {
     status: mpsc::Sender<PendingQuestion>,
+    jobs: mpsc::Sender<PendingQuestion>,
     locks: mpsc::Sender<PendingQuestion>,
 }
 
@@ -115,6 +123,7 @@ impl Inspections {
         let inspector = Inspector { observers, network };
         Self {
             status: start(inspector.clone(), Duration::ZERO),
+            jobs: start(inspector.clone(), KEPT),
             locks: start(inspector, KEPT),
         }
     }
@@ -122,6 +131,7 @@ impl Inspections {
     pub(super) async fn ask(&self, question: Question) -> Answer {
         let task = match question {
             Question::Whole | Question::Status => &self.status,
+            Question::Jobs { .. } => &self.jobs,
             _ => &self.locks,
         };
         let (to, answer) = oneshot::channel();
@@ -191,10 +201,19 @@ impl Inspector {
                 let messages = status.by_member_id().sentences();
                 json(StatusCode::OK, &StatusView { status, messages })
             }
-            Question::Locks { prefix: begin } => match prefix(begin) {
-                Ok(begin) => self.locks(&begin).await,
-                Err(error) => text(StatusCode::BAD_REQUEST, format!("prefix: {error}\n")),
-            },
+            Question::Locks { prefix: begin, .. } | Question::Jobs { prefix: begin }
+                if let Err(error) = prefix(begin) =>
+            {
+                text(StatusCode::BAD_REQUEST, format!("prefix: {error}\n"))
+            }
+            Question::Locks {
+                prefix,
+                has_records,
+            } => self.locks(prefix, *has_records).await,
+            Question::Jobs { prefix } => {
+                let jobs = self.ask_any(|it| scan::jobs(it, prefix)).await;
+                jobs.map_or_else(refused, |it| json(StatusCode::OK, &it))
+            }
             Question::Lock { name } => match name.parse::<LockName>() {
                 Ok(name) => self
                     .show(&name)
@@ -276,8 +295,14 @@ impl Inspector {
 
     /// Lists the locks whose names begin with `prefix`. If there are too many, lists those with the
     /// most waiters.
-    async fn locks(&self, prefix: &str) -> Answer {
-        match self.list(prefix, MAX_LOCKS_SEARCHED).await {
+    async fn locks(&self, prefix: &str, has_records: bool) -> Answer {
+        let found = if has_records {
+            self.list(prefix, MAX_LOCKS_SEARCHED).await
+        } else {
+            let scan = |it| scan::without_records(it, prefix, |_| ());
+            self.ask_any(scan).await
+        };
+        match found {
             Ok(mut found) => {
                 if found.locks.len() > MAX_LOCKS {
                     found.locks.sort_by_key(|lock| Reverse(lock.waiters));

@@ -3,8 +3,10 @@
 "use strict";
 
 const PERIOD = 2000;
+const JOBS_PERIOD = 5000; // the jobs cost the servers a read of all records and the whole history
 const LISTED_HOLDERS = 4; // a listing has at most this many holders of a lock
 const LISTED_VALUE = 60; // characters of a value in the listing; the lock's own table has all
+const LISTED_NAME = 100; // characters of a name or key in a table; its tooltip has all
 const byId = (id) => document.getElementById(id);
 let chosen = null; // the lock whose queue is shown
 let search = { deadlocks: [], truncated: false }; // the last search for deadlocks
@@ -28,6 +30,27 @@ const abridged = (text) => {
   return characters.length > LISTED_VALUE ? `${characters.slice(0, LISTED_VALUE).join("")}…` : text;
 };
 
+// An element with a name. A long one loses its middle, as names differ at either end.
+const named = (tag, name) => {
+  const made = document.createElement(tag);
+  const characters = [...escaped(name)];
+  if (characters.length > LISTED_NAME) {
+    made.title = escaped(name);
+    characters.splice(LISTED_NAME / 2, characters.length - LISTED_NAME, "…");
+  }
+  made.textContent = characters.join("");
+  return made;
+};
+
+// A sentence of the servers, which put commands between backticks.
+const prose = (text) => {
+  const made = document.createElement("span");
+  made.append(...escaped(text).split(/`([^`]+)`/).map((part, index) => (
+    index % 2 ? Object.assign(document.createElement("code"), { textContent: part }) : part
+  )));
+  return made;
+};
+
 const cell = (content, header) => {
   const made = document.createElement(header ? "th" : "td");
   if (header) made.scope = "row";
@@ -45,16 +68,17 @@ const row = (cells, state) => {
 
 const items = (texts) => texts.map((text) => {
   const made = document.createElement("li");
-  made.textContent = text;
+  made.append(prose(text));
   return made;
 });
 
 // Roughly how long, in the largest unit that fits twice.
 const span = (seconds) => {
   if (seconds == null) return "-";
+  if (seconds < 1) return "< 1 s"; // the servers count whole seconds
   const units = [[86400, "d"], [3600, "h"], [60, "min"], [1, "s"]];
   const [size, unit] = units.find(([size]) => seconds >= 2 * size) ?? [1, "s"];
-  return `${Math.max(0, Math.floor(seconds / size))} ${unit}`;
+  return `${Math.floor(seconds / size)} ${unit}`;
 };
 
 const since = (moment) => (moment == null ? "-" : span(Date.now() / 1000 - moment));
@@ -100,7 +124,8 @@ const lockRow = (cells, isDeadlocked, holder) => {
 
 // Screen readers announce each change, so only changes are made.
 const announce = (id, text) => {
-  if (byId(id).textContent !== text) byId(id).textContent = text;
+  const made = prose(text);
+  if (byId(id).textContent !== made.textContent) byId(id).replaceChildren(made);
 };
 
 const showBanner = (state, verdict, messages) => {
@@ -130,7 +155,8 @@ const showStatus = (status) => {
       const unknown = Array(columns - 3).fill("-");
       return row([name, it.address, "unreachable", ...unknown], "broken");
     }
-    const days = it.certificate_seconds == null ? "-" : `${span(it.certificate_seconds)} left`;
+    const left = it.certificate_seconds;
+    const days = left === 0 ? "not valid" : left && `${span(left)} left`;
     const view = it.view == null ? it.member?.term : `${it.view}${it.view_primary}`;
     const role = it.member?.state ?? it.role + (it.alone ? " (alone)" : "");
     const isInSync = it.member?.up_to_date ?? it.in_sync;
@@ -144,9 +170,8 @@ const showStatus = (status) => {
 
 // A button that shows the queue and the recent holders of a lock.
 const opener = (name) => {
-  const open = document.createElement("button");
+  const open = named("button", name);
   open.type = "button";
-  open.textContent = escaped(name);
   open.dataset.name = name;
   return open;
 };
@@ -156,18 +181,50 @@ const showLocks = ({ locks, truncated }) => {
   const isDeadlocked = (lock) => deadlocked.has(lock.name);
   locks.sort((a, b) => isDeadlocked(b) - isDeadlocked(a) || b.waiters - a.waiters);
   byId("count").textContent = truncated
-    ? `The ${locks.length} most contended. Enter a name prefix to see others.`
+    ? `The ${locks.length} most contended of those searched. Enter a name prefix to see others.`
     : `${locks.length} held`;
   byId("locks").tBodies[0].replaceChildren(...locks.map((lock) => {
     const [first, ...others] = lock.holders;
     const isPartial = lock.holders.length >= LISTED_HOLDERS;
     const count = isPartial ? `at least ${others.length}` : others.length;
     const more = others.length ? ` and ${count} more` : "";
-    const holder = first ? who(first) + more : "nobody, by `lock`";
+    const holder = first ? who(first) + more : prose("nobody, by `lock`");
     return lockRow([
       opener(lock.name), lock.waiters, holder, first?.value && abridged(first.value),
       usage(lock.holders, isPartial) ?? first?.mode, since(first?.since), first?.token,
     ], isDeadlocked(lock), first);
+  }));
+};
+
+// As `lockc jobs` does: the key, or "1h from 2031-04-05T01:00:00Z".
+const occasion = ({ key, period, period_seconds: seconds }) => {
+  if (key != null) return named("span", key);
+  const units = [[86400, "d"], [3600, "h"], [60, "m"], [1, "s"]];
+  const [size, unit] = units.find(([size]) => seconds % size === 0);
+  const start = new Date(period * 1000).toJSON()?.replace(".000", "") ?? period;
+  return `${seconds / size}${unit} from ${start}`;
+};
+
+// Names the first of `count` sessions, and counts the others.
+const sessions = ([first], count) => {
+  if (!first) return count || "-";
+  return who(first) + (count > 1 ? ` and ${count - 1} more` : "");
+};
+
+const showJobs = ({ jobs, truncated }, note = "") => {
+  const partial = "Jobs or their last successes may be missing. Enter a name prefix above, or " +
+    "run `lockc jobs`.";
+  byId("jobs").hidden = !jobs.length && !truncated && !note;
+  announce("jobs-note", truncated ? partial : note);
+  byId("jobs").querySelector("tbody").replaceChildren(...jobs.map((job) => {
+    const success = job.last_success;
+    const made = row([
+      opener(job.name), `${since(success.at)} ago`, success.session_name ?? success.address,
+      occasion(success), sessions(job.running, job.running.length),
+      sessions(job.queue, job.waiters),
+    ]);
+    made.cells[1].title = date(success.at);
+    return made;
   }));
 };
 
@@ -206,9 +263,9 @@ const showHistory = ({ grants, complete_since: complete }, note) => {
   const end = Math.max(...grants.map((it) => it.until));
   const title = chosen == null ? "Recent holders" : `Recent holders of ${escaped(chosen)}`;
   byId("history-title").textContent = title;
-  byId("history-note").textContent = note ?? (grants.length
+  announce("history-note", note ?? (grants.length
     ? `The newest first, complete since ${date(complete)}. Dotted line: waiting. Bar: holding.`
-    : `No grant has ended since ${date(complete)}.`);
+    : `No grant has ended since ${date(complete)}.`));
   byId("history").hidden = !grants.length;
   byId("history-range").textContent = grants.length ? span(end - start) : "";
   byId("history").tBodies[0].replaceChildren(...grants.toReversed().map((it) => row([
@@ -254,7 +311,9 @@ const showEvents = (events) => {
     const { timestamp, level, message, target, ...fields } = event;
     const details = Object.entries(fields).map(([name, value]) => `${name}=${value}`);
     const time = new Date(timestamp).toLocaleTimeString();
-    return row([time, level.toLowerCase(), [message, ...details].join(" ")]);
+    const text = prose(message ?? "");
+    text.append(escaped(["", ...details].join(" ")));
+    return row([time, level.toLowerCase(), text]);
   });
   byId("events").tBodies[0].replaceChildren(...rows);
 };
@@ -294,7 +353,8 @@ const hideLocks = (why) => {
   search = { deadlocks: [], truncated: false };
   showDeadlocks();
   showLock(null);
-  byId("count").textContent = `The locks are not shown: ${why}`;
+  showJobs({ jobs: [] });
+  announce("count", `The locks are not shown: ${why}`);
   byId("locks").tBodies[0].replaceChildren();
 };
 
@@ -322,7 +382,7 @@ const refreshLocks = async () => {
   showDeadlocks();
   const prefix = encodeURIComponent(byId("prefix").value);
   await Promise.allSettled([
-    ask(`/api/v1/locks?prefix=${prefix}`).then(
+    ask(`/api/v1/locks?records=false&prefix=${prefix}`).then(
       (locks) => keepFocus(() => showLocks(locks)),
       (error) => last && hideLocks(error.message),
     ),
@@ -331,30 +391,45 @@ const refreshLocks = async () => {
   ]);
 };
 
+const refreshJobs = async () => {
+  if (!last?.serves) return;
+  const prefix = byId("prefix").value;
+  try {
+    const jobs = await ask(`/api/v1/jobs?prefix=${encodeURIComponent(prefix)}`);
+    if (prefix === byId("prefix").value) keepFocus(() => showJobs(jobs));
+  } catch (error) {
+    if (last) showJobs({ jobs: [] }, `The jobs are not shown: ${error.message}`);
+  }
+};
+
 const choose = async (event) => {
   if (event.target.dataset.name == null) return;
   chosen = event.target.dataset.name;
   await Promise.all([refreshLock(), refreshHistory()]);
   byId("lock-title").focus();
 };
-byId("locks").addEventListener("click", choose);
-byId("history").addEventListener("click", choose);
+for (const id of ["locks", "jobs", "history"]) byId(id).addEventListener("click", choose);
 byId("close").addEventListener("click", () => {
   const name = chosen;
   chosen = null;
   showLock(null);
   refreshHistory();
-  const open = [...document.querySelectorAll("#locks button")].find((it) => it.dataset.name === name);
+  const buttons = [...document.querySelectorAll(":is(#locks, #jobs) button")];
+  const open = buttons.find((it) => it.dataset.name === name);
   (open ?? byId("prefix")).focus();
 });
 
-const repeat = async (refresh) => {
+const repeat = async (refresh, period = PERIOD) => {
   if (!document.hidden) await refresh();
-  setTimeout(() => repeat(refresh), PERIOD);
+  setTimeout(() => repeat(refresh, period), period);
 };
-byId("prefix").addEventListener("input", refreshLocks);
+const refreshTables = () => Promise.all([refreshLocks(), refreshJobs()]);
+byId("prefix").addEventListener("input", refreshTables);
 document.addEventListener("visibilitychange", () => {
-  if (!document.hidden) refreshStatus().then(refreshLocks);
+  if (!document.hidden) refreshStatus().then(refreshTables);
 });
 // Each has its own pace: a listing may hang just when the status matters most.
-repeat(refreshStatus).then(() => repeat(refreshLocks));
+repeat(refreshStatus).then(() => {
+  repeat(refreshLocks);
+  repeat(refreshJobs, JOBS_PERIOD);
+});

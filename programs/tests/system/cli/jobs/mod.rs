@@ -3,6 +3,7 @@
 
 mod any;
 mod once;
+mod records;
 #[cfg(target_os = "linux")]
 mod remember;
 mod schedulers;
