@@ -8,6 +8,7 @@ mod compare;
 mod deployment;
 mod failover;
 mod fleet;
+mod jobs;
 mod mutex;
 mod observers;
 mod process;
@@ -30,6 +31,7 @@ const PARTS: &[&str] = &[
     "state",
     "fleet",
     "observers",
+    "jobs",
 ];
 
 /// Measures lockservice on real processes.
@@ -82,6 +84,8 @@ enum Part {
     Fleet(fleet::Options),
     /// How soon observers learn of a grant, and what watching and listing cost
     Observers(observers::Options),
+    /// How long the commands of `lockc jobs` take with many records
+    Jobs(jobs::Options),
     #[command(hide = true)]
     Holders,
 }
@@ -96,6 +100,7 @@ async fn main() {
         Some(Part::State(options)) => state::measure(&common, &options).await,
         Some(Part::Fleet(options)) => fleet::measure(&common, &options).await,
         Some(Part::Observers(options)) => observers::measure(&common, &options).await,
+        Some(Part::Jobs(options)) => jobs::measure(&common, &options).await,
         Some(Part::Holders) => fleet::holders::serve().await,
         None => {
             for part in PARTS {
