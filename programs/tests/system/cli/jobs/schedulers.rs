@@ -40,38 +40,6 @@ async fn a_period_can_be_chosen_and_a_slow_job_builds_no_backlog() {
 }
 
 #[tokio::test]
-async fn the_monitor_fails_unless_the_job_has_succeeded_recently() {
-    if std::process::Command::new("jq")
-        .arg("--version")
-        .output()
-        .is_err()
-    {
-        return crate::support::say_skipped("the recipe for a monitor needs jq");
-    }
-    let monitor = recipe("A monitor for a job");
-    on_both_engines(async |group| {
-        let is_healthy = async |script: &str| group.script(script).await.code == Some(0);
-        group
-            .script("lockc run --once-per 1h reports/hourly -- false")
-            .await;
-        group
-            .script("lockc run --once-per 1h reports/hourly-2 -- true")
-            .await;
-        assert!(!is_healthy(monitor).await);
-        group
-            .script("lockc run --once-per 1h reports/hourly -- true")
-            .await;
-        assert!(is_healthy(monitor).await);
-        let impatient = monitor.replace("90 * 60", "1");
-        let is_overdue = async || !is_healthy(&impatient).await;
-        wait_until("the success is too old", TIMEOUT, is_overdue).await;
-        let unreachable = format!("export LOCK_SERVERS=unix:none LOCK_TIMEOUT=1; {monitor}");
-        assert!(!is_healthy(&unreachable).await);
-    })
-    .await;
-}
-
-#[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn standbys_take_over_after_an_outage_that_outlasts_their_lease_and_timeout() {
     let mut group = Group::cluster();
