@@ -2,6 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
+use jiff::civil::Date;
+
 use crate::jobs;
 use crate::options::{self, DurationError};
 
@@ -9,6 +11,8 @@ use crate::options::{self, DurationError};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum At {
     Time(SystemTime),
+    /// A date, and its midnight in UTC.
+    Date(Date, SystemTime),
     Later(Duration),
     Earlier(Duration),
 }
@@ -31,13 +35,17 @@ impl At {
         match text.split_at_checked(1) {
             Some(("+", offset)) => Ok(Self::Later(options::duration(offset)?)),
             Some(("-", offset)) => Ok(Self::Earlier(options::duration(offset)?)),
-            _ => jobs::time(text).map(Self::Time).ok_or(AtError::Time),
+            _ => {
+                let time = jobs::time(text).ok_or(AtError::Time)?;
+                let date = Date::strptime("%F", text);
+                Ok(date.map_or(Self::Time(time), |date| Self::Date(date, time)))
+            }
         }
     }
 
     pub(super) fn time(self, now: SystemTime) -> SystemTime {
         match self {
-            Self::Time(time) => time,
+            Self::Time(time) | Self::Date(_, time) => time,
             Self::Later(offset) => now + offset,
             Self::Earlier(offset) => now - offset,
         }

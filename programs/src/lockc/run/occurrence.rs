@@ -72,6 +72,7 @@ impl Occurrence {
         let time = Timestamp::try_from(options.time(now)).ok()?;
         let period = match options.at {
             Some(At::Time(_)) => schedule.period_at(time, zone)?,
+            Some(At::Date(date, _)) => schedule.period_of_day(date, zone)?,
             _ => schedule.period_of_start(time, zone)?,
         };
         let now = Timestamp::try_from(now).ok()?;

@@ -87,7 +87,8 @@ pub(in crate::lockc) struct RunOptions {
     /// Take the period that contains this time, or the start of `lockc` plus or minus this offset
     ///
     /// Use it to make up for a missed period. An offset is written `-1h` or `+5m`. A time is Unix
-    /// time in seconds, a date (its midnight in UTC), or RFC 3339.
+    /// time in seconds, RFC 3339, or a date. With a schedule, a date selects that day's first run;
+    /// with a duration, it is midnight in UTC.
     #[arg(
         long,
         value_name = "TIME",

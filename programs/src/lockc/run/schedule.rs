@@ -11,6 +11,7 @@ use std::time::Duration;
 use croner::parser::{CronParser, FixedTimeRule};
 use croner::{Cron, CronError};
 use jiff::Timestamp;
+use jiff::civil::Date;
 use jiff::tz::TimeZone;
 
 /// How early a start may be, and still count for the coming time. A minute allows for a scheduler
@@ -77,6 +78,16 @@ impl Schedule {
         let period = self.period_at(time, zone)?;
         let allowance = MAX_EARLY.min(between(period.start, period.end) / EARLY_IN_PERIOD);
         if between(time, period.end) <= allowance {
+            return self.period_at(period.end, zone);
+        }
+        Some(period)
+    }
+
+    /// The first period that begins on the local `day`, or else the one that contains it.
+    pub(super) fn period_of_day(&self, day: Date, zone: &TimeZone) -> Option<Period> {
+        let midnight = zone.to_timestamp(day.into()).ok()?;
+        let period = self.period_at(midnight, zone)?;
+        if period.start < midnight && zone.to_datetime(period.end).date() == day {
             return self.period_at(period.end, zone);
         }
         Some(period)

@@ -144,3 +144,18 @@ fn a_record_outlasts_its_time_however_early_the_job_succeeds() {
         assert_eq!(lifetime, Duration::from_mins(minutes), "{now}");
     }
 }
+
+#[test]
+fn a_date_selects_the_first_run_of_that_local_day() {
+    let zone = TimeZone::get("America/Chicago").expect("a zone");
+    let saturday = "2031-04-05".parse().expect("a date");
+    for (schedule, start) in [
+        ("@hourly", "2031-04-05T00:00-05"),
+        ("0 3,22 * * *", "2031-04-05T03:00-05"),
+        ("0 3 * * MON-FRI", "2031-04-04T03:00-05"),
+    ] {
+        let schedule = Schedule::parse(schedule).expect(schedule);
+        let period = schedule.period_of_day(saturday, &zone);
+        assert_eq!(period.map(|it| it.start), Some(time(start)));
+    }
+}

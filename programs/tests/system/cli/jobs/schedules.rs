@@ -22,7 +22,7 @@ async fn a_scheduled_time_is_a_key_that_outlasts_the_next_two() {
         let by_key = group.script("lockc run --once 2021-04-09T01:00:00.000Z job -- false");
         by_key.await.expect(0, "succeeded already");
 
-        let in_chicago = run("--at 2021-04-10 --remember 2d").await;
+        let in_chicago = run("--at 2021-04-09 --remember 2d").await;
         assert_eq!(in_chicago.expect(0, "for 73 hours"), "1617955200\n");
         let longer = run("--at 2021-04-20 --remember 2d").await;
         longer.expect(0, "for 2 days");
