@@ -4,7 +4,7 @@
 //! No error repeats a file's contents, even if they were given in place of its path.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Read as _};
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 /// What a file holds, and how large it may be.
@@ -68,14 +68,27 @@ impl FileKind {
     ///
     /// [`FileError`] if it cannot be read, exceeds the limit, or is neither UTF-8 nor UTF-16.
     pub fn read_text(self, path: &Path) -> Result<String, FileError> {
-        decode(&self.read(path)?).map_err(|error| FileError {
+        let file = File::open(path).map_err(|source| self.unopened(path, source))?;
+        self.read_text_from(file, path)
+    }
+
+    /// Reads text from a stream, which errors call `path`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`read_text`](Self::read_text).
+    pub fn read_text_from(self, stream: impl Read, path: &Path) -> Result<String, FileError> {
+        let text = self.read_limited(stream).and_then(|bytes| {
+            decode(&bytes).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
+        });
+        text.map_err(|source| FileError {
             path: path.to_owned(),
-            source: io::Error::new(ErrorKind::InvalidData, error),
+            source,
         })
     }
 
     /// Counts the bytes as they arrive, because pipes and devices have no size.
-    fn read_limited(self, file: File) -> io::Result<Vec<u8>> {
+    fn read_limited(self, file: impl Read) -> io::Result<Vec<u8>> {
         let limit = self.max_mebibytes << 20;
         let mut bytes = Vec::new();
         if file.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit {

@@ -4,6 +4,7 @@
 //! that ends with its lease, and the next import must not rely on that one.
 
 use std::collections::VecDeque;
+use std::io::stdin;
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -67,12 +68,12 @@ pub(super) async fn import(clerk: &Clerk, path: &Path) -> Exit {
 
 fn read(path: &Path) -> Result<Vec<Saved>, String> {
     let is_stdin = path.as_os_str() == "-";
-    let path = if is_stdin {
-        Path::new("/dev/stdin")
+    let path = if is_stdin { Path::new("stdin") } else { path };
+    let text = if is_stdin {
+        FileKind::RECORDS.read_text_from(stdin(), path)
     } else {
-        path
+        FileKind::RECORDS.read_text(path)
     };
-    let text = FileKind::RECORDS.read_text(path);
     let text = text.map_err(|error| error.to_string())?;
     let records = file::parse(&text, SystemTime::now().into());
     records.map_err(|error| format!("cannot import {}: {error}", path.display()))

@@ -1,6 +1,9 @@
 //! `lockc jobs`, and the same table in the admin API.
 
 use std::fs;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::Command;
 use std::time::SystemTime;
 
 use lockservice::testkit::wait_until;
@@ -246,4 +249,15 @@ async fn an_import_does_what_rights_and_quotas_allow_and_reports_the_rest() {
         .expect(1, "another lock has that name");
     save(&group, now(), own(40));
     group.script(IMPORT).await.expect(69, "repeat the import");
+}
+
+/// Node gives its children sockets, which cannot be opened as `/dev/stdin`.
+#[test]
+fn an_import_reads_from_a_socket() {
+    let (closed, _) = UnixStream::pair().expect("sockets");
+    let mut lockc = Command::new(env!("CARGO_BIN_EXE_lockc"));
+    lockc.args(["--servers=unix:none", "jobs", "import", "-"]);
+    let output = lockc.stdin(OwnedFd::from(closed)).output();
+    let said = String::from_utf8(output.expect("it runs").stderr).expect("text");
+    assert!(said.contains("empty"), "{said}");
 }
