@@ -231,6 +231,7 @@ mod tests {
                 12 => 12,
                 13..=17 => 13,
                 18..=21 => 14,
+                23 if format!("{request:?}").contains("Decline") => 17,
                 23 if request.metric() == "retain" => 16,
                 22..=24 => 15,
                 25..=26 => 16,

@@ -160,12 +160,6 @@ pub(super) enum Command {
                           lockc run [OPTIONS] --any <NAME>... -- <COMMAND> [ARGUMENT]..."
     )]
     Run(RunOptions),
-    /// List the jobs that run once, check one, or save and restore their records
-    ///
-    /// Prints a row for each job: its last success, by whom, for which key or period, and who runs
-    /// it or waits now. A job is listed from its first success on, for as long as the servers have
-    /// a record of it, or their history has one that has ended.
-    Jobs(JobsOptions),
     /// Take an unowned lock without waiting: prints true, or false if it is held
     ///
     /// The lock stays held when this program exits, until anybody runs `lockc unlock`. To hold a
@@ -231,6 +225,12 @@ pub(super) enum Command {
     /// `released`, `expired`, `broken` or `retention_ended`. The servers keep a bounded history in
     /// memory; the last line says since when it is complete.
     History(HistoryOptions),
+    /// List the jobs that run once, check one, or save and restore their records
+    ///
+    /// Prints a row for each job: its last success, by whom, for which key or period, and who runs
+    /// it or waits now. A job is listed from its first success on, for as long as the servers have
+    /// a record of it, or their history has one that has ended.
+    Jobs(JobsOptions),
     /// Force-release a lock: prints true, or false if the token does not hold it
     ///
     /// The holder is notified, and the lock is granted to the next waiter. That does not stop the
