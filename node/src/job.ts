@@ -12,7 +12,8 @@ export interface OnceOptions {
   signal?: AbortSignal | undefined;
   /**
    * Limits the wait, as `AbortSignal.timeout(ms)` does. Within this time, the job also outlasts an
-   * outage of up to half of `rememberMs`. Default: no limit, but an outage ends the wait.
+   * outage of up to half of `rememberMs`, less `timeoutMs`. Default: no limit, but an outage ends
+   * the wait.
    */
   waitMs?: number | undefined;
   /**

@@ -143,6 +143,15 @@ def test_the_calendar_job_shares_its_records_with_lockc(
     assert client.show(f"{name}/a/.once/{key}").holders[0].value == "remember=259200s"
 
 
+def test_the_calendar_job_runs_once_if_its_time_is_repeated(client: Client, name: str) -> None:
+    names: dict[str, Any] = {"client": client, "scheduler": Mock(), "send_summary": Mock()}
+    exec(recipe("CronTrigger").replace("reports/daily", name).replace("hour=3", "hour=2"), names)
+    for now in ["2031-10-26T00:00:01+00:00", "2031-10-26T01:00:01+00:00"]:
+        names["datetime"] = Mock(now=datetime.fromisoformat(now).astimezone)
+        names["daily"]()
+    assert names["send_summary"].call_count == 1
+
+
 # What the recipes for jobs leave to the program. A scheduler's job fires at once, a minute late.
 AROUND_A_JOB = """
 from datetime import datetime, timedelta

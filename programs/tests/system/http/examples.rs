@@ -349,8 +349,10 @@ async fn the_job_of_the_docs_runs_until_it_has_succeeded_also_through_outages() 
         Resets,
     ];
     let failing = scripted_proxy(&api, outages).await;
+    let loses_lock = r#"curl -fs -H "$session" -d name=reports/hourly $url/v1/locks/release"#;
     for (urls, report, code, output) in [
         (api.urls(), "sh -c 'echo failed; exit 3'", 3, "failed\n"),
+        (api.urls(), loses_lock, 1, ""),
         (failing, "echo ran", 0, "ran\n"),
         (api.urls(), "echo again", 0, ""),
     ] {
