@@ -48,6 +48,7 @@ check_extras() {
 # step `extras` has those of `hostile::overload`.
 check_exhaustively() {
     from_debian jq || skip "the filter for the history is not tested: there is no jq"
+    command -v systemd-analyze >/dev/null || skip "schedules have no oracle: there is no systemd"
     install_nginx || skip "the configuration for nginx is not tested: there is no nginx"
     cargo test --locked --lib --test simulation --test shapes -- --ignored
     cargo test --locked --test library -- --ignored ids_rise readers_that

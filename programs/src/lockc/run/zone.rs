@@ -22,6 +22,7 @@ pub(super) fn named(name: &str) -> Result<TimeZone, ZoneError> {
 }
 
 /// The zone of `TZ` or `/etc/localtime`. A machine with neither is on UTC, as in the C library.
+#[expect(clippy::disallowed_methods, reason = "the environment names the zone")]
 pub(super) fn of_machine() -> Result<TimeZone, ZoneError> {
     let file = fs::symlink_metadata("/etc/localtime");
     let has_no_file = file.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
