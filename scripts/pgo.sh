@@ -28,7 +28,7 @@ with_rustflag() {
 
 # Runs a command that builds the programs into the directory $1, trains them, and runs it again.
 # Both builds need the same command, as a profile names functions by hashes of the build's settings.
-# CARGO_TARGET_DIR must be an absolute path.
+# The first has IS_INSTRUMENTED set. CARGO_TARGET_DIR must be an absolute path.
 profile_guided() {
     local programs=$1 profiles=$CARGO_TARGET_DIR/profiles profdata profile
     shift
@@ -37,7 +37,7 @@ profile_guided() {
         return
     fi
     profdata=$(find_profdata)
-    with_rustflag "-Cprofile-generate=$profiles" "$@"
+    IS_INSTRUMENTED=1 with_rustflag "-Cprofile-generate=$profiles" "$@"
     rm -rf "$profiles"
     scripts/train "$programs"
     "$profdata" merge --output "$profiles/merged" "$profiles"/*.profraw
