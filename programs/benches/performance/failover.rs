@@ -1,5 +1,6 @@
 //! Measures the slowest call of one busy client when the leader fails.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -16,11 +17,16 @@ pub(crate) struct Options {
     /// What happens to the leader
     #[arg(long, value_delimiter = ',', default_value = "kill,hang,term")]
     fault: Vec<Fault>,
+    /// Use the lockd in this directory
+    #[arg(long, value_name = "DIR")]
+    programs: Option<PathBuf>,
 }
 
 pub(crate) async fn measure(common: &Common, options: &Options) {
     for engine in &common.engine {
-        let mut deployment = Plan::new(*engine).start().await;
+        let mut plan = Plan::new(*engine);
+        plan.programs = options.programs.clone().unwrap_or(plan.programs);
+        let mut deployment = plan.start().await;
         for fault in &options.fault {
             let mut millis = Vec::new();
             for _ in 0..common.runs(5) {
