@@ -18,6 +18,7 @@ find_profdata() {
 }
 
 # Runs a command with the further flag $1 for rustc. In Cargo's encoded form, it may contain blanks.
+# Like RUSTFLAGS, it replaces the `rustflags` of Cargo's configuration files.
 with_rustflag() {
     local flag=$1 words flags
     shift
@@ -27,7 +28,7 @@ with_rustflag() {
 }
 
 # Runs a command that builds the programs into the directory $1, trains them, and runs it again.
-# Both builds need the same command, as a profile names functions by hashes of the build's settings.
+# The builds may differ only in the linker, as a profile names functions by hashes of the settings.
 # The first has IS_INSTRUMENTED set. CARGO_TARGET_DIR must be an absolute path.
 profile_guided() {
     local programs=$1 profiles=$CARGO_TARGET_DIR/profiles profdata profile
