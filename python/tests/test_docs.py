@@ -152,9 +152,11 @@ def test_the_calendar_job_runs_once_if_its_time_is_repeated(client: Client, name
     assert names["send_summary"].call_count == 1
 
 
-# What the recipes for jobs leave to the program. A scheduler's job fires at once, a minute late.
+# What the recipes for jobs leave to the program. A scheduler's job fires once, a minute late. The
+# lease is long, because with LOCK_TIMEOUT it limits the wait for a record.
 AROUND_A_JOB = """
 from datetime import datetime, timedelta
+from functools import partial
 from apscheduler.schedulers.background import BackgroundScheduler
 
 def report(*_, **__):
@@ -162,11 +164,14 @@ def report(*_, **__):
     input()
 
 def add_late_job(*args, add_job=BackgroundScheduler.add_job, **options):
-    add_job(*args, **options, next_run_time=datetime.now() - timedelta(minutes=1))
+    job = add_job(*args, **options)
+    late = datetime.now() - timedelta(minutes=1)
+    job.reschedule("date", run_date=late)
 
 BackgroundScheduler.add_job = add_late_job
 send_report = send_summary = report
 customers = lambda: ["a"]
+lockservice.Client = partial(lockservice.Client, lease=60)
 client = lockservice.Client()
 scheduler = BackgroundScheduler()
 """
