@@ -62,8 +62,9 @@ fn since_epoch(text: &str) -> Option<Duration> {
         let is_unix_time = text.starts_with('@') || seconds >= LEAST_BARE_SECONDS;
         return is_unix_time.then(|| Duration::from_secs(seconds));
     }
+    let text = without_fraction(text);
     // The pieces are combined here, because jiff's timestamps end a day before the year 9999 does.
-    let pieces = Pieces::parse(text).ok()?;
+    let pieces = Pieces::parse(&text).ok()?;
     let offset = match pieces.time() {
         Some(_) => pieces.to_numeric_offset()?.duration_since(Offset::UTC),
         None => SignedDuration::ZERO,
@@ -74,4 +75,13 @@ fn since_epoch(text: &str) -> Option<Duration> {
     let local = pieces.date().to_datetime(pieces.time().unwrap_or_default());
     let epoch = Offset::UTC.to_datetime(Timestamp::UNIX_EPOCH);
     (local.duration_since(epoch) - offset).try_into().ok()
+}
+
+/// Drops the fraction of a second, which selects no period, and of which jiff takes only 9 digits.
+fn without_fraction(text: &str) -> String {
+    let Some((whole, rest)) = text.split_once('.').filter(|it| it.0.contains(':')) else {
+        return text.to_owned();
+    };
+    let zone = rest.trim_start_matches(|it: char| it.is_ascii_digit());
+    format!("{whole}{zone}")
 }
