@@ -10,7 +10,7 @@ import { TLSSocket } from "node:tls";
 import { Client } from "lockservice";
 
 import { tlsLoader } from "../src/credentials";
-import { PATIENCE, Program, until } from "./support/programs.mjs";
+import { PATIENCE, Program } from "./support/programs.mjs";
 import { ENGINES, freeAddresses, Servers } from "./support/servers.mjs";
 
 /** How many locks are held at once. Before a release, run it with 10,000. */
@@ -38,12 +38,12 @@ for (const engine of ENGINES) {
     servers.urls.push(...addresses.slice(count).map((address) => `https://${address}`));
     await servers.lockc("cert", "init", file("tls"));
     await servers.lockc("cert", "init", file("foreign"));
-    for (const name of ["old", "new"]) await servers.lockc("cert", "client", file("tls"), name);
+    await servers.lockc("cert", "client", file("tls"), "new");
     const token = await servers.lockc("access", "token", file("token"));
     const identity = (name: string, proof: string) =>
       `[[identity]]\nname = "${name}"\n${proof}\nroles = ["${name}"]\n` +
       `[role.${name}]\n"${name}/*" = ["lock"]\n`;
-    const certified = ["client", "old", "new"].map((name) => identity(name, `san = ["${name}"]`));
+    const certified = ["client", "new"].map((name) => identity(name, `san = ["${name}"]`));
     writeFileSync(file("access.toml"), certified.join("") + identity("ci", token));
     Object.assign(servers.env, variables("client"));
     await servers.run(engine, { ...variables("127.0.0.1"), LOCK_ACCESS: file("access.toml") });
@@ -99,26 +99,23 @@ for (const engine of ENGINES) {
         await assert.rejects(locks.acquire("a"), /DNS:client/);
         const load = tlsLoader({ ...tls, token: undefined });
         assert.equal(load(), load(), "unchanged files are parsed again");
+        copyFileSync(files("new").cert, tls.cert);
+        await assert.rejects(locks.acquire("a"), /DNS:client/, "its key does not match yet");
         rotateTo("new");
         await assert.rejects(locks.acquire("a"), /DNS:new/);
       }),
 
-      t.test("a new connection has the rotated certificate, once its key matches", async () => {
-        const tls = files("old");
+      // The servers refuse the first certificate. Otherwise the client would have connections of
+      // two identities, and a session works only on those of its own.
+      t.test("a new connection has the rotated certificate", async () => {
+        const tls = files("replaced");
+        copyFileSync(file("foreign/client.pem"), tls.cert);
+        copyFileSync(file("foreign/client-key.pem"), tls.key);
         const locks = servers.client({ tls });
-        // Requests at the same time need more connections than are open.
-        let connections = 0;
-        const isAllowed = async (name: string) => {
-          const tries = Array.from({ length: (connections += 2) }, (_, index) =>
-            locks.request(`${name}${index}`, () => true),
-          );
-          return (await Promise.allSettled(tries)).map(({ status }) => status === "fulfilled");
-        };
-        assert.ok((await isAllowed("old/a")).every(Boolean));
-        copyFileSync(files("new").cert, tls.cert);
-        assert.ok((await isAllowed("old/a")).every(Boolean));
-        copyFileSync(files("new").key, tls.key);
-        await until(async () => connections < 20 && (await isAllowed("new/a")).some(Boolean));
+        const signal = AbortSignal.timeout(2000);
+        await assert.rejects(locks.acquire("new/b", { signal }), { code: "unavailable" });
+        for (const part of ["cert", "key"] as const) copyFileSync(files("new")[part], tls[part]);
+        await locks.request("new/b", () => undefined);
       }),
     ]);
 
