@@ -38,6 +38,10 @@ profile_guided() {
         return
     fi
     profdata=$(find_profdata)
+    if ! python3 -c 'import sys; sys.exit(sys.version_info < (3, 10))'; then
+        echo "a profile-guided build needs Python 3.10 or later, as \`python3\`" >&2
+        return 2
+    fi
     IS_INSTRUMENTED=1 with_rustflag "-Cprofile-generate=$profiles" "$@"
     rm -rf "$profiles"
     scripts/train "$programs"

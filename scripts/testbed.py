@@ -56,6 +56,9 @@ class Site:
         count: int,
         transport: Transport = Transport.UNIX,
     ) -> None:
+        # Otherwise those of the PATH would run.
+        if not all(pathlib.Path(programs, name).is_file() for name in ["lockd", "lockc"]):
+            sys.exit(f"expected lockd and lockc in {programs}")
         self.stack = stack
         self.place = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
         if transport is Transport.UNIX:
@@ -75,7 +78,7 @@ class Site:
             member = ["member", "--bootstrap", f"--listen={address}", f"--data-dir={number}.data"]
             role = [["primary", "backup"][number], "--peer-timeout=8s"] if count == 2 else member
             self.commands.append(["lockd", *role, f"--http={http[number]}", *options])
-        self.servers = [self.start(command, quiet=True) for command in self.commands]
+        self.servers = [self.start_server(number) for number in range(count)]
         self.wait_until_whole()
 
     def issue_certificates(self) -> list[str]:
@@ -88,24 +91,32 @@ class Site:
         self.env["LOCK_TLS_KEY"] = f"{tls}/client-key.pem"
         return [f"--tls-cert={tls}/127.0.0.1.pem", f"--tls-key={tls}/127.0.0.1-key.pem"]
 
-    def start(self, command: list[str], quiet: bool = False, **env: str) -> subprocess.Popen[bytes]:
+    def start(self, command: list[str], **env: str) -> subprocess.Popen[bytes]:
         process = subprocess.Popen(
             command,
             cwd=self.place,
             env={**self.env, **env},
             stdin=subprocess.PIPE,
-            stderr=subprocess.DEVNULL if quiet else None,
             start_new_session=True,
         )
         self.stack.callback(kill, process)
         return process
 
+    def start_server(self, number: int) -> subprocess.Popen[bytes]:
+        return self.start(["sh", "-c", 'exec "$@" 2>"$0"', f"{number}.log", *self.commands[number]])
+
     def ask(self, *command: str) -> Any:
         printed = subprocess.run(["lockc", *command, "--json"], env=self.env, capture_output=True)
         return json.loads(printed.stdout or "{}")
 
+    def is_whole(self) -> bool:
+        for number, server in enumerate(self.servers):
+            log = self.place / f"{number}.log"
+            assert server.poll() is None, f"server {number} has exited:\n{log.read_text()}"
+        return bool(self.ask("status").get("whole"))
+
     def wait_until_whole(self) -> None:
-        wait_until("the servers are whole", lambda: self.ask("status").get("whole"))
+        wait_until("the servers are whole", self.is_whole)
 
     def kill_leader(self) -> None:
         self.wait_until_whole()
@@ -116,7 +127,7 @@ class Site:
         """One step of a rolling restart."""
         self.servers[number].terminate()
         assert self.servers[number].wait(TIMEOUT) == 0, f"server {number} has failed"
-        self.servers[number] = self.start(self.commands[number], quiet=True)
+        self.servers[number] = self.start_server(number)
         self.wait_until_whole()
 
 
