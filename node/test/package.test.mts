@@ -185,6 +185,8 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
       assert.equal(await holder.line(), "begun");
       const [standby, successor] = [run(t, "graceful.mjs"), run(t, "graceful.mjs")];
       await servers.queued("reports/hourly", 2);
+      // Later, the successor may have exited, and the write would fail.
+      successor.child.stdin.end("\n");
       standby.child.kill("SIGTERM");
       assert.equal(await standby.finish(), "stopping");
       // A wrapper such as npm may pass on a signal that its whole process group has got.
@@ -194,7 +196,6 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
       }
       holder.child.stdin.write("\n");
       assert.equal(await holder.finish(), "finished");
-      successor.child.stdin.end("\n");
       assert.equal(await successor.finish(), "");
     },
 

@@ -35,15 +35,20 @@ async fn a_server_stops_without_waiting_for_the_polls_of_its_holders() {
 
 #[tokio::test]
 async fn a_draining_leader_serves_but_is_neither_whole_nor_ready() {
-    assert_drain_is_visible(Group::pair(), true).await;
+    assert_drain_is_visible(patient_pair(), true).await;
     assert_drain_is_visible(Group::cluster(), true).await;
 }
 
 #[tokio::test]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_draining_follower_serves_but_is_neither_whole_nor_ready() {
-    assert_drain_is_visible(Group::pair(), false).await;
+    assert_drain_is_visible(patient_pair(), false).await;
     assert_drain_is_visible(Group::cluster(), false).await;
+}
+
+/// A busy machine must cause no takeover, as a server without a partner does not drain.
+fn patient_pair() -> Group {
+    Group::pair().with(&["--peer-timeout=20s".to_owned()])
 }
 
 async fn assert_drain_is_visible(group: Group, leads: bool) {

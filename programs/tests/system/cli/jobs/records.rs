@@ -109,7 +109,7 @@ async fn the_monitor_passes_only_after_a_recent_success_even_if_its_record_has_e
         save(
             &group,
             now() + HOUR,
-            names.map(|it| record(it, now() - HOUR, 0)),
+            names.map(|it| record(it, now() - HOUR, 4)),
         );
         output(&group, IMPORT).await;
         output(&group, monitor).await;
