@@ -8,7 +8,7 @@ use futures::FutureExt as _;
 use futures::future::try_join_all;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, copy, duplex, split};
 use tokio::sync::Semaphore;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::Level;
 
 use crate::clerk::Clerk;
@@ -103,8 +103,11 @@ async fn churn(clerk: &Clerk, names: usize, pause: Duration) {
     sleep(pause).await;
 }
 
+/// The limit is on the paused clock, as the load takes seconds of processor time.
 async fn until_caught_up(leader: &Member, member: &Member) {
-    wait_until("the member catches up", TIMEOUT / 3, async || {
+    let start = Instant::now();
+    wait_until("the member catches up", Duration::MAX, async || {
+        assert!(start.elapsed() < TIMEOUT / 2, "the member stays behind");
         let members = leader.administrator.members(without_deadline()).await;
         let mut members = members.unwrap().unwrap().into_iter();
         members.any(|it| it.member == member.id && it.lag.is_some_and(|lag| lag < 10))
@@ -113,6 +116,7 @@ async fn until_caught_up(leader: &Member, member: &Member) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_member_catches_up_although_newer_snapshots_pass_the_one_in_flight() {
     let warnings = Log::record(Level::WARN);
     let (leader, clerk, member) = returned().await;
@@ -126,6 +130,7 @@ async fn a_member_catches_up_although_newer_snapshots_pass_the_one_in_flight() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn the_memory_limit_wins_over_a_snapshot_in_flight_and_a_warning_names_it() {
     let warnings = Log::record(Level::WARN);
     let (leader, clerk, member) = returned().await;
