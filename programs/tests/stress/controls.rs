@@ -70,6 +70,8 @@ async fn watch(stage: &Stage) -> Verdict {
 }
 
 /// Returns the current grants of the watched locks, or none if the servers do not answer.
+///
+/// It leaves out a record even while that is being written, as breaking one lets its job run again.
 pub(crate) async fn grants(stage: &Stage) -> Vec<Grant> {
     let locks = stage.clerk.list(WATCHED).await.unwrap_or_default();
     let mut grants = Vec::new();
@@ -89,7 +91,7 @@ pub(crate) async fn leftovers(stage: &Stage) -> Vec<String> {
         Ok(locks) => locks,
         Err(error) => return vec![format!("unknown, as the listing failed: {error}")],
     };
-    locks.retain(|it| !is_record(it) && !it.name.to_string().starts_with(CONTROL));
+    locks.retain(|it| !is_written_record(it) && !it.name.to_string().starts_with(CONTROL));
     let mut leftovers: Vec<_> = locks.iter().map(describe).collect();
     let idle = stage
         .drivers
@@ -114,6 +116,9 @@ fn describe(lock: &LockInfo) -> String {
 }
 
 fn is_record(lock: &LockInfo) -> bool {
-    let is_retained = lock.entries.iter().all(|it| it.retained_for.is_some());
-    is_retained && lock.name.to_string().contains("/.once/")
+    lock.name.to_string().contains("/.once/")
+}
+
+fn is_written_record(lock: &LockInfo) -> bool {
+    is_record(lock) && lock.entries.iter().all(|it| it.retained_for.is_some())
 }
