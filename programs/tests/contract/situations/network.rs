@@ -75,6 +75,9 @@ async fn short_cut_holder(scene: &mut Scene<'_>) -> Verdict {
 /// Its turn comes during the cut.
 async fn short_cut_waiter(scene: &mut Scene<'_>) -> Verdict {
     let judge = scene.wait(None).await?;
+    // The servers list a waiter before their reply has reached it. If the cut took that reply, the
+    // call would rightly time out. A call that has outlasted its timeout has had the reply.
+    sleep(SHORT_TIMEOUT).await;
     scene.network(Proxy::cut);
     judge.release().await?;
     sleep(OUTAGE).await;

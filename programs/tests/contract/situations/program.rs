@@ -163,6 +163,9 @@ async fn killed_waiter(scene: &mut Scene<'_>) -> Verdict {
     let judge = scene.wait(None).await?;
     scene.driver.tell(Order::Kill);
     scene.driver.report().await?;
+    // A child such as curl may close its connection after the driver has exited. Until then, a
+    // server would confirm the grant for it.
+    sleep(MOMENT).await;
     let next_turn = async {
         judge.release().await?;
         scene.take_over().await.map(drop)

@@ -30,7 +30,9 @@ async fn run_and_save(site: &Site) -> Application {
 
 fn put_back_and_check(site: &Site, mut application: Application) {
     application.write(site);
-    assert_eq!(site.status()["tokens_follow_clock"], true);
+    site.wait_for_status("tokens follow the clock", |it| {
+        it["tokens_follow_clock"] == true
+    });
     // A regular save may come between the loss and the repair.
     site.sh(script("lockc jobs export"));
     site.sh("set -- records-*.json; cp $1 records.json");
@@ -135,7 +137,9 @@ async fn raising_tokens_after_a_wrong_clock() {
             let said = site.sh(command);
             assert!(said.contains("tokens have reached 25000000"), "{said}");
         }
-        assert!(site.status()["tokens_ahead_seconds"].as_u64() > Some(60));
+        site.wait_for_status("tokens are ahead", |it| {
+            it["tokens_ahead_seconds"].as_u64() > Some(60)
+        });
         site.logs(0, "ahead of the clock").await;
         site.rolling_restart().await;
         application.check(&site);

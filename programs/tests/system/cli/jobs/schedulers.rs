@@ -1,6 +1,7 @@
 //! The recipes for jobs, in the situations that a scheduler brings about.
 
 use std::fs;
+use std::time::Duration;
 
 use futures::future::join_all;
 use lockservice::testkit::wait_until;
@@ -53,6 +54,9 @@ async fn standbys_take_over_after_an_outage_that_outlasts_their_lease_and_timeou
     let standbys = [job.clone(), plain("-w 1h")].map(|it| group.start_script(&it));
     let impatient = group.start_script(&plain(""));
     group.has_waiters("reports/hourly", 3).await;
+    // The servers list a waiter before their reply has reached it, and a plain request needs that
+    // reply to outlast an outage. A call that has outlasted its timeout has had it.
+    tokio::time::sleep(Duration::from_secs(5)).await;
 
     let signal_all = |signal| (0..group.size()).for_each(|it| group.signal(it, signal));
     signal_all(Signal::STOP);
