@@ -78,10 +78,10 @@ def test_a_def_route_keeps_its_lock_after_a_middleware_has_timed_out(rival: Clie
     async def middleware(*request: Any) -> None:
         handler = asyncio.create_task(app(*request))
         assert await asyncio.to_thread(begun.wait, PATIENCE)
-        try:
-            await asyncio.wait_for(handler, 0.01)
-        except asyncio.TimeoutError:
-            await Response(status_code=504)(*request)
+        handler.cancel()
+        # From anyio 4.17 on, a cancelled handler ends only with its thread.
+        await asyncio.wait([handler], timeout=0.5)
+        await Response(status_code=504)(*request)
 
     async def main() -> None:
         assert await post(middleware, "/accounts/9/close") == 504
