@@ -10,16 +10,22 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import datetime
+from functools import partial
 from typing import Any
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock, Mock, call
 
 import httpx
 import pytest
+from anyio.from_thread import start_blocking_portal
 from fastapi import Depends, HTTPException, Response
-from support import LOCKD, PATIENCE, ROOT, Servers, Start, free_addresses, wait_until
+from support import LOCKD, PATIENCE, ROOT, SHORT_LEASE, Servers, Start, free_addresses, wait_until
 
 from lockservice import Client, LockLost
+from lockservice.asyncio import Client as AsyncClient
+from lockservice.asyncio import Held
 
 
 def recipe(marker: str, page: str = "docs/python.md") -> str:
@@ -143,13 +149,28 @@ def test_the_calendar_job_shares_its_records_with_lockc(
     assert client.show(f"{name}/a/.once/{key}").holders[0].value == "remember=259200s"
 
 
-def test_the_calendar_job_runs_once_if_its_time_is_repeated(client: Client, name: str) -> None:
+@pytest.mark.parametrize(
+    ("hour", "calls", "runs"),
+    [
+        (2, ["2031-10-26T00:00:01", "2031-10-26T01:00:01"], 1),  # APScheduler 3.11.0 loops
+        (0, ["2031-03-29T23:00:01", "2031-03-30T22:00:01"], 2),  # 3.11.3 skips the second day
+    ],
+)
+def test_the_calendar_job_runs_once_a_day_when_the_clocks_change(
+    client: Client, name: str, hour: int, calls: list[str], runs: int
+) -> None:
     names: dict[str, Any] = {"client": client, "scheduler": Mock(), "send_summary": Mock()}
-    exec(recipe("CronTrigger").replace("reports/daily", name).replace("hour=3", "hour=2"), names)
-    for now in ["2031-10-26T00:00:01+00:00", "2031-10-26T01:00:01+00:00"]:
-        names["datetime"] = Mock(now=datetime.fromisoformat(now).astimezone)
+    source = recipe("CronTrigger").replace("reports/daily", name)
+    exec(source.replace("hour=3", f"hour={hour}"), names)
+    for now in calls:
+        names["datetime"] = Mock(now=datetime.fromisoformat(f"{now}+00:00").astimezone)
         names["daily"]()
-    assert names["send_summary"].call_count == 1
+    assert names["send_summary"].call_count == runs
+
+
+def test_the_manual_asks_for_the_apscheduler_of_the_tests() -> None:
+    (minimum,) = re.findall(r"Use APScheduler ([\d.]+)", (ROOT / "docs/python.md").read_text())
+    assert f'"apscheduler>={minimum},' in (ROOT / "python/pyproject.toml").read_text()
 
 
 # What the recipes for jobs leave to the program. A scheduler's job fires once, a minute late. The
@@ -191,7 +212,7 @@ def test_each_recipe_for_a_job_outlasts_an_outage_at_its_start_and_one_at_its_en
     recipes = {
         "other/hourly": recipe("customers").replace("reports/", "other/") + "hourly()",
         "reports/daily": recipe("CronTrigger") + "scheduler.start(); signal.pause()",
-        "reports/hourly": recipe("on_sigterm"),
+        "reports/hourly": recipe("stop_waiting"),
     }
     judge = Client(timeout=PATIENCE)
     monkeypatch.setenv("LOCK_TIMEOUT", "1")
@@ -207,11 +228,125 @@ def test_each_recipe_for_a_job_outlasts_an_outage_at_its_start_and_one_at_its_en
     assert not any("Traceback" in it.stderr() for it in programs)
 
 
-def test_the_election(servers: Servers) -> None:
-    follow = Mock(side_effect=InterruptedError)
-    with pytest.raises(InterruptedError):
-        run_example("campaign", follow=follow)
-    follow.assert_called_once_with(None)
+# A job that takes a second lock once the shutdown has begun.
+TWO_LOCKS = """
+def stop_waiting(self, stop_waiting=type(client).stop_waiting):
+    stop_waiting(self)
+    stopped.set_result(self)
+
+def report(due):
+    print("running")
+    stopped_client = stopped.result()
+    with {}.lock(NAME + "/second"):
+        print("finished")
+
+from concurrent.futures import Future
+stopped = Future()
+type(client).stop_waiting = stop_waiting
+"""
+
+EXIT_CODES = {signal.SIGTERM: 0, signal.SIGINT: -signal.SIGINT}
+
+
+def replica(name: str, job: str = "") -> str:
+    # A shell ignores SIGINT in a background command, and its children inherit that.
+    ctrl_c = "signal.signal(signal.SIGINT, signal.default_int_handler)"
+    return ctrl_c + AROUND_A_JOB + job + recipe("stop_waiting").replace("reports/hourly", name)
+
+
+@pytest.mark.parametrize("number", EXIT_CODES)
+def test_a_shutdown_ends_a_standby(
+    rival: Client, start: Start, name: str, number: signal.Signals
+) -> None:
+    with rival.lock(name):
+        standby = start(replica(name))
+        wait_until(lambda: rival.show(name).waiters)
+        standby.process.send_signal(number)
+        assert standby.process.wait(PATIENCE) == EXIT_CODES[number]
+        assert not rival.show(name).waiters
+    assert "WaitStopped" not in standby.stderr()
+
+
+@pytest.mark.parametrize("number", EXIT_CODES)
+def test_a_shutdown_finishes_a_job_that_takes_a_second_lock(
+    servers: Servers, start: Start, name: str, number: signal.Signals
+) -> None:
+    holder = start(replica(name, TWO_LOCKS.format("client")))
+    assert holder.line() == "running"
+    holder.process.send_signal(number)
+    assert holder.line() == "finished"
+    assert holder.process.wait(PATIENCE) == EXIT_CODES[number]
+    assert f"{name}/.once" in servers.lockc("ls")
+
+
+def test_a_shutdown_logs_a_job_that_uses_the_stopped_client(
+    servers: Servers, start: Start, name: str
+) -> None:
+    holder = start(replica(name, TWO_LOCKS.format("stopped_client")))
+    assert holder.line() == "running"
+    holder.process.terminate()
+    holder.process.wait(PATIENCE)
+    assert "WaitStopped" in holder.stderr()
+    assert f"{name}/.once" not in servers.lockc("ls")
+
+
+@pytest.mark.parametrize(
+    ("marker", "zone"), [("CronTrigger", "Europe/Berlin"), ("stop_waiting", "UTC")]
+)
+def test_a_schedule_ignores_the_time_zone_of_its_machine(
+    start: Start, monkeypatch: pytest.MonkeyPatch, marker: str, zone: str
+) -> None:
+    monkeypatch.setenv("TZ", "Asia/Kolkata")
+    spy = "from apscheduler.job import Job\n"
+    spy += "Job.reschedule = lambda job, *_, **__: print(job.trigger.timezone)\n"
+    assert start(AROUND_A_JOB + spy + recipe(marker)).line() == zone
+
+
+@contextmanager
+def web_worker(**names: Any) -> Iterator[None]:
+    """Runs the lifespan of the election's application, on a loop in another thread."""
+    app = run_example("campaign", **names)["app"]
+    with start_blocking_portal() as portal:
+        with portal.wrap_async_context_manager(app.router.lifespan_context(app)):
+            yield
+
+
+def test_a_web_worker_leads_and_follows_again_after_an_outage(
+    own_servers: Servers, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def lead(leader: Held) -> None:
+        await leader.set_value(phase)
+        await asyncio.Event().wait()
+
+    phase = "before"
+    follow = Mock()
+    impatient = partial(AsyncClient, lease=SHORT_LEASE, timeout=1)
+    monkeypatch.setattr("lockservice.asyncio.Client", impatient)
+    with web_worker(lead=lead, follow=follow):
+        wait_until(lambda: follow.call_args == call("before"))
+        caplog.clear()
+        own_servers.send(signal.SIGSTOP)
+        warnings = ["campaign has failed", "observe has failed", "still campaigning"]
+        wait_until(lambda: all(it in caplog.text for it in warnings))
+        phase = "after"
+        own_servers.send(signal.SIGCONT)
+        wait_until(lambda: follow.call_args == call("after"))
+
+
+def test_a_web_worker_leads_again_after_an_error_but_not_after_its_shutdown(rival: Client) -> None:
+    async def lead(leader: Held) -> None:
+        terms.append(leader.token)
+        try:
+            if len(terms) > 1:
+                await asyncio.Event().wait()
+        finally:
+            raise ConnectionError("the database is down")
+
+    terms: list[int] = []
+    with web_worker(lead=lead, follow=Mock()):
+        wait_until(lambda: len(terms) == 2)
+    assert len(terms) == 2
+    assert not rival.show("db/leader").locked
 
 
 def test_the_ticket(rival: Client) -> None:
