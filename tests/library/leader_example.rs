@@ -1,5 +1,7 @@
 //! `examples/leader.rs` survives the loss of its leader, of the lock service's leader, and of all
 //! servers. Its replicas are processes: this program, which then runs only `a_replica`.
+//!
+//! The candidate of `docs/elections.md` runs as a spawned task, on a paused clock.
 
 #[path = "../../examples/leader.rs"]
 mod example;
@@ -182,5 +184,99 @@ impl Service {
         let (term, _) = self.last_id;
         self.serves().await;
         assert!(self.last_id.0 > term);
+    }
+}
+
+mod manual {
+    use std::time::Duration;
+
+    use lockservice::transport::Network as _;
+    use lockservice::{AcquireError, Clerk, Token};
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::task::JoinSet;
+    use tokio::time::{sleep, timeout};
+
+    use super::TIMEOUT;
+    use crate::alone::Alone;
+
+    /// Far longer than the clerk's lease and timeout.
+    const OUTAGE: Duration = Duration::from_mins(10);
+    const TERM: Duration = Duration::from_hours(1);
+
+    async fn candidate(clerk: Clerk) {
+        loop {
+            let request = clerk.request("db/leader").value("db-1.example:7000");
+            match request.campaign().await {
+                Ok(guard) => tokio::select! {
+                    () = lead(guard.token()) => eprintln!("resigning"),
+                    reason = guard.lost() => eprintln!("deposed: {reason}"),
+                },
+                Err(AcquireError::Closed) => return,
+                Err(error) => eprintln!("cannot campaign: {error}"),
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    async fn lead(_: Token) {
+        sleep(TERM).await;
+    }
+
+    async fn term_after(server: &Alone, time: Duration) -> Token {
+        sleep(time).await;
+        let lock = server.clerk().await.show("db/leader").await;
+        let lock = lock.expect("an answer");
+        let term = lock.holders().find_map(|it| it.token);
+        term.expect("a leader")
+    }
+
+    /// Answers at the servers' addresses as a proxy without a backend may, which ends a campaign.
+    async fn serve_error_pages(server: &Alone) -> JoinSet<()> {
+        let mut proxies = JoinSet::new();
+        for address in ["memory:a", "memory:b"] {
+            let address = address.parse().expect("an address");
+            let mut listener = server.network.listen(&address).await.expect("it is free");
+            proxies.spawn(async move {
+                let mut clients = Vec::new();
+                while let Ok((mut client, _)) = listener.accept().await {
+                    let _ = client.write_all(b"HTTP/1.1 503 Unavailable\r\n\r\n").await;
+                    clients.push(client);
+                }
+            });
+        }
+        proxies
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_candidate_leads_again_after_an_outage_and_after_an_error() {
+        let mut server = Alone::start().await;
+        tokio::spawn(candidate(server.clerk().await));
+        term_after(&server, TIMEOUT).await;
+        server.kill();
+        sleep(OUTAGE).await;
+        let mut proxies = serve_error_pages(&server).await;
+        sleep(OUTAGE).await;
+        proxies.shutdown().await;
+        server.restart().await;
+        term_after(&server, TIMEOUT).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_candidate_leads_again_after_its_work_until_its_clerk_is_closed() {
+        let server = Alone::start().await;
+        let clerk = server.clerk().await;
+        let task = tokio::spawn(candidate(clerk.clone()));
+        let first = term_after(&server, TIMEOUT).await;
+        assert!(term_after(&server, TERM).await > first);
+        clerk.close().await;
+        assert!(matches!(timeout(TIMEOUT, task).await, Ok(Ok(()))));
+    }
+
+    #[test]
+    fn the_candidate_is_that_of_the_page() {
+        let page = include_str!("../../docs/elections.md");
+        let (_, rest) = page.split_once("async fn candidate").expect("the recipe");
+        let (recipe, _) = rest.split_once("\n}\n").expect("its end");
+        assert!(include_str!("leader_example.rs").contains(&recipe.replace('\n', "\n    ")));
     }
 }
