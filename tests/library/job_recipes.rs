@@ -27,7 +27,7 @@ async fn reports(clerk: Clerk) -> Result<(), Box<dyn std::error::Error>> {
     if hourly.with_guard(async |job| report(job.period()).await).await??.is_none() {
         println!("done already");
     }
-    let daily = clerk.once("reports/daily", "2031-04-05").timeout(wait);
+    let daily = clerk.once("reports/daily", "2031-04-05T01:00:00.000Z").timeout(wait);
     daily.with_guard(async |job| report(job.period()).await).await??;
     Ok(())
 }
