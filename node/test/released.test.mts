@@ -1,5 +1,5 @@
 /**
- * The API of every release up to 0.6.0. Programs depend on it, so add to this file, and remove
+ * The API of every release up to 0.7.0. Programs depend on it, so add to this file, and remove
  * nothing. `tsc` checks the types, and the tests check what exists at run time.
  */
 
@@ -37,7 +37,12 @@ type LockOptions = Optional<{
 }>;
 type WaitingLockOptions = LockOptions & Optional<{ ifAvailable: false }>;
 type ObserveOptions = Optional<{ signal: AbortSignal }>;
-type OnceOptions = Optional<{ signal: AbortSignal; atMostMs: number; rememberMs: number }>;
+type OnceOptions = Optional<{
+  signal: AbortSignal;
+  waitMs: number;
+  atMostMs: number;
+  rememberMs: number;
+}>;
 type OncePerOptions = OnceOptions & Optional<{ at: Date | number }>;
 type JobOutcome<T> = { ran: true; value: T } | { ran: false };
 type LockErrorCode = "lost" | "unavailable" | "denied" | "invalid";
@@ -176,7 +181,7 @@ for (const [way, { Client, LockError }] of Object.entries(MODULES)) {
         parameters.get("once") === "old" ? [200, '{"done": true}'] : GRANTED,
     });
     await using locks = new Client({ urls: url, leaseMs: 600_000, timeoutMs: 60_000 });
-    const options = { signal: t.signal, atMostMs: 600_000, rememberMs: Infinity };
+    const options = { signal: t.signal, waitMs: 600_000, atMostMs: 600_000, rememberMs: Infinity };
     const fields = (job: Job) => [job.name, job.token, job.signal.aborted];
     const ran = { ran: true, value: ["a", TOKEN, false] };
     assert.deepEqual(await locks.once("a", "old", fields), { ran: false });
