@@ -24,7 +24,7 @@ const PLACES = 8;
 
 /**
  * The same for callers that can hold the lock together, and so get in together after a writer. Each
- * place takes a session, so they fall back to `PLACES` if the wait is long or sessions run out.
+ * place takes a session, so they fall back to `PLACES` if sessions run out.
  */
 const SHARED_PLACES = 64;
 
@@ -203,9 +203,8 @@ export class LocalQueue {
     }
     if (report.type === "queued" || report.type === "held") this.#contactAt = now();
     if (report.type === "queued") {
-      const mustShrink = this.#waitsLong(place) || this.#places.some((it) => it.wasLimited);
       place.isQueued = true;
-      if (mustShrink) this.#shrink();
+      if (this.#places.some((it) => it.wasLimited)) this.#shrink();
       this.#heldAt = now();
     } else if (report.type === "held" || report.type === "ended") {
       if (report.type === "held") this.#serveInOrder(place);
@@ -215,12 +214,6 @@ export class LocalQueue {
     }
     this.#noteAnswer(place.task, report.type === "ended" ? report.outcome : undefined);
     this.#advance();
-  }
-
-  /** Whether a regular renewal has found all places queued. A probe may renew much earlier. */
-  #waitsLong({ since }: Place): boolean {
-    const isOld = now() - since > this.#timing.renewalInterval / 2;
-    return isOld && this.#places.every((place) => place.isQueued);
   }
 
   /** Returns the waiters beyond `PLACES` to the backlog, which frees their sessions. */

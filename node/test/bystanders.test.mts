@@ -113,46 +113,45 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
     await pool.close();
   },
 
-  async "60 readers queue together behind each writer, and keep 8 places in a long wait"(t) {
-    let phase: "first writer" | "long wait" | "second writer" = "first writer";
-    let holders = 0;
+  async "60 readers keep their places in a long wait"(t) {
+    const server = await mock(t, {
+      try: () => QUEUED,
+      wait: () => sleep(500, QUEUED),
+      renew: () => NO_TOKENS,
+    });
+    await using locks = client(server.url);
+    const read = () => locks.acquire("a", { mode: "shared" });
+    void Promise.allSettled(Array.from({ length: 60 }, read));
+    await until(() => server.sessions.size === 60);
+    const renewals = server.count("renew") + 3 * 60;
+    await until(() => server.sessions.size < 60 || server.count("renew") >= renewals);
+    assert.equal(server.sessions.size, 60);
+  },
+
+  async "readers keep 8 places at a quota, and queue together behind the next writer"(t) {
+    let isFirstWriter = true;
+    let [refusals, holders] = [0, 0];
     const answer = (_: number, it: URLSearchParams) => {
-      if (phase !== "second writer") return QUEUED;
+      if (isFirstWriter) return QUEUED;
       return Number(it.get("value")) < 8 ? GRANTED : until(() => holders === 8 && QUEUED);
     };
     const server = await mock(t, {
+      open(count): typeof OPENED {
+        if (!isFirstWriter || server.sessions.size < 20) return [201, `{"session": "${count}"}`];
+        refusals++;
+        return refusal(429, "quota");
+      },
       try: answer,
       wait: (count, it) => sleep(500).then(() => answer(count, it)),
-      renew: () => (phase === "long wait" ? RENEWED : undefined),
+      renew: () => undefined,
     });
     await using locks = client(server.url);
     const read = (_: unknown, index: number) =>
       locks.acquire("a", { mode: "shared", value: String(index) }).then(() => holders++);
     void Promise.allSettled(Array.from({ length: 60 }, read));
-    await until(() => server.sessions.size === 60);
-    phase = "long wait";
-    await until(() => server.sessions.size === 8);
-    phase = "second writer";
-    await until(() => server.sessions.size === 60);
-  },
-
-  async "queued readers give their sessions back as soon as they meet a quota"(t) {
-    let refusals = 0;
-    const server = await mock(t, {
-      open(count): typeof OPENED {
-        if (server.sessions.size < 20) return [201, `{"session": "${count}"}`];
-        refusals++;
-        return refusal(429, "quota");
-      },
-      try: () => QUEUED,
-      wait: () => undefined,
-      renew: () => undefined,
-    });
-    await using locks = client(server.url);
-    void Promise.allSettled(
-      Array.from({ length: 60 }, () => locks.acquire("a", { mode: "shared" })),
-    );
     await until(() => refusals > 0 && server.sessions.size === 8);
+    isFirstWriter = false;
+    await until(() => server.sessions.size === 60);
   },
 
   async "jobs between long holders take no more sessions"(t) {
