@@ -198,8 +198,12 @@ export class Client {
     this.#checkOpen();
     const result = await this.#queueOf(name).acquire(terms, signal);
     if (!(result instanceof HeldLock)) {
-      if (limit?.shouldRetry(result, this.#timing.timeout))
+      if (result.type === "failed" && limit?.shouldRetry(result, this.#timing.timeout)) {
+        limit.warnOnce(
+          `the job "${name}" cannot get its lock, and keeps trying: ${result.message}`,
+        );
         return this.#acquire(terms, signal, limit);
+      }
       if (result.type !== "done") throwIfFailed(`cannot acquire "${name}"`, result, signal);
       return null;
     }
@@ -293,7 +297,10 @@ function optionsAndCallback(rest: unknown[]): [unknown, (lock: unknown) => unkno
   return [options, last as (lock: unknown) => unknown];
 }
 
-/** A wrapper of a generator function shows only in its result. */
+/**
+ * A wrapper of a generator function shows only in its result. A promise of a generator passes, as
+ * the work may be what that promise has awaited.
+ */
 function checkFinished(result: unknown): unknown {
   if (!types.isGeneratorObject(result)) return result;
   const message = "the callback must finish its work before it returns, but gave a generator";
@@ -303,7 +310,7 @@ function checkFinished(result: unknown): unknown {
 /** Runs `work`. If it fails, releases the lock, whose loss then counts for more than that error. */
 async function releasingOnError(lock: Lock, work: () => unknown): Promise<unknown> {
   try {
-    return checkFinished(await work());
+    return await checkFinished(work());
   } catch (cause) {
     await lock[Symbol.asyncDispose]().then(undefined, (loss: unknown) => {
       const { code, message, mayHaveHappened } = loss as LockError;

@@ -7,7 +7,8 @@
  */
 
 import { now, setAlarm } from "./clock";
-import type { JobTerms, Outcome } from "./messages";
+import { warn } from "./errors";
+import type { Failure, JobTerms } from "./messages";
 
 /**
  * An outage may last half of a record's lifetime, as the last read of the record may have been a
@@ -21,6 +22,7 @@ export class WaitLimit {
   readonly #longestOutage: number;
   readonly #cancelAlarm: () => void;
   #contactAt = now();
+  #hasWarned = false;
 
   /** `outer` is the caller's own signal. */
   constructor(waitMs: number, job: JobTerms, outer: AbortSignal | undefined) {
@@ -39,10 +41,16 @@ export class WaitLimit {
   }
 
   /** Decides whether `outcome` is followed by another attempt, which may take `timeout`. */
-  shouldRetry(outcome: Outcome, timeout: number): boolean {
-    if (outcome.type !== "failed" || !outcome.isTransient || this.signal.aborted) return false;
+  shouldRetry(outcome: Failure, timeout: number): boolean {
+    if (!outcome.isTransient || this.signal.aborted) return false;
     this.#contactAt = Math.max(this.#contactAt, outcome.contactAt ?? -Infinity);
     return now() + timeout <= this.#contactAt + this.#longestOutage;
+  }
+
+  /** A wrong URL or CA looks like an outage, and would otherwise show only at the limit. */
+  warnOnce(message: string): void {
+    if (!this.#hasWarned) warn(message);
+    this.#hasWarned = true;
   }
 
   end(): void {

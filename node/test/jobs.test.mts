@@ -20,7 +20,7 @@ import {
   type Response,
 } from "./support/mock.mjs";
 import { PATIENCE, until } from "./support/programs.mjs";
-import { ENGINES, Servers } from "./support/servers.mjs";
+import { ENGINES, freeAddresses, Servers } from "./support/servers.mjs";
 
 const HOUR = 3_600_000;
 const SKIPPED = { ran: false };
@@ -119,13 +119,24 @@ for (const engine of ENGINES) {
         yield await sleep(0, "work");
       }
       for (const generator of [plain, later] as (() => unknown)[]) {
-        for (const callback of [generator, () => Promise.resolve(generator())]) {
+        for (const callback of [generator, () => generator()]) {
           const refused = { code: "invalid", mayHaveHappened: callback !== generator };
           await assert.rejects(locks.once(name, "key", callback), refused);
           await assert.rejects(locks.request(name, callback), refused);
         }
       }
       assert.deepEqual(await locks.once(name, "key", succeed), RAN);
+    });
+
+    it("a promise of a generator is a result like any other", async (name) => {
+      function* pages(rows: number[]) {
+        yield* rows;
+      }
+      const load = async () => pages(await sleep(0, [1, 2]));
+      assert.deepEqual([...(await locks.request(name, load))], [1, 2]);
+      const outcome = await locks.once(name, "key", load);
+      assert.deepEqual(outcome.ran && [...outcome.value], [1, 2]);
+      assert.deepEqual(await locks.once(name, "key", never), SKIPPED);
     });
 
     it("`waitMs` ends a wait, and leaves no listener", async (name) => {
@@ -233,6 +244,24 @@ test("in an outage, a job ends by `waitMs`, its record or `timeoutMs`", PATIENCE
     lasts({ waitMs: 1000 }, 900),
     lasts({ waitMs: HOUR, rememberMs: 3000 }, 1200),
   ]);
+});
+
+test("a job that keeps trying warns once, with the cause", PATIENCE, async (t) => {
+  const warn = t.mock.method(process, "emitWarning", () => undefined);
+  const causes = {
+    ECONNREFUSED: `http://${String(await freeAddresses(1))}`,
+    SSL: (await mock(t)).url.replace("http:", "https:"),
+  };
+  const check = async ([cause, urls]: [string, string], index: number) => {
+    await using locks = new Client({ urls, timeoutMs: 3000 });
+    const name = `misdirected ${index}`;
+    await assert.rejects(locks.once(name, "key", { waitMs: 10_000 }, never));
+    const messages = warn.mock.calls.map((call) => String(call.arguments[0]));
+    const warnings = messages.filter((it) => it.includes(name));
+    assert.equal(warnings.length, 1);
+    assert.match(String(warnings), new RegExp(`${urls}: .*${cause}`));
+  };
+  await Promise.all(Object.entries(causes).map(check));
 });
 
 test("an attempt must end within half of the record's lifetime", () => {
