@@ -103,13 +103,31 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
       }
     },
 
-    async "runs the election of the manual"(t) {
+    async "runs the election of the manual after an outage, also broken, stopped and killed"(t) {
       const source = `import { Client } from "lockservice"; const locks = new Client();
-        const follow = (value) => { console.log(value); process.exit(); };
+        const stopping = new AbortController();
+        process.on("SIGTERM", () => stopping.abort());
+        const follow = (value) => console.error("following " + value);
+        async function lead(token, signal) {
+          console.log(String(token));
+          await sleep(${PATIENCE.timeout}, undefined, { signal });
+        }
         ${documented("../docs/node.md", "observe(")}`;
       const [entry, outfile] = [write("election.mjs", source), join(cwd, "lowered.mjs")];
       buildSync({ entryPoints: [entry], target: "node20", outfile });
-      assert.equal(await run(t, outfile).finish(), "db-1.example:7000");
+      const first = await runThroughOutages(t, outfile);
+      await servers.break({ name: "db/leader", token: BigInt(await first.line()) });
+      await first.line();
+      await until(() => first.stderr.includes("following db-1.example:7000"));
+      assert.match(first.stderr, /cannot acquire "db\/leader"/);
+      const [standby, successor] = [run(t, outfile), run(t, outfile)];
+      await servers.queued("db/leader", 2);
+      standby.child.kill("SIGTERM");
+      assert.equal(await standby.finish(), "");
+      first.child.kill("SIGKILL");
+      await successor.line();
+      successor.child.kill("SIGTERM");
+      await successor.finish();
       await until(() => servers.isFree("db/leader"));
     },
 
