@@ -134,19 +134,54 @@ fn assert_ticket_works(site: &Site, source: &str, ticket: &str) {
 
 /// An export has each record with its time, and an import finds each in the release's listing.
 fn assert_records_are_read(site: &Site, locks: &str) {
-    let export = site.lockc("jobs export").assert().success();
-    let export: Value = serde_json::from_slice(&export.get_output().stdout).expect("JSON");
+    let export = export(site);
     let records = locks.lines().filter(|it| it.contains("/.once"));
     for (index, line) in records.clone().enumerate() {
         let lock: Value = serde_json::from_str(line).expect("JSON");
         assert_eq!(export["records"][index]["record"], lock["name"]);
-        assert_eq!(export["records"][index]["at"], lock["holders"][0]["since"]);
+        // The grant of an imported record is younger than its success.
+        if !line.contains("/imported/") {
+            assert_eq!(export["records"][index]["at"], lock["holders"][0]["since"]);
+        }
     }
     let listing = format!(r#"{{"locks": [{}]}}"#, locks.trim().replace('\n', ","));
     let import = site.lockc("jobs import -").write_stdin(listing).assert();
     let summary = String::from_utf8_lossy(&import.get_output().stdout);
     let present = format!(" {} already present", records.count());
     assert!(summary.contains(&present), "{import:?}");
+}
+
+fn export(site: &Site) -> Value {
+    let export = site.lockc("jobs export").assert().success();
+    serde_json::from_slice(&export.get_output().stdout).expect("JSON")
+}
+
+#[tokio::test]
+async fn a_released_export_matches_its_data_and_is_imported_whole() {
+    let releases = Release::all().filter(|it| it.path("jobs.json").exists());
+    let releases: Vec<_> = releases.collect();
+    assert!(!releases.is_empty());
+    for release in releases {
+        let text = release.fixture("jobs.json");
+        let mut released: Value = serde_json::from_str(&text).expect("JSON");
+        let stored = export(&Site::member(release).await);
+        assert!(
+            includes(&stored["records"], &released["records"]),
+            "{stored}"
+        );
+
+        // With its own date, the file's records would expire as the release ages.
+        released["exported_at"] = stored["exported_at"].clone();
+        let site = Site::pair(release).await;
+        let mut import = site.lockc("jobs import -");
+        import.write_stdin(released.to_string()).assert().success();
+        let imported = export(&site);
+        assert!(
+            includes(&imported["records"], &released["records"]),
+            "{imported}"
+        );
+        assert_job_is_remembered(&site, "log");
+    }
 }
 
 fn assert_job_is_remembered(site: &Site, source: &str) {

@@ -7,6 +7,7 @@ FIXTURES has pair.toml, member.toml and access.toml, which the release must acce
     data.tar.gz    the data directory of a member that was killed, byte for byte
     locks.jsonl    what the release shows of each lock in it
     sessions.txt   the secrets of its HTTP sessions and of its tickets
+    jobs.json      the export of its records of jobs, of which some were imported
     commands.txt   each command, with its options and their variables
     metrics.txt    each metric, with its type and labels
     routes.txt     each route of the HTTP API, with its parameters
@@ -14,7 +15,7 @@ FIXTURES has pair.toml, member.toml and access.toml, which the release must acce
     messages.txt   the lines of its tests/formats.txt that clients send and receive
 
 With the fixtures of an earlier release as a fourth argument, it upgrades their data instead. The
-first three files go to `upgraded` in FIXTURES, and after `lockc raise-tokens` to `raised`.
+first four files go to `upgraded` in FIXTURES, and after `lockc raise-tokens` to `raised`.
 """
 
 from __future__ import annotations
@@ -144,8 +145,22 @@ def take_locks(prefix: str, http: str) -> Iterator[str]:
     run_as_example(f"lockc run --once-per 1d {prefix}/job -- true")
     run_as_example(f"lockc run --once weeks --remember 14d {prefix}/job -- true")
     run_as_example(f"lockc run --once forever --remember forever {prefix}/job -- true")
+    run_as_example(f"lockc run --once-per @weekly --time-zone Asia/Tokyo {prefix}/weekly -- true")
+    import_copies(f"{prefix}/job/", f"{prefix}/imported/")
     ticket = run_as_example(f"lockc acquire --lease 1h --value deploying {prefix}/ticket")
     yield f"{prefix} ticket {ticket.strip()}"
+
+
+def import_copies(original: str, copy: str) -> None:
+    """Imports the records of one job as those of another, which succeeded an hour earlier."""
+    export = json.loads(run("lockc jobs export"))
+    export["records"] = [
+        {**it, "record": it["record"].replace(original, copy), "at": it["at"] - 3600}
+        for it in export["records"]
+        if it["record"].startswith(original)
+    ]
+    Path("copies.json").write_text(json.dumps(export))
+    run("lockc jobs import copies.json")
 
 
 def record_cluster() -> set[str]:
@@ -186,11 +201,13 @@ def save_data(member: subprocess.Popen[bytes], sessions: list[str], folder: str)
     """Kills the only member, and saves its data."""
     names = [lock["name"] for lock in json.loads(run("lockc ls --json"))["locks"]]
     locks = [json.loads(run(f"lockc show --json '{name}'")) for name in names]
+    export = run("lockc jobs export")
     member.kill()
     member.wait()
     (FIXTURES / folder).mkdir(exist_ok=True)
     run(f"tar --numeric-owner -czf '{FIXTURES / folder}/data.tar.gz' data")
     write(f"{folder}/locks.jsonl", [json.dumps(lock) for lock in locks])
+    write(f"{folder}/jobs.json", export.splitlines())
     write(f"{folder}/sessions.txt", sessions)
 
 
