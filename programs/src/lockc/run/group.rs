@@ -49,13 +49,10 @@ impl Group {
     /// second SIGTERM as an order to skip their cleanup. Without `/proc`, the whole group is
     /// spared.
     ///
-    /// Once the leader has exited, the descendants of those processes count as that cleanup, and
-    /// are spared too. Before that, it is the lock that ends, which each process has to be told.
+    /// The descendants of those processes count as that cleanup, and are spared too.
     pub(super) fn terminate_except(self, asked: &HashSet<Pid>) {
         let members = self.running();
-        let has_exited = !members.contains_key(&self.0);
-        let is_cleanup = |pid| lineage(&members, pid).any(|(it, _)| asked.contains(&it));
-        let is_spared = |pid: &Pid| asked.contains(pid) || (has_exited && is_cleanup(*pid));
+        let is_spared = |pid: &Pid| lineage(&members, *pid).any(|(it, _)| asked.contains(&it));
         if !members.is_empty() && !members.keys().any(is_spared) {
             // A signal to the group also reaches a process that was forked since the listing.
             return self.terminate();

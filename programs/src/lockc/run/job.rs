@@ -11,7 +11,7 @@
 //! `lockc run`, never belongs to the job.
 
 use std::collections::{BTreeMap, HashSet};
-use std::fmt;
+use std::{fmt, mem};
 
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, test_kill_process};
@@ -141,6 +141,8 @@ pub(super) struct Job {
     nested: Vec<Group>,
     /// The processes of the command's own group to which `lockc run` has sent SIGTERM.
     asked: HashSet<Pid>,
+    /// Whether the job was told that its lock ends.
+    is_cut: bool,
 }
 
 impl Job {
@@ -151,6 +153,7 @@ impl Job {
             groups: vec![Members::of(origin.group)],
             nested: Vec::new(),
             asked: HashSet::new(),
+            is_cut: false,
         }
     }
 
@@ -174,7 +177,7 @@ impl Job {
         }
     }
 
-    /// Notes that a process of the command's own group needs no further SIGTERM.
+    /// Notes that a process of the command's own group needs no SIGTERM when the command exits.
     pub(super) fn note_asked(&mut self, pid: Pid) {
         self.asked.insert(pid);
     }
@@ -196,6 +199,15 @@ impl Job {
             } else if !self.nested.contains(&group) {
                 group.terminate();
             }
+        }
+    }
+
+    /// Tells the job, once, that its lock ends. No process is spared: one that drains after an
+    /// earlier SIGTERM believes that it has the lock for as long as it needs.
+    pub(super) fn cut(&mut self) {
+        if !mem::replace(&mut self.is_cut, true) {
+            self.asked.clear();
+            self.terminate(self.reach);
         }
     }
 

@@ -271,7 +271,7 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Keeps the watchdog, and any later one, from sending these processes a second SIGTERM.
+    /// Spares these processes a second SIGTERM at the command's exit, also under a later watchdog.
     fn note_asked(&mut self, processes: impl IntoIterator<Item = Pid>) {
         for pid in processes {
             self.job.note_asked(pid);
@@ -287,7 +287,10 @@ impl Supervisor<'_> {
 
     /// Ends the command. The first reason counts.
     fn cut(&mut self, why: Cut) {
-        self.cut_short.get_or_insert(why);
+        if self.cut_short.is_none() {
+            self.cut_short = Some(why);
+            self.tell(WatchdogCommand::Cut);
+        }
         self.end(Reach::AllGroups);
     }
 

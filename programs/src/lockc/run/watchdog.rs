@@ -55,10 +55,12 @@ pub(super) enum WatchdogCommand {
     Home(Pid),
     /// Let the job run until then.
     Until(Moment),
-    /// Send this process no SIGTERM: it has got one.
+    /// Send this process no SIGTERM at `End`: it has got one.
     Asked(Pid),
-    /// End the job.
+    /// End the rest of the job, because its command has exited.
     End(Reach),
+    /// End the job, because its lock ends.
+    Cut,
     /// Forget the job: it is gone.
     LetGo,
 }
@@ -72,6 +74,7 @@ impl fmt::Display for WatchdogCommand {
             Self::Asked(pid) => write!(f, "asked {pid}"),
             Self::End(Reach::OwnGroup) => f.write_str("end own"),
             Self::End(Reach::AllGroups) => f.write_str("end all"),
+            Self::Cut => f.write_str("cut short"),
             Self::LetGo => f.write_str("let go"),
         }
     }
@@ -94,6 +97,7 @@ impl FromStr for WatchdogCommand {
                 .ok()
                 .map(|nanos| Self::Until(Moment(Duration::from_nanos(nanos)))),
             Some(("asked", pid)) => pid.parse().ok().and_then(Pid::from_raw).map(Self::Asked),
+            Some(("cut", "short")) => Some(Self::Cut),
             Some(("let", "go")) => Some(Self::LetGo),
             Some(("end", "own")) => Some(Self::End(Reach::OwnGroup)),
             Some(("end", "all")) => Some(Self::End(Reach::AllGroups)),
@@ -117,6 +121,7 @@ mod tests {
             WatchdogCommand::End(Reach::OwnGroup),
             WatchdogCommand::End(Reach::AllGroups),
             WatchdogCommand::Asked(rustix::process::getpid()),
+            WatchdogCommand::Cut,
             WatchdogCommand::LetGo,
         ] {
             assert_eq!(command.to_string().parse(), Ok(command));

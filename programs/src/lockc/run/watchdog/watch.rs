@@ -104,6 +104,9 @@ impl WatchdogLoop {
     /// Does what is due, and returns what to do next.
     fn act(&mut self) -> io::Result<Next> {
         let now = Moment::now();
+        if !self.is_connected {
+            self.cut(now);
+        }
         let Some(job) = &mut self.job else {
             return Ok(if self.is_connected {
                 Next::Wait
@@ -111,16 +114,12 @@ impl WatchdogLoop {
                 Next::End
             });
         };
-        if !self.is_connected && self.countdown.end(now) {
-            job.terminate(Reach::AllGroups);
-        }
         Ok(match self.countdown.due(now) {
             Due::Terminate => {
-                self.countdown.end(now);
                 // The report precedes the signal, so that `lockc run` already knows the reason when
                 // it finds the group gone.
                 report(ENDS)?;
-                job.terminate(Reach::AllGroups);
+                self.cut(now);
                 Next::WaitUntil(now)
             }
             Due::Kill => {
@@ -133,6 +132,17 @@ impl WatchdogLoop {
             }
             Due::Nothing(before) => Next::WaitUntil(before),
         })
+    }
+
+    /// Tells the job that its lock ends. A job that is ending already keeps its time and its reach.
+    fn cut(&mut self, now: Moment) {
+        let Some(job) = &mut self.job else {
+            return;
+        };
+        if self.countdown.end(now) {
+            job.extend(Reach::AllGroups);
+        }
+        job.cut();
     }
 
     /// Reads all pending commands, so that the watchdog does not act on an outdated one.
@@ -180,6 +190,7 @@ impl WatchdogLoop {
                     job.terminate(reach);
                 }
             }
+            WatchdogCommand::Cut => self.cut(Moment::now()),
             WatchdogCommand::LetGo => self.job = None,
         }
     }

@@ -1,4 +1,5 @@
-//! A command that is stopped may finish: each process gets one SIGTERM, and a kill is reported.
+//! A command that is stopped may finish: only the end of its lock brings a second SIGTERM, and a
+//! kill is reported.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -32,13 +33,13 @@ fn script(fixture: &Fixture, name: &str, text: &str) -> String {
     format!("sh {}", path.display())
 }
 
-/// Starts a command that runs [`WORKER`], and lets the drain begin. Returns the token too.
-async fn draining(fixture: &Fixture, command: &str) -> (Program, String) {
+/// Starts a command that runs [`WORKER`], and lets the drain begin.
+async fn draining(fixture: &Fixture, command: &str) -> Program {
     let mut run = fixture.run("--lease 1h x", command);
-    let token = run.line().await;
+    run.line().await;
     run.send(Signal::TERM);
     run.says_that_it_stops().await;
-    (run, token)
+    run
 }
 
 #[tokio::test]
@@ -50,41 +51,71 @@ async fn a_worker_finishes_its_drain_after_its_wrapper_has_exited() {
         &format!("{LOCKC} run --lease 1h inner -- {worker}"),
     ] {
         let wrapper = format!("trap 'read go; exit' TERM; {worker} & wait");
-        let (mut run, _) = draining(&fixture, &wrapper).await;
+        let mut run = draining(&fixture, &wrapper).await;
         run.tell("go").await;
         let expected = ("drained\n".to_owned(), String::new());
         assert_eq!(run.rest().await, expected, "{worker}");
     }
 }
 
+/// Prints its lock's token, drains for ever after one SIGTERM, and exits at the second.
+const SLOW_WORKER: &str = r#"trap 'trap "echo told; exit" TERM; echo draining' TERM
+echo $LOCK_TOKEN
+while :; do sleep 0.05; done 2>&-"#;
+
+async fn draining_slowly(fixture: &Fixture, options: &str, command: &str) -> (Program, String) {
+    let mut run = fixture.run(&format!("--lease 1h --grace 20s {options} x"), command);
+    let token = run.line().await;
+    run.send(Signal::TERM);
+    run.says("draining").await;
+    (run, token)
+}
+
 #[tokio::test]
-async fn at_a_loss_a_new_watchdog_signals_only_the_processes_that_have_begun_since() {
+async fn a_worker_that_drains_is_told_of_a_loss() {
     let fixture = Fixture::new().await;
-    let worker = WORKER.replace("&& echo drained", "; echo drained with $?");
-    let command = format!("exec {}", script(&fixture, "worker", &worker));
-    let (mut run, token) = draining(&fixture, &command).await;
+    let worker = script(&fixture, "worker", SLOW_WORKER);
+    for command in [
+        format!("exec {worker}"),
+        format!("{worker}; exit"),
+        format!("exec {LOCKC} run --lease 1h inner -- env LOCK_TOKEN=$LOCK_TOKEN {worker}"),
+    ] {
+        let (mut run, token) = draining_slowly(&fixture, "", &command).await;
+        fixture.break_lock("x", &token).await;
+        assert_eq!(run.rest().await.0, "told\n", "{command}");
+        assert_eq!(run.exited().await.code(), Some(75));
+    }
+}
+
+#[tokio::test]
+async fn a_worker_that_drains_is_told_of_its_hold_limit() {
+    let fixture = Fixture::new().await;
+    let (mut run, _) = draining_slowly(&fixture, "--at-most 5s", SLOW_WORKER).await;
+    assert_eq!(run.rest().await.0, "told\n");
+    assert_eq!(run.exited().await.code(), Some(75));
+}
+
+#[tokio::test]
+async fn a_worker_that_drains_is_told_when_lockc_is_killed() {
+    let fixture = Fixture::new().await;
+    let (mut run, _) = draining_slowly(&fixture, "", SLOW_WORKER).await;
+    run.kill().await;
+    assert_eq!(run.rest().await.0, "told\n");
+}
+
+#[tokio::test]
+async fn a_new_watchdog_spares_the_worker_of_a_wrapper_too() {
+    let fixture = Fixture::new().await;
+    let worker = script(&fixture, "worker", WORKER);
+    let wrapper = format!("trap 'read go; exit' TERM; {worker} & wait");
+    let mut run = draining(&fixture, &wrapper).await;
     let watchdog = run.watchdog().await;
     kill_process(watchdog, Signal::KILL).expect("it runs");
     wait_until("there is another watchdog", TIMEOUT, async || {
         run.watchdog().await != watchdog
     })
     .await;
-    fixture.break_lock("x", &token).await;
-    assert_eq!(run.rest().await.0, "drained with 143\n");
-    assert_eq!(run.exited().await.code(), Some(75));
-}
-
-#[tokio::test]
-async fn the_watchdog_sends_no_second_sigterm_when_lockc_is_killed() {
-    let fixture = Fixture::new().await;
-    // The kernel continues an orphaned group, so the drain has to wait for something else.
-    let command = "trap 'trap - TERM; echo asked' TERM; \
-                   timeout 1h sh -c 'echo ready; exec sleep 1000' & wait; wait; echo drained";
-    let mut run = fixture.run("--lease 1h x", command);
-    run.says("ready").await;
-    run.send(Signal::TERM);
-    run.says("asked").await;
-    run.kill().await;
+    run.tell("go").await;
     assert_eq!(run.rest().await.0, "drained\n");
 }
 
@@ -110,7 +141,7 @@ async fn an_orphan_that_was_started_after_the_signal_gets_its_own() {
     let worker = script(&fixture, "worker", WORKER);
     let orphan = script(&fixture, "orphan", "echo $$; kill -STOP $$; echo missed");
     let wrapper = format!("trap 'read go; {orphan} & read go; exit' TERM; {worker} & wait");
-    let (mut run, _) = draining(&fixture, &wrapper).await;
+    let mut run = draining(&fixture, &wrapper).await;
     run.tell("go").await;
     run.says_that_it_stops().await;
     run.tell("go").await;
