@@ -125,8 +125,12 @@ impl Success {
     }
 
     pub(crate) fn is_of(&self, job: &str) -> bool {
-        let suffix = self.record.as_str().strip_prefix(job);
-        suffix.and_then(KeyOrPeriod::parse).is_some()
+        self.occasion(job).is_some()
+    }
+
+    /// What `job` has succeeded for; none if this is the success of another job.
+    pub(crate) fn occasion(&self, job: &str) -> Option<KeyOrPeriod> {
+        KeyOrPeriod::parse(self.record.as_str().strip_prefix(job)?)
     }
 
     /// Who ran the job.

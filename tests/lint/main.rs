@@ -3,5 +3,6 @@
 //! They say nothing about the product, so `cargo test` leaves them out. `.ci/run lint` runs them.
 
 mod architecture;
+mod jobs;
 mod mutants;
 mod prose;

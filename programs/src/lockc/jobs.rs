@@ -3,11 +3,13 @@
 //! The timeout applies to each request, not to the command: many records take many requests.
 
 mod check;
+mod due;
 mod file;
 mod import;
 mod options;
 mod table;
 
+use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use serde_json::to_string_pretty;
@@ -15,9 +17,10 @@ use serde_json::to_string_pretty;
 use self::options::JobsCommand;
 pub(super) use self::options::JobsOptions;
 use super::lazy_client::{Failure, LazyClient};
+use super::schedule::Period;
 use super::{exit_after, print, print_either};
 use crate::exit::{Exit, complain};
-use crate::records::Success;
+use crate::records::{KeyOrPeriod, Success, split};
 use crate::view::jobs::Jobs;
 use crate::view::table::terminal_width;
 use lockservice::clerk::{Clerk, InspectError, Unavailable};
@@ -37,9 +40,7 @@ async fn execute(client: &mut LazyClient, options: JobsOptions) -> Result<Exit, 
     let clerk = client.clerk().await?;
     Ok(match options.command {
         None => list(&clerk, &options.prefix, options.json).await?,
-        Some(JobsCommand::Check { job, within }) => {
-            check::check(&clerk, job.as_str(), within).await?
-        }
+        Some(JobsCommand::Check(options)) => check::check(&clerk, &options).await?,
         Some(JobsCommand::Export) => export(&clerk).await?,
         Some(JobsCommand::Import { file }) => import::import(&clerk, &file).await,
     })
@@ -48,12 +49,34 @@ async fn execute(client: &mut LazyClient, options: JobsOptions) -> Result<Exit, 
 async fn list(clerk: &Clerk, prefix: &str, is_json: bool) -> Result<Exit, InspectError> {
     let mut jobs = Jobs::new(prefix, usize::MAX);
     let locks = clerk.list(prefix).await?;
-    jobs.extend(locks.iter().flat_map(Success::retained));
+    let retained: Vec<_> = locks.iter().flat_map(Success::retained).collect();
+    warn_of_mixed_forms(&retained);
+    jobs.extend(retained);
     jobs.extend(ended_successes(clerk, prefix).await?);
     let view = jobs.view(&locks);
     let text = || table::jobs_table(&view.jobs, SystemTime::now(), terminal_width());
     let printed = print_either(is_json, || to_string_pretty(&view), text);
     Ok(exit_after(printed.await, Exit::Yes))
+}
+
+/// Warns of each job with records of both a schedule and a duration, as each form runs by itself.
+fn warn_of_mixed_forms(retained: &[Success]) {
+    let mut by_schedule = BTreeSet::new();
+    let mut by_duration = BTreeSet::new();
+    for (job, occasion) in retained.iter().filter_map(|it| split(&it.record)) {
+        match occasion {
+            KeyOrPeriod::Key { key } if Period::start_of_key(&key).is_none() => continue,
+            KeyOrPeriod::Key { .. } => by_schedule.insert(job),
+            KeyOrPeriod::Period { .. } => by_duration.insert(job),
+        };
+    }
+    for job in by_schedule.intersection(&by_duration) {
+        let warning = format!(
+            "warning: {job} has records of both a schedule and a duration, so it may run twice in \
+             a period; give all its starters the same form"
+        );
+        complain("lockc", &warning);
+    }
 }
 
 /// Prints nothing until it has all records, so that a failure leaves no file that can be imported.

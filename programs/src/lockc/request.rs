@@ -1,6 +1,7 @@
 //! How `lockc run` and `lockc acquire` ask for a lock. The options are like those of flock(1).
 
 use std::future::pending;
+use std::mem;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
@@ -188,6 +189,7 @@ impl RequestOptions {
             wait().await
         };
         let mut outcome = first.await;
+        let mut has_warned = false;
         loop {
             outcome = match outcome {
                 Err(AcquireError::TimedOut { .. }) => return Ok(None),
@@ -202,6 +204,10 @@ impl RequestOptions {
                     let Some(end) = policy.retry_until(Instant::now(), after) else {
                         return Err(reason.into());
                     };
+                    // A wrong address looks like an outage, and the wait may last for hours.
+                    if !mem::replace(&mut has_warned, true) {
+                        complain("lockc", &format!("warning: still trying: {reason}"));
+                    }
                     // The retry does not wait in the queue, because it runs under the deadline for
                     // the outage, and a normal wait for the lock may last beyond that deadline.
                     let tried = async {

@@ -22,13 +22,12 @@ mod occurrence;
 mod options;
 mod process;
 mod report;
-mod schedule;
 mod signals;
 mod stragglers;
 mod supervise;
 mod terminal;
 mod watchdog;
-mod zone;
+mod zone_mismatch;
 
 use std::env;
 use std::fs;
@@ -44,7 +43,7 @@ pub(super) use self::options::{GRACE_IN_LEASE, RunOptions};
 pub(super) use self::signals::note_ignored as note_ignored_signals;
 
 use self::acquire::{Hold, Wanted};
-use self::occurrence::{Occurrence, OccurrenceError};
+use self::occurrence::Occurrence;
 use self::options::{NoNameError, Terms, TermsError};
 use self::signals::{catch_forwarded, stop_job};
 use self::supervise::{Cut, Ended, supervise};
@@ -54,6 +53,7 @@ use crate::environment::parse;
 use crate::exit::{self, Exit, complain};
 use crate::lockc::lazy_client::Failure;
 use crate::lockc::nesting;
+use crate::lockc::once_per::OccurrenceError;
 use crate::lockc::request::RequestError;
 use crate::lockc::session_name::session_name;
 use crate::output::stderr;
@@ -180,7 +180,7 @@ async fn acquire_and_run(
             run_under(hold, period, signals, terms, options, timeout).await
         }
         Ok(Some(Once::Done)) => {
-            report::skipped(options, occurrence.and_then(|it| it.start()));
+            report::skipped(options, occurrence.as_ref());
             Ok(Exit::Yes)
         }
         Ok(None) => Ok(request.refuse(clerk, names, "not run").await),

@@ -2,32 +2,61 @@
 
 use std::time::{Duration, SystemTime};
 
+use super::due::DueRun;
+use super::options::CheckOptions;
 use super::{ended_successes, retained_successes};
 use crate::escape::escaped;
-use crate::exit::Exit;
+use crate::exit::{Exit, complain};
 use crate::lockc::locks::when_and_by;
 use crate::lockc::{exit_after, print};
 use crate::records::{Success, prefix_of};
 use lockservice::clerk::{Clerk, InspectError};
 use lockservice::types::{Lifetime, UnixTime};
 
-pub(super) async fn check(
-    clerk: &Clerk,
-    job: &str,
-    within: Duration,
-) -> Result<Exit, InspectError> {
-    let prefix = prefix_of(job);
-    let mut successes = retained_successes(clerk, &prefix).await?;
+/// An exit code, and what to say after the name of the job.
+type Verdict = (Exit, String);
+
+pub(super) async fn check(clerk: &Clerk, options: &CheckOptions) -> Result<Exit, InspectError> {
+    let job = options.job.as_str();
+    let due = |once_per| DueRun::new(options, once_per, SystemTime::now());
+    let (exit, verdict) = match options.once_per.as_ref().map(due) {
+        None => check_age(clerk, job, options.within.unwrap_or_default()).await?,
+        Some(Ok(due)) => check_run(clerk, job, &due).await?,
+        Some(Err(error)) => {
+            complain("lockc", &error);
+            return Ok(Exit::Usage);
+        }
+    };
+    let line = format!("{} {verdict}", escaped(job));
+    Ok(exit_after(print(&line).await, exit))
+}
+
+async fn check_run(clerk: &Clerk, job: &str, due: &DueRun) -> Result<Verdict, InspectError> {
+    let passes = |it: &Success| it.occasion(job).is_some_and(|it| due.is_met_by(&it));
+    let successes = successes(clerk, job, passes).await?;
     let now = SystemTime::now();
+    let start = humantime::format_rfc3339_seconds(due.start);
+    let overdue = format!("is overdue: its run of {start} has no success");
+    let best = successes.iter().max_by_key(|it| (passes(it), it.recency()));
+    Ok(match best {
+        Some(it) if passes(it) => (Exit::Yes, format!("succeeded {}", when_and_by(it, now))),
+        // The name of the record shows a job that has another schedule or zone than this check.
+        Some(it) => {
+            let record = escaped(it.record.as_str());
+            (Exit::No, format!("{overdue}; the last record is {record}"))
+        }
+        None => (Exit::No, overdue),
+    })
+}
+
+async fn check_age(clerk: &Clerk, job: &str, within: Duration) -> Result<Verdict, InspectError> {
     // The distance counts in both directions, or a success that a wrong clock has dated next year
     // would silence the alarm until then.
-    let distance = |it: &Success| UnixTime::from(now).0.abs_diff(it.at);
+    let distance = |it: &Success| UnixTime::from(SystemTime::now()).0.abs_diff(it.at);
     let is_recent = |it: &Success| distance(it) <= within.as_secs();
-    if !successes.iter().any(|it| it.is_of(job) && is_recent(it)) {
-        successes.extend(ended_successes(clerk, &prefix).await?);
-    }
-    successes.retain(|it| it.is_of(job));
-    let (exit, verdict) = match successes.into_iter().min_by_key(distance) {
+    let successes = successes(clerk, job, is_recent).await?;
+    let now = SystemTime::now();
+    Ok(match successes.into_iter().min_by_key(distance) {
         Some(it) if is_recent(&it) => (Exit::Yes, format!("succeeded {}", when_and_by(&it, now))),
         Some(it) if UnixTime(it.at).time() > now => {
             let verdict = "has a success that is dated in the future: check the clocks";
@@ -38,13 +67,28 @@ pub(super) async fn check(
             (Exit::No, format!("is overdue: it last succeeded {last}"))
         }
         None => {
-            check_right(clerk, job).await?;
             let verdict = "has no success that the servers remember";
             (Exit::No, verdict.to_owned())
         }
-    };
-    let line = format!("{} {verdict}", escaped(job));
-    Ok(exit_after(print(&line).await, exit))
+    })
+}
+
+/// The successes of `job`. Reads the history only if no retained one `passes`.
+async fn successes(
+    clerk: &Clerk,
+    job: &str,
+    passes: impl Fn(&Success) -> bool,
+) -> Result<Vec<Success>, InspectError> {
+    let prefix = prefix_of(job);
+    let mut successes = retained_successes(clerk, &prefix).await?;
+    if !successes.iter().any(|it| it.is_of(job) && passes(it)) {
+        successes.extend(ended_successes(clerk, &prefix).await?);
+    }
+    successes.retain(|it| it.is_of(job));
+    if successes.is_empty() {
+        check_right(clerk, job).await?;
+    }
+    Ok(successes)
 }
 
 /// Errors if the access policy hides both kinds of record, which a listing omits in silence.

@@ -4,7 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use jiff::tz::TimeZone;
 
+use crate::lockc::once_per::OncePer;
+use crate::lockc::zone;
 use crate::options;
 use crate::view::locks::prefix;
 use lockservice::types::LockName;
@@ -12,6 +15,7 @@ use lockservice::types::LockName;
 const EXAMPLES: &str = "\
 Examples:
   lockc jobs --prefix reports/
+  lockc jobs check reports/daily --once-per '0 3 * * *' --time-zone Europe/Berlin --grace 1h
   lockc jobs check reports/hourly --within 90m
   lockc jobs export > records.json
   lockc jobs import records.json";
@@ -41,26 +45,15 @@ pub(in crate::lockc) struct JobsOptions {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum JobsCommand {
-    /// Check that a job has succeeded recently
+    /// Check that a job has succeeded on schedule, or recently
     ///
-    /// Prints the last success. Exit code 0 if it is within the given time, by this machine's
-    /// clock; 1 if not; 69 if no server answered; 77 without the right to `look` at the records.
+    /// Prints the success. Exit code 0 if there is one, by this machine's clock; 1 if not; 69 if no
+    /// server answered; 77 without the right to `look` at the records.
     ///
     /// A success whose record has ended counts while the history has it, which a restart of the
-    /// servers can end. To rule out a false alarm, let the job `--remember` for at least this time.
-    Check {
-        /// The name of the job
-        #[arg(value_name = "NAME")]
-        job: LockName,
-        /// The greatest age of the last success
-        #[arg(
-            long,
-            value_name = "DURATION",
-            value_parser = options::span,
-            allow_hyphen_values = true
-        )]
-        within: Duration,
-    },
+    /// servers can end. To rule out a false alarm, let the job `--remember` for at least a period
+    /// and the grace, or for the time of `--within`.
+    Check(CheckOptions),
     /// Print the records of all jobs as JSON, for `import`
     ///
     /// Under an access policy, it has only the records that this client may `look` at. If the
@@ -79,4 +72,45 @@ pub(super) enum JobsCommand {
         /// The output of `lockc jobs export` or `lockc ls --json`, up to 256 MiB; `-` for stdin
         file: PathBuf,
     },
+}
+
+/// The options of `lockc jobs check`.
+#[derive(Debug, Args)]
+pub(super) struct CheckOptions {
+    /// The name of the job
+    #[arg(value_name = "NAME")]
+    pub(super) job: LockName,
+    /// The job's schedule or period, as `lockc run` has it: the last due run must have succeeded
+    ///
+    /// The success of a later run counts too, but that of an earlier run does not.
+    #[arg(
+        long,
+        value_name = "PERIOD",
+        value_parser = OncePer::parse,
+        allow_hyphen_values = true,
+        requires = "grace"
+    )]
+    pub(super) once_per: Option<OncePer>,
+    /// Time zone of the schedule, such as Europe/Berlin; default: this machine's
+    #[arg(long, value_name = "ZONE", value_parser = zone::named, requires = "once_per")]
+    pub(super) time_zone: Option<TimeZone>,
+    /// How long after its scheduled time the success of a run is due
+    #[arg(
+        long,
+        value_name = "DURATION",
+        value_parser = options::span,
+        allow_hyphen_values = true,
+        requires = "once_per"
+    )]
+    pub(super) grace: Option<Duration>,
+    /// Instead of --once-per: the greatest age of the last success, for whichever key or period
+    #[arg(
+        long,
+        value_name = "DURATION",
+        value_parser = options::span,
+        allow_hyphen_values = true,
+        required_unless_present = "once_per",
+        conflicts_with_all = ["once_per", "time_zone", "grace"]
+    )]
+    pub(super) within: Option<Duration>,
 }

@@ -6,10 +6,12 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::at::At;
-use super::options::{OncePer, RunOptions};
-use super::schedule::Schedule;
-use super::zone::{self, ZoneError};
-use lockservice::clerk::{Clerk, Occasion, OnceError, OnceRequest, Remember};
+use super::options::RunOptions;
+use super::zone_mismatch::ZoneMismatch;
+use crate::lockc::once_per::{OccurrenceError, OncePer};
+use crate::lockc::schedule::Schedule;
+use crate::lockc::zone;
+use lockservice::clerk::{Clerk, Occasion, OnceRequest, Remember};
 use lockservice::types::{Lifetime, LockName};
 
 /// One run of a job.
@@ -19,19 +21,7 @@ pub(super) struct Occurrence {
     remember: Remember,
     /// The start of its period, as Unix time. None with `--once`.
     pub(super) period: Option<u64>,
-}
-
-/// Why the options mean no run.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum OccurrenceError {
-    #[error(transparent)]
-    Record(#[from] OnceError),
-    #[error(transparent)]
-    Zone(#[from] ZoneError),
-    #[error("--time-zone requires a schedule such as `@daily`: a duration counts in UTC")]
-    ZoneWithoutSchedule,
-    #[error("the period of a schedule must lie between the years 1970 and 5000")]
-    OutOfRange,
+    pub(super) zone_mismatch: Option<ZoneMismatch>,
 }
 
 impl Occurrence {
@@ -60,6 +50,7 @@ impl Occurrence {
             occasion,
             remember,
             period: record.period,
+            zone_mismatch: None,
         }))
     }
 
@@ -88,6 +79,7 @@ impl Occurrence {
             occasion: Occasion::Key(period.key()),
             remember,
             period: Some(period.start.as_second().try_into().ok()?),
+            zone_mismatch: ZoneMismatch::find(options, schedule, zone, time),
         })
     }
 

@@ -12,10 +12,10 @@ use clap::{ArgAction, Args, ValueHint};
 use jiff::tz::TimeZone;
 
 use super::at::At;
-use super::schedule::{Schedule, ScheduleError};
-use super::zone;
-use crate::jobs::{self, PeriodError};
+use crate::jobs;
+use crate::lockc::once_per::OncePer;
 use crate::lockc::request::RequestOptions;
+use crate::lockc::zone;
 use crate::options::{self, DurationError};
 use lockservice::clerk::Remember;
 use lockservice::config::LEASE;
@@ -164,34 +164,6 @@ pub(in crate::lockc) struct RunOptions {
         value_hint = ValueHint::CommandWithArguments
     )]
     command: Vec<OsString>,
-}
-
-/// The value of `--once-per`.
-#[derive(Debug, Clone)]
-pub(super) enum OncePer {
-    Duration(Duration),
-    Schedule(Schedule),
-}
-
-/// Why a text is not a valid value for `--once-per`.
-#[derive(Debug, thiserror::Error)]
-enum OncePerError {
-    #[error(transparent)]
-    Duration(#[from] PeriodError),
-    #[error(transparent)]
-    Schedule(#[from] ScheduleError),
-}
-
-impl OncePer {
-    fn parse(text: &str) -> Result<Self, OncePerError> {
-        let may_be_schedule = text.contains(['*', '@']) || text.split_whitespace().count() >= 5;
-        match (Schedule::parse(text), jobs::period(text)) {
-            (Ok(schedule), _) => Ok(Self::Schedule(schedule)),
-            (_, Ok(length)) => Ok(Self::Duration(length)),
-            (Err(error), _) if may_be_schedule => Err(error.into()),
-            (_, Err(error)) => Err(error.into()),
-        }
-    }
 }
 
 /// Why a text is not a valid value for `--at-least`.

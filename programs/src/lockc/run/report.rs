@@ -1,14 +1,15 @@
 //! What `lockc run` says about a job that runs once.
 
-use std::time::SystemTime;
-
+use super::occurrence::Occurrence;
 use super::options::RunOptions;
 use crate::exit::complain;
 use crate::text::counted;
 use lockservice::types::Lifetime;
 
-/// Reports that the command has succeeded already, for its key or in the period from `start`.
-pub(super) fn skipped(options: &RunOptions, start: Option<SystemTime>) {
+/// Reports that the command has succeeded already, for its key or in its period. Warns, even with
+/// `--quiet`, if a wrong time zone seems to be the cause.
+pub(super) fn skipped(options: &RunOptions, occurrence: Option<&Occurrence>) {
+    let start = occurrence.and_then(Occurrence::start);
     let key = options.once.as_deref().unwrap_or_default();
     let occasion = match start.map(humantime::format_rfc3339_seconds) {
         Some(start) => format!("in the period that began at {start}"),
@@ -17,6 +18,9 @@ pub(super) fn skipped(options: &RunOptions, start: Option<SystemTime>) {
     let name = options.name.as_str();
     let message = format!("not run: {name} has succeeded already {occasion}");
     say(options, &message);
+    if let Some(mismatch) = occurrence.and_then(|it| it.zone_mismatch.as_ref()) {
+        complain("lockc", &format!("warning: {name} was skipped: {mismatch}"));
+    }
 }
 
 /// Reports how long a new success is remembered.

@@ -91,7 +91,7 @@ async fn a_row_has_the_last_success_of_a_job_and_who_runs_and_waits() {
 
 #[tokio::test]
 async fn the_monitor_passes_only_after_a_recent_success_even_if_its_record_has_ended() {
-    let monitor = recipe("A monitor for a job");
+    let monitor = "lockc jobs check reports/hourly --within 90m";
     on_both_engines(async |group| {
         let others = "lockc run -q --once-per 1h reports/hourly -- false
             lockc run -q --once-per 1h reports/hourly/.once-more -- true";
@@ -119,6 +119,54 @@ async fn the_monitor_passes_only_after_a_recent_success_even_if_its_record_has_e
         assert!(output(&group, "lockc jobs").await.contains("\nended "));
         let listed = group.json(0, "/api/v1/jobs").await;
         assert_eq!(listed["jobs"][0]["name"], "ended");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_monitor_of_a_schedule_passes_after_the_due_run_and_not_after_a_backfill() {
+    let mut readme = include_str!("../../../../../README.md").split("\n\n");
+    let weekdays = readme.find_map(|it| it.split_once("lockc run --once-per"));
+    let weekdays = weekdays.expect("a job").1;
+    let hourly = "lockc jobs check hourly --once-per 1h --grace 10m";
+    on_both_engines(async |group| {
+        group.install("report", "true").await;
+        for (job, monitor) in [
+            (weekdays, recipe("A monitor for a job")),
+            ("1h hourly -- true", hourly),
+        ] {
+            let alarm = async || group.script(monitor).await.expect(1, "");
+            assert!(alarm().await.contains("has no success"));
+            output(&group, &format!("lockc run -q --at -7d --once-per {job}")).await;
+            assert!(alarm().await.contains("the last record is"));
+            // A start in the last minute of a period would count for the next one.
+            output(&group, &format!("lockc run -q --at -2m --once-per {job}")).await;
+            assert!(output(&group, monitor).await.contains("succeeded"));
+        }
+        for (words, said) in [
+            ("--once-per 1h", "--grace"),
+            (
+                "--once-per 1h --grace 1m --time-zone UTC",
+                "requires a schedule",
+            ),
+            ("--once-per 0s --grace 1m", "period"),
+            ("--within 1h --grace 1m", "cannot be used with"),
+        ] {
+            let check = format!("lockc jobs check hourly {words}");
+            group.script(&check).await.expect(2, said);
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_list_warns_of_a_job_with_records_of_a_schedule_and_a_duration() {
+    on_both_engines(async |group| {
+        let apart = "lockc run -q --once-per 1h a -- true; lockc run -q --once v1 a -- true
+            lockc run -q --once-per @hourly b -- true; lockc jobs";
+        output(&group, apart).await;
+        let mixed = group.script("lockc run -q --once-per @hourly a -- true; lockc jobs");
+        mixed.await.expect(0, "a has records of both");
     })
     .await;
 }

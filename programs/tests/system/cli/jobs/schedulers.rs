@@ -25,7 +25,7 @@ fn hourly(written: &str, ours: &str) -> String {
 async fn a_period_can_be_chosen_and_a_slow_job_builds_no_backlog() {
     on_both_engines(async |group| {
         group.install("report", "echo $LOCK_PERIOD; cat").await;
-        let at = |time| hourly("@hourly", &format!("1h --at {time}"));
+        let at = |time| hourly("1h", &format!("1h --at {time}"));
         let mut slow = group.start_script(&at("1970-01-01T04:00:00+02:00"));
         assert_eq!(slow.line().await, "7200");
         let next = group.script(&hourly("-w 50m", "-w 0.1")).await;
@@ -48,7 +48,7 @@ async fn standbys_take_over_after_an_outage_that_outlasts_their_lease_and_timeou
     group.install("report", "echo ran >> runs").await;
     let brief = "lockc run --lease 5s --timeout 5s";
     let plain = |words: &str| format!("exec {brief} {words} reports/hourly -- true");
-    let job = hourly("@hourly", "@hourly --at 2021-04-05").replace("lockc run", brief);
+    let job = hourly("1h", "1h --at 2021-04-05").replace("lockc run", brief);
     let holder = group.script("lockc lock reports/hourly").await;
     holder.expect(0, "");
     let standbys = [job.clone(), plain("-w 1h")].map(|it| group.start_script(&it));
@@ -69,7 +69,12 @@ async fn standbys_take_over_after_an_outage_that_outlasts_their_lease_and_timeou
     let is_unlocked = async || group.script("lockc unlock reports/hourly").await.code == Some(0);
     wait_until("the lock is free", TIMEOUT, is_unlocked).await;
     for waiter in standbys.into_iter().chain([late]) {
-        Ended::of(waiter).await.expect(0, "");
+        let ended = Ended::of(waiter).await;
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+        assert!(
+            ended.err.lines().all(|it| it.contains("still trying")),
+            "{ended:?}"
+        );
     }
     let runs = fs::read_to_string(group.path().join("runs"));
     assert_eq!(runs.expect("it has run"), "ran\n");
@@ -153,6 +158,48 @@ async fn each_recipe_runs_once_through_an_outage_at_its_start_and_one_at_its_end
             // The next period may have begun meanwhile.
             assert_ne!(again.out.trim(), run);
         }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_job_that_finds_no_server_warns_once_and_keeps_trying() {
+    let group = Group::pair();
+    let job = hourly("-w 50m", "-w 4s --timeout 0.1");
+    let ended = group.script(&job).await;
+    assert_eq!(ended.err.matches("warning").count(), 1, "{ended:?}");
+    ended.expect(69, "warning: still trying: no server answered");
+}
+
+#[tokio::test]
+async fn two_jobs_under_a_common_lock_both_run_but_never_together() {
+    on_both_engines(async |group| {
+        group.install("dump", "echo $1; cat").await;
+        let recipe = recipe("Jobs that must not overlap").replace("\\\n", "");
+        let recipe = recipe.replace("--once-per", "--at 2021-04-04 --once-per");
+        let mut jobs = recipe.lines().map(|line| group.start_script(line));
+        let mut first = jobs.next().expect("a job");
+        first.says("--changes").await;
+        let second = jobs.next().expect("another job");
+        group.has_waiters("backup/disk", 1).await;
+        Ended::of(first).await.expect(0, "");
+        assert_eq!(Ended::of(second).await.expect(0, ""), "--full\n");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_candidate_of_the_manual_campaigns_again_after_a_loss() {
+    let mut page = include_str!("../../../../../docs/cli.md").lines();
+    let candidate = page.find(|line| line.starts_with("until lockc run"));
+    on_both_engines(async |group| {
+        group.install("db", "echo $LOCK_TOKEN; exec cat").await;
+        let mut candidate = group.start_script(candidate.expect("a loop"));
+        let term = candidate.line().await;
+        let depose = format!("lockc break db/leader --token {term} --reason test");
+        group.script(&depose).await.expect(0, "");
+        assert_ne!(candidate.line().await, term);
+        Ended::of(candidate).await.expect(0, "the lock was lost");
     })
     .await;
 }

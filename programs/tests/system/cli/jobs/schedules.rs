@@ -65,3 +65,34 @@ async fn a_bad_schedule_or_zone_is_a_usage_error_that_names_the_cause() {
         assert_eq!(group.script(&run).await.expect(2, said), "");
     }
 }
+
+#[tokio::test]
+async fn a_start_that_is_skipped_for_the_zone_of_cron_warns_even_if_quiet() {
+    let mut group = Group::pair();
+    group.start_all().await;
+    let now = UNIX_EPOCH.elapsed().expect("a later time").as_secs();
+    // The times are minutes of yesterday in UTC. Bogota is five hours behind all year.
+    let run = async |minute: u64, words: &str| {
+        let offset = now % 86_400 + 86_400 - minute * 60;
+        let run = "TZ=UTC CRON_TZ=America/Bogota lockc run -q";
+        group
+            .script(&format!("{run} --at -{offset} {words} -- echo ran"))
+            .await
+    };
+    let office = "--once-per '0 9-17 * * *' office";
+    assert_eq!(run(17 * 60, office).await.expect(0, ""), "ran\n");
+    assert_eq!(run(17 * 60, office).await.expect(0, ""), "");
+    assert_eq!(run(18 * 60 + 2, office).await.expect(0, "of CRON_TZ"), "");
+    assert_eq!(run(18 * 60 + 6, office).await.expect(0, ""), "");
+    let in_zone = async |zone| run(18 * 60, &format!("--time-zone {zone} {office}")).await;
+    assert_eq!(in_zone("UTC").await.expect(0, "of CRON_TZ"), "");
+    assert_eq!(in_zone("America/Bogota").await.expect(0, ""), "ran\n");
+
+    let daily = "--once-per '0 3 * * *' --time-zone UTC daily";
+    assert_eq!(run(3 * 60, daily).await.expect(0, ""), "ran\n");
+    assert_eq!(run(8 * 60, daily).await.expect(0, ""), "");
+
+    let twice = r#"schedule="$(date '+%M %H') * * *"
+        for _ in 1 2; do TZ=Etc/GMT+12 lockc run -q --once-per "$schedule" local -- true; done"#;
+    group.script(twice).await.expect(0, "of /etc/localtime");
+}

@@ -4,6 +4,8 @@ use std::{env, fs, io};
 
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
+const LOCALTIME: &str = "/etc/localtime";
+
 /// Why there is no time zone.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ZoneError {
@@ -24,10 +26,24 @@ pub(super) fn named(name: &str) -> Result<TimeZone, ZoneError> {
 /// The zone of `TZ` or `/etc/localtime`. A machine with neither is on UTC, as in the C library.
 #[expect(clippy::disallowed_methods, reason = "the environment names the zone")]
 pub(super) fn of_machine() -> Result<TimeZone, ZoneError> {
-    let file = fs::symlink_metadata("/etc/localtime");
+    let file = fs::symlink_metadata(LOCALTIME);
     let has_no_file = file.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
     if has_no_file && env::var_os("TZ").is_none() {
         return Ok(TimeZone::UTC);
     }
     TimeZone::try_system().map_err(ZoneError::Machine)
+}
+
+/// The zones in which a cron may have read its crontab, each after what names it.
+#[expect(clippy::disallowed_methods, reason = "the environment names the zone")]
+pub(super) fn of_cron() -> impl Iterator<Item = (&'static str, TimeZone)> {
+    let of_variable = env::var("CRON_TZ").ok().and_then(|name| named(&name).ok());
+    let of_file = match fs::read(LOCALTIME) {
+        Ok(data) => TimeZone::tzif(LOCALTIME, &data).ok(),
+        Err(_) => Some(TimeZone::UTC),
+    };
+    let zones = [("CRON_TZ", of_variable), (LOCALTIME, of_file)];
+    zones
+        .into_iter()
+        .filter_map(|(source, zone)| Some((source, zone?)))
 }

@@ -128,6 +128,12 @@ impl Period {
         format!("{:.3}", self.start)
     }
 
+    /// The start of the period whose record has `key`. None if no schedule writes such a key.
+    pub(super) fn start_of_key(key: &str) -> Option<Timestamp> {
+        let start: Timestamp = key.parse().ok()?;
+        (format!("{start:.3}") == key).then_some(start)
+    }
+
     /// How long the success of a job that starts at `now` must be remembered to outlast `time`.
     /// That is rounded up to minutes, and beyond a day to hours, as users read it after each run.
     pub(super) fn lifetime_beyond(self, time: Timestamp, now: Timestamp) -> Duration {
