@@ -127,19 +127,23 @@ impl GatewaySession<'_> {
     /// Takes the next step of a recording. Returns whether the record is complete.
     async fn advance_record(&self, record: &Record) -> Result<bool, GatewayError> {
         let found = self.find(&record.name).await?.answer;
+        let own = found.entry.and_then(|it| it.token);
+        let lock = self.client.inspect(&record.name).await?;
+        // A concurrent copy of the request may have completed the record before this one took it.
+        let exists = lock
+            .holders()
+            .any(|it| it.token != own && it.retained_for.is_some());
         let Some(entry) = found.entry else {
-            let lock = self.client.inspect(&record.name).await?;
-            let is_retained = lock.holders().any(|it| it.retained_for.is_some());
-            if !is_retained {
+            if !exists {
                 self.take_record(record).await?;
             }
-            return Ok(is_retained);
+            return Ok(exists);
         };
         if entry.token.is_none() {
             return Err(GatewayError::RecordHeld(record.name.clone()));
         }
         // This fails if a concurrent copy of the request has already left the record.
-        let is_retained = self.retain_record(record, &found, entry.acquired).await?;
+        let is_retained = exists || self.retain_record(record, &found, entry.acquired).await?;
         if is_retained {
             self.change(&record.name, &found, entry.acquired, EntryChange::Release)
                 .await?;

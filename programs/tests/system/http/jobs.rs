@@ -162,15 +162,31 @@ async fn a_recording_can_be_repeated_at_any_server_also_after_a_failover() {
         let token = api.acquire(0, &session, KEY).await;
         let copies = (0..6).map(|it| record(&api, it % 2, &session, KEY, token));
         assert_eq!(join_all(copies).await, vec![(204, Value::Null); 6]);
-        let holders = show(&api, "job/.once/key").await["holders"].clone();
         api.group.signal(0, Signal::KILL);
         assert_eq!(record(&api, 1, &session, KEY, token).await.0, 204);
         let (_, renewed) = api.ask(1, "POST /v1/sessions/renew", &session, "").await;
         assert_eq!(renewed["tokens"], json!([token]));
         let (_, after) = api.ask(1, "GET /v1/lock?name=job/.once/key", "", "").await;
-        let count = |it: &Value| it.as_array().map(Vec::len);
-        assert_eq!(count(&after["holders"]), count(&holders));
+        assert_eq!(after["holders"].as_array().map(Vec::len), Some(1));
     }
+}
+
+/// A slow copy of a recording takes the record again after another copy has left it.
+#[tokio::test]
+async fn a_copy_of_a_recording_adds_no_holder_to_the_record() {
+    let api = Api::start(Group::pair()).await;
+    let session = api.open(0, "lease=1h").await;
+    let token = api.acquire(0, &session, KEY).await;
+    assert_eq!(record(&api, 0, &session, KEY, token).await.0, 204);
+    let taken_again = "name=job/.once/key&mode=shared";
+    api.acquire(0, &session, taken_again).await;
+    assert_eq!(record(&api, 0, &session, KEY, token).await.0, 204);
+    let holders = &show(&api, "job/.once/key").await["holders"];
+    assert_eq!(holders.as_array().map(Vec::len), Some(1), "{holders}");
+    assert_eq!(
+        api.try_acquire(0, "", &format!("{KEY}&lease=9s")).await,
+        done()
+    );
 }
 
 #[tokio::test]
