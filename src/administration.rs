@@ -151,7 +151,7 @@ pub enum Refused {
     /// Too few members that answer would be left.
     #[error(
         "the cluster would have no majority: only {answering} of the {voters} remaining members \
-         respond and are up to date"
+         respond, are up to date and are not stopping"
     )]
     NoMajority {
         /// How many would be left.

@@ -337,6 +337,14 @@ impl Engine {
         }
     }
 
+    /// Notes that the server will stop, so that no change of the members relies on it.
+    #[cfg(feature = "quorum")]
+    pub(crate) fn note_stopping(&self) {
+        if let Self::Quorum(quorum) = self {
+            quorum.note_stopping();
+        }
+    }
+
     /// Hands over to another server, and returns when that one leads.
     ///
     /// A primary accepts no more requests, and first answers the earlier ones. A member hands over

@@ -46,7 +46,7 @@ mod storage;
 mod tests;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::{Semaphore, SetOnce, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -129,6 +129,8 @@ struct Shared {
     last_seen: watch::Sender<Option<Instant>>,
     /// Whether the leader has reported that this member was removed.
     is_removed: AtomicBool,
+    /// Whether the server was asked to stop.
+    is_stopping: AtomicBool,
     replicas: Replicas,
     /// Held during a membership change, so that changes run one at a time. It is never closed.
     changing: Semaphore,
@@ -204,6 +206,7 @@ impl QuorumHandle {
             consensus: consensus.clone(),
             last_seen: watch::Sender::new(None),
             is_removed: AtomicBool::new(false),
+            is_stopping: AtomicBool::new(false),
             replicas: Replicas::default(),
             changing: Semaphore::new(1),
         }));
@@ -276,6 +279,10 @@ impl QuorumHandle {
 
     pub(crate) fn requests(&self) -> &Requests {
         &self.0.requests
+    }
+
+    pub(super) fn note_stopping(&self) {
+        self.0.is_stopping.store(true, Ordering::Relaxed);
     }
 
     /// The cluster that this server is a member of, once it is one.

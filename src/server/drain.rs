@@ -33,6 +33,8 @@ impl Shared {
     /// another server can take them.
     pub(super) async fn shed_clients(&self) {
         self.drain.has_begun.store(true, Ordering::Relaxed);
+        #[cfg(feature = "quorum")]
+        self.engine.note_stopping();
         let limit = self.timing.drain_timeout;
         let connections = self.clients.taken();
         if connections <= FEW || limit.is_zero() {

@@ -54,7 +54,7 @@ enum Command {
     },
     /// Remove a member, for instance one that has lost its disk
     ///
-    /// Refused unless a majority of the remaining members respond.
+    /// Refused unless a majority of the remaining members respond and are not stopping.
     Remove {
         /// Its id or address, as `lockc members list` shows them
         member: Member,

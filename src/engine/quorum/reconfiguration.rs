@@ -7,6 +7,7 @@
 //! unknown: the next leader may still commit the change.
 
 mod invitation;
+mod readiness;
 #[cfg(test)]
 mod tests;
 
@@ -17,7 +18,7 @@ use std::time::Duration;
 
 use tarpc::context::Context;
 use tokio::sync::{SemaphorePermit, oneshot};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::entry::Membership;
@@ -214,32 +215,6 @@ impl Administrator {
         led.then_some(()).ok_or_else(late)
     }
 
-    /// Waits until a majority of `members` responds, and has on disk what this leader's log holds
-    /// now. Returns how many do. Replies alone prove too little, because a member whose sync hangs
-    /// answers heartbeats until its disk counts as stalled.
-    async fn count_up_to_date(&self, members: &[MemberId]) -> Result<usize, Refused> {
-        let last = self.leading()?.progress().last;
-        let begun = Instant::now();
-        let is_majority = |count| 2 * count > members.len();
-        loop {
-            let consensus = self.leading()?;
-            let mut responding = consensus.members();
-            responding.retain(|it| it.answers && members.contains(&it.member));
-            let has_log = |it: &&MemberInfo| consensus.matched(it.member) >= last;
-            let up_to_date = responding.iter().filter(has_log).count();
-            // Even silent members get a moment, because a new leader has not heard from all yet.
-            let limit = if is_majority(responding.len()) {
-                self.0.timeouts.reply
-            } else {
-                self.0.timeouts.contact
-            };
-            if is_majority(up_to_date) || begun.elapsed() >= limit {
-                return Ok(up_to_date);
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-    }
-
     /// Waits until a member has not answered for a while.
     async fn until_silent(&self, consensus: &Consensus, member: MemberId) {
         let mut silent = 0;
@@ -384,7 +359,7 @@ impl Administration for Administrator {
         }
         if is_voter {
             let voters = left.len();
-            let answering = self.count_up_to_date(&left).await?;
+            let answering = self.count_ready(&left).await?;
             if answering * 2 <= voters {
                 return Err(Refused::NoMajority { voters, answering });
             }
@@ -406,13 +381,14 @@ impl Administration for Administrator {
         }
         // A failed transfer costs an election, so the target must be ready before the transfer
         // begins.
-        if self.count_up_to_date(&[member]).await? == 0 {
+        if self.count_ready(&[member]).await? == 0 {
             let address = self
                 .0
                 .addresses
                 .of(member)
                 .ok_or(Refused::Unknown(member))?;
-            let why = "it is behind or does not respond, and did not take over".to_owned();
+            let why =
+                "it is stopping, is behind or does not respond, and did not take over".to_owned();
             return Err(Refused::Unreachable { address, why });
         }
         self.hand_over(consensus, member).await

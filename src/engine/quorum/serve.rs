@@ -1,6 +1,7 @@
 //! Serves the calls of other members: replication, votes, snapshots and relayed requests.
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tarpc::context::Context;
@@ -164,7 +165,13 @@ impl super::protocol::Consensus for MemberRpc {
     }
 
     async fn pre_vote(self, _: Context, request: Candidacy) -> Result<Ballot, Unanswered> {
-        self.consensus(request.vote)?.pre_vote(request)
+        let mut ballot = self.consensus(request.vote)?.pre_vote(request)?;
+        if request.vote.term == Candidacy::PROBE
+            && self.quorum.0.is_stopping.load(Ordering::Relaxed)
+        {
+            ballot.last = None;
+        }
+        Ok(ballot)
     }
 
     async fn transfer(self, _: Context, request: Transfer) -> Result<Transferred, Unanswered> {

@@ -93,7 +93,7 @@ impl Consensus {
 
     /// Waits until this member has committed an entry of its own term, or no longer leads. openraft
     /// refuses an earlier change, which could compete with one that the last leader has proposed.
-    async fn until_established(&self) {
+    pub(in crate::engine::quorum) async fn until_established(&self) {
         let is_over = |it: &RaftMetrics<Types>| {
             let committed_term = it.local_committed.map(|at| at.leader_id.term);
             it.state != ServerState::Leader || committed_term == Some(it.current_term)

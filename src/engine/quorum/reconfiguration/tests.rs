@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::administration::Refused;
+use crate::administration::{Command, Refused};
 use crate::clerk::Clerk;
 use crate::config::Timing;
 use crate::engine::quorum::entry::{Entry, Membership};
@@ -74,6 +74,50 @@ async fn a_member_whose_sync_hangs_gets_no_leadership_and_is_removed_at_once() {
         .await;
     assert_eq!(reply.unwrap(), Ok(()));
     assert!(begun.elapsed() < Timing::default().election_timeout);
+}
+
+/// The log of a quiet cluster is complete on every member, and heartbeats need no disk.
+#[tokio::test(start_paused = true)]
+async fn a_quiet_cluster_does_not_rely_on_a_follower_that_has_just_failed() {
+    let exit: fn(&Member) = |it| it.task.abort();
+    let hang: fn(&Member) = |it| it.disk.set_sync_time(TIMEOUT);
+    for fail in [exit, hang] {
+        let (network, _, [leader, failed, healthy]) = cluster().await;
+        fail(&failed);
+        sleep(Duration::from_millis(300)).await;
+        assert_does_not_count(&leader, &failed, &healthy).await;
+        let administrator = &leader.administrator;
+        let reply = administrator.remove(without_deadline(), failed.id).await;
+        assert_eq!(reply.unwrap(), Ok(()));
+        assert_eq!(leader.clerk(&network).await.lock("after").await, Ok(true));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_draining_member_does_not_count_but_can_be_removed() {
+    for index in [1, 0] {
+        let (network, _, members) = cluster().await;
+        let draining = &members[index];
+        let _clients = draining.drain(&network).await;
+        assert_does_not_count(&members[0], draining, &members[2]).await;
+        let addresses = members.each_ref().map(|it| it.address.clone());
+        let command = Command::new(&network, &addresses, TIMEOUT);
+        assert_eq!(command.remove(draining.id).await, Ok(()));
+        assert!(!draining.task.is_finished());
+    }
+}
+
+/// Asserts that `unfit` gets no leadership, and that `healthy` cannot be removed.
+async fn assert_does_not_count(leader: &Member, unfit: &Member, healthy: &Member) {
+    let (removed, transferred) = tokio::join!(
+        leader.administrator.remove(without_deadline(), healthy.id),
+        leader.administrator.transfer(without_deadline(), unfit.id),
+    );
+    assert_eq!(removed.unwrap(), Err(NO_MAJORITY));
+    assert!(
+        matches!(transferred, Ok(Err(Refused::Unreachable { .. }))),
+        "{transferred:?}"
+    );
 }
 
 /// Under load, the follower never has the leader's newest entry.

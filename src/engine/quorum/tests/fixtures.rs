@@ -1,35 +1,35 @@
 //! A cluster in memory for tests on Tokio's paused clock, and the warnings that it logs.
 
 use std::fs;
-use std::future::pending;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tempfile::NamedTempFile;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 use tracing::subscriber::{DefaultGuard, NoSubscriber, set_default};
 use tracing::{Dispatch, Level};
 
 use crate::administration::{Client, connect, form};
 use crate::clerk::Clerk;
-use crate::config::MIN_MEMORY;
-use crate::rpc::without_deadline;
+use crate::rpc::{Purpose, dial, without_deadline};
 use crate::server::simulated::SimulatedDisk;
 use crate::server::{MemberOptions, Server};
 use crate::testkit::wait_until;
-use crate::transport::{Addr, MemoryNetwork, Network, Servers};
+use crate::transport::{Addr, MemoryNetwork, Network, Servers, Stream};
 use crate::types::{ClusterId, MemberId};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// A running member, with the smallest memory limit.
+/// A running member, without a memory limit.
 pub(crate) struct Member {
     pub(crate) id: MemberId,
     pub(crate) address: Addr,
     pub(crate) disk: SimulatedDisk,
     pub(crate) administrator: Client,
     pub(crate) task: AbortHandle,
+    stop: CancellationToken,
 }
 
 impl Member {
@@ -40,9 +40,10 @@ impl Member {
     ) -> Self {
         let mut options = MemberOptions::new("unused".into(), address.clone());
         options.network = network.clone();
-        options.limits.memory = Some(MIN_MEMORY);
+        options.timing.drain_timeout = Duration::from_hours(2);
         let server = Server::bind_simulated(options, &disk).await.unwrap();
-        let task = tokio::spawn(server.run(pending())).abort_handle();
+        let stop = CancellationToken::new();
+        let task = tokio::spawn(server.run(stop.clone().cancelled_owned())).abort_handle();
         let administrator = connect(network, &address).await.unwrap();
         let description = administrator.describe(without_deadline()).await.unwrap();
         Self {
@@ -51,7 +52,19 @@ impl Member {
             disk,
             administrator,
             task,
+            stop,
         }
+    }
+
+    /// Asks the member to stop. It drains the returned connections for longer than `TIMEOUT`.
+    pub(crate) async fn drain(&self, network: &Arc<dyn Network>) -> Vec<Stream> {
+        let mut clients = Vec::new();
+        for _ in 0..300 {
+            let client = dial(&**network, &self.address, Purpose::Client).await;
+            clients.push(client.unwrap());
+        }
+        self.stop.cancel();
+        clients
     }
 
     /// The number of members, if this one leads.
