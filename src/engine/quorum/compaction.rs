@@ -8,8 +8,9 @@
 //! pair has for unacknowledged commands: a quarter for entries before the snapshot, a half for
 //! those after it, and a quarter for those that arrive while the next snapshot is written.
 //!
-//! Within that budget, a leader also keeps the entries that a member needs to catch up. Otherwise a
-//! member whose snapshot takes longer than the interval between two would get one after another.
+//! A leader also keeps the entries that a member needs to catch up. Otherwise a member whose
+//! snapshot takes longer than the interval between two would get one after another. A member may be
+//! slower than the load for good, so those entries must fit into that budget, and on the disk.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -57,6 +58,17 @@ impl Trigger {
     }
 }
 
+/// Returns up to how many bytes of log a leader keeps for a member that is behind.
+///
+/// A member that is faster than the load receives a snapshot before the log has grown by as much.
+/// That snapshot may already be a whole interval old, plus the time to write the next. The manual's
+/// rule for disk space depends on this bound.
+fn catch_up_budget(snapshot_bytes: u64, log_bytes: u64, limits: &Limits) -> u64 {
+    let interval = Trigger::new(log_bytes, limits).threshold(snapshot_bytes, 0);
+    let on_disk = snapshot_bytes.max(log_bytes) + interval + log_bytes;
+    on_disk.min(limits.unacked_bytes())
+}
+
 /// Keeps the log small: writes a snapshot whenever one is due, and removes what is more than
 /// `log_bytes` or `kept_entries` before it.
 pub(super) async fn compact(
@@ -69,8 +81,7 @@ pub(super) async fn compact(
     limits: &Limits,
 ) -> Result<Infallible, Stopped> {
     let trigger = Trigger::new(log_bytes, limits);
-    let budget = limits.unacked_bytes();
-    let kept_bytes = log_bytes.min(budget / 4);
+    let kept_bytes = log_bytes.min(limits.unacked_bytes() / 4);
     loop {
         let _ = timeout(CHECK_INTERVAL, consensus.log_grown()).await;
         let progress = consensus.progress();
@@ -78,6 +89,7 @@ pub(super) async fn compact(
             .snapshot
             .and_then(|last| consensus.excess(last, kept_bytes));
         if let Some(last) = by_bytes.max(purge_by_count(&progress, kept_entries)) {
+            let budget = catch_up_budget(snapshot_bytes(member), log_bytes, limits);
             let last = limit_purge(consensus, member, last, budget);
             consensus.purge(last).await?;
             if consensus.log_memory(..) > budget {
@@ -106,7 +118,8 @@ fn limit_purge(consensus: &Consensus, member: &Shared, last: u64, budget: u64) -
         }
         let warning = format!(
             "member {id} needs a new snapshot: the entries that it lacks exceed the {} MiB that \
-             --max-memory leaves for the log. If this repeats, raise that limit or lower the load",
+             the snapshot's size and --max-memory allow for the log. If this repeats, check the \
+             member's network and disk, or lower the load",
             budget >> 20
         );
         if let Some(skipped) = member.warnings.pass(&warning) {
@@ -117,10 +130,15 @@ fn limit_purge(consensus: &Consensus, member: &Shared, last: u64, budget: u64) -
 }
 
 fn threshold_of(member: &Shared, trigger: Trigger) -> u64 {
-    let snapshot = member.storage.snapshots().current();
+    let snapshot_bytes = snapshot_bytes(member);
     let state = member.raft_state.borrow();
     let rank = state.membership.members.range(..member.me).count();
-    trigger.threshold(snapshot.as_ref().map_or(0, SnapshotFile::bytes), rank)
+    trigger.threshold(snapshot_bytes, rank)
+}
+
+fn snapshot_bytes(member: &Shared) -> u64 {
+    let snapshot = member.storage.snapshots().current();
+    snapshot.as_ref().map_or(0, SnapshotFile::bytes)
 }
 
 /// Returns the last entry to remove, so that at most `most` entries stay before the snapshot.
@@ -135,12 +153,15 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn trigger(memory: Option<u64>) -> Trigger {
-        let limits = Limits {
+    fn limits(memory: Option<u64>) -> Limits {
+        Limits {
             memory,
             ..Limits::default()
-        };
-        Trigger::new(64 * MIB, &limits)
+        }
+    }
+
+    fn trigger(memory: Option<u64>) -> Trigger {
+        Trigger::new(64 * MIB, &limits(memory))
     }
 
     /// After how many bytes of log a member writes its snapshots, if `state` maps those bytes to
@@ -184,6 +205,16 @@ mod tests {
         );
         assert_eq!(longest(Some(512 * MIB)), 27);
         assert_eq!(trigger(Some(64 * MIB)).threshold(0, 0) / MIB, 2);
+    }
+
+    #[test]
+    fn the_log_for_a_member_that_is_behind_fits_both_disk_and_memory() {
+        let log_bytes = Compaction::default().log_bytes;
+        let budget = |snapshot, memory| catch_up_budget(snapshot, log_bytes, &limits(memory)) / MIB;
+        assert_eq!(budget(MIB, None), 192);
+        assert_eq!(budget(1_000 * MIB, None), 1_000 + 512 + 64);
+        assert_eq!(budget(MIB, Some(64_000 * MIB)), 192);
+        assert_eq!(budget(MIB, Some(512 * MIB)), 54);
     }
 
     #[test]

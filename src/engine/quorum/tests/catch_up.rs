@@ -1,4 +1,4 @@
-//! A member returns behind a slow network, while the leader writes snapshots under load.
+//! A member has a slow network or disk, while the leader writes snapshots under load.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use tracing::Level;
 
 use crate::clerk::Clerk;
-use crate::engine::quorum::tests::fixtures::{Log, Member, TIMEOUT, cluster_on};
+use crate::engine::quorum::tests::fixtures::{Log, Member, TIMEOUT, cluster, cluster_on};
 use crate::rpc::without_deadline;
 use crate::testkit::wait_until;
 use crate::transport::{Addr, BoxFuture, Listener, MemoryNetwork, Network, Stream};
@@ -23,7 +23,7 @@ const BYTES_PER_MILLISECOND: usize = 400;
 /// The bottleneck's queue has room for a whole snapshot, behind which the heartbeats wait.
 const QUEUE_BYTES: usize = 2 << 20;
 
-const WARNING: &str = "--max-memory leaves";
+const WARNING: &str = "needs a new snapshot";
 
 /// A network in which all new connections to one address share a bottleneck.
 #[derive(Debug, Default)]
@@ -131,22 +131,49 @@ async fn a_member_catches_up_although_newer_snapshots_pass_the_one_in_flight() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
-async fn the_memory_limit_wins_over_a_snapshot_in_flight_and_a_warning_names_it() {
+async fn the_bound_of_the_log_wins_over_a_snapshot_in_flight_with_a_warning() {
     let warnings = Log::record(Level::WARN);
     let (leader, clerk, member) = returned().await;
     for _ in 0..60 {
         churn(&clerk, 20, Duration::from_millis(30)).await;
+        assert_log_is_bounded(&leader);
     }
     assert_eq!(warnings.text().matches(WARNING).count(), 1);
-    let mut log_bytes = 0;
-    for file in leader
-        .disk
-        .names()
-        .iter()
-        .filter(|it| it.starts_with("log-"))
-    {
-        leader.disk.tamper(file, |bytes| log_bytes += bytes.len());
-    }
-    assert!(log_bytes < 1_500_000, "{log_bytes} bytes");
     until_caught_up(&leader, &member).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_is_bounded_although_a_slow_follower_needs_it() {
+    let (network, _, [leader, slow, _]) = cluster().await;
+    let clerk = leader.clerk(&network).await;
+    slow.disk.set_sync_time(Duration::from_millis(900));
+    for _ in 0..30 {
+        churn(&clerk, 20, Duration::from_millis(30)).await;
+        assert_log_is_bounded(&leader);
+    }
+    slow.disk.set_sync_time(Duration::ZERO);
+    until_caught_up(&leader, &slow).await;
+}
+
+fn assert_log_is_bounded(member: &Member) {
+    // A simulated disk has a KiB for each MiB of the manual's rule. But the log is still checked
+    // only every 128 KiB, and a snapshot and a purge take one check each.
+    const MARGIN: usize = (256 + 2 * 128) << 10;
+    let log = bytes_of(member, "log-");
+    let snapshot = bytes_of(member, "snapshot-");
+    let interval = snapshot.min(512 << 10);
+    assert!(
+        log <= snapshot + interval + MARGIN,
+        "{log} bytes beside {snapshot}"
+    );
+}
+
+fn bytes_of(member: &Member, prefix: &str) -> usize {
+    let mut total = 0;
+    for file in member.disk.names() {
+        if file.starts_with(prefix) {
+            member.disk.tamper(&file, |bytes| total += bytes.len());
+        }
+    }
+    total
 }
