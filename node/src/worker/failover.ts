@@ -103,11 +103,6 @@ export class Servers {
     return new Failover(this, this.#all, call).run();
   }
 
-  /** Prepares a failover, as the resolver may fail together with a server. */
-  prefetchAddresses(): void {
-    for (const server of this.#all) server.prefetchAddresses();
-  }
-
   prefer(server: Server): void {
     const start = this.#all.indexOf(server);
     if (start > 0) this.#all = [...this.#all.slice(start), ...this.#all.slice(0, start)];

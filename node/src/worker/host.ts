@@ -2,16 +2,12 @@
  * A DNS cache for one host name. A look-up runs in libuv's thread pool, behind all the work that
  * the application has queued there, and the resolver may fail together with a server. So a dial
  * falls back on the last known addresses, and a failover does not depend on a look-up.
- *
- * Node does not exit while a look-up hangs in that pool. So only a dial starts one there, and
- * `getent` finds the addresses to fall back on, once a lease is renewed or a look-up is late.
  */
 
 import { ADDRCONFIG, type LookupAddress, promises as dns } from "node:dns";
-import { isIP, type LookupFunction } from "node:net";
+import type { LookupFunction } from "node:net";
 
 import { within } from "../clock";
-import { hasGetent, resolveByGetent } from "./getent";
 
 /**
  * How long dials wait for a look-up if addresses are known. That is enough for a healthy resolver,
@@ -27,7 +23,7 @@ const resolveBySystem: Resolve = (name) =>
 
 interface Lookup {
   result: Promise<LookupAddress[]>;
-  /** Resolves when the look-up has succeeded or failed, or to `undefined` if it is late. */
+  /** Resolves when the look-up has succeeded, has failed, or is late. */
   waited: Promise<unknown>;
 }
 
@@ -38,37 +34,22 @@ export class Host {
   readonly #resolve: Resolve;
   #known: LookupAddress[] | undefined;
   #pending: Lookup | undefined;
-  #prefetch: Promise<void> | undefined;
 
+  /** Looks the name up at once, as the first dial may be that of a failover. */
   constructor(name: string, resolve = resolveBySystem) {
     this.name = name;
     this.#resolve = resolve;
     // Deno's `--allow-net=HOST:PORT` allows neither a look-up nor a dial by address.
-    if (isIP(name) !== 0 || process.versions.deno !== undefined) return;
+    if (process.versions.deno !== undefined) return;
     this.lookup = this.#lookup;
-    // There is only the pool then, which the holder's work may fill from the grant on.
-    if (!hasGetent()) {
-      this.#pending = this.#startLookup();
-      this.#prefetch = Promise.resolve();
-    }
+    this.#pending = this.#startLookup();
   }
 
   /** Rejects only if no look-up has ever succeeded. */
   async addresses(): Promise<LookupAddress[]> {
     const { result, waited } = (this.#pending ??= this.#startLookup());
-    const isLate = (await waited) === undefined;
-    if (isLate && this.#known === undefined) await Promise.race([result, this.prefetch()]);
+    await waited;
     return this.#known ?? result;
-  }
-
-  /** Tries once to find addresses outside the pool, if none are known. Never rejects. */
-  async prefetch(): Promise<void> {
-    if (this.lookup === undefined || this.#known !== undefined) return;
-    this.#prefetch ??= resolveByGetent(this.name).then(
-      (addresses) => void (this.#known ??= addresses),
-      () => undefined,
-    );
-    await this.#prefetch;
   }
 
   readonly #lookup: LookupFunction = (_name, { all }, callback) => {

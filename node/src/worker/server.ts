@@ -108,10 +108,6 @@ export class Server {
     return { body, drop };
   }
 
-  prefetchAddresses(): void {
-    if (typeof this.#target !== "string") void this.#target.prefetch();
-  }
-
   /** Closes the longest idle connection, but not the last one. Returns whether it did. */
   closeSpareConnection(): boolean {
     const spare = this.#idle.length > 1 ? this.#idle[0] : undefined;

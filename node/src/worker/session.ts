@@ -236,7 +236,6 @@ export class Session {
   }
 
   async #renew(start: number): Promise<void> {
-    this.servers.prefetchAddresses();
     // The response need not have a token that is granted after this moment.
     const before = Array.from(this.#entries.values(), (entry) => ({ entry, token: entry.token }));
     const tokens = await this.#tokens({
