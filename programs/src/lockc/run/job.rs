@@ -202,11 +202,13 @@ impl Job {
         }
     }
 
-    /// Tells the job, once, that its lock ends. No process is spared: one that drains after an
-    /// earlier SIGTERM believes that it has the lock for as long as it needs.
-    pub(super) fn cut(&mut self) {
+    /// Tells the job, once, that its lock ends. Unless that `is_announced`, no process is spared:
+    /// one that drains after an earlier SIGTERM believes that it has the lock as long as it needs.
+    pub(super) fn cut(&mut self, is_announced: bool) {
         if !mem::replace(&mut self.is_cut, true) {
-            self.asked.clear();
+            if !is_announced {
+                self.asked.clear();
+            }
             self.terminate(self.reach);
         }
     }

@@ -188,6 +188,8 @@ pub(super) struct Terms {
     pub(super) grace: Duration,
     /// How long after the grant the command is asked to end.
     pub(super) at_most: Option<Duration>,
+    /// Whether the limits of an outer `lockc run` apply too.
+    pub(super) is_nested: bool,
 }
 
 impl Terms {
@@ -288,6 +290,7 @@ impl RunOptions {
                 lease,
                 grace,
                 at_most,
+                is_nested: self.request.outer().is_some(),
             }),
         }
     }

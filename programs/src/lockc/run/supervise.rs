@@ -466,6 +466,9 @@ impl Supervisor<'_> {
         // Without `/proc`, the leader stands for its group.
         self.note_asked([self.group.leader()]);
         self.note_asked(self.group.running().into_keys());
+        if self.terms.is_nested {
+            self.tell(WatchdogCommand::AskedByOuter);
+        }
         self.job.send_to_own_group(Signal::TERM);
     }
 }

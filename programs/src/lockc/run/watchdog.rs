@@ -57,6 +57,8 @@ pub(super) enum WatchdogCommand {
     Until(Moment),
     /// Send this process no SIGTERM at `End`: it has got one.
     Asked(Pid),
+    /// Note that the job gets a SIGTERM now, by which an outer run may announce its deadline.
+    AskedByOuter,
     /// End the rest of the job, because its command has exited.
     End(Reach),
     /// End the job, because its lock ends.
@@ -74,6 +76,7 @@ impl fmt::Display for WatchdogCommand {
             Self::Asked(pid) => write!(f, "asked {pid}"),
             Self::End(Reach::OwnGroup) => f.write_str("end own"),
             Self::End(Reach::AllGroups) => f.write_str("end all"),
+            Self::AskedByOuter => f.write_str("by outer"),
             Self::Cut => f.write_str("cut short"),
             Self::LetGo => f.write_str("let go"),
         }
@@ -97,6 +100,7 @@ impl FromStr for WatchdogCommand {
                 .ok()
                 .map(|nanos| Self::Until(Moment(Duration::from_nanos(nanos)))),
             Some(("asked", pid)) => pid.parse().ok().and_then(Pid::from_raw).map(Self::Asked),
+            Some(("by", "outer")) => Some(Self::AskedByOuter),
             Some(("cut", "short")) => Some(Self::Cut),
             Some(("let", "go")) => Some(Self::LetGo),
             Some(("end", "own")) => Some(Self::End(Reach::OwnGroup)),
@@ -121,6 +125,7 @@ mod tests {
             WatchdogCommand::End(Reach::OwnGroup),
             WatchdogCommand::End(Reach::AllGroups),
             WatchdogCommand::Asked(rustix::process::getpid()),
+            WatchdogCommand::AskedByOuter,
             WatchdogCommand::Cut,
             WatchdogCommand::LetGo,
         ] {

@@ -24,6 +24,7 @@ pub(super) struct Countdown {
     grace: Duration,
     until: Moment,
     kill_at: Option<Moment>,
+    asked_by_outer: Option<Moment>,
 }
 
 impl Countdown {
@@ -33,6 +34,7 @@ impl Countdown {
             grace,
             until: Moment::START,
             kill_at: None,
+            asked_by_outer: None,
         }
     }
 
@@ -48,6 +50,17 @@ impl Countdown {
         }
         self.kill_at = Some(self.until.min(now.after(self.grace)));
         true
+    }
+
+    pub(super) const fn note_asked_by_outer(&mut self, now: Moment) {
+        self.asked_by_outer = Some(now);
+    }
+
+    /// Whether an outer run has just announced the deadline. One outage ends the leases of both
+    /// runs, and a second SIGTERM for it would cut the group's cleanup short.
+    pub(super) fn is_announced(&self, now: Moment) -> bool {
+        self.asked_by_outer
+            .is_some_and(|at| now <= at.after(self.grace))
     }
 
     /// Whether the group was asked to end.
@@ -107,6 +120,15 @@ mod tests {
         countdown.postpone(at(30));
         assert!(!countdown.end(at(19)));
         assert_eq!(countdown.due(at(20)), Due::Kill);
+    }
+
+    #[test]
+    fn the_signal_of_an_outer_run_announces_a_deadline_only_for_one_grace() {
+        let mut countdown = countdown(at(10));
+        assert!(!countdown.is_announced(at(1)));
+        countdown.note_asked_by_outer(at(5));
+        assert!(countdown.is_announced(at(7)));
+        assert!(!countdown.is_announced(at(8)));
     }
 
     #[test]

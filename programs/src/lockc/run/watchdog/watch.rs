@@ -105,7 +105,7 @@ impl WatchdogLoop {
     fn act(&mut self) -> io::Result<Next> {
         let now = Moment::now();
         if !self.is_connected {
-            self.cut(now);
+            self.cut(now, false);
         }
         let Some(job) = &mut self.job else {
             return Ok(if self.is_connected {
@@ -119,7 +119,7 @@ impl WatchdogLoop {
                 // The report precedes the signal, so that `lockc run` already knows the reason when
                 // it finds the group gone.
                 report(ENDS)?;
-                self.cut(now);
+                self.cut(now, self.countdown.is_announced(now));
                 Next::WaitUntil(now)
             }
             Due::Kill => {
@@ -135,14 +135,14 @@ impl WatchdogLoop {
     }
 
     /// Tells the job that its lock ends. A job that is ending already keeps its time and its reach.
-    fn cut(&mut self, now: Moment) {
+    fn cut(&mut self, now: Moment, is_announced: bool) {
         let Some(job) = &mut self.job else {
             return;
         };
         if self.countdown.end(now) {
             job.extend(Reach::AllGroups);
         }
-        job.cut();
+        job.cut(is_announced);
     }
 
     /// Reads all pending commands, so that the watchdog does not act on an outdated one.
@@ -190,7 +190,8 @@ impl WatchdogLoop {
                     job.terminate(reach);
                 }
             }
-            WatchdogCommand::Cut => self.cut(Moment::now()),
+            WatchdogCommand::Cut => self.cut(Moment::now(), false),
+            WatchdogCommand::AskedByOuter => self.countdown.note_asked_by_outer(Moment::now()),
             WatchdogCommand::LetGo => self.job = None,
         }
     }

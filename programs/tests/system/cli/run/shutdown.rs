@@ -104,6 +104,16 @@ async fn a_worker_that_drains_is_told_when_lockc_is_killed() {
 }
 
 #[tokio::test]
+async fn a_deadline_that_two_nested_runs_share_brings_one_sigterm() {
+    let fixture = Fixture::new().await;
+    let worker = script(&fixture, "worker", WORKER);
+    let inner = format!("exec {LOCKC} run --lease 1h --at-most 7s inner -- {worker}");
+    let mut run = fixture.run("--lease 1h --at-most 4s x", &inner);
+    let (out, _) = run.rest().await;
+    assert!(out.ends_with("drained\n"), "{out}");
+}
+
+#[tokio::test]
 async fn a_new_watchdog_spares_the_worker_of_a_wrapper_too() {
     let fixture = Fixture::new().await;
     let worker = script(&fixture, "worker", WORKER);
