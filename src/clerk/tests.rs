@@ -1,6 +1,7 @@
 //! The clerk against fake servers, with a clock that moves only when all tasks wait.
 
 mod acquire;
+mod dials;
 mod discovery;
 mod failover;
 mod fake;

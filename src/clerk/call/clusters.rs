@@ -10,6 +10,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, timeout_at};
 
 use super::connection::{Connection, Live};
+use super::retry_policy::RedialDelays;
 use super::server_list::ServerList;
 use super::single_flight::locked;
 use crate::clerk::error::{AttemptError, MixedClusters};
@@ -25,14 +26,15 @@ impl ServerList {
     /// # Cancel safety
     ///
     /// Safe.
-    pub(in crate::clerk) async fn connect(
+    pub(super) async fn connect(
         &self,
         server: &Arc<Connection>,
+        delays: RedialDelays,
     ) -> Result<Arc<Live>, AttemptError> {
         if self.is_disconnected() {
             return Err(AttemptError::NotSent("the clerk is closed".to_owned()));
         }
-        let live = server.connect().await?;
+        let live = server.connect(delays).await?;
         // A server that has not joined a cluster executes nothing, so it needs no check.
         let Some(cluster) = live.cluster else {
             return Ok(live);
@@ -71,10 +73,13 @@ impl ServerList {
     /// Safe.
     pub(in crate::clerk) async fn check_given(&self, begun: Instant) -> Result<(), MixedClusters> {
         let dial_time = self.preferred().open().map(|live| live.dial_time);
-        let deadline = begun + self.hedge_delay + 2 * dial_time.unwrap_or_default();
+        let wait = self.hedge_delay + 2 * dial_time.unwrap_or_default();
         for server in self.given.iter().filter(|_| !self.is_disconnected()) {
-            if let Ok(Ok(_)) = timeout_at(deadline, server.connect()).await
-                && let Err(AttemptError::MixedClusters(mix)) = self.connect(server).await
+            // A hung server gets its time once, or it would fail every request with a short limit.
+            let deadline = server.dialling_since().unwrap_or(begun).min(begun) + wait;
+            if let Ok(Ok(_)) = timeout_at(deadline, server.connect(RedialDelays::CALL)).await
+                && let Err(AttemptError::MixedClusters(mix)) =
+                    self.connect(server, RedialDelays::CALL).await
             {
                 return Err(mix);
             }

@@ -21,10 +21,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backoff::Backoff;
 use super::orphans::open_session;
+use super::retry_policy::RedialDelays;
 use super::single_flight::{SingleFlight, locked};
 use crate::clerk::error::AttemptError;
 use crate::config::{
-    ATTEMPT_TIMEOUT, CALLS_PER_CONNECTION, DEADLINE_SLACK, DIAL_TIMEOUT, HEDGE_DELAY, LONGEST_WAIT,
+    ATTEMPT_TIMEOUT, CALLS_PER_CONNECTION, DEADLINE_SLACK, DIAL_TIMEOUT, LONGEST_WAIT,
     OVERLOAD_REDIAL_DELAY, REDIAL_DELAY_MAX, REDIAL_DELAY_MIN, RETRY_DELAY_MAX, RETRY_DELAY_MIN,
     TCP_USER_TIMEOUT,
 };
@@ -51,7 +52,9 @@ pub(in crate::clerk) struct Connection {
     /// advertised address may be unroutable, or reach another server.
     pub(in crate::clerk) advertised_by: Option<ClusterId>,
     /// Whether a redial may reach another server.
-    may_be_balancer: bool,
+    may_be_balancer: AtomicBool,
+    /// Whether its work cannot wait for a slow dial.
+    is_hurried: bool,
     /// The cluster that the server named last, for [`clusters`](super::clusters).
     pub(in crate::clerk) named: Mutex<Option<ClusterId>>,
     state: Mutex<State>,
@@ -62,13 +65,21 @@ pub(in crate::clerk) struct Connection {
 struct State {
     /// The last connection, which may be broken.
     live: Option<Arc<Live>>,
-    /// When the next dial may begin, and the error of the last dial; none while that dial runs.
-    dial: Option<(Instant, Option<AttemptError>)>,
+    /// None before the first dial, and after a success.
+    dial: Option<Dial>,
     dials: JoinSet<()>,
     redials: Backoff,
     retries: Backoff,
     /// When this server was last slow but still the fastest, and the latency of that reply.
     slow: Option<(Instant, Duration)>,
+}
+
+#[derive(Debug)]
+enum Dial {
+    /// Dials have been running since `first` without a result. The `last` of them began then.
+    Running { first: Instant, last: Instant },
+    /// The next dial may begin at this time.
+    Failed(Instant, AttemptError),
 }
 
 /// An established connection.
@@ -89,31 +100,62 @@ pub(in crate::clerk) struct Live {
     server: OnceLock<ServerId>,
 }
 
+impl State {
+    const fn dialling_since(&self) -> Option<Instant> {
+        match self.dial {
+            Some(Dial::Running { first, .. }) => Some(first),
+            Some(Dial::Failed(..)) | None => None,
+        }
+    }
+}
+
 impl Connection {
     pub(in crate::clerk) fn new(
         dialer: Dialer,
         addr: Addr,
         advertised_by: Option<ClusterId>,
         may_be_balancer: bool,
-    ) -> Arc<Self> {
-        Arc::new(Self {
+    ) -> Self {
+        Self {
             dialer,
             addr,
             advertised_by,
-            may_be_balancer,
+            may_be_balancer: may_be_balancer.into(),
+            is_hurried: false,
             named: Mutex::default(),
             state: Mutex::default(),
             dial_ended: Notify::new(),
-        })
+        }
     }
 
     /// A new connection to the same server, for work that cannot wait for a slow dial.
     pub(in crate::clerk) fn reconnected(self: &Arc<Self>) -> Arc<Self> {
         let dialer = self.dialer.clone();
         let addr = self.addr.clone();
-        let new = Self::new(dialer, addr, self.advertised_by, true);
-        *locked(&new.named) = *locked(&self.named);
-        new
+        Arc::new(Self {
+            is_hurried: true,
+            named: Mutex::new(*locked(&self.named)),
+            ..Self::new(dialer, addr, self.advertised_by, self.may_be_balancer())
+        })
+    }
+
+    fn may_be_balancer(&self) -> bool {
+        self.may_be_balancer.load(Ordering::Relaxed)
+    }
+
+    /// Notes that the servers advertise this address, so it leads to only one of them.
+    pub(super) fn note_advertised(&self) {
+        self.may_be_balancer.store(false, Ordering::Relaxed);
+    }
+
+    /// Since when dials have been running without a result, if they are.
+    pub(super) fn dialling_since(&self) -> Option<Instant> {
+        locked(&self.state).dialling_since()
+    }
+
+    /// Whether the last dial has failed, or is still running.
+    pub(super) fn is_unreached(&self) -> bool {
+        locked(&self.state).dial.is_some()
     }
 
     /// Ends the dials, and closes the connection when its last user has gone.
@@ -165,7 +207,7 @@ impl Connection {
     ) -> Result<ServerStatus, AttemptError> {
         let asked = async {
             loop {
-                match self.connect().await {
+                match self.connect(RedialDelays::CALL).await {
                     Err(AttemptError::NoConnection) => {}
                     live => return live?.status().await,
                 }
@@ -184,32 +226,43 @@ impl Connection {
     /// # Cancel safety
     ///
     /// Safe: the dial continues.
-    pub(in crate::clerk) async fn connect(self: &Arc<Self>) -> Result<Arc<Live>, AttemptError> {
+    pub(super) async fn connect(
+        self: &Arc<Self>,
+        delays: RedialDelays,
+    ) -> Result<Arc<Live>, AttemptError> {
         let ended = self.dial_ended.notified();
         let overdue = {
             let mut state = locked(&self.state);
             let now = Instant::now();
             while state.dials.try_join_next().is_some() {}
-            match (&state.live, &state.dial) {
+            let begun = match (&state.live, &state.dial) {
                 (Some(live), _) if live.is_open() => return Ok(live.clone()),
-                (_, Some((until, Some(error)))) if now < *until => return Err(error.clone()),
+                (_, Some(Dial::Failed(until, error))) if now < *until => return Err(error.clone()),
                 // The set of dials is checked too, because a dial whose runtime has shut down ends
                 // without a result.
-                (_, Some((until, None))) if now < *until && !state.dials.is_empty() => *until,
-                _ => self.begin_dial(&mut state, now),
-            }
+                (_, &Some(Dial::Running { last, .. }))
+                    if now < last + self.redial_delay(&state, delays)
+                        && !state.dials.is_empty() =>
+                {
+                    last
+                }
+                _ => {
+                    self.begin_dial(&mut state, now);
+                    now
+                }
+            };
+            begun + self.redial_delay(&state, delays)
         };
         let _ = timeout_at(overdue.min(Instant::now() + DIAL_TIMEOUT), ended).await;
         let state = locked(&self.state);
         match (&state.live, &state.dial) {
             (Some(live), dial) if dial.is_none() || live.is_open() => Ok(live.clone()),
-            (_, Some((_, Some(error)))) => Err(error.clone()),
+            (_, Some(Dial::Failed(_, error))) => Err(error.clone()),
             _ => Err(AttemptError::NoConnection),
         }
     }
 
-    /// Starts a dial, and returns the time at which it becomes overdue.
-    fn begin_dial(self: &Arc<Self>, state: &mut State, now: Instant) -> Instant {
+    fn begin_dial(self: &Arc<Self>, state: &mut State, now: Instant) {
         let Dialer { network, purpose } = self.dialer.clone();
         let addr = self.addr.clone();
         let owner = Arc::downgrade(self);
@@ -228,24 +281,27 @@ impl Connection {
                 });
             }
         });
-        let overdue = now + self.redial_delay(state);
-        state.dial = Some((overdue, None));
-        overdue
+        let first = state.dialling_since().unwrap_or(now);
+        state.dial = Some(Dial::Running { first, last: now });
     }
 
     /// How long a dial may take before another one begins beside it.
-    fn redial_delay(&self, state: &State) -> Duration {
+    fn redial_delay(&self, state: &State, delays: RedialDelays) -> Duration {
+        let is_eager = self.is_hurried || self.may_be_balancer();
         // At startup or at an advertised address, many clients dial at once (a thundering herd),
         // and their handshakes queue at the server. So such a dial gets more time.
-        if self.advertised_by.is_some() || (state.live.is_none() && !self.may_be_balancer) {
+        if self.advertised_by.is_some() || (state.live.is_none() && !is_eager) {
             return OVERLOAD_REDIAL_DELAY;
+        }
+        if !is_eager {
+            return delays.server;
         }
         // A balancer may pass each dial to the server that has fallen silent. So dials are hedged
         // as requests are, until as many are pending as at the usual pace.
         let is_silent = state.live.as_ref().is_some_and(|it| it.is_suspect());
         let usual_dials = TCP_USER_TIMEOUT.as_secs() / DIAL_TIMEOUT.as_secs();
-        if self.may_be_balancer && is_silent && (state.dials.len() as u64) < usual_dials {
-            HEDGE_DELAY
+        if self.may_be_balancer() && is_silent && (state.dials.len() as u64) < usual_dials {
+            delays.balancer
         } else {
             DIAL_TIMEOUT
         }
@@ -273,7 +329,7 @@ impl Connection {
                 let until = state
                     .redials
                     .failed(now, REDIAL_DELAY_MIN, REDIAL_DELAY_MAX);
-                state.dial = Some((until, Some(error)));
+                state.dial = Some(Dial::Failed(until, error));
             }
         }
         drop(state);
@@ -353,7 +409,11 @@ impl Live {
 
     /// Whether the server's release knows `request`.
     pub(in crate::clerk) fn supports(&self, request: &Request) -> bool {
-        request.since() <= self.batcher.version()
+        self.speaks(request.since())
+    }
+
+    pub(in crate::clerk) fn speaks(&self, version: u16) -> bool {
+        version <= self.batcher.version()
     }
 
     /// Sends a numbered call, if that needs no waiting.

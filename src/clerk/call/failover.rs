@@ -182,7 +182,13 @@ impl<'a> Failover<'a> {
         track.attempt = self.policy.connecting(now);
         let servers = self.servers;
         let server = track.server.clone();
-        let connected = async move { (index, Event::Connected(servers.connect(&server).await)) };
+        let redials = self.policy.redials;
+        let connected = async move {
+            (
+                index,
+                Event::Connected(servers.connect(&server, redials).await),
+            )
+        };
         self.running.push(connected.boxed());
     }
 
@@ -192,8 +198,16 @@ impl<'a> Failover<'a> {
         let at = (self.policy).reply_deadlines(sent, track.server.recent_latency(sent));
         track.attempt = Attempt::Sent { hedge: at.hedge };
         let is_renewal = self.policy.is_renewal();
+        let spare_dial = self.policy.spare_dial(sent).filter(|it| *it < at.hedge);
+        let servers = self.servers;
+        let server = track.server.clone();
+        let redials = self.policy.redials;
         let replied = async move {
             let overdue = async {
+                if let Some(spare_dial) = spare_dial {
+                    sleep_until(spare_dial.min(at.probe)).await;
+                    servers.dial_spare(&server, redials);
+                }
                 let mut probe = at.probe;
                 let limit = at.repeat - at.probe;
                 sleep_until(probe).await;

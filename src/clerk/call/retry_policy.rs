@@ -4,6 +4,7 @@
 //!
 //! | deadline | what happens then | why not sooner |
 //! |---|---|---|
+//! | [`RetryPolicy::spare_dial`] | a renewal dials a server for its hedge | a dial is expensive |
 //! | [`ReplyDeadlines::hedge`] | the next server is asked as well | a hedge doubles the load |
 //! | [`ReplyDeadlines::probe`] | a status request tests the connection | so does a probe |
 //! | [`ReplyDeadlines::repeat`] | the same server is asked again | a failover may delay the reply |
@@ -25,8 +26,9 @@ use tokio::time::Instant;
 
 use crate::clerk::error::AttemptError;
 use crate::config::{
-    ATTEMPT_TIMEOUT, CALL_TIMEOUT, HOLDER_RETRY_PAUSE, LEASE_LEFT_TO_HURRY, RENEWALS_IN_LEASE,
-    RETRY_DELAY_MAX, WAITER_RETRY_PAUSE,
+    ATTEMPT_TIMEOUT, CALL_TIMEOUT, DIAL_TIMEOUT, HEDGE_DELAY, HOLDER_RETRY_PAUSE,
+    LEASE_LEFT_TO_HURRY, OVERLOAD_REDIAL_DELAY, RENEWALS_IN_LEASE, RETRY_DELAY_MAX,
+    WAITER_RETRY_PAUSE,
 };
 use crate::service::Refusal;
 
@@ -61,6 +63,26 @@ const ROUND_TRIPS_IN_LEASE: u32 = 20;
 /// call time for several attempts.
 const MAX_ADMISSION_PAUSE: Duration = Duration::from_secs(2);
 
+/// Behind a balancer, a renewal dials again after at most a 30th of the lease. Every other dial may
+/// reach the hung server, and so about ten of them fit into the last third of the lease.
+const BALANCED_DIALS_IN_LEASE: u32 = 30;
+
+/// How long a dial may take before a request begins another one beside it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RedialDelays {
+    /// At the address of one server.
+    pub(super) server: Duration,
+    /// At an address that may be a balancer, after its connection has fallen silent.
+    pub(super) balancer: Duration,
+}
+
+impl RedialDelays {
+    pub(super) const CALL: Self = Self {
+        server: DIAL_TIMEOUT,
+        balancer: HEDGE_DELAY,
+    };
+}
+
 /// The deadlines of one request.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::clerk) struct RetryPolicy {
@@ -74,6 +96,9 @@ pub(in crate::clerk) struct RetryPolicy {
     pub(in crate::clerk) retry_pause: Duration,
     /// How long a reply may take before it causes hedges and probes. Zero for a call.
     grace: Duration,
+    /// How long a reply may take before a spare server is dialled. None for a call.
+    spare_delay: Option<Duration>,
+    pub(super) redials: RedialDelays,
     urgency: Urgency,
 }
 
@@ -146,6 +171,8 @@ impl RetryPolicy {
             attempt_timeout: ATTEMPT_TIMEOUT,
             retry_pause: Duration::ZERO,
             grace: Duration::ZERO,
+            spare_delay: None,
+            redials: RedialDelays::CALL,
             urgency: Urgency::HalfwayTo(deadline),
         }
     }
@@ -176,6 +203,13 @@ impl RetryPolicy {
             attempt_timeout,
             retry_pause: retry_pause.min(state.lease / RETRY_PAUSES_IN_LEASE),
             grace,
+            // A leader that is steadily slow causes only one dial.
+            spare_delay: Some(state.last_round_trip + hedge_delay),
+            redials: RedialDelays {
+                // A second handshake would only queue behind those of the whole fleet.
+                server: OVERLOAD_REDIAL_DELAY,
+                balancer: HEDGE_DELAY.min(state.lease / BALANCED_DIALS_IN_LEASE),
+            },
             urgency: Urgency::At(urgent_at),
         }
     }
@@ -219,6 +253,12 @@ impl RetryPolicy {
             probe: repeat - probe_delay,
             repeat,
         }
+    }
+
+    /// When to dial a spare server, if an attempt that was `sent` then has no reply. A renewal's
+    /// hedge is due so late that it would leave a fleet too little time for its handshakes.
+    pub(super) fn spare_dial(&self, sent: Instant) -> Option<Instant> {
+        Some(sent + self.spare_delay?)
     }
 
     /// The longest delay between a failover and the search for the leader. Zero for a call.

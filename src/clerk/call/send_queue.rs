@@ -8,7 +8,8 @@
 //! - **Turns.** A line admits only as many requests to the queue as can hold its lock together, and
 //!   no more than its share. The next ones follow at the back, so the waiters of a lock hold up
 //!   neither its releases nor other locks. A try waits for no holder, so up to a try only the share
-//!   applies.
+//!   applies. If few lines have several requests, each admits more, or a hot lock would get one
+//!   waiter for each pass of the queue.
 //! - **Deferral.** If callers give up after a time limit, a long queue sends each request just
 //!   before its caller gives up, and no caller gets a lock. So a request that has waited half as
 //!   long as the last one that gave up goes to the back, unless a conflicting request would
@@ -55,6 +56,8 @@ pub(super) struct SendQueue<K, W> {
     lines: HashMap<K, Line, RandomState>,
     /// The calls that wait for a permit.
     queue: Fifo,
+    /// How many lines have several requests.
+    crowded_lines: usize,
     /// The source of ids and of positions.
     last_number: u64,
     /// How long the last request that was given up had waited, until the queue is empty again.
@@ -89,6 +92,12 @@ struct Line {
     last_try: u64,
 }
 
+impl Line {
+    fn len(&self) -> usize {
+        self.admitted.len() + self.behind.len()
+    }
+}
+
 impl<K: Clone + Eq + Hash, W> SendQueue<K, W> {
     pub(super) fn new(permits: usize) -> Self {
         Self {
@@ -96,6 +105,7 @@ impl<K: Clone + Eq + Hash, W> SendQueue<K, W> {
             entries: HashMap::default(),
             lines: HashMap::default(),
             queue: Fifo::new(),
+            crowded_lines: 0,
             last_number: 0,
             given_up_after: None,
             to_wake: Vec::new(),
@@ -129,6 +139,7 @@ impl<K: Clone + Eq + Hash, W> SendQueue<K, W> {
         if let Some((key, options)) = &request {
             let line = self.lines.entry(key.clone()).or_default();
             line.behind.insert(position, id);
+            self.crowded_lines += usize::from(line.len() == 2);
             if options.mode != LockMode::Shared {
                 line.last_writer = position;
             }
@@ -184,7 +195,9 @@ impl<K: Clone + Eq + Hash, W> SendQueue<K, W> {
         let line = self.line(&key);
         line.admitted.remove(&position);
         line.behind.remove(&position);
-        if line.admitted.is_empty() && line.behind.is_empty() {
+        let left = line.len();
+        self.crowded_lines -= usize::from(left == 1);
+        if left == 0 {
             self.lines.remove(&key);
         } else {
             self.admit(&key);
@@ -256,7 +269,8 @@ impl<K: Clone + Eq + Hash, W> SendQueue<K, W> {
             let entry = &self.entries[&id];
             let mut window = MIN_SHARE.max(self.queue.len() / 2);
             if position > self.lines[key].last_try {
-                window = window.min(entry.most_holders as usize);
+                let least = MIN_SHARE / self.crowded_lines.max(1);
+                window = window.min(least.max(entry.most_holders as usize));
             }
             if entry.asked_at.is_none() || self.lines[key].admitted.len() >= window {
                 return;

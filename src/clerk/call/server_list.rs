@@ -23,6 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::backoff::jittered;
 use super::connection::{Connection, Dialer, Live};
+use super::retry_policy::RedialDelays;
 use super::send_queue::SendQueue;
 use super::single_flight::locked;
 use crate::config::{
@@ -101,7 +102,12 @@ impl ServerList {
         let connect =
             |addr: &Addr| Connection::new(dialer.clone(), addr.clone(), None, may_be_balancer);
         Arc::new(Self {
-            given: servers.addresses().iter().map(connect).collect(),
+            given: servers
+                .addresses()
+                .iter()
+                .map(connect)
+                .map(Arc::new)
+                .collect(),
             dialer,
             hedge_delay,
             queue: Mutex::new(Queue::new(CALLS_IN_FLIGHT)),
@@ -192,7 +198,7 @@ impl ServerList {
             return;
         }
         for server in &self.given {
-            let _ = server.connect().now_or_never();
+            let _ = server.connect(RedialDelays::CALL).now_or_never();
         }
         let keep = || AbortOnDropHandle::new(tokio::spawn(keep_spares(Arc::downgrade(self))));
         self.spares.get_or_init(keep);
@@ -200,6 +206,18 @@ impl ServerList {
             // The clerk asks for the members at once, because its only known server may fail right
             // after it has opened the session.
             self.learn_from(only);
+        }
+    }
+
+    /// Dials one server other than the `silent` one, unless any of them is connected.
+    pub(super) fn dial_spare(&self, silent: &Arc<Connection>, delays: RedialDelays) {
+        let mut others = self.all();
+        others.retain(|server| !Arc::ptr_eq(server, silent));
+        if self.is_disconnected() || others.iter().any(|server| server.open().is_some()) {
+            return;
+        }
+        if let Some(spare) = others.iter().min_by_key(|server| server.is_unreached()) {
+            let _ = spare.connect(delays).now_or_never();
         }
     }
 
@@ -254,7 +272,7 @@ impl ServerList {
         &self,
         server: &Arc<Connection>,
     ) -> Option<(Arc<Live>, Arc<ServerStatus>)> {
-        let live = self.connect(server).await.ok()?;
+        let live = self.connect(server, RedialDelays::CALL).await.ok()?;
         let status = live.probe(ATTEMPT_TIMEOUT).await?;
         if let Some(cluster) = status.cluster.filter(|_| self.discovers) {
             self.learn(cluster, &status, &server.addr);
@@ -273,11 +291,20 @@ impl ServerList {
             Some(_) => {}
             None => state.learned.clear(),
         }
+        for given in self.given.iter().filter(|it| addresses.contains(&it.addr)) {
+            given.note_advertised();
+        }
         addresses.retain(|addr| self.given.iter().all(|given| given.addr != *addr));
         let connect = |addr: Addr| {
             let known = state.learned.iter().find(|it| it.addr == addr).cloned();
-            known
-                .unwrap_or_else(|| Connection::new(self.dialer.clone(), addr, Some(cluster), false))
+            known.unwrap_or_else(|| {
+                Arc::new(Connection::new(
+                    self.dialer.clone(),
+                    addr,
+                    Some(cluster),
+                    false,
+                ))
+            })
         };
         state.learned = addresses.into_iter().map(connect).collect();
         state.source = Some((cluster, applied));
@@ -291,7 +318,7 @@ async fn keep_spares(list: Weak<ServerList>) {
             sleep(jittered(SPARE_PROBE_INTERVAL / SPARE_REDIALS)).await;
             let Some(list) = list.upgrade() else { return };
             for server in &list.given {
-                let _ = server.connect().now_or_never();
+                let _ = server.connect(RedialDelays::CALL).now_or_never();
             }
         }
         let Some(list) = list.upgrade() else { return };

@@ -143,7 +143,12 @@ pub async fn status_at(
     let deadline = Instant::now() + clamp(timeout);
     let network = network.clone();
     let purpose = Purpose::Operator;
-    let connection = Connection::new(Dialer { network, purpose }, address.clone(), None, true);
+    let connection = Arc::new(Connection::new(
+        Dialer { network, purpose },
+        address.clone(),
+        None,
+        true,
+    ));
     connection.status(deadline).await
 }
 

@@ -160,17 +160,19 @@ proptest! {
         prop_assert_eq!(model.unsent.len(), 0);
         prop_assert_eq!(model.queue.free_permits(), PERMITS);
         prop_assert!(model.queue.entries.is_empty() && model.queue.lines.is_empty());
+        prop_assert_eq!(model.queue.crowded_lines, 0);
     }
 
     #[test]
-    fn properties_of_turns_a_crowd_sends_one_writer_or_its_readers_before_another_name(
+    fn properties_of_turns_a_crowd_sends_its_share_of_writers_or_its_readers_before_another_name(
         crowds in prop::collection::vec((any::<bool>(), 1..20_usize), 0..5),
     ) {
         let mut model = Model::new(PERMITS, false);
         let mut ahead = 0;
+        let share = 32 / crowds.iter().filter(|(_, size)| *size > 1).count().max(1);
         for (name, (reads, size)) in (1..).zip(crowds) {
             let mode = if reads { LockMode::Shared } else { LockMode::Exclusive };
-            ahead += if reads { size } else { 1 };
+            ahead += if reads { size } else { size.min(share) };
             for _ in 0..size {
                 model.join(Some((name, waiting(mode))));
             }
