@@ -18,6 +18,8 @@
 mod break_note;
 mod client_table;
 mod command;
+#[cfg(feature = "quorum")]
+mod departures;
 mod digest;
 pub(crate) mod footprint;
 mod history;
@@ -55,6 +57,8 @@ use values::Values;
 
 pub use break_note::{BreakNote, BreakNotes};
 pub use command::{Command, Outcome, Touched};
+#[cfg(feature = "quorum")]
+pub(crate) use departures::Departures;
 pub use history::{HistorySettings, Unlogged};
 #[cfg(test)]
 pub(crate) use locks::Queue;

@@ -3,10 +3,9 @@
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
-use lockservice::clerk::{AllRequest, AnyRequest, OnceRequest};
+use lockservice::clerk::{AcquireError, AllRequest, AnyRequest, OnceRequest, Unavailable};
 use lockservice::{Clerk, LockRequest, Ticket, Token, TryAcquired};
 use pyo3::prelude::*;
-use tokio::time::timeout;
 
 use crate::call::Call;
 use crate::cleanup::{locks_released, tickets_released};
@@ -126,7 +125,12 @@ pub(crate) fn all(
             // a lock is held, a timeout of the short wait can then be reported as "held by others".
             Some(limit) => match request.clone().try_acquire().await?.acquired() {
                 Some(guards) => guards,
-                None => (timeout(limit, request.acquire()).await).map_err(|_| held(&all))??,
+                None => match request.timeout(limit).acquire().await {
+                    Err(AcquireError::Unavailable(
+                        Unavailable::Unanswered { .. } | Unavailable::Backlogged { .. },
+                    )) => return Err(held(&all)),
+                    acquired => acquired?,
+                },
             },
         };
         Ok(Guard::new(owner, Kind::All(guards)))

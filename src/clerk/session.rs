@@ -21,6 +21,7 @@ mod renewal;
 mod standby;
 mod task;
 mod waiters;
+mod withdrawal;
 
 use std::sync::Arc;
 

@@ -49,7 +49,7 @@ pub(super) struct Shared {
     pub(super) exit: Exit,
     /// The runtime that created the clerk.
     pub(super) runtime: Handle,
-    /// Limits the long polls of watches and observers, so that renewals have room.
+    /// Limits the long polls of watches and observers, and withdrawals, so that renewals have room.
     pub(super) watches: Semaphore,
     /// Limits the long polls of requests for tickets, so that half of `watches` is left. Further
     /// requests for tickets learn of a grant by a renewal.

@@ -380,17 +380,6 @@ impl<T> Leader<T> {
     }
 }
 
-/// Whether the leader waits for this command to be applied. If it is not proposed, see
-/// [`Leader::restart`].
-#[cfg(feature = "quorum")]
-pub(crate) fn is_awaited(command: &Command) -> bool {
-    let has_timer = matches!(
-        command,
-        Command::Expire { .. } | Command::Elapse { .. } | Command::Retain { .. }
-    );
-    has_timer || in_flight::stateless_call(command).is_some()
-}
-
 /// Converts an outcome to the answer for the command's caller.
 fn answer(outcome: Outcome) -> Result<Answer, Refusal> {
     match outcome {

@@ -431,6 +431,14 @@ impl Machine {
         }
     }
 
+    /// Whether the lock of the call `acquired` has an entry behind that call's.
+    pub(crate) fn has_successor(&self, session: SessionId, acquired: Seq) -> bool {
+        self.sessions.find(session, acquired).is_some_and(|own| {
+            let lock = self.locks.owned(&own.name);
+            lock.is_some_and(|lock| lock.entries(own.ticket.next()).next().is_some())
+        })
+    }
+
     /// Whether a session waits for a lock, and holds none.
     pub(crate) fn only_waits(&self, session: SessionId) -> bool {
         self.sessions.only_waits(session)

@@ -42,6 +42,7 @@ pub(super) struct OwnedRequest {
 enum Kind {
     Acquire(Seq),
     Release(Seq),
+    Withdraw(Seq),
     Poll,
 }
 
@@ -58,6 +59,7 @@ impl OwnedRequest {
                 (id.session, Kind::Acquire(id.seq))
             }
             Request::Release { id, acquired } => (id.session, Kind::Release(*acquired)),
+            Request::Withdraw { id, acquired } => (id.session, Kind::Withdraw(*acquired)),
             Request::Poll { session, .. } | Request::LongPoll { session, .. } => {
                 (*session, Kind::Poll)
             }
@@ -132,7 +134,7 @@ impl OwnedTimes {
                     }
                 }
             }
-            (Kind::Release(call), Ok(_)) => {
+            (Kind::Release(call), Ok(_)) | (Kind::Withdraw(call), Ok(Answer::Call(false))) => {
                 if let Some(Since::Holds(begun)) = times.remove(&call) {
                     metrics.holds.record(begun.elapsed());
                 }

@@ -239,6 +239,15 @@ pub enum Request {
         /// The name of the record.
         name: LockName,
     },
+    /// Takes a waiter out of its queue, if it has no grant and others wait behind it. It never
+    /// frees a lock, however late it arrives. It is answered as a `Release` if the waiter has left,
+    /// and otherwise as a retry of its `Acquire`.
+    Withdraw {
+        /// The id of the call.
+        id: CallId,
+        /// The call that acquired.
+        acquired: Seq,
+    },
 }
 
 /// What [`Request::ChangeEntry`] does with a queue entry.
@@ -288,6 +297,21 @@ impl Request {
             return self;
         };
         Self::ShowReleased { name }
+    }
+
+    /// The session and the call of the entry that this request removes if it still waits.
+    #[cfg(feature = "quorum")]
+    pub(crate) const fn withdrawn_entry(&self) -> Option<(SessionId, Seq)> {
+        match self {
+            Self::Withdraw { id, acquired }
+            | Self::ChangeEntry {
+                id,
+                acquired,
+                change: EntryChange::Withdraw,
+                ..
+            } => Some((id.session, *acquired)),
+            _ => None,
+        }
     }
 
     /// The form of the request for a server before version 13.

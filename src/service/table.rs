@@ -8,7 +8,7 @@
 //! | metric | its label `method` in metrics and logs |
 //! | priority | the limit that it counts against, or its exemption: see [`Priority`] |
 //! | class | whether it may share a batch: see [`Class`] |
-//! | answer | the variant of [`Answer`] that a client accepts |
+//! | answer | the variants of [`Answer`] that a client accepts |
 //! | right | what the access policy must allow; `None` for the caller's session, and listings |
 
 use self::Sender::{Anyone, Client, Numbered, Reader};
@@ -19,7 +19,8 @@ use crate::types::{ClientId, LockName, LockPatterns};
 macro_rules! table {
     ($(
         $request:pat $(if $guard:expr)? => $sender:expr,
-        $since:literal $metric:literal $priority:ident $class:ident $answer:ident $right:expr;
+        $since:literal $metric:literal $priority:ident $class:ident
+        $answer:ident $(/ $other:ident)? $right:expr;
     )*) => {
         #[expect(unused_variables, reason = "each column uses only some fields of a row")]
         impl Request {
@@ -52,7 +53,9 @@ macro_rules! table {
 
             pub(crate) const fn fits(&self) -> Fits {
                 match self {
-                    $($request $(if $guard)? => |it| matches!(it, Answer::$answer { .. }),)*
+                    $($request $(if $guard)? => |it| {
+                        matches!(it, Answer::$answer { .. } $(| Answer::$other { .. })?)
+                    },)*
                 }
             }
 
@@ -86,6 +89,8 @@ table! {
         15     "release"        Exempt    Small  Call           None;
     Self::ChangeEntry { id, change: EntryChange::Decline { .. }, .. } => Client(&mut id.client),
         17     "release"        Exempt    Small  Call           None;
+    Self::Withdraw { id, .. } => Numbered(id),
+        18     "release"        Exempt    Small  Call/Acquired  None;
     // The batcher sends `Poll` instead of `LongPoll` to a server before version 13.
     Self::Poll { client, .. } | Self::LongPoll { client, .. } => Client(client),
         11     "poll"           Exempt    Held   Notifications  None;
@@ -235,6 +240,7 @@ mod tests {
                 23 if request.metric() == "retain" => 16,
                 22..=24 => 15,
                 25..=26 => 16,
+                27 => 18,
                 index => panic!("which version added variant {index}?"),
             };
             assert_eq!(request.since(), added_in, "{request:?}");

@@ -61,11 +61,11 @@ impl Versions {
     /// adds the reads `IsHeld`, `HeldName`, `History` and `CheckRecords`, and the notes of breaks.
     /// Version 15 adds the gateway's `AcquireEntry`, `ChangeEntry` and `Grants`, and no command.
     /// Version 16 adds `RaiseTokens`, tokens that follow the clock, and for the gateway's jobs
-    /// `IsRecorded` and `EntryChange::Retain`. Version 17 adds `EntryChange::Decline`, and no
-    /// command.
+    /// `IsRecorded` and `EntryChange::Retain`. Version 17 adds `EntryChange::Decline`, and version
+    /// 18 `Withdraw`, both without a command.
     pub const OURS: Self = Self {
         oldest: 11,
-        newest: 17,
+        newest: 18,
     };
 
     /// Returns the newest version that both sides speak, if there is one.

@@ -21,3 +21,4 @@ mod tarpc_facts;
 mod threads;
 mod time_limits;
 mod transports;
+mod withdrawal;

@@ -174,6 +174,7 @@ fn owners(rng: &mut Rng) -> Owners {
         breaks: rng.pick(&[0, 4, 12]),
         retains: rng.pick(&[0, 3, 12]),
         over_http: 0,
+        are_impatient: false,
     }
 }
 
@@ -188,6 +189,21 @@ fn with_http(mut spec: RunSpec, seed: u64) -> RunSpec {
     let drawn = some_owners(seed);
     spec.plan.owners = Owners {
         over_http: drawn.count.div_ceil(2).max(2),
+        lease: drawn.lease.max(spec.plan.owners.lease),
+        ..drawn
+    };
+    spec
+}
+
+/// Gives a run owners of one lock whose withdrawals race with their grants.
+fn with_time_limits(mut spec: RunSpec, seed: u64) -> RunSpec {
+    let drawn = some_owners(seed);
+    spec.plan.owners = Owners {
+        count: 5,
+        locks: 1,
+        hold: 100,
+        retains: 0,
+        are_impatient: true,
         lease: drawn.lease.max(spec.plan.owners.lease),
         ..drawn
     };
@@ -319,6 +335,18 @@ fn http_clients_of_a_pair_keep_their_grants() {
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn http_clients_of_a_cluster_keep_their_grants() {
     simulate(seeds(0..1), |seed| with_http(cluster(seed), seed));
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+fn impatient_waiters_of_a_pair_keep_their_grants() {
+    simulate(seeds(0..1), |seed| with_time_limits(real(seed), seed));
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+fn impatient_waiters_of_a_cluster_keep_their_grants() {
+    simulate(seeds(0..1), |seed| with_time_limits(cluster(seed), seed));
 }
 
 #[test]

@@ -18,6 +18,9 @@ use super::rng::Rng;
 /// A lock is retained for up to this many leases.
 const RETAINED_LEASES: u32 = 2;
 
+/// The way of asking in which a request has its own time limit.
+const WITH_TIME_LIMIT: u64 = 6;
+
 /// How many owners there are, and their workload.
 #[derive(Debug, Clone)]
 pub(crate) struct Owners {
@@ -35,6 +38,8 @@ pub(crate) struct Owners {
     pub(crate) retains: u64,
     /// How many of them are HTTP clients.
     pub(crate) over_http: usize,
+    /// Whether most requests have a time limit near the time of their grant.
+    pub(crate) are_impatient: bool,
 }
 
 impl Owners {
@@ -49,6 +54,7 @@ impl Owners {
         breaks: 0,
         retains: 0,
         over_http: 0,
+        are_impatient: false,
     };
 
     pub(crate) fn names(&self) -> impl Iterator<Item = String> {
@@ -191,9 +197,16 @@ impl Owner {
 
     async fn request(&mut self) -> Result<(), String> {
         let (request, mut asked) = self.wish();
-        let hedge_delay = self.rng.millis(0..self.owners.lease_millis());
+        let mut limit = self.rng.millis(0..self.owners.lease_millis());
+        let mut way = self.rng.within(0..10);
+        if self.owners.are_impatient && way > 0 {
+            limit = self
+                .rng
+                .millis(0..self.owners.hold * self.owners.count as u64);
+            way = WITH_TIME_LIMIT;
+        }
         let began = asked.at;
-        let acquired = match self.rng.within(0..10) {
+        let acquired = match way {
             0..5 => Some(self.wait(request.acquire()).await),
             5 => Some(
                 request
@@ -202,7 +215,7 @@ impl Owner {
                     .map(|it| it.acquired().into_iter().collect()),
             ),
             // Within so short a timeout, no server may answer or have room for more calls.
-            6 => match request.timeout(hedge_delay).acquire().await {
+            WITH_TIME_LIMIT => match request.timeout(limit).acquire().await {
                 Err(AcquireError::TimedOut { .. } | AcquireError::Unavailable(_)) => None,
                 acquired => Some(acquired.map(|guard| vec![guard])),
             },
@@ -215,7 +228,7 @@ impl Owner {
                 Some(all.await.map(|guards| guards.into_iter().collect()))
             }
             // This request is cancelled by dropping its future.
-            _ => match timeout(hedge_delay, request.acquire()).await {
+            _ => match timeout(limit, request.acquire()).await {
                 Err(_) => None,
                 Ok(acquired) => Some(acquired.map(|guard| vec![guard])),
             },

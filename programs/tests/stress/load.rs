@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use futures::StreamExt as _;
-use futures::future::{join, join_all};
+use futures::future::{join, join_all, join3};
 use futures::stream::FuturesUnordered;
 use lockservice_test_support::wait::{PATIENCE, Verdict, until};
 use tokio::time::{sleep, timeout};
@@ -35,7 +35,21 @@ pub(crate) async fn background(stage: &Stage, driver: &Driver, mut rng: Rng) {
     };
     let mixed = join_all((0..callers).map(|_| mix(stage, driver, rng.fork())));
 
-    join(mixed, line_up(stage, driver, rng)).await;
+    join3(mixed, race(driver, rng.fork()), line_up(stage, driver, rng)).await;
+}
+
+/// Waits with all other clients for one lock, whose grants come near the time limits.
+async fn race(driver: &Driver, mut rng: Rng) {
+    let name = format!("{WATCHED}race");
+    loop {
+        pause(rng.u64(..1_000)).await;
+        let way = draw_way(driver, &mut rng, Way::is_plain);
+        let request = Request {
+            wait_ms: Some(rng.u64(400..600)),
+            ..Request::new(way, &name, rng.u64(100..300))
+        };
+        driver.call(request).await;
+    }
 }
 
 async fn mix(stage: &Stage, driver: &Driver, mut rng: Rng) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::task;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tracing::Instrument as _;
 use tracing::field::Empty;
 
@@ -102,6 +102,7 @@ impl AcquireTerms {
             alternatives: None,
             at_most: self.at_most,
             shared_hold_limit: None,
+            later_locks: 0,
         })
     }
 }
@@ -125,6 +126,8 @@ pub(super) struct TimedRequest {
     at_most: Option<Duration>,
     /// Set if its locks are held together. Otherwise each grant has a hold limit of its own.
     shared_hold_limit: Option<HoldLimit>,
+    /// How many locks it has yet to acquire after the current one.
+    pub(super) later_locks: u16,
 }
 
 impl TimedRequest {
@@ -288,7 +291,7 @@ impl TimedRequest {
             None => return Ok(Round::Unanswered),
         };
         (self.clerk.shared.own).warn_if_excluded(name, mode, weight, self.caller);
-        let (pending, granted) = Box::pin(self.wait_in_queue(name, pending)).await?;
+        let (pending, granted) = Box::pin(self.wait_in_queue(name, pending, limit.now)).await?;
         match granted {
             Ok(token) => Ok(Round::Granted((pending, token))),
             // After a partition, the servers kept a state that lacks the queue entry.
@@ -317,19 +320,34 @@ impl TimedRequest {
         }
     }
 
-    /// Waits until the lock is granted or the queue entry is lost, within the time limit.
+    /// Waits until the lock is granted or the queue entry is lost, within the time limit. The
+    /// request for that entry was `sent` then.
     async fn wait_in_queue(
         &self,
         name: &LockName,
         pending: PendingAcquisition,
+        sent: Instant,
     ) -> Result<(PendingAcquisition, Result<Token, LossReason>), AcquireError> {
-        let waiter = Waiter::new(pending, self.entry_terms());
-        let granted = waiter.granted(self.alternatives.is_some());
-        let Some(limit) = self.limit else {
-            return Ok(granted.await);
+        let is_urgent = self.alternatives.is_some();
+        let Some(TimeLimit { deadline, .. }) = self.limit else {
+            return Ok(Waiter::new(pending, self.entry_terms())
+                .granted(is_urgent)
+                .await);
         };
-        let granted = timeout_at(limit.deadline, granted).await;
-        granted.map_err(|_| self.timed_out(name))
+        let withdrawal = pending.withdrawal_time(sent.elapsed(), self.later_locks.into(), deadline);
+        let waiter = Waiter::new(pending, self.entry_terms());
+        let granted = async {
+            match withdrawal {
+                Some(at) => waiter.granted_or_withdrawn(is_urgent, at, deadline).await,
+                None => Some(waiter.granted(is_urgent).await),
+            }
+        };
+        if let Ok(Some(granted)) = timeout_at(deadline, granted).await {
+            return Ok(granted);
+        }
+        // Callers rely on the limit having passed, also after an earlier withdrawal.
+        sleep_until(deadline).await;
+        Err(self.timed_out(name))
     }
 
     /// Waits until the dropped grants and queue entries of `names` are released, as the caller may

@@ -129,9 +129,11 @@ impl AllRequest {
     ///
     /// Safe: a lock or queue entry that it has is released in the background.
     pub async fn acquire(self) -> Result<LockGuards, AcquireError> {
-        let request = self.terms.begin(self.clerk)?.for_all();
+        let mut request = self.terms.begin(self.clerk)?.for_all();
         let mut guards = Vec::new();
-        for name in self.names? {
+        let mut names = self.names?;
+        while let Some(name) = names.pop_first() {
+            request.later_locks = names.len().try_into().unwrap_or(u16::MAX);
             let begun = Instant::now();
             let guard = next(&request, &name, &guards).await;
             guards.push(guard.map_err(|error| true_cause(&request, &guards, begun, error))?);

@@ -29,7 +29,7 @@ pub(in crate::clerk) struct PendingAcquisition {
     handle: Arc<SessionHandle>,
     acquisition: Arc<Acquisition>,
     /// Set once a server has confirmed that the entry is gone: the view of that request.
-    released_in: Option<View>,
+    pub(super) released_in: Option<View>,
     /// The entry's weight, while a guard owns the entry.
     held: Option<u32>,
     /// Whether the entry has had to wait for other holders.

@@ -1,4 +1,5 @@
-//! Prevents the congestion collapse of a lock's queue when callers give up after a time limit.
+//! Prevents the congestion collapse of a lock's queue when callers drop their requests, or cannot
+//! [withdraw](super::withdrawal) them.
 //!
 //! The servers grant the lock to the oldest waiter, which is also the next one to give up. If
 //! waiters give up faster than one per round trip, every grant crosses its waiter's release on the
@@ -54,7 +55,7 @@ struct Heir {
 /// A request that waits for its grant. Dropping it releases its entry, or leaves that to an heir.
 #[derive(Debug)]
 pub(in crate::clerk) struct Waiter {
-    session: Arc<LeasedSession>,
+    pub(super) session: Arc<LeasedSession>,
     name: LockName,
     /// The call that has queued it, which orders it among the session's waiters.
     call: Seq,
@@ -107,7 +108,13 @@ impl Waiter {
         mut self,
         is_urgent: bool,
     ) -> (PendingAcquisition, Result<Token, LossReason>) {
-        let granted = loop {
+        let granted = self.wait(is_urgent).await;
+        (self.into_entry(), granted)
+    }
+
+    /// Waits for the grant of its entry, or of one that it inherits. Cancel safe.
+    pub(super) async fn wait(&mut self, is_urgent: bool) -> Result<Token, LossReason> {
+        loop {
             let entry = self.entry.as_ref().expect("it still waits");
             tokio::select! {
                 biased;
@@ -116,8 +123,12 @@ impl Waiter {
                     self.entry = Some(earlier);
                 }
             }
-        };
-        (self.entry.take().expect("it still waits"), granted)
+        }
+    }
+
+    /// Returns its entry, which no other waiter inherits then.
+    pub(super) fn into_entry(mut self) -> PendingAcquisition {
+        self.entry.take().expect("it still waits")
     }
 }
 

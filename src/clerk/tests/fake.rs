@@ -48,6 +48,7 @@ pub(super) enum Kind {
     Open,
     Acquire,
     Release,
+    Withdraw,
     Poll,
     Holdings,
     KeepAlive,
@@ -428,6 +429,7 @@ impl Fake {
             | Request::AcquireWith { id, .. }
             | Request::SetValue { id, .. }
             | Request::Release { id, .. }
+            | Request::Withdraw { id, .. }
             | Request::Retain { id, .. }
             | Request::Break { id, .. } => id.session,
             Request::Poll {
@@ -516,6 +518,8 @@ impl Fake {
             | Request::Release { .. }
             | Request::Retain { .. }
             | Request::SetValue { .. } => Answer::Call(script.was_held),
+            // Nobody waits behind the clerk, so its entry stays.
+            Request::Withdraw { .. } => Answer::Acquired(Acquired::Queued),
             Request::Acquire { .. } | Request::AcquireWith { .. } => {
                 script.revision += 1;
                 let granted = Acquired::Granted(Token(script.revision));
@@ -600,6 +604,7 @@ fn kind_of(request: &Request) -> Option<Kind> {
         Request::Release { .. } | Request::Retain { .. } | Request::SetValue { .. } => {
             Kind::Release
         }
+        Request::Withdraw { .. } => Kind::Withdraw,
         Request::Poll { .. } | Request::LongPoll { .. } => Kind::Poll,
         Request::Holdings { .. } | Request::FindEntry { .. } | Request::HeldName { .. } => {
             Kind::Holdings

@@ -90,6 +90,6 @@ impl CallsInFlight {
 }
 
 /// The id of a command that is a call of a stateless session.
-pub(super) fn stateless_call(command: &Command) -> Option<&CallId> {
+fn stateless_call(command: &Command) -> Option<&CallId> {
     command.call_id().filter(|id| id.client.is_stateless())
 }

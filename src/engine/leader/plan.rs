@@ -1,7 +1,8 @@
 //! Planning: the leader turns a request into a command, a recorded result, a read or a wait.
 //!
 //! A plan must not decide anything that has to hold when the command is applied: other commands may
-//! come first, and servers with other limits apply the command too.
+//! come first, and servers with other limits apply the command too. A withdrawal is the one
+//! exception, so a cluster plans it only when no such command can grant its lock.
 
 #[cfg(test)]
 mod tests;
@@ -17,7 +18,7 @@ use super::{Hold, Leader, Now, QuotaTable};
 use crate::config::Limits;
 use crate::machine::{BreakNote, Command, DuplicateLookup, Machine, footprint};
 use crate::service::{
-    AcquireAttributes, AcquireOptions, Answer, CallId, InView, Notifications, Outdated,
+    AcquireAttributes, AcquireOptions, Acquired, Answer, CallId, InView, Notifications, Outdated,
     PeerVersion, Refusal, Request, Resource, SessionTerms, Verb,
 };
 use crate::types::{ClientId, Lease, LockName, LockValue, Retention, Seq, SessionId, View};
@@ -143,6 +144,7 @@ impl<T> Leader<T> {
                 id: *id,
                 acquired: *acquired,
             }),
+            Request::Withdraw { id, acquired } => self.withdraw(context, *id, *acquired),
             Request::Retain {
                 id,
                 acquired,
@@ -280,6 +282,25 @@ impl<T> Leader<T> {
             Plan::Duplicate(_) => Plan::Duplicate(Answer::Acquired(context.machine.acquired(&id))),
             plan => plan,
         }
+    }
+
+    /// The last waiter stays until its clerk releases it. It may still get the lock in time, and a
+    /// grant that comes too late delays nobody who waits now.
+    fn withdraw(&mut self, context: PlanContext<'_>, id: CallId, acquired: Seq) -> Plan {
+        let PlanContext { now, machine, .. } = context;
+        let plan = self.call(context, &id, 0, || Command::Release { id, acquired });
+        let state = machine.acquired(&CallId {
+            seq: acquired,
+            ..id
+        });
+        let leaves = state == Acquired::Queued && machine.has_successor(id.session, acquired);
+        if leaves || !matches!(plan, Plan::Propose(_)) {
+            return plan;
+        }
+        if !self.adjust_lease(now, machine, &id) {
+            return refused(Refusal::Interrupted);
+        }
+        Plan::Read(Ok(Answer::Acquired(state)))
     }
 
     /// A value adds no lock, so only the memory limit applies, and only if the value grows.

@@ -57,7 +57,7 @@ fn each_request_needs_its_right_to_its_lock() {
                         continue;
                     }
                     Request::AcquireEntry { .. } => "Acquire",
-                    Request::ChangeEntry { .. } => "Release",
+                    Request::ChangeEntry { .. } | Request::Withdraw { .. } => "Release",
                     Request::Grants { .. } => "Holdings",
                     Request::LongPoll { .. } => "Poll",
                     other => LockServiceRequest::from(other.clone()).kind(),

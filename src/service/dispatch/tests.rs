@@ -245,6 +245,7 @@ pub(crate) fn exchanges(name: &LockName) -> Vec<(Request, Answer)> {
         (call(Verb::Unlock), Answer::Call(false)),
         (acquire, Answer::Acquired(Acquired::Granted(Token(7)))),
         (Request::Release { id, acquired }, Answer::Call(true)),
+        (Request::Withdraw { id, acquired }, Answer::Call(true)),
         (retain, Answer::Call(false)),
         (broken, Answer::Call(true)),
         found(name.clone()),

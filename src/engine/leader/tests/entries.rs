@@ -274,7 +274,6 @@ fn a_grant_is_reported_once_its_withdrawal_was_rejected() {
         .engine
         .propose(at(0), &gateway.change(EntryChange::Withdraw));
     gateway.free_job();
-    assert!(is_awaited(&release));
     gateway
         .engine
         .leader

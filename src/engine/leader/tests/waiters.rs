@@ -208,6 +208,27 @@ fn a_retry_does_not_report_the_grant_of_an_expired_waiter() {
 }
 
 #[test]
+fn a_withdrawal_that_reports_a_grant_confirms_it_unless_the_waiter_has_expired() {
+    for second in [9, 10] {
+        let mut waiter = Waiter::new();
+        waiter.grant(at(5));
+        let is_expired = !waiter.engine.expire(at(second)).is_empty();
+        assert_eq!(is_expired, second == 10);
+        let withdraw = Request::Withdraw {
+            id: waiter.next_id(),
+            acquired: waiter.id.seq,
+        };
+        match waiter.engine.plan(at(second), &withdraw) {
+            Plan::Read(Err(Refusal::Interrupted)) if is_expired => {}
+            Plan::Read(Ok(Answer::Acquired(Acquired::Granted(_)))) if !is_expired => {
+                assert_eq!(waiter.expiry(), 3_609);
+            }
+            plan => panic!("{second}: {plan:?}"),
+        }
+    }
+}
+
+#[test]
 fn the_poll_of_a_waiter_ends_in_time_to_renew_it() {
     for mut waiter in [Waiter::new(), Waiter::of_gateway()] {
         let poll = Request::Poll {

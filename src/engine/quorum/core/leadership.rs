@@ -9,11 +9,11 @@ use super::retries::{CallKey, Retries};
 use super::{Effect, ISSUER, Reply, Settings, VIEW, set_clock};
 use crate::config::{MAX_BATCH_COMMANDS, MAX_PAYLOAD_BYTES};
 use crate::engine::leader::{
-    Leader, LeaderEvent, PendingRequest, Plan, PlanContext, Poll, is_awaited, poll_answer,
+    Leader, LeaderEvent, PendingRequest, Plan, PlanContext, Poll, poll_answer,
 };
 use crate::engine::quorum::entry::{Batch, Entry, Round};
 use crate::engine::{Now, Via};
-use crate::machine::{Command, Machine};
+use crate::machine::{Command, Departures, Machine};
 use crate::service::{Answer, Refusal, Request, Resource};
 use crate::types::{Digest, OpNumber, Term, UnixTime, View};
 
@@ -38,6 +38,11 @@ pub(super) struct Leadership<T> {
     planned: Vec<Planned<T>>,
     /// The batches that are not applied yet, the oldest first.
     proposed: VecDeque<Proposed<T>>,
+    /// The departures of all planned and proposed commands, from a withdrawal until the next batch
+    /// ends. So other loads do not pay for them, and a burst of withdrawals collects them once.
+    departures: Option<Departures>,
+    /// The withdrawals that wait for the next batch, because it may grant their locks.
+    withdrawals: Vec<(T, Request)>,
     retries: Retries<T>,
     /// How many commands must still be applied or rejected before leadership may be transferred.
     before_handover: usize,
@@ -74,8 +79,7 @@ struct Proposed<T> {
     round: Round,
     /// One caller for each command.
     callers: Vec<Caller<T>>,
-    /// The commands of which the leader must be told if Raft rejects the batch.
-    awaited: Vec<Command>,
+    commands: Vec<Command>,
 }
 
 impl<T> Leadership<T> {
@@ -89,6 +93,8 @@ impl<T> Leadership<T> {
             reads: ReadIndexQueue::new(),
             planned: Vec::new(),
             proposed: VecDeque::new(),
+            departures: None,
+            withdrawals: Vec::new(),
             retries: Retries::new(),
             before_handover: 0,
         }
@@ -124,6 +130,11 @@ impl<T> Leadership<T> {
         if let Some(retries) = call.and_then(|call| self.retries.of(call)) {
             return retries.push((to, request));
         }
+        if let Some((session, acquired)) = request.withdrawn_entry()
+            && machine.may_be_granted(session, acquired, self.departures())
+        {
+            return self.withdrawals.push((to, request));
+        }
         let context = PlanContext {
             now,
             machine,
@@ -145,7 +156,7 @@ impl<T> Leadership<T> {
                 if let Some(call) = call {
                     self.retries.begin(call);
                 }
-                self.planned.push(Planned { command, caller });
+                self.push_planned(command, caller);
             }
             // A recorded result is committed, so even a deposed leader may return it.
             Plan::Duplicate(answer) => {
@@ -177,6 +188,20 @@ impl<T> Leadership<T> {
                 }
             }
         }
+    }
+
+    fn push_planned(&mut self, command: Command, caller: Caller<T>) {
+        if let Some(departures) = &mut self.departures {
+            departures.note(&command);
+        }
+        self.planned.push(Planned { command, caller });
+    }
+
+    fn departures(&mut self) -> &Departures {
+        let proposed = self.proposed.iter().flat_map(|batch| &batch.commands);
+        let commands = proposed.chain(self.planned.iter().map(|it| &it.command));
+        self.departures
+            .get_or_insert_with(|| Departures::of(commands))
     }
 
     /// Begins a new view, and ends all polls with that view: their clerks then fetch the members.
@@ -236,15 +261,14 @@ impl<T> Leadership<T> {
 
     /// Plans commands for which no client waits.
     fn plan_own(&mut self, commands: Vec<Command>) {
-        self.planned
-            .extend(commands.into_iter().map(|command| Planned {
-                command,
-                caller: Caller {
-                    to: None,
-                    call: None,
-                    breaks: None,
-                },
-            }));
+        for command in commands {
+            let caller = Caller {
+                to: None,
+                call: None,
+                breaks: None,
+            };
+            self.push_planned(command, caller);
+        }
     }
 
     /// Proposes the remaining time of all retentions, for the next leader.
@@ -316,8 +340,6 @@ impl<T> Leadership<T> {
             let rest = planned.split_off(batch_length(&planned));
             let commands = planned.into_iter().map(|it| (it.command, it.caller));
             let (commands, callers): (Vec<_>, Vec<Caller<T>>) = commands.unzip();
-            let awaited = commands.iter().filter(|command| is_awaited(command));
-            let awaited = awaited.cloned().collect();
             let round = self.reads.begin();
             assert!(
                 self.proposed.back().is_none_or(|last| last.round < round),
@@ -327,14 +349,14 @@ impl<T> Leadership<T> {
                 round,
                 time,
                 checkpoint,
-                commands,
+                commands: commands.clone(),
             });
             let entry = entry.encode();
             effects.push(Effect::Propose { term, round, entry });
             self.proposed.push_back(Proposed {
                 round,
                 callers,
-                awaited,
+                commands,
             });
             planned = rest;
         }
@@ -350,6 +372,7 @@ impl<T> Leadership<T> {
         effects: &mut Vec<Effect<T>>,
     ) {
         let own = self.proposed.pop_front_if(|own| own.round == batch.round);
+        self.departures = None;
         debug_assert!(own.is_some(), "only this member proposes in its term");
         self.before_handover = self.before_handover.saturating_sub(batch.commands.len());
         debug_assert!(
@@ -358,7 +381,7 @@ impl<T> Leadership<T> {
             "each command has one caller"
         );
         let mut callers = own.into_iter().flat_map(|own| own.callers);
-        let mut retried = Vec::new();
+        let mut retried = std::mem::take(&mut self.withdrawals);
         for command in &batch.commands {
             set_clock(machine, batch.time, command);
             let outcome = self.leader.apply(machine, command, ISSUER);
@@ -405,12 +428,14 @@ impl<T> Leadership<T> {
         let place = self.proposed.iter().position(|own| own.round == round);
         if let Some(own) = place.and_then(|place| self.proposed.remove(place)) {
             self.before_handover = self.before_handover.saturating_sub(own.callers.len());
+            self.departures = None;
             self.refuse(own.callers, Refusal::NotReady, effects);
-            for command in &own.awaited {
+            for command in &own.commands {
                 self.leader.restart(now, machine, command);
             }
         }
-        // Reads may wait for the rejected round, which will never be acknowledged.
+        // Reads and withdrawals may wait for the rejected round, which will never be acknowledged.
+        self.refuse_withdrawals(effects);
         self.reads.refuse_all(effects);
     }
 
@@ -435,9 +460,15 @@ impl<T> Leadership<T> {
         );
         let planned = std::mem::take(&mut self.planned).into_iter();
         self.refuse(planned.map(|it| it.caller), Refusal::NotReady, effects);
+        self.refuse_withdrawals(effects);
         let polls = self.leader.into_polls();
         effects.extend(polls.map(|poll| refusal(poll.to.to, Refusal::NotReady)));
         self.reads.refuse_all(effects);
+    }
+
+    fn refuse_withdrawals(&mut self, effects: &mut Vec<Effect<T>>) {
+        let waiting = self.withdrawals.drain(..);
+        effects.extend(waiting.map(|(to, _)| refusal(to, Refusal::NotReady)));
     }
 
     /// Refuses callers, and the retries that wait for them.
