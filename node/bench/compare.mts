@@ -7,23 +7,20 @@
  * on loopback. The systems take turns, so that a change in the machine's speed hits them all.
  */
 
-import { type ChildProcess, execFile, spawn } from "node:child_process";
 import { randomUUID } from "node:crypto";
-import { once } from "node:events";
 import { createRequire } from "node:module";
-import { type AddressInfo, createServer } from "node:net";
-import { dirname, join, resolve } from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
-import { parseArgs, promisify } from "node:util";
+import { resolve } from "node:path";
+import { parseArgs } from "node:util";
 
 import { Redis } from "ioredis";
 import type * as lockservice from "lockservice";
+
+import { freePorts, start, startServers, summarize } from "./support.mjs";
 
 const CALLERS = [1, 64];
 const ROUNDS = 5;
 const TURN_MS = 1500;
 const WARM_UP_MS = 3000;
-const START_MS = 20_000;
 
 const UNLOCK = `if redis.call("get", KEYS[1]) == ARGV[1] then
   return redis.call("del", KEYS[1])
@@ -31,45 +28,12 @@ end`;
 
 type Cycle = (name: string) => Promise<void>;
 
-const children: ChildProcess[] = [];
-
-async function start(program: string, args: string[]): Promise<void> {
-  const child = spawn(program, args, { stdio: "ignore" });
-  children.push(child);
-  await once(child, "spawn");
-}
-
-async function freePorts(count: number): Promise<number[]> {
-  const listeners = Array.from({ length: count }, () => createServer().listen(0, "127.0.0.1"));
-  await Promise.all(listeners.map((it) => once(it, "listening")));
-  const ports = listeners.map((it) => (it.address() as AddressInfo).port);
-  await Promise.all(listeners.map((it) => once(it.close(), "close")));
-  return ports;
-}
-
 /** Starts a pair, and a client of the package `module`. */
 async function pair(lockd: string, module: string): Promise<Cycle> {
-  const addresses = (await freePorts(4)).map((port) => `127.0.0.1:${port}`);
-  const servers = `--servers=${addresses.splice(2).join()}`;
-  for (const [index, address] of addresses.entries()) {
-    await start(lockd, [index === 0 ? "primary" : "backup", servers, `--http=${address}`]);
-  }
-  await waitUntilWhole(join(dirname(lockd), "lockc"), servers);
+  const ports = await startServers(lockd, "pair");
   const { Client } = createRequire(import.meta.url)(module) as typeof lockservice;
-  const locks = new Client({ urls: addresses.map((address) => `http://${address}`) });
+  const locks = new Client({ urls: ports.map((port) => `http://127.0.0.1:${port}`) });
   return (name) => locks.request(name, () => undefined);
-}
-
-/** A primary without its backup would be faster than a pair. */
-async function waitUntilWhole(lockc: string, servers: string): Promise<void> {
-  for (const deadline = performance.now() + START_MS; performance.now() < deadline;) {
-    const status = await promisify(execFile)(lockc, [servers, "status", "--json"]).catch(
-      () => null,
-    );
-    if (status && (JSON.parse(status.stdout) as { whole: boolean }).whole) return;
-    await sleep(100);
-  }
-  throw new Error(`${lockc} did not report a whole pair`);
 }
 
 async function redis(program: string): Promise<Cycle> {
@@ -96,13 +60,6 @@ async function measure(cycle: Cycle, callers: number, duration: number): Promise
   return (cycles * 1000) / (performance.now() - begin);
 }
 
-/** The median, and the range. */
-function summarize(values: number[], digits: number): string {
-  const sorted = values.toSorted((a, b) => a - b);
-  const at = (index: number) => Number(sorted.at(index)).toFixed(digits);
-  return `${at(Math.floor(sorted.length / 2))} (${at(0)} to ${at(-1)})`;
-}
-
 async function compare(systems: Map<string, Cycle>, callers: number): Promise<void> {
   const results = Array.from(systems, ([name, cycle]) => ({ name, cycle, rates: [] as number[] }));
   for (const { cycle } of results) await measure(cycle, callers, WARM_UP_MS);
@@ -126,11 +83,6 @@ function pathOf(option: keyof typeof values): string {
   if (value === undefined) throw new Error(`--${option} is required`);
   return resolve(process.env.INIT_CWD ?? ".", value);
 }
-
-process.on("exit", () => {
-  for (const child of children) child.kill("SIGKILL");
-});
-for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(1));
 
 const systems = new Map([["this package", await pair(pathOf("lockd"), "lockservice")]]);
 if (values.baseline !== undefined) {

@@ -20,7 +20,12 @@ export interface LockOptions {
   mode?: "exclusive" | "shared" | undefined;
   /** Does not wait: the lock is `null` if others hold it. */
   ifAvailable?: boolean | undefined;
-  /** Gives up the wait, as `AbortSignal.timeout(ms)` does. It does not affect a held lock. */
+  /**
+   * Limits the wait, which then rejects with a `TimeoutError`. Unlike a signal, it still takes a
+   * grant that is on its way, so a contended lock stays in use. Default: no limit.
+   */
+  waitMs?: number | undefined;
+  /** Gives up the wait. It does not affect a held lock. */
   signal?: AbortSignal | undefined;
   /** Makes the lock a semaphore with this many permits. Conflicts with `mode`. */
   permits?: number | undefined;
@@ -46,7 +51,16 @@ export interface ObserveOptions {
 
 type Callback<L, T> = (lock: L) => T | PromiseLike<T>;
 
-const LOCK_OPTIONS = ["mode", "ifAvailable", "signal", "permits", "weight", "value", "atMostMs"];
+const LOCK_OPTIONS = [
+  "mode",
+  "ifAvailable",
+  "waitMs",
+  "signal",
+  "permits",
+  "weight",
+  "value",
+  "atMostMs",
+];
 
 const CLOSED = "the client is closed";
 
@@ -94,13 +108,19 @@ export class Client {
   /**
    * Waits for a lock, which is then held until `release`, the end of `await using`, or the exit.
    *
-   * Rejects with `unavailable`, `denied` or `invalid`, or with the reason of `options.signal`. If
-   * that is a timeout, and no server has said that others hold the lock, it is `unavailable`.
+   * Rejects with `unavailable`, `denied` or `invalid`, a `TimeoutError` after `waitMs`, or
+   * the reason of `signal`. A timeout is `unavailable` if no server said that others hold the lock.
    */
   acquire(name: string, options?: WaitingLockOptions): Promise<Lock>;
   acquire(name: string, options: LockOptions): Promise<Lock | null>;
   async acquire(name: string, options: LockOptions = {}): Promise<Lock | null> {
-    return this.#acquire(termsOf(name, options), options.signal);
+    const terms = termsOf(name, options);
+    const limit = limitOf(terms, options.waitMs);
+    try {
+      return await this.#acquire(terms, options.signal, limit);
+    } finally {
+      limit?.end();
+    }
   }
 
   /**
@@ -191,20 +211,25 @@ export class Client {
   async #acquire(
     terms: Terms,
     signal: AbortSignal | undefined,
-    limit?: WaitLimit,
+    limit: WaitLimit | undefined,
   ): Promise<HeldLock | null> {
     const { name } = terms.parameters;
     checkSignal(signal);
     this.#checkOpen();
-    const result = await this.#queueOf(name).acquire(terms, signal);
+    const timed = limit === undefined ? terms : { limitAt: limit.endsAt, ...terms };
+    const result = await this.#queueOf(name).acquire(timed, signal, limit?.signal);
     if (!(result instanceof HeldLock)) {
-      if (result.type === "failed" && limit?.shouldRetry(result, this.#timing.timeout)) {
+      const mayRetry = result.type === "failed" && !signal?.aborted;
+      if (mayRetry && limit?.shouldRetry(result, this.#timing.timeout)) {
         limit.warnOnce(
           `the job "${name}" cannot get its lock, and keeps trying: ${result.message}`,
         );
         return this.#acquire(terms, signal, limit);
       }
-      if (result.type !== "done") throwIfFailed(`cannot acquire "${name}"`, result, signal);
+      // A server may have ended the wait before the alarm has rung.
+      if (result.type === "busy") limit?.expire();
+      const ending = terms.waits ? endingOf(signal, limit) : signal;
+      if (result.type !== "done") throwIfFailed(`cannot acquire "${name}"`, result, ending);
       return null;
     }
     // The grant is old if the event loop was blocked.
@@ -223,9 +248,7 @@ export class Client {
     const plain = termsOf(name, { atMostMs });
     const terms = { ...plain, parameters: { ...plain.parameters, ...job.parameters }, job };
     checkSignal(signal);
-    checkLimit("waitMs", waitMs);
-    const limit = waitMs === undefined ? undefined : new WaitLimit(waitMs, job, signal);
-    const lock = await this.#acquireJob(terms, limit?.signal ?? signal, limit);
+    const lock = await this.#acquireJob(terms, signal, limitOf(terms, waitMs));
     if (lock === null) return { ran: false };
     const value = await releasingOnError(lock, () => work(lock));
     const message = `the job "${name}" has succeeded, and waits for the servers`;
@@ -247,8 +270,9 @@ export class Client {
     try {
       return await this.#acquire(terms, signal, limit);
     } catch (error) {
+      const ending = endingOf(signal, limit);
       // The job may have succeeded while this caller waited behind the run of another key.
-      const isLate = hasTimedOut(signal) && error === signal?.reason;
+      const isLate = hasTimedOut(ending) && error === ending?.reason;
       const key = JSON.stringify(terms.parameters);
       if (isLate && (await this.#lastReads.isDone(key, () => this.#isDone(terms)))) return null;
       throw error;
@@ -333,6 +357,19 @@ function termsOf(name: string, options: LockOptions): Terms {
   const plainMode = options.mode === "shared" ? "shared" : "exclusive";
   const mode = options.permits === undefined ? plainMode : "permits";
   return { parameters, mode, waits: !options.ifAvailable, atMostMs };
+}
+
+function limitOf({ job }: Terms, waitMs: number | undefined): WaitLimit | undefined {
+  checkLimit("waitMs", waitMs);
+  return waitMs === undefined ? undefined : new WaitLimit(waitMs, job);
+}
+
+/** Returns the signal that has ended a wait, if any has. The caller's own counts first. */
+function endingOf(
+  signal: AbortSignal | undefined,
+  limit: WaitLimit | undefined,
+): AbortSignal | undefined {
+  return signal?.aborted ? signal : limit?.signal;
 }
 
 function checkLimit(option: string, time: unknown): void {

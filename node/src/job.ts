@@ -8,10 +8,10 @@ import { invalid, text } from "./settings";
 import { DAY_MS } from "./timing";
 
 export interface OnceOptions {
-  /** Gives up the wait, as `AbortSignal.timeout(ms)` does. It does not affect a running job. */
+  /** Gives up the wait. It does not affect a running job. */
   signal?: AbortSignal | undefined;
   /**
-   * Limits the wait, as `AbortSignal.timeout(ms)` does. Within this time, the job also outlasts an
+   * Limits the wait, as it does for `request`. Within this time, the job also outlasts an
    * outage of up to half of `rememberMs`, less `timeoutMs`. Default: no limit, but an outage ends
    * the wait.
    */

@@ -47,7 +47,7 @@ const SILENT = "no server responded";
 
 interface Caller {
   terms: Terms;
-  /** Whether it has a signal, and has not been passed over before. */
+  /** Whether it has a signal or a limit, and has not been passed over before. */
   mayBeShed: boolean;
   since: number;
   settle: (result: HeldLock | Outcome | Promise<Outcome>) => void;
@@ -58,6 +58,8 @@ interface Place {
   caller: Caller;
   since: number;
   isQueued: boolean;
+  /** Whether a server may end it at its caller's limit, so that it suits no other caller. */
+  endsAtLimit: boolean;
   /** Whether a limit of the servers has refused it a session. */
   wasLimited?: boolean;
 }
@@ -72,6 +74,8 @@ export class LocalQueue {
   /** The number of the last grant that a warning has covered. */
   #warnedOf = 0;
   #places: Place[] = [];
+  /** The places whose callers have reached `waitMs`. The servers grant or withdraw each. */
+  readonly #concluding = new Map<Caller, Place>();
   #sharedPlaces = SHARED_PLACES;
   #lostPlaces = 0;
   #backlog = new Set<Caller>();
@@ -96,7 +100,12 @@ export class LocalQueue {
     this.#onEmpty = onEmpty;
   }
 
-  acquire(terms: Terms, signal: AbortSignal | undefined): Promise<HeldLock | Outcome> {
+  /** `limit` aborts at the end of `waitMs`. */
+  acquire(
+    terms: Terms,
+    signal: AbortSignal | undefined,
+    limit?: AbortSignal,
+  ): Promise<HeldLock | Outcome> {
     return new Promise((resolve) => {
       let endWatch: (() => void) | undefined;
       let timer = terms.waits ? this.#suspectSelfWait(terms) : undefined;
@@ -105,18 +114,26 @@ export class LocalQueue {
         settle(hasTimedOut(signal) ? this.#explainTimeout(caller, outcome) : outcome);
         this.#advance();
       };
+      const conclude = () => {
+        this.#conclude(caller);
+        this.#advance();
+      };
       const settle: Caller["settle"] = (result) => {
         clearTimeout(timer);
         endWatch?.();
         signal?.removeEventListener("abort", giveUp);
+        limit?.removeEventListener("abort", conclude);
+        this.#concluding.delete(caller);
         this.#backlog.delete(caller);
         this.#tries.delete(caller);
         clearTimeout(this.#passedOver.get(caller));
         this.#passedOver.delete(caller);
         resolve(result);
       };
-      const caller: Caller = { terms, mayBeShed: signal !== undefined, since: now(), settle };
+      const mayBeShed = signal !== undefined || limit !== undefined;
+      const caller: Caller = { terms, mayBeShed, since: now(), settle };
       signal?.addEventListener("abort", giveUp);
+      limit?.addEventListener("abort", conclude);
       this.#backlog.add(caller);
       if (!terms.waits) this.#tries.add(caller);
       this.#advance();
@@ -126,7 +143,7 @@ export class LocalQueue {
   }
 
   failAll(failure: Failure): void {
-    for (const place of this.#places.splice(0)) {
+    for (const place of [...this.#places.splice(0), ...this.#concluding.values()]) {
       void this.#cancel(place);
       place.caller.settle(failure);
     }
@@ -157,7 +174,8 @@ export class LocalQueue {
       for (const caller of this.#tries) caller.settle(BUSY);
     }
     if (this.#backlog.size === 0) this.#lostPlaces = 0;
-    if (this.#places.length + this.#holders.size + this.#passedOver.size === 0) this.#onEmpty();
+    const places = this.#places.length + this.#concluding.size;
+    if (places + this.#holders.size + this.#passedOver.size === 0) this.#onEmpty();
   }
 
   /** Returns whether a server has just said that a place is queued. Asks if that is longer ago. */
@@ -187,7 +205,10 @@ export class LocalQueue {
   #addPlace(caller: Caller): void {
     const since = now();
     const waited = since - Math.max(caller.since, this.#silentSince ?? since);
-    const place = { task: this.#start(caller.terms, waited), caller, since, isQueued: false };
+    const isAlone = this.#places.length + this.#backlog.size === 0;
+    const endsAtLimit = isAlone && caller.terms.limitAt !== undefined;
+    const task = this.#start(endsAtLimit ? { endsAtLimit, ...caller.terms } : caller.terms, waited);
+    const place = { task, caller, since, isQueued: false, endsAtLimit };
     this.#places.push(place);
     this.#expectAnswer(place.task);
     place.task.listener = (report) => {
@@ -230,7 +251,7 @@ export class LocalQueue {
   #serveInOrder(granted: Place): void {
     if (!granted.caller.terms.waits) return;
     for (const place of this.#places.slice(0, this.#places.indexOf(granted)).reverse()) {
-      if (!isAlike(place.caller.terms, granted.caller.terms)) break;
+      if (!suits(place, granted.caller)) break;
       [place.caller, granted.caller] = [granted.caller, place.caller];
     }
   }
@@ -273,8 +294,41 @@ export class LocalQueue {
     if (outcome.type === "done" && job !== undefined) this.#records?.noteDone(job);
   }
 
+  /** Ends a wait at its limit. Any grant goes to the heir of the place, or else to the caller. */
+  #conclude(caller: Caller): void {
+    const index = this.#places.findIndex((place) => place.caller === caller);
+    const place = this.#places[index];
+    if (place === undefined || this.#hasHeir(place, index)) {
+      caller.settle(this.#explainTimeout(caller, this.#withdraw(caller)));
+      return;
+    }
+    const { task } = place;
+    const timeout = this.#explainTimeout(caller, task.outcome);
+    this.#places.splice(index, 1);
+    this.#concluding.set(caller, place);
+    task.listener = (report) => {
+      if (report.type === "held") this.#grant(place, report);
+      else if (report.type === "ended") caller.settle(timeout);
+      else return;
+      const outcome = report.type === "ended" ? report.outcome : undefined;
+      if (outcome?.type === "busy") this.#heldAt = now();
+      this.#noteAnswer(task, outcome);
+      this.#advance();
+    };
+    task.send("conclude");
+  }
+
+  #hasHeir(place: Place, index: number): boolean {
+    const [first] = this.#backlog;
+    if (first === undefined) return false;
+    const heir = this.#places[index + 1]?.caller ?? first;
+    return suits(place, heir);
+  }
+
   /** Takes a caller's place away, if it has one. */
   async #withdraw(caller: Caller): Promise<Outcome> {
+    const concluding = this.#concluding.get(caller);
+    if (concluding !== undefined) return this.#cancel(concluding);
     const index = this.#places.findIndex((place) => place.caller === caller);
     const place = this.#places[index];
     if (place !== undefined && this.#backlog.size === 0) {
@@ -292,7 +346,7 @@ export class LocalQueue {
     const heirs = places.slice(1).map((place) => place.caller);
     for (const place of places) {
       const [heir] = heirs.length > 0 ? heirs : this.#backlog;
-      if (heir !== undefined && isAlike(heir.terms, place.caller.terms)) {
+      if (heir !== undefined && suits(place, heir)) {
         heirs.shift();
         this.#backlog.delete(heir);
         this.#tries.delete(heir);
@@ -389,6 +443,10 @@ export class LocalQueue {
       );
     }, SELF_WAIT_MS);
   }
+}
+
+function suits(place: Place, heir: Caller): boolean {
+  return !place.endsAtLimit && isAlike(heir.terms, place.caller.terms);
 }
 
 function excludes(holder: HeldLock, terms: Terms): boolean {

@@ -20,6 +20,10 @@ export interface Terms {
   mode: "exclusive" | "shared" | "permits";
   waits: boolean;
   atMostMs: number;
+  /** When `waitMs` ends. */
+  limitAt?: number;
+  /** Whether no other caller inherits the place, so that a server may end it at `limitAt`. */
+  endsAtLimit?: boolean;
   /** Only for a job that succeeds once. */
   job?: JobTerms;
 }
@@ -44,10 +48,11 @@ export type Order =
  * - `release`: frees the lock, and reports whether it was held to the end.
  * - `succeed`: records the success of a job, and then frees its lock.
  * - `cancel`: ends the task, and frees whatever it has.
+ * - `conclude`: ends a wait at its limit. The request takes its grant if it has one by then.
  * - `expire`: the holder was told that its lease has ended, and may still be stopping its work.
  * - `probe`: makes a waiter report `queued` again, as soon as a server responds.
  */
-export type Command = Ending | "expire" | "probe";
+export type Command = Ending | "conclude" | "expire" | "probe";
 
 export type Ending = "release" | "succeed" | "cancel";
 

@@ -1,5 +1,5 @@
 /**
- * A job's `waitMs`, which ends its wait and lets it outlast an outage of the servers.
+ * `waitMs`, which ends a wait, and lets a job outlast an outage of the servers.
  *
  * If all replicas gave up in an outage, the run would be lost. But a candidate that alone is cut
  * off must give up before the record of another one's success can have ended. `lockc run` has the
@@ -17,25 +17,27 @@ import type { Failure, JobTerms } from "./messages";
 const OUTAGES_IN_RECORD = 2;
 
 export class WaitLimit {
+  readonly endsAt: number;
   readonly #aborter = new AbortController();
-  readonly #outer: AbortSignal | undefined;
+  readonly #message: string;
   readonly #longestOutage: number;
   readonly #cancelAlarm: () => void;
   #contactAt = now();
   #hasWarned = false;
 
-  /** `outer` is the caller's own signal. */
-  constructor(waitMs: number, job: JobTerms, outer: AbortSignal | undefined) {
-    this.#outer = outer;
-    this.#longestOutage = job.lifetimeMs / OUTAGES_IN_RECORD;
-    this.#cancelAlarm = setAlarm(now() + waitMs, () => {
-      const message = `the job did not get its lock within its \`waitMs\` of ${waitMs}`;
-      this.#aborter.abort(new DOMException(message, "TimeoutError"));
-    });
-    outer?.addEventListener("abort", this.#forwardAbort);
+  constructor(waitMs: number, job: JobTerms | undefined) {
+    this.#longestOutage = job === undefined ? -Infinity : job.lifetimeMs / OUTAGES_IN_RECORD;
+    this.endsAt = now() + waitMs;
+    const caller = job === undefined ? "request" : "job";
+    this.#message = `the ${caller} did not get its lock within its \`waitMs\` of ${waitMs}`;
+    this.#cancelAlarm = setAlarm(this.endsAt, this.expire);
   }
 
-  /** Aborts at the limit, or with the caller's signal. */
+  readonly expire = (): void => {
+    this.#aborter.abort(new DOMException(this.#message, "TimeoutError"));
+  };
+
+  /** Aborts at the limit. */
   get signal(): AbortSignal {
     return this.#aborter.signal;
   }
@@ -55,10 +57,5 @@ export class WaitLimit {
 
   end(): void {
     this.#cancelAlarm();
-    this.#outer?.removeEventListener("abort", this.#forwardAbort);
   }
-
-  readonly #forwardAbort = (): void => {
-    this.#aborter.abort(this.#outer?.reason);
-  };
 }

@@ -5,6 +5,8 @@ import { createInterface } from "node:readline";
 
 import { Client, type Job, LockError, type LockOptions } from "lockservice";
 
+import { limitOf } from "./support/limits.mjs";
+
 const { CONTRACT_LEASE, CONTRACT_NAMES, CONTRACT_UNBLOCK, LOCK_TIMEOUT } = process.env;
 const { CONTRACT_AT_MOST, CONTRACT_HANGS } = process.env;
 const atMostMs = CONTRACT_AT_MOST === undefined ? undefined : Number(CONTRACT_AT_MOST) * 1000;
@@ -43,8 +45,9 @@ function spin(): void {
 async function holding(options: LockOptions, work: (lock: Job | null) => Promise<string>) {
   if (process.argv[2] === "once") {
     // A job has no try, so a short time limit stands in for it.
-    const signal = options.ifAvailable ? AbortSignal.timeout(TRY_MS) : options.signal;
-    const outcome = await client.once(name, "key", { signal, atMostMs }, work);
+    const { ifAvailable, ...limits } = options;
+    if (ifAvailable) limits.signal = AbortSignal.timeout(TRY_MS);
+    const outcome = await client.once(name, "key", limits, work);
     return outcome.ran ? outcome.value : "failed the job was done";
   }
   if (process.argv[2] === "request") return client.request(name, options, work);
@@ -81,8 +84,10 @@ function describe(error: unknown): string {
 async function acquire(limit: number | undefined): Promise<void> {
   const attempt: Attempt = { cancel: new AbortController() };
   current = attempt;
-  const signal = limit ? AbortSignal.timeout(limit) : attempt.cancel.signal;
-  const options = { signal, ifAvailable: limit === 0, atMostMs };
+  const wait = limit
+    ? limitOf(limit, process.argv[3] === "waitMs")
+    : { signal: attempt.cancel.signal };
+  const options = { ...wait, ifAvailable: limit === 0, atMostMs };
   const report = await holding(options, (lock) => work(attempt, lock)).catch(describe);
   if (current !== attempt) return;
   current = undefined;

@@ -271,7 +271,7 @@ test("an attempt must end within half of the record's lifetime", () => {
     [24 * HOUR, 12 * HOUR],
     [48 * HOUR, 48 * HOUR],
   ] as const) {
-    const limit = new WaitLimit(Infinity, termsOfPeriod(period, new Date(0), {}), undefined);
+    const limit = new WaitLimit(Infinity, termsOfPeriod(period, new Date(0), {}));
     assert.ok(limit.shouldRetry(outage, 0.99 * half));
     assert.ok(!limit.shouldRetry(outage, 1.01 * half));
     limit.end();

@@ -6,6 +6,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { Client, type Job, LockError, type LockOptions } from "lockservice";
 
+import { limitOf } from "./support/limits.mjs";
+
 interface Request {
   id: number;
   way: "guard" | "closure" | "once" | "batch";
@@ -61,12 +63,10 @@ async function work(request: Request, lock: Job | null, cancel: AbortSignal): Pr
   return "done";
 }
 
-function optionsOf(request: Request, cancel: AbortSignal): LockOptions {
+function limitsOf(request: Request, cancel: AbortSignal): LockOptions {
   const limit = request.wait_ms === 0 ? (request.cancel_ms ?? TRY_MS) : request.wait_ms;
   return {
-    mode: request.shared ? "shared" : "exclusive",
-    ifAvailable: request.wait_ms === 0,
-    signal: limit === null ? cancel : AbortSignal.timeout(limit),
+    ...(limit === null ? { signal: cancel } : limitOf(limit, request.id % 2 === 0)),
     ...(request.at_most_ms === null ? {} : { atMostMs: request.at_most_ms }),
   };
 }
@@ -83,14 +83,15 @@ async function hold(request: Request): Promise<string> {
     }, request.cancel_ms);
   }
   const [name] = request.names;
-  const options = optionsOf(request, cancel.signal);
+  const limits = limitsOf(request, cancel.signal);
+  const mode = request.shared ? "shared" : "exclusive";
+  const options: LockOptions = { ...limits, mode, ifAvailable: request.wait_ms === 0 };
   report(request, "asked");
   if (request.way === "batch") {
     await Promise.all(request.names.map((it) => cycle(it, request.running)));
     return "done";
   }
   if (request.way === "once") {
-    const limits = { signal: options.signal, atMostMs: options.atMostMs };
     const run = (job: Job) => work(request, job, cancel.signal);
     const outcome = await client.once(name, request.key, limits, run);
     return outcome.ran ? outcome.value : "skipped";

@@ -20,6 +20,8 @@ type Parameters = Terms["parameters"];
 /** The servers have then taken the request out of the queue. */
 export const DONE = new Error("the job has succeeded already");
 
+export const WITHDRAWN = new Error("the wait has ended without a grant");
+
 /** How long it takes until servers of 0.4.0 are asked again whether they were upgraded. */
 const LEGACY_MS = 60_000;
 
@@ -45,6 +47,17 @@ export async function join(session: Session, { parameters, waits }: Terms, limit
 export async function poll(session: Session, { parameters }: Terms, limits: Limits) {
   const legacy = () => legacyPoll(session, parameters, limits);
   return pollOr(session, parameters, limits, legacy).catch(ignoreSilence);
+}
+
+/** Like `poll`, but after `wait` the server withdraws the request, and this throws `WITHDRAWN`. */
+export async function waitOut(session: Session, { parameters }: Terms, limits: Limits) {
+  const endsAt = now() + (limits.wait ?? 0);
+  const check = (token: bigint | undefined) => {
+    // After an earlier refusal, the waiter queues again.
+    if (token === undefined && now() >= endsAt) throw WITHDRAWN;
+    return token;
+  };
+  return send(session, parameters, limits).then(check, ignoreSilence);
 }
 
 async function pollOr(

@@ -5,14 +5,14 @@ import { hasCode, heldTooLong, LockError, messageOf } from "../errors";
 import type { Command, Ending, Failure, JobTerms, Outcome, Report, Terms } from "../messages";
 import { AT_MOST_MARGIN_MS, CLEANUP_MS } from "../timing";
 import { Aborter } from "./aborter";
-import { DONE, join } from "./acquire";
+import { DONE, join, WITHDRAWN } from "./acquire";
 import type { Contender, Contenders } from "./contenders";
 import { unavailable } from "./failover";
 import type { SessionPool } from "./pool";
 import { record } from "./record";
 import { LimitError, OutdatedError } from "./server";
 import type { Entry, Session } from "./session";
-import { Waiter } from "./waiter";
+import { CONCLUDED, Waiter } from "./waiter";
 
 const SILENT: Failure = { type: "failed", code: "unavailable", message: "no server responded" };
 const CANCELLED = new Error("the request was cancelled");
@@ -45,6 +45,9 @@ export class Hold implements Entry, Contender {
   #isContended = false;
   #pendingTimer: NodeJS.Timeout | undefined;
   #isCancelled = false;
+  /** Whether the wait has reached its limit. */
+  #isConcluding = false;
+  #cancelStepLimit: (() => void) | undefined;
   /** What the holder was last told of a late renewal. */
   #stall: string | undefined;
   #loss: Failure | undefined;
@@ -85,7 +88,7 @@ export class Hold implements Entry, Contender {
   async run(waited: number): Promise<void> {
     try {
       const { session, token } = await this.#acquire(waited);
-      if (token === undefined) this.#end({ type: "busy" });
+      if (token === undefined) await this.#endAsBusy();
       else await this.#finish(session, token, await this.#hold(session, token));
     } catch (error) {
       if (error === CANCELLED) {
@@ -105,6 +108,7 @@ export class Hold implements Entry, Contender {
 
   command(command: Command): void {
     if (command === "expire") this.#lose("its lease was not renewed in time");
+    else if (command === "conclude") this.#conclude();
     else if (command === "probe") this.#session?.renewNow();
     else if (this.#leave !== undefined) this.#leave(command);
     else this.#cancel();
@@ -131,7 +135,7 @@ export class Hold implements Entry, Contender {
     this.#lose(`${error.code === "lost" ? "" : "its lease was not renewed: "}${error.message}`);
   }
 
-  /** Has no token if a try has failed. */
+  /** Has no token if a try has failed, or a wait has reached its limit. */
   async #acquire(waited: number): Promise<Joined> {
     const { timeout, waiterTimeout } = this.#pool.servers.timing;
     // Behind a waiter, it is one too, and may have waited in the local queue for hours.
@@ -141,10 +145,11 @@ export class Hold implements Entry, Contender {
         const { session, token: immediate } = await this.#join(deadline);
         if (immediate === undefined && !this.terms.waits) return { session, token: undefined };
         const token = immediate ?? (await this.#wait(session));
-        await this.#confirmIfOld(session, token);
+        if (token !== undefined) await this.#confirmIfOld(session, token);
         return { session, token };
       } catch (error) {
         if (this.#isCancelled || !hasCode(error, "lost")) throw error;
+        if (this.#isConcluding) throw CANCELLED;
         // The application has not seen this loss, so another session can queue again.
         if (this.#isContended) deadline = now() + waiterTimeout;
         this.#session?.retire();
@@ -164,7 +169,7 @@ export class Hold implements Entry, Contender {
         this.#contenders.isFollower(this),
       );
     const retryAtLimit = (error: unknown) => {
-      if (!(error instanceof LimitError) || this.#isCancelled) throw error;
+      if (!(error instanceof LimitError) || this.#isCancelled || this.#isConcluding) throw error;
       this.#state = "pending";
       this.#report({ type: "limited" });
       this.#pool.servers.lastCauses = `; ${error.message}`;
@@ -220,13 +225,45 @@ export class Hold implements Entry, Contender {
     return { session, token };
   }
 
-  #wait(session: Session): Promise<bigint> {
+  #wait(session: Session): Promise<bigint | undefined> {
     if (this.#isCancelled) throw CANCELLED;
     session.checkAlive();
     this.#state = "waiting";
     this.#report({ type: "queued" });
+    if (this.#isConcluding) return this.#takeOrLeave(session);
     this.#waiter = new Waiter(session, this.terms);
-    return this.#waiter.run(() => this.isNext);
+    return this.#waiter
+      .run(() => this.isNext)
+      .catch((error: unknown) => {
+        if (error === WITHDRAWN) return undefined;
+        if (error !== CONCLUDED) throw error;
+        return this.#takeOrLeave(session);
+      });
+  }
+
+  /**
+   * An acquire whose wait is over returns the session's grant, or else takes it out of the queue. A
+   * release could cross the grant on the wire, and under overload nearly every one would.
+   */
+  async #takeOrLeave(session: Session): Promise<bigint | undefined> {
+    const { servers } = session;
+    const limits = { deadline: Infinity, signal: this.#aborter };
+    const send = () => join(session, { ...this.terms, waits: false }, limits);
+    this.#limitStep();
+    try {
+      const token = await servers.lanes.release.run(send, this.#aborter);
+      servers.releasedAt = now();
+      return token;
+    } catch (error) {
+      if (this.#isCancelled) throw CANCELLED;
+      if (this.#aborter.aborted && this.#isBehindOthers) return undefined;
+      throw error;
+    }
+  }
+
+  /** Whether a late withdrawal is only behind others, which the servers are confirming. */
+  get #isBehindOthers(): boolean {
+    return now() - this.#pool.servers.releasedAt < CLEANUP_MS / 2;
   }
 
   /** After a pause or an outage, little may be left of the lease of a grant. */
@@ -275,6 +312,29 @@ export class Hold implements Entry, Contender {
     this.#loss = { type: "failed", code: "lost", message };
     this.#report({ type: "lost", message });
     return true;
+  }
+
+  #conclude(): void {
+    if (this.#state === "pending") this.#cancel();
+    this.#isConcluding = true;
+    this.#limitStep();
+    this.#waiter?.conclude();
+  }
+
+  /** Past the limit, joining the queue and leaving it each get as long as after a cancellation. */
+  #limitStep(): void {
+    this.#cancelStepLimit?.();
+    this.#cancelStepLimit = setAlarm(now() + CLEANUP_MS, () => {
+      if (this.token === undefined) this.#aborter.abort(CANCELLED);
+    });
+    this.#alarms.push(this.#cancelStepLimit);
+  }
+
+  async #endAsBusy(): Promise<void> {
+    this.#end({ type: "busy" });
+    this.#contenders.remove(this);
+    // A poll that was dropped may have queued the session again.
+    if (this.terms.waits && this.#session?.isTainted(this.#name)) await this.#free();
   }
 
   #cancel(): void {
@@ -336,9 +396,7 @@ export class Hold implements Entry, Contender {
     const outcome = this.#explainCancel();
     const freed = this.#free();
     // If a wait cannot be withdrawn, its servers have failed since they said that the lock is held.
-    // But a withdrawal may also be behind others, which the servers are confirming.
-    const isAnswered =
-      (await within(CLEANUP_MS, freed)) ?? now() - this.#pool.servers.releasedAt < CLEANUP_MS / 2;
+    const isAnswered = (await within(CLEANUP_MS, freed)) ?? this.#isBehindOthers;
     this.#end(this.#loss ?? (isAnswered ? outcome : SILENT));
     await freed;
   }

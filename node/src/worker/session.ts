@@ -123,6 +123,10 @@ export class Session {
     if (this.#tainted.size >= MAX_TAINTED) this.retire();
   }
 
+  isTainted(name: string): boolean {
+    return this.#tainted.has(name);
+  }
+
   /** Takes no more entries. */
   retire(): void {
     this.#isRetired = true;

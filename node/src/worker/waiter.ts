@@ -10,7 +10,7 @@
 import { now } from "../clock";
 import type { Terms } from "../messages";
 import { Aborter } from "./aborter";
-import { poll } from "./acquire";
+import { poll, waitOut } from "./acquire";
 import type { Session } from "./session";
 
 /** The first interval of a waiter without a poll, and the pause after polls that end at once. */
@@ -19,11 +19,24 @@ const SHORTEST_INTERVAL_MS = 20;
 /** If no poll watches its session, a waiter learns of a grant this share of its wait late. */
 const UNWATCHED_DELAY = 1 / 10;
 
+/** How long after the limit a poll that is due may take. Its server may hang, or refuse it. */
+const LAST_POLL_MS = 250;
+
+/**
+ * How long a dead waiter may delay the queue. Unlike a poll, a plain wait takes a grant for a whole
+ * lease even if the process has frozen, so longer leases use only polls.
+ */
+const WAITER_LEASE_MS = 10_000;
+
+export const CONCLUDED = new Error("the wait has reached its limit");
+
 export class Waiter {
   readonly #session: Session;
   readonly #terms: Terms;
   readonly #aborter = new Aborter();
   #mustAsk = false;
+  #isConcluding = false;
+  #pollEndsAt = -Infinity;
   #resume: (() => void) | undefined;
 
   constructor(session: Session, terms: Terms) {
@@ -52,7 +65,7 @@ export class Waiter {
     // A server of 0.4.0 confirms no place, so the first poll is sent in any case.
     const isUnconfirmed = this.#session.servers.areLegacy;
     for (let mustPoll = isUnconfirmed; ; mustPoll = false) {
-      signal.throwIfAborted();
+      this.#throwIfEnded();
       let token: bigint | undefined;
       if (isNext()) nextSince ??= now();
       const interval = this.#intervalAfter(now() - (nextSince ?? -Infinity));
@@ -83,6 +96,19 @@ export class Waiter {
     this.#resume?.();
   }
 
+  /** Makes `run` throw `CONCLUDED`. Dropping a poll would cost its connection and its session. */
+  conclude(): void {
+    const isDue = this.#pollEndsAt < now() + SHORTEST_INTERVAL_MS;
+    this.#isConcluding = true;
+    this.#resume?.();
+    setTimeout(this.abort.bind(this), isDue ? LAST_POLL_MS : 0, CONCLUDED);
+  }
+
+  #throwIfEnded(): void {
+    this.#aborter.throwIfAborted();
+    if (this.#isConcluding) throw CONCLUDED;
+  }
+
   /** A poll of the session still leaves a few guesses, as its server may hang or refuse it. */
   #intervalAfter(waited: number): number {
     const isWatched = this.#session.isPolling && !this.#session.servers.areLegacy;
@@ -96,7 +122,7 @@ export class Waiter {
       const start = now();
       const token = (await this.#watch()) ?? (await this.#watch());
       const isSpinning = token === undefined && now() - start < SHORTEST_INTERVAL_MS;
-      if (isSpinning) await this.#sleep(SHORTEST_INTERVAL_MS);
+      if (isSpinning && !this.#isConcluding) await this.#sleep(SHORTEST_INTERVAL_MS);
       return token;
     } finally {
       this.#session.isPolling = false;
@@ -114,15 +140,24 @@ export class Waiter {
         SHORTEST_INTERVAL_MS + session.roundTrip / 2,
       );
     }
-    return this.#ask(session.servers.timing.renewalInterval);
+    const { lease, renewalInterval } = session.servers.timing;
+    const { limitAt = Infinity, endsAtLimit } = this.#terms;
+    const timeLeft = Math.ceil(limitAt - now());
+    const isLast = endsAtLimit && timeLeft > 0 && timeLeft <= renewalInterval;
+    if (isLast && session.size === 1 && lease <= WAITER_LEASE_MS)
+      return this.#ask(timeLeft, waitOut);
+    // Past the limit, either `conclude` is about to be called, or the place has an heir. So the
+    // polls begin short, and double.
+    return this.#ask(Math.min(Math.abs(timeLeft), renewalInterval));
   }
 
-  #ask(wait: number): Promise<bigint | undefined> {
+  #ask(wait: number, send = poll): Promise<bigint | undefined> {
     const signal = this.#aborter;
-    signal.throwIfAborted();
+    this.#throwIfEnded();
+    this.#pollEndsAt = now() + wait;
     const deadline = now() + wait + this.#session.servers.timing.timeout;
     this.#mustAsk = false;
-    return poll(this.#session, this.#terms, { deadline, wait, signal });
+    return send(this.#session, this.#terms, { deadline, wait, signal });
   }
 
   async #sleep(time: number): Promise<void> {
