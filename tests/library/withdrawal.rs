@@ -138,7 +138,7 @@ async fn a_lock_that_comes_free_in_time_is_taken() {
     assert!(is_taken(1, 0, false).await);
     assert!(is_taken(12, 0, true).await);
     assert!(!is_taken(10, 0, true).await, "it goes to the next waiter");
-    assert!(is_taken(140, 800, true).await);
+    assert!(is_taken(62, 800, true).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -158,4 +158,24 @@ async fn a_request_ends_at_its_limit_although_its_withdrawal_gets_no_reply() {
     uplink.mend();
     let next = near.request("x").timeout(LIMIT).acquire().await;
     assert!(next.is_ok(), "{next:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_replies_do_not_make_a_request_for_many_locks_withdraw_early() {
+    let (pair, uplink) = distant_pair().await;
+    let near = pair.clerk().await;
+    let held = near.acquire("0").await.expect("free");
+    let clerk = uplink.builder().connect().await.expect("answered");
+    let _session = clerk.acquire("other").await.expect("free");
+    uplink.delay(LIMIT / 2);
+    let earlier = clerk.request("0").timeout(LIMIT).acquire().await;
+    earlier.expect_err("it is held");
+    let all = clerk.request_all((0..10).map(|it| it.to_string()));
+    let all = tokio::spawn(all.timeout(4 * LIMIT).acquire());
+    sleep(LIMIT).await;
+    uplink.delay(ROUND_TRIP);
+    let _successor = tokio::spawn(near.request("0").acquire());
+    sleep((3 * LIMIT).saturating_sub(13 * ROUND_TRIP)).await;
+    drop(held);
+    assert!(all.await.expect("no panic").is_ok());
 }

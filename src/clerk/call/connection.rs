@@ -67,6 +67,8 @@ struct State {
     live: Option<Arc<Live>>,
     /// None before the first dial, and after a success.
     dial: Option<Dial>,
+    /// Whether the last dial began as that of a spare, before any request needed it.
+    is_spare_dial: bool,
     dials: JoinSet<()>,
     redials: Backoff,
     retries: Backoff,
@@ -139,7 +141,7 @@ impl Connection {
         })
     }
 
-    fn may_be_balancer(&self) -> bool {
+    pub(super) fn may_be_balancer(&self) -> bool {
         self.may_be_balancer.load(Ordering::Relaxed)
     }
 
@@ -262,6 +264,18 @@ impl Connection {
         }
     }
 
+    /// Dials in the background, if that is due and no dial is running.
+    pub(super) fn dial_as_spare(self: &Arc<Self>) {
+        let mut state = locked(&self.state);
+        let now = Instant::now();
+        while state.dials.try_join_next().is_some() {}
+        let backs_off = matches!(state.dial, Some(Dial::Failed(until, _)) if now < until);
+        if state.dials.is_empty() && !backs_off {
+            self.begin_dial(&mut state, now);
+            state.is_spare_dial = true;
+        }
+    }
+
     fn begin_dial(self: &Arc<Self>, state: &mut State, now: Instant) {
         let Dialer { network, purpose } = self.dialer.clone();
         let addr = self.addr.clone();
@@ -281,6 +295,7 @@ impl Connection {
                 });
             }
         });
+        state.is_spare_dial = false;
         let first = state.dialling_since().unwrap_or(now);
         state.dial = Some(Dial::Running { first, last: now });
     }
@@ -293,14 +308,14 @@ impl Connection {
         if self.advertised_by.is_some() || (state.live.is_none() && !is_eager) {
             return OVERLOAD_REDIAL_DELAY;
         }
-        if !is_eager {
-            return delays.server;
+        if state.is_spare_dial && !is_eager {
+            return delays.spare;
         }
         // A balancer may pass each dial to the server that has fallen silent. So dials are hedged
-        // as requests are, until as many are pending as at the usual pace.
+        // as requests are, until those of one attempt are pending.
         let is_silent = state.live.as_ref().is_some_and(|it| it.is_suspect());
-        let usual_dials = TCP_USER_TIMEOUT.as_secs() / DIAL_TIMEOUT.as_secs();
-        if self.may_be_balancer() && is_silent && (state.dials.len() as u64) < usual_dials {
+        let pending = u32::try_from(state.dials.len()).unwrap_or(u32::MAX);
+        if self.may_be_balancer() && is_silent && delays.balancer * pending < ATTEMPT_TIMEOUT {
             delays.balancer
         } else {
             DIAL_TIMEOUT

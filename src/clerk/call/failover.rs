@@ -26,6 +26,7 @@ use super::retry_policy::{self, Attempt, Candidate, Retry, RetryPolicy};
 use super::server_list::{Route, ServerList};
 use super::{AskError, FailedAttempts, Overload, TimeLimit};
 use crate::clerk::error::{AttemptError, AttemptReport, ServerAttempts};
+use crate::config::HEDGE_DELAY;
 use crate::service::{Answer, Request, Resource};
 use crate::types::ServerId;
 
@@ -182,7 +183,11 @@ impl<'a> Failover<'a> {
         track.attempt = self.policy.connecting(now);
         let servers = self.servers;
         let server = track.server.clone();
-        let redials = self.policy.redials;
+        let mut redials = self.policy.redials;
+        if redials.balancer < HEDGE_DELAY && server.may_be_balancer() {
+            // Clerks that dial in step would each reach the same server of a round robin again.
+            redials.balancer = jittered(redials.balancer);
+        }
         let connected = async move {
             (
                 index,
@@ -201,12 +206,11 @@ impl<'a> Failover<'a> {
         let spare_dial = self.policy.spare_dial(sent).filter(|it| *it < at.hedge);
         let servers = self.servers;
         let server = track.server.clone();
-        let redials = self.policy.redials;
         let replied = async move {
             let overdue = async {
                 if let Some(spare_dial) = spare_dial {
                     sleep_until(spare_dial.min(at.probe)).await;
-                    servers.dial_spare(&server, redials);
+                    servers.dial_spare(&server);
                 }
                 let mut probe = at.probe;
                 let limit = at.repeat - at.probe;

@@ -64,21 +64,21 @@ const ROUND_TRIPS_IN_LEASE: u32 = 20;
 const MAX_ADMISSION_PAUSE: Duration = Duration::from_secs(2);
 
 /// Behind a balancer, a renewal dials again after at most a 30th of the lease. Every other dial may
-/// reach the hung server, and so about ten of them fit into the last third of the lease.
+/// reach the hung server, and so ten of them must fit into the last third of the lease.
 const BALANCED_DIALS_IN_LEASE: u32 = 30;
 
 /// How long a dial may take before a request begins another one beside it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RedialDelays {
-    /// At the address of one server.
-    pub(super) server: Duration,
+    /// Beside the early dial of a spare server.
+    pub(super) spare: Duration,
     /// At an address that may be a balancer, after its connection has fallen silent.
     pub(super) balancer: Duration,
 }
 
 impl RedialDelays {
     pub(super) const CALL: Self = Self {
-        server: DIAL_TIMEOUT,
+        spare: DIAL_TIMEOUT,
         balancer: HEDGE_DELAY,
     };
 }
@@ -207,7 +207,7 @@ impl RetryPolicy {
             spare_delay: Some(state.last_round_trip + hedge_delay),
             redials: RedialDelays {
                 // A second handshake would only queue behind those of the whole fleet.
-                server: OVERLOAD_REDIAL_DELAY,
+                spare: OVERLOAD_REDIAL_DELAY,
                 balancer: HEDGE_DELAY.min(state.lease / BALANCED_DIALS_IN_LEASE),
             },
             urgency: Urgency::At(urgent_at),

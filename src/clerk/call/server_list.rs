@@ -210,14 +210,14 @@ impl ServerList {
     }
 
     /// Dials one server other than the `silent` one, unless any of them is connected.
-    pub(super) fn dial_spare(&self, silent: &Arc<Connection>, delays: RedialDelays) {
+    pub(super) fn dial_spare(&self, silent: &Arc<Connection>) {
         let mut others = self.all();
         others.retain(|server| !Arc::ptr_eq(server, silent));
         if self.is_disconnected() || others.iter().any(|server| server.open().is_some()) {
             return;
         }
         if let Some(spare) = others.iter().min_by_key(|server| server.is_unreached()) {
-            let _ = spare.connect(delays).now_or_never();
+            spare.dial_as_spare();
         }
     }
 

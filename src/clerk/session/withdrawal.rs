@@ -13,7 +13,9 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use super::acquisitions::Known;
+use super::lease::RoundTrips;
 use super::{PendingAcquisition, Waiter};
+use crate::clerk::call::single_flight::locked;
 use crate::clerk::error::LossReason;
 use crate::service::{Acquired, Answer, Request};
 use crate::types::Token;
@@ -22,8 +24,11 @@ use crate::types::Token;
 const WITHDRAW_VERSION: u16 = 18;
 
 /// How much slower than the session's minimum a round trip is expected to be, for disks and queues.
-/// A slower reply has met a failover, and says nothing about the next one.
+/// Slower replies have met a failover or a burst, and say nothing about the next one.
 const MAX_QUEUEING: Duration = Duration::from_millis(100);
+
+/// One slow reply at most doubles the estimate. An early withdrawal could miss a lock.
+const MAX_RISE: u32 = 2;
 
 /// The margin for jitter is this fraction of a round trip, and one tick of the timers.
 const MARGINS_IN_ROUND_TRIP: u32 = 4;
@@ -80,10 +85,12 @@ impl PendingAcquisition {
         deadline: Instant,
     ) -> Option<Instant> {
         let session = self.session();
-        let min_rtt = session.lease.round_trips().min_rtt;
-        let round_trip = round_trip.min(min_rtt + MAX_QUEUEING);
-        let trips = 1 + further_trips;
-        let latest = deadline.checked_sub(round_trip * trips)?;
+        let RoundTrips { last, min_rtt } = session.lease.round_trips();
+        let previous = locked(&session.waiters.last_round_trip).replace(round_trip);
+        let expected = (MAX_RISE * previous.unwrap_or(last)).min(min_rtt + MAX_QUEUEING);
+        let round_trip = round_trip.min(expected);
+        // The further trips count at their minimum, or they would multiply an error.
+        let latest = deadline.checked_sub(round_trip + min_rtt.min(round_trip) * further_trips)?;
         let margin = round_trip / MARGINS_IN_ROUND_TRIP + TIMER_TICK;
         (latest >= Instant::now()).then(|| latest - margin)
     }

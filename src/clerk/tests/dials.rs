@@ -23,7 +23,7 @@ async fn a_late_renewal_dials_a_spare_server_and_sends_nothing_there_before_its_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renewal_awaits_a_slow_handshake_and_a_call_dials_again() {
+async fn a_renewal_awaits_the_slow_handshake_of_its_spare_and_a_call_dials_again() {
     for (calls, dials) in [(false, 2), (true, 3)] {
         let pair = Pair::up().await;
         let network = Distant::new(&pair.network, |_, earlier| {
@@ -94,4 +94,27 @@ async fn a_hung_backup_costs_a_lazy_clerk_only_its_first_short_request() {
         sleep(pause).await;
         let _guard = request.acquire().await.expect("the primary answers");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_whose_connections_are_closed_soon_repeats_dials_that_hang() {
+    let pair = Pair::up().await;
+    let network = Distant::new(&pair.network, |_, earlier| {
+        TIME_TO_LIVE * u32::from(matches!(earlier, 2 | 3))
+    });
+    let clerk = pair
+        .builder()
+        .network(network)
+        .lease(LEASE / 2)
+        .connect()
+        .await;
+    let guard = clerk
+        .expect("answered")
+        .acquire("x")
+        .await
+        .expect("granted");
+    pair.a.hang_up();
+    pair.b.hang_up();
+    sleep(LEASE).await;
+    assert_eq!(guard.state(), GuardState::Held);
 }
