@@ -17,6 +17,19 @@ pub(crate) enum Names {
     Hundred,
     /// One for each caller.
     Own,
+    /// A few callers share one. The others are a patient batch, each on a name of its own.
+    HotBesideBatch,
+}
+
+/// How a caller ends a request when its patience is over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ending {
+    /// By the request's own `timeout`.
+    Limit,
+    /// By dropping the future, so the clerk does not know the limit.
+    Drop,
+    /// Every other caller drops its requests.
+    Mixed,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,10 +72,11 @@ const CALLERS: [(&str, Callers); 7] = [
     ("50-clerks", Callers::Clerks(50)),
     ("200-clerks", Callers::Clerks(200)),
 ];
-const NAMES: [(&str, Names); 3] = [
+const NAMES: [(&str, Names); 4] = [
     ("1-name", Names::One),
     ("100-names", Names::Hundred),
     ("own-names", Names::Own),
+    ("hot+batch", Names::HotBesideBatch),
 ];
 const REQUESTS: [(&str, Requests); 5] = [
     ("writers", Requests::Writers),
@@ -72,10 +86,14 @@ const REQUESTS: [(&str, Requests); 5] = [
     ("hold-10s", Requests::Holders(Duration::from_secs(10))),
 ];
 /// In round trips.
-const PATIENCE: [(&str, Option<u32>); 3] = [
+const PATIENCE: [(&str, Option<(u32, Ending)>); 7] = [
     ("patient", None),
-    ("3-trips", Some(3)),
-    ("7-trips", Some(7)),
+    ("3-trips", Some((3, Ending::Limit))),
+    ("7-trips", Some((7, Ending::Limit))),
+    ("12-trips", Some((12, Ending::Limit))),
+    ("3-drop", Some((3, Ending::Drop))),
+    ("7-drop", Some((7, Ending::Drop))),
+    ("7-mixed", Some((7, Ending::Mixed))),
 ];
 const ADDRESSES: [(&str, Addresses); 4] = [
     ("all", Addresses::All),
@@ -91,11 +109,37 @@ const EVENTS: [(&str, Event); 5] = [
     ("drain", Event::Drain),
 ];
 
-/// Every cell that has all labels of one of these sets is in the table.
-const COVERED_FULLY: [[&str; 3]; 2] = [
-    ["150ms", "all", "none"],
-    ["own-names", "hold-3s", "7-trips"],
+/// Every cell that has all labels of one of these sets is in the table. `a|b` stands for either.
+const COVERED_FULLY: [&[&str]; 6] = [
+    &["150ms", "all", "none", USUAL_NAMES, USUAL_PATIENCE],
+    &["own-names", "hold-3s", "7-trips"],
+    &["own-names", "hold-10s", "patient", "16-tasks|50-clerks"],
+    &[
+        "40ms",
+        "300-tasks|50-clerks",
+        "1-name|100-names",
+        "writers",
+        "7-trips",
+        "all",
+    ],
+    &["150ms", "1-name", "writers|both", "7-mixed", "all", "none"],
+    &[
+        "40ms",
+        "1000-tasks",
+        "hot+batch",
+        "writers",
+        "7-trips|12-trips|7-drop",
+        "all",
+        "none",
+    ],
 ];
+
+/// The values that meet all others. The rest were made for one set of [`COVERED_FULLY`].
+const USUAL_NAMES: &str = "1-name|100-names|own-names";
+const USUAL_PATIENCE: &str = "patient|3-trips|7-trips|3-drop|7-drop";
+
+/// The position of the patience among the labels of a cell.
+const PATIENCE_LABEL: usize = 4;
 
 /// One program under one set of conditions.
 #[derive(Debug, Clone, Copy)]
@@ -105,7 +149,7 @@ pub(crate) struct Cell {
     pub(crate) callers: Callers,
     pub(crate) names: Names,
     pub(crate) requests: Requests,
-    pub(crate) patience: Option<Duration>,
+    pub(crate) patience: Option<(Duration, Ending)>,
     pub(crate) addresses: Addresses,
     pub(crate) event: Event,
 }
@@ -114,7 +158,9 @@ impl Cell {
     /// Returns the cells of the table. Beyond [`COVERED_FULLY`], every two values meet in one.
     pub(crate) fn grid() -> Vec<Self> {
         let is_covered = |cell: &Self| COVERED_FULLY.iter().any(|labels| cell.has(labels));
-        let (mut grid, others): (Vec<_>, Vec<_>) = (0..).map_while(Self::nth).partition(is_covered);
+        let (mut grid, mut others): (Vec<_>, Vec<_>) =
+            (0..).map_while(Self::nth).partition(is_covered);
+        others.retain(|cell| cell.has(&[USUAL_NAMES, USUAL_PATIENCE]));
         let mut met: BTreeSet<_> = grid.iter().flat_map(Self::pairs).collect();
         let new_pairs =
             |cell: &Self, met: &BTreeSet<_>| cell.pairs().filter(|it| !met.contains(it)).count();
@@ -128,7 +174,19 @@ impl Cell {
                 }
             }
         }
+        let twins: Vec<_> = grid.iter().filter_map(Self::patient_twin).collect();
+        grid.extend(twins);
+        let mut seen = BTreeSet::new();
+        grid.retain(|cell| seen.insert(cell.labels));
         grid
+    }
+
+    /// The same cell with patient callers. Holders need none, as each of them must complete once.
+    pub(crate) fn patient_twin(&self) -> Option<Self> {
+        let mut twin = *self;
+        twin.labels[PATIENCE_LABEL] = PATIENCE[0].0;
+        twin.patience = None;
+        (!matches!(self.requests, Requests::Holders(_))).then_some(twin)
     }
 
     /// Returns the combination with this number, in which each dimension is one digit.
@@ -156,14 +214,17 @@ impl Cell {
             names: names.1,
             requests: requests.1,
             // The extra third keeps a deadline from coinciding with a reply.
-            patience: patience.1.map(|trips| round_trip * trips + round_trip / 3),
+            patience: patience
+                .1
+                .map(|(trips, ending)| (round_trip * trips + round_trip / 3, ending)),
             addresses: addresses.1,
             event: event.1,
         })
     }
 
     pub(crate) fn has(&self, labels: &[&str]) -> bool {
-        labels.iter().all(|label| self.labels.contains(label))
+        let has_any = |label: &&str| label.split('|').any(|it| self.labels.contains(&it));
+        labels.iter().all(has_any)
     }
 
     fn pairs(&self) -> impl Iterator<Item = (&'static str, &'static str)> {

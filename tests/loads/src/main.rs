@@ -15,8 +15,8 @@ use std::{env, fs, thread};
 // The script `run` replaces this line to measure the clerk of a release.
 use lockservice as client;
 
-use self::grid::Cell;
-use self::outcome::Outcome;
+use self::grid::{Callers, Cell};
+use self::outcome::{DONE, Outcome};
 
 type Table<'a> = BTreeMap<&'a str, Outcome>;
 
@@ -26,7 +26,8 @@ fn main() -> ExitCode {
     let result = match &arguments[..] {
         ["print", labels @ ..] => print(labels),
         ["compare", before, now] => compare(before, now),
-        _ => Err("expected `print [LABEL...]` or `compare BEFORE NOW`".into()),
+        ["bad", table] => print_bad(table),
+        _ => Err("expected `print [LABEL...]`, `bad TABLE` or `compare BEFORE NOW`".into()),
     };
     if let Err(error) = result {
         eprintln!("{error}");
@@ -63,7 +64,6 @@ fn print(labels: &[&str]) -> Result<(), Box<dyn Error>> {
 
 /// Prints the cells of the file `now` that are worse than in the file `before`.
 fn compare(before: &str, now: &str) -> Result<(), Box<dyn Error>> {
-    let read = |path| fs::read_to_string(path).map_err(|error| format!("{path}: {error}"));
     let recorded = read(before)?;
     let recorded = parse(&recorded)?;
     let mut worse = 0;
@@ -80,6 +80,31 @@ fn compare(before: &str, now: &str) -> Result<(), Box<dyn Error>> {
         0 => Ok(()),
         _ => Err(format!("{worse} cells are worse than in {before}").into()),
     }
+}
+
+/// Prints the names of the bad cells of a table.
+fn print_bad(path: &str) -> Result<(), Box<dyn Error>> {
+    let text = read(path)?;
+    let table = parse(&text)?;
+    let outcome = |cell: Cell| {
+        let found = table.get(cell.to_string().as_str());
+        found.ok_or_else(|| format!("{path} lacks `{cell}`"))
+    };
+    for cell in Cell::grid() {
+        let (Callers::Tasks(callers) | Callers::Clerks(callers)) = cell.callers;
+        let patient = match cell.patient_twin() {
+            Some(twin) => outcome(twin)?.count(DONE),
+            None => callers,
+        };
+        if outcome(cell)?.is_bad(patient) {
+            println!("{cell}");
+        }
+    }
+    Ok(())
+}
+
+fn read(path: &str) -> Result<String, String> {
+    fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))
 }
 
 fn parse(text: &str) -> Result<Table<'_>, String> {
@@ -118,6 +143,7 @@ mod tests {
         for name in [
             "150ms 50-clerks own-names hold-3s 7-trips all cold",
             "150ms 200-clerks own-names hold-3s 7-trips one hang",
+            "150ms 16-clerks 1-name writers 7-trips all none",
         ] {
             let outcome = run(name);
             assert!(!outcome.is_worse_than(&recorded[name]), "{name}: {outcome}");

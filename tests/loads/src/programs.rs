@@ -8,11 +8,14 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::client::{AcquireError, Clerk, LockGuard, ReleaseError};
-use crate::grid::{Cell, Names, Requests};
-use crate::outcome::{DONE, LOST, Outcome};
+use crate::grid::{Cell, Ending, Names, Requests};
+use crate::outcome::{BATCH, DONE, LOST, Outcome};
 
 /// Enough for a failover at the longest distance.
 const BYSTANDER_PATIENCE: Duration = Duration::from_secs(3);
+
+/// How many callers share the hot lock beside a batch.
+const HOT_CALLERS: u32 = 32;
 
 /// What the programs of a cell share.
 pub(crate) struct Programs {
@@ -34,11 +37,16 @@ impl Programs {
                     let is_lost = timeout_at(self.end, guard.lost()).await.is_ok();
                     return self.count(if is_lost { LOST } else { DONE });
                 }
+                Ok(guard) if self.is_batch(caller) => self.release(guard, BATCH).await,
                 Ok(guard) => self.release(guard, DONE).await,
                 Err(cause) => self.count(&cause),
             }
             sleep(self.think_time).await;
         }
+    }
+
+    fn is_batch(&self, caller: u32) -> bool {
+        self.cell.names == Names::HotBesideBatch && caller >= HOT_CALLERS
     }
 
     async fn acquire(
@@ -48,7 +56,8 @@ impl Programs {
         random: &mut fastrand::Rng,
     ) -> Result<LockGuard, String> {
         let name = match self.cell.names {
-            Names::One => 0,
+            Names::HotBesideBatch if self.is_batch(caller) => caller,
+            Names::One | Names::HotBesideBatch => 0,
             Names::Hundred => random.u32(..100),
             Names::Own => caller,
         };
@@ -58,11 +67,13 @@ impl Programs {
             Requests::Both if random.bool() => request,
             Requests::Both | Requests::Readers | Requests::Holders(_) => request.shared(),
         };
-        let acquired = match self.cell.patience {
+        let acquired = match self.cell.patience.filter(|_| !self.is_batch(caller)) {
             None => request.acquire().await,
-            Some(limit) if caller.is_multiple_of(2) => request.timeout(limit).acquire().await,
-            // The other callers drop their requests, so the clerk does not know their limit.
-            Some(limit) => timeout(limit, request.acquire())
+            Some((limit, Ending::Limit)) => request.timeout(limit).acquire().await,
+            Some((limit, Ending::Mixed)) if caller.is_multiple_of(2) => {
+                request.timeout(limit).acquire().await
+            }
+            Some((limit, Ending::Drop | Ending::Mixed)) => timeout(limit, request.acquire())
                 .await
                 .map_err(|_| "Dropped")?,
         };
