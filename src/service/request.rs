@@ -302,16 +302,17 @@ impl Request {
     /// The session and the call of the entry that this request removes if it still waits.
     #[cfg(feature = "quorum")]
     pub(crate) const fn withdrawn_entry(&self) -> Option<(SessionId, Seq)> {
-        match self {
-            Self::Withdraw { id, acquired }
-            | Self::ChangeEntry {
-                id,
-                acquired,
-                change: EntryChange::Withdraw,
-                ..
-            } => Some((id.session, *acquired)),
-            _ => None,
-        }
+        let (Self::Withdraw { id, acquired }
+        | Self::ChangeEntry {
+            id,
+            acquired,
+            change: EntryChange::Withdraw,
+            ..
+        }) = self
+        else {
+            return None;
+        };
+        Some((id.session, *acquired))
     }
 
     /// The form of the request for a server before version 13.
