@@ -163,21 +163,21 @@ async fn a_released_export_matches_its_data_and_is_imported_whole() {
     assert!(!releases.is_empty());
     for release in releases {
         let text = release.fixture("jobs.json");
-        let mut released: Value = serde_json::from_str(&text).expect("JSON");
+        let mut exported: Value = serde_json::from_str(&text).expect("JSON");
         let stored = export(&Site::member(release).await);
         assert!(
-            includes(&stored["records"], &released["records"]),
+            includes(&stored["records"], &exported["records"]),
             "{stored}"
         );
 
         // With its own date, the file's records would expire as the release ages.
-        released["exported_at"] = stored["exported_at"].clone();
+        exported["exported_at"] = stored["exported_at"].clone();
         let site = Site::pair(release).await;
         let mut import = site.lockc("jobs import -");
-        import.write_stdin(released.to_string()).assert().success();
+        import.write_stdin(exported.to_string()).assert().success();
         let imported = export(&site);
         assert!(
-            includes(&imported["records"], &released["records"]),
+            includes(&imported["records"], &exported["records"]),
             "{imported}"
         );
         assert_job_is_remembered(&site, "log");
