@@ -33,6 +33,10 @@ use crate::types::{ClientId, LockName, SessionId};
 /// How many long polls a clerk may have, apart from that of its guards' session.
 const LONG_POLLS: usize = (CALLS_PER_CONNECTION - CALLS_IN_FLIGHT) * 7 / 8;
 
+/// How many withdrawals can be in flight while long polls have all their permits: half of the room
+/// that those leave for renewals.
+const RESERVED_WITHDRAWALS: usize = (CALLS_PER_CONNECTION - CALLS_IN_FLIGHT - LONG_POLLS) / 2;
+
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) client: ClientId,
@@ -51,6 +55,8 @@ pub(super) struct Shared {
     pub(super) runtime: Handle,
     /// Limits the long polls of watches and observers, and withdrawals, so that renewals have room.
     pub(super) watches: Semaphore,
+    /// Further permits for withdrawals, which cannot wait for the end of a long poll.
+    pub(super) withdrawals: Semaphore,
     /// Limits the long polls of requests for tickets, so that half of `watches` is left. Further
     /// requests for tickets learn of a grant by a renewal.
     pub(super) ticket_polls: Semaphore,
@@ -82,6 +88,7 @@ impl Shared {
             exit: Exit::default(),
             runtime: Handle::current(),
             watches: Semaphore::new(LONG_POLLS),
+            withdrawals: Semaphore::new(RESERVED_WITHDRAWALS),
             ticket_polls: Semaphore::new(LONG_POLLS / 2),
             session: SingleFlight::default(),
             changed: Notify::new(),

@@ -25,6 +25,7 @@ mod unpolled;
 mod values;
 mod watch;
 mod with_lock;
+mod withdrawal;
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use lockservice::config::LEASE;
+use lockservice::config::{CALLS_IN_FLIGHT, CALLS_PER_CONNECTION, LEASE};
 use lockservice::testkit::{Pair, PairOptions, Uplink};
 use lockservice::{AcquireError, Clerk, Error};
 use tokio::time::{Instant, sleep, timeout};
@@ -178,4 +178,23 @@ async fn slow_replies_do_not_make_a_request_for_many_locks_withdraw_early() {
     sleep((3 * LIMIT).saturating_sub(13 * ROUND_TRIP)).await;
     drop(held);
     assert!(all.await.expect("no panic").is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_withdraws_although_observers_have_all_long_polls_of_its_clerk() {
+    let (pair, uplink) = distant_pair().await;
+    let near = pair.clerk().await;
+    let held = near.acquire("x").await.expect("free");
+    let clerk = uplink.builder().connect().await.expect("answered");
+    for number in 0..CALLS_PER_CONNECTION - CALLS_IN_FLIGHT {
+        let mut observer = clerk.observe(format!("other/{number}"));
+        tokio::spawn(async move { while observer.next().await.is_some() {} });
+    }
+    sleep(LIMIT).await;
+    let deadline = Instant::now() + LIMIT;
+    let _waiter = tokio::spawn(clerk.request("x").timeout(LIMIT).acquire());
+    held.contended().await;
+    let _successor = tokio::spawn(near.request("x").acquire());
+    tokio::time::sleep_until(deadline - ROUND_TRIP / 4).await;
+    assert_eq!(near.show("x").await.expect("answered").waiters, 1);
 }

@@ -24,7 +24,7 @@ use crate::service::{AcquireAttributes, LockMode};
 use crate::types::{LockName, Seq, Token};
 
 /// What two requests must agree on, so that either can use the other's queue entry.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::clerk) struct EntryTerms {
     pub(in crate::clerk) mode: LockMode,
     pub(in crate::clerk) attributes: AcquireAttributes,
@@ -61,6 +61,7 @@ pub(in crate::clerk) struct Waiter {
     name: LockName,
     /// The call that has queued it, which orders it among the session's waiters.
     call: Seq,
+    pub(super) terms: Option<EntryTerms>,
     /// None after the wait.
     entry: Option<PendingAcquisition>,
     inherited: oneshot::Receiver<PendingAcquisition>,
@@ -94,12 +95,17 @@ impl Waiter {
         let inbox = Some(inbox);
         let mut queues = locked(&session.waiters.queues);
         let queue = queues.entry(name.clone()).or_default();
-        queue.waiters.insert(call, Heir { terms, inbox });
+        let heir = Heir {
+            terms: terms.clone(),
+            inbox,
+        };
+        queue.waiters.insert(call, heir);
         drop(queues);
         Self {
             session,
             name,
             call,
+            terms,
             entry: Some(entry),
             inherited,
         }

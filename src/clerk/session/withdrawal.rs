@@ -16,8 +16,8 @@ use super::acquisitions::Known;
 use super::lease::RoundTrips;
 use super::{PendingAcquisition, Waiter};
 use crate::clerk::call::single_flight::locked;
-use crate::clerk::error::LossReason;
-use crate::service::{Acquired, Answer, Request};
+use crate::clerk::error::{AttemptError, LossReason};
+use crate::service::{Acquired, Answer, Refusal, Request};
 use crate::types::Token;
 
 /// The protocol version that added [`Request::Withdraw`].
@@ -38,6 +38,8 @@ const TIMER_TICK: Duration = Duration::from_millis(1);
 enum Decision {
     Granted(Token),
     Withdrawn,
+    /// The server relays to a leader that does not know the request.
+    Outdated,
 }
 
 impl Waiter {
@@ -56,6 +58,15 @@ impl Waiter {
         if route.is_none_or(|route| !route.live.speaks(WITHDRAW_VERSION)) {
             return Some(self.granted(is_urgent).await);
         }
+        let shared = self.session.shared.clone();
+        // A withdrawal that waited in the send queue would come too late.
+        let _permit = tokio::select! {
+            biased;
+            granted = self.wait(is_urgent) => return Some((self.into_entry(), granted)),
+            Ok(permit) = shared.watches.acquire() => permit,
+            Ok(permit) = shared.withdrawals.acquire() => permit,
+        };
+        let terms = self.terms.clone();
         let mut entry = self.into_entry();
         let asked_in = entry.session().acquisitions.view();
         tokio::select! {
@@ -70,6 +81,8 @@ impl Waiter {
                     entry.released_in = Some(asked_in);
                     None
                 }
+                // The entry is intact, so the clerk's next waiter may inherit it at the limit.
+                Decision::Outdated => Some(Self::new(entry, terms).granted(is_urgent).await),
             },
         }
     }
@@ -104,14 +117,13 @@ impl PendingAcquisition {
         let session = self.session();
         let servers = &session.shared.servers;
         let acquired = self.acquired();
-        // A withdrawal that waited in the send queue would come too late.
-        let _permit = session.shared.watches.acquire().await.ok()?;
         let number = session.opened.try_number()?;
         let id = number.id(session.client);
         let request = Request::Withdraw { id, acquired };
-        match servers.route()?.live.ask(&request, deadline).await.ok()? {
-            Answer::Call(_) => Some(Decision::Withdrawn),
-            Answer::Acquired(Acquired::Granted(token)) => {
+        match servers.route()?.live.ask(&request, deadline).await {
+            Ok(Answer::Call(_)) => Some(Decision::Withdrawn),
+            Err(AttemptError::Refused(Refusal::Outdated(_))) => Some(Decision::Outdated),
+            Ok(Answer::Acquired(Acquired::Granted(token))) => {
                 match session
                     .acquisitions
                     .answered(acquired, Known::Granted(token))
