@@ -6,7 +6,17 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { Client } from "lockservice";
 
-import { GRANTED, HELD, mock, NO_TOKENS, QUEUED, type Response, TOKEN } from "./support/mock.mjs";
+import {
+  GRANTED,
+  HELD,
+  mock,
+  NO_TOKENS,
+  OPENED,
+  QUEUED,
+  refusal,
+  type Response,
+  TOKEN,
+} from "./support/mock.mjs";
 import { PATIENCE, until } from "./support/programs.mjs";
 import { ENGINES, LONG_LEASE_MS, Servers } from "./support/servers.mjs";
 
@@ -84,6 +94,26 @@ test("at the end of `waitMs`", { ...PATIENCE, concurrency: true }, async (t) => 
     await using locks = new Client({ urls: url, leaseMs: LONG_LEASE_MS });
     await assert.rejects(locks.acquire("a", LIMIT), { name: "TimeoutError" });
     await until(() => count("close") > 0);
+  });
+
+  it("a waiter that shares the session of a plain wait asks for its own lock", async () => {
+    let asks = 0;
+    const beforeTheLimit = AbortSignal.timeout(2000);
+    const acquire = (_: number, parameters: URLSearchParams) => {
+      // Trusting the session's poll, it would ask at doubling intervals: 8 times in 2 s.
+      if (parameters.get("name") === "b") return ++asks > 16 ? GRANTED : QUEUED;
+      return parameters.has("poll") ? QUEUED : undefined;
+    };
+    const { url, count } = await mock(t, {
+      open: (number) => (number === 1 ? OPENED : refusal(429, "quota")),
+      try: acquire,
+      wait: acquire,
+      renew: () => NO_TOKENS,
+    });
+    await using locks = new Client({ urls: url });
+    locks.acquire("a", { waitMs: 2400 }).catch(() => undefined);
+    await until(() => count("wait") > 0);
+    assert.equal((await locks.acquire("b", { signal: beforeTheLimit })).token, TOKEN);
   });
 
   it("a signal still gives the grant back", async () => {

@@ -168,7 +168,8 @@ function encodeForm(parameters: Parameters = {}): string {
 function interpret(url: string, request: Request, { status, content }: Response): Body {
   const { expects, parameters = {} } = request;
   if (status === 204 && expects === undefined) return {};
-  const body = parseJson(content);
+  // A conflict lists the lock's whole queue, and none of its numbers is used.
+  const body = parseJson(status === 409 ? content : quoteNumbers(content));
   if (status >= 200 && status < 300) {
     // A session goes into the headers of later requests.
     const isPrintable = /^[!-~]*$/.test(body.session ?? "");
@@ -190,13 +191,16 @@ function interpret(url: string, request: Request, { status, content }: Response)
   throw new Error(`status ${status}, not from a lockservice server`);
 }
 
-/** Parses an object, with its numbers as strings: `JSON.parse` rounds tokens above 2^53. */
-function parseJson(content: string): Body {
-  const quoted = content.replace(/"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*/g, (it) =>
+/** Turns the numbers of a JSON text into strings, as `JSON.parse` rounds tokens above 2^53. */
+function quoteNumbers(content: string): string {
+  return content.replace(/"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*/g, (it) =>
     it.startsWith('"') ? it : `"${it}"`,
   );
+}
+
+function parseJson(content: string): Body {
   try {
-    return { ...(JSON.parse(quoted) as Body) };
+    return { ...(JSON.parse(content) as Body) };
   } catch {
     return {};
   }

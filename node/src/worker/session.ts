@@ -54,6 +54,8 @@ export class Session {
   roundTrip: number;
   /** The servers let a session have one poll at a time. */
   isPolling = false;
+  /** Whether a plain wait takes the place of that poll. It ends only at a grant of its own lock. */
+  isWaitingOut = false;
   readonly #secret: string;
   readonly #onClose: (closing: Promise<void>) => void;
   readonly #entries = new Map<string, Entry>();

@@ -111,7 +111,8 @@ export class Waiter {
 
   /** A poll of the session still leaves a few guesses, as its server may hang or refuse it. */
   #intervalAfter(waited: number): number {
-    const isWatched = this.#session.isPolling && !this.#session.servers.areLegacy;
+    const { isPolling, isWaitingOut, servers } = this.#session;
+    const isWatched = isPolling && !isWaitingOut && !servers.areLegacy;
     return Math.max(isWatched ? waited : waited * UNWATCHED_DELAY, SHORTEST_INTERVAL_MS);
   }
 
@@ -126,6 +127,7 @@ export class Waiter {
       return token;
     } finally {
       this.#session.isPolling = false;
+      this.#session.isWaitingOut = false;
     }
   }
 
@@ -144,8 +146,8 @@ export class Waiter {
     const { limitAt = Infinity, endsAtLimit } = this.#terms;
     const timeLeft = Math.ceil(limitAt - now());
     const isLast = endsAtLimit && timeLeft > 0 && timeLeft <= renewalInterval;
-    if (isLast && session.size === 1 && lease <= WAITER_LEASE_MS)
-      return this.#ask(timeLeft, waitOut);
+    session.isWaitingOut = Boolean(isLast) && session.size === 1 && lease <= WAITER_LEASE_MS;
+    if (session.isWaitingOut) return this.#ask(timeLeft, waitOut);
     // Past the limit, either `conclude` is about to be called, or the place has an heir. So the
     // polls begin short, and double.
     return this.#ask(Math.min(Math.abs(timeLeft), renewalInterval));
