@@ -96,6 +96,17 @@ async fn a_worker_that_drains_is_told_of_its_hold_limit() {
 }
 
 #[tokio::test]
+async fn a_worker_that_drains_is_told_that_its_lease_was_not_renewed() {
+    let mut fixture = Fixture::new().await;
+    let mut run = fixture.run("--lease 5s --grace 2s x", SLOW_WORKER);
+    run.line().await;
+    run.send(Signal::TERM);
+    run.says("draining").await;
+    fixture.kill_servers();
+    assert_eq!(run.line().await, "told");
+}
+
+#[tokio::test]
 async fn a_worker_that_drains_is_told_when_lockc_is_killed() {
     let fixture = Fixture::new().await;
     let (mut run, _) = draining_slowly(&fixture, "", SLOW_WORKER).await;
