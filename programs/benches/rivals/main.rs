@@ -5,8 +5,10 @@
 //! grant counts. Like `lockc`, it runs on one thread.
 //!
 //! `floor-backup ADDRESS` and `floor-primary ADDRESS BACKUP` are the servers of the [`floor`].
+//! `postgres-limits` is the load of [`limits`].
 
 mod floor;
+mod limits;
 mod postgres;
 mod redis;
 
@@ -31,6 +33,7 @@ fn main() -> Fallible<()> {
     let (system, address, load) = match arguments[..] {
         ["floor-backup", address] => return floor::backup(address),
         ["floor-primary", address, backup] => return floor::primary(address, backup),
+        ["postgres-limits", address, ref numbers @ ..] => return limits::run(address, numbers),
         [system, address, connections, tasks, warm_up, seconds, locks] => {
             let load = Load {
                 connections: connections.parse()?,

@@ -5,6 +5,7 @@
 //! too noisy for ratios.
 
 mod chart;
+mod limits;
 mod load;
 mod rivals;
 
@@ -169,6 +170,7 @@ pub(crate) async fn measure(common: &Common, options: &Options) {
                 }
             }
         }
+        limits::measure(common, &systems, measured).await;
         for (_, system) in systems {
             if let System::Rival(rival) = system {
                 rival.stop().await;

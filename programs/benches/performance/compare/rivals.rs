@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use lockservice::testkit::{Process, Reserved};
+use lockservice::transport::Addr;
 use rustix::process::geteuid;
 use tempfile::TempDir;
 
@@ -81,6 +82,7 @@ impl Rival {
         output(program("initdb").args(options).arg(&data))?;
         let mut server = program("postgres");
         server.args(["-h", "127.0.0.1", "-p", &port.to_string(), "-k", ""]);
+        server.args(["--max_connections=250", "--log_min_error_statement=panic"]);
         postgres.start(server.arg("--autovacuum=off").arg("-D").arg(data));
         postgres.wait_for_log(0, "ready to accept").await;
         Ok(postgres)
@@ -180,6 +182,19 @@ impl Rival {
         }
     }
 
+    pub(super) fn is_postgres(&self) -> bool {
+        self.kind == Kind::Postgres
+    }
+
+    /// The address of the first server.
+    pub(super) fn address(&self) -> &Addr {
+        self.ports[0].addr()
+    }
+
+    pub(super) fn client(&self) -> Command {
+        command(&self.client)
+    }
+
     pub(super) fn clients(&self, load: Load, span: Span) -> Command {
         let counts = match self.kind {
             // `WAIT` blocks its connection, so applications that use it give each task a connection
@@ -187,7 +202,7 @@ impl Rival {
             Kind::RedisWait => [load.connections * load.tasks, 1],
             _ => [load.connections, load.tasks],
         };
-        let mut client = command(&self.client);
+        let mut client = self.client();
         client.args(match self.kind {
             Kind::Floor => Some("floor"),
             Kind::Postgres => Some("postgres"),
@@ -205,7 +220,7 @@ impl Rival {
     /// Stops PostgreSQL gracefully, so that it frees its shared memory. Other servers are killed on
     /// drop.
     pub(super) async fn stop(mut self) {
-        if self.kind == Kind::Postgres {
+        if self.is_postgres() {
             self.servers[0].terminate();
             self.servers[0].wait(TIMEOUT).await;
         }
