@@ -6,10 +6,11 @@ mod tests;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Arg, Args, Parser, Subcommand, value_parser};
+use clap::{Arg, Parser, Subcommand};
 use clap_complete::Shell;
 
 use super::access::AccessCommand;
+use super::bench::BenchOptions;
 use super::cert::CertOptions;
 use super::complete::CompleteOptions;
 use super::health::HealthOptions;
@@ -22,6 +23,7 @@ use super::members::MembersOptions;
 use super::run::RunOptions;
 use super::ticket::{AcquireOptions, TicketOptions};
 use super::top::TopOptions;
+use super::torture::TortureOptions;
 use crate::cluster::{ClientOptions, ClientTlsOptions};
 use crate::options::{self, ClusterOptions};
 use lockservice::types::{LockName, Token};
@@ -388,122 +390,4 @@ impl Command {
             Self::Access(_) | Self::Cert(_) | Self::Completions { .. } | Self::Man { .. }
         )
     }
-}
-
-/// The options of `lockc bench`.
-#[derive(Debug, Args)]
-pub(super) struct BenchOptions {
-    /// Acquire and release owned locks, instead of locking and unlocking
-    #[arg(long)]
-    pub(super) owned: bool,
-    /// Let all wait for one owned lock; count its grants, and the time waited for each
-    #[arg(long)]
-    pub(super) contended: bool,
-    /// Number of clerks, each with its own connection
-    #[arg(
-        long,
-        value_name = "N",
-        default_value_t = 1,
-        value_parser = value_parser!(u32).range(1..=10_000)
-    )]
-    pub(super) clerks: u32,
-    /// Number of calls that each clerk has in flight
-    #[arg(
-        long,
-        value_name = "N",
-        default_value_t = 1,
-        value_parser = value_parser!(u32).range(1..=4_096)
-    )]
-    pub(super) in_flight: u32,
-    /// How long to measure
-    #[arg(
-        long,
-        value_name = "DURATION",
-        default_value = "5s",
-        value_parser = options::duration,
-        allow_hyphen_values = true
-    )]
-    pub(super) duration: Duration,
-    /// How long to load the servers before measuring
-    #[arg(
-        long,
-        value_name = "DURATION",
-        default_value = "1s",
-        value_parser = options::duration,
-        allow_hyphen_values = true
-    )]
-    pub(super) warm_up: Duration,
-    /// Print JSON, with latencies in microseconds
-    #[arg(long)]
-    pub(super) json: bool,
-}
-
-/// The options of `lockc torture`.
-#[derive(Debug, Args)]
-pub(super) struct TortureOptions {
-    /// Number of clerks, each with its own connections
-    #[arg(
-        long,
-        value_name = "N",
-        default_value_t = 8,
-        value_parser = value_parser!(u32).range(1..=10_000)
-    )]
-    pub(super) clerks: u32,
-    /// Number of calls that each clerk has in flight
-    #[arg(
-        long,
-        value_name = "N",
-        default_value_t = 4,
-        value_parser = value_parser!(u32).range(1..=1_000)
-    )]
-    pub(super) in_flight: u32,
-    /// Number of locks; up to four of them are hot, and get half of the calls
-    #[arg(
-        long,
-        value_name = "N",
-        default_value_t = 64,
-        value_parser = value_parser!(u32).range(1..=1_000_000)
-    )]
-    pub(super) locks: u32,
-    /// Number of further clerks that acquire owned locks
-    ///
-    /// They use three locks, and check that nobody else holds the same one; the third lock has two
-    /// permits, so one other may. Now and then they break a lock.
-    #[arg(
-        long,
-        value_name = "N",
-        default_value_t = 4,
-        value_parser = value_parser!(u32).range(0..=1_000)
-    )]
-    pub(super) owners: u32,
-    /// The lease of their sessions; with the default, some are lost while a server hangs
-    #[arg(
-        long,
-        value_name = "DURATION",
-        default_value = "2s",
-        value_parser = options::lease,
-        allow_hyphen_values = true
-    )]
-    pub(super) lease: humantime::Duration,
-    /// How long to run
-    #[arg(
-        long,
-        value_name = "DURATION",
-        default_value = "10s",
-        value_parser = options::duration,
-        allow_hyphen_values = true
-    )]
-    pub(super) duration: Duration,
-    /// Prefix of the lock names; a unique part follows
-    #[arg(long, value_name = "TEXT", default_value = "lockc-torture")]
-    pub(super) prefix: String,
-    /// The seed of the random calls; the default is random, and is printed
-    #[arg(long, value_name = "NUMBER")]
-    pub(super) seed: Option<u64>,
-    /// Where to write the history of a violation
-    #[arg(long, value_name = "FILE", default_value = "lockc-torture.history")]
-    pub(super) history: PathBuf,
-    /// Print JSON, with latencies in microseconds
-    #[arg(long)]
-    pub(super) json: bool,
 }

@@ -1,6 +1,7 @@
 //! `lockc bench`: measures how fast the servers answer, and the processor time that they use.
 
 mod load;
+mod options;
 mod report;
 
 use std::time::Duration;
@@ -9,8 +10,8 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use self::load::{Load, LoadCounters, Operations, Running};
+pub(super) use self::options::BenchOptions;
 use self::report::{Bench, ServerCost};
-use super::args::BenchOptions;
 use super::lazy_client::Failure;
 use super::progress::Progress;
 use super::{exit_after, print_either, reports};

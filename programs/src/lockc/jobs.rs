@@ -18,12 +18,13 @@ use self::options::JobsCommand;
 pub(super) use self::options::JobsOptions;
 use super::lazy_client::{Failure, LazyClient};
 use super::schedule::Period;
+use super::successes::{ended_successes, retained_successes};
 use super::{exit_after, print, print_either};
 use crate::exit::{Exit, complain};
 use crate::records::{KeyOrPeriod, Success, split};
 use crate::view::jobs::Jobs;
 use crate::view::table::terminal_width;
-use lockservice::clerk::{Clerk, InspectError, Unavailable};
+use lockservice::clerk::{Clerk, InspectError};
 
 pub(super) async fn run(mut client: LazyClient, options: JobsOptions) -> Exit {
     if options.command.is_some() && (options.json || !options.prefix.is_empty()) {
@@ -88,27 +89,4 @@ async fn export(clerk: &Clerk) -> Result<Exit, InspectError> {
     }
     let printed = async { print(&file::format(&successes, SystemTime::now().into())?).await };
     Ok(exit_after(printed.await, Exit::Yes))
-}
-
-/// The successes of the records with `prefix`.
-pub(super) async fn retained_successes(
-    clerk: &Clerk,
-    prefix: &str,
-) -> Result<Vec<Success>, InspectError> {
-    let locks = clerk.list(prefix).await?;
-    Ok(locks.iter().flat_map(Success::retained).collect())
-}
-
-/// The successes of the ended records with `prefix`, as far as the history has them. Read them
-/// after the retained ones, so that a record which ends in between is not missed.
-pub(super) async fn ended_successes(
-    clerk: &Clerk,
-    prefix: &str,
-) -> Result<Vec<Success>, InspectError> {
-    let grants = match clerk.history(prefix).await {
-        // Servers before 0.4.0 keep no history.
-        Err(InspectError::Unavailable(Unavailable::Outdated(_))) => Vec::new(),
-        history => history?.grants,
-    };
-    Ok(grants.into_iter().filter_map(Success::ended).collect())
 }

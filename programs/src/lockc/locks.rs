@@ -11,13 +11,13 @@ mod why;
 
 pub(super) use self::changes::changes_json;
 pub(super) use self::elect::elect;
-pub(super) use self::history::{Explanation, when_and_by};
+pub(super) use self::history::Explanation;
 pub(super) use self::observe::observe;
 pub(super) use self::options::{
     BreakOptions, ElectOptions, HistoryOptions, LsOptions, ObserveOptions, Reason, ReasonError,
     ShowOptions, WatchOptions, WhyOptions,
 };
-pub(super) use self::view::{HolderName, listing_table, overview_table, roughly};
+pub(super) use self::view::{listing_table, overview_table};
 pub(super) use self::watch::watch;
 
 use std::time::SystemTime;

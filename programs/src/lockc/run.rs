@@ -13,6 +13,7 @@
 
 mod acquire;
 mod at;
+mod children;
 mod group;
 mod job;
 mod killed;

@@ -5,6 +5,7 @@
 
 mod background_checker;
 mod counters;
+mod options;
 mod owners;
 mod report;
 mod workers;
@@ -20,11 +21,11 @@ use tokio_util::sync::CancellationToken;
 
 use self::background_checker::BackgroundChecker;
 use self::counters::Counters;
+pub(super) use self::options::TortureOptions;
 use self::owners::Owners;
 use self::report::{Report, Verdict};
 use self::workers::Workers;
 use self::workload::Workload;
-use super::args::TortureOptions;
 use super::latency::in_micros;
 use super::lazy_client::Failure;
 use super::progress::Progress;

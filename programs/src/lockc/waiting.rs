@@ -11,7 +11,7 @@ use rustix::termios::tcgetpgrp;
 use tokio::time::{sleep, timeout};
 
 use crate::escape::escaped;
-use crate::lockc::locks::HolderName;
+use crate::lockc::phrases::HolderName;
 use crate::lockc::progress::Line;
 use lockservice::clerk::{Clerk, InspectError, Unavailable};
 use lockservice::service::LockInfo;

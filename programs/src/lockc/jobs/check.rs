@@ -4,10 +4,9 @@ use std::time::{Duration, SystemTime};
 
 use super::due::DueRun;
 use super::options::CheckOptions;
-use super::{ended_successes, retained_successes};
 use crate::escape::escaped;
 use crate::exit::{Exit, complain};
-use crate::lockc::locks::when_and_by;
+use crate::lockc::successes::{ended_successes, retained_successes, when_and_by};
 use crate::lockc::{exit_after, print};
 use crate::records::{Success, prefix_of};
 use lockservice::clerk::{Clerk, InspectError};

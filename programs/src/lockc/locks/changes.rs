@@ -4,8 +4,9 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::view::{HolderName, mode, value_suffix};
+use super::view::{mode, value_suffix};
 use crate::escape::escaped;
+use crate::lockc::phrases::HolderName;
 use crate::view::locks::QueueEntryView;
 use lockservice::inspect::{LockChange, LockEvent};
 

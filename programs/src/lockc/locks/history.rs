@@ -4,16 +4,16 @@ use std::time::{Duration, SystemTime};
 
 use serde::Serialize;
 
-use super::view::{is_forever, roughly, stamp};
+use super::view::is_forever;
 use crate::escape::escaped;
-use crate::lockc::jobs::{ended_successes, retained_successes};
+use crate::lockc::phrases::{roughly, stamp};
+use crate::lockc::successes::{ended_successes, retained_successes, when_and_by};
 use crate::records::{Success, prefix_of};
 use crate::view::history::HistoryView;
 use crate::view::locks::WhyView;
 use crate::view::table::{Column, table};
 use lockservice::clerk::{Clerk, InspectError};
 use lockservice::inspect::{EndedGrant, History, WaitGraph};
-use lockservice::types::UnixTime;
 
 /// How many grants `lockc why` shows.
 const LAST_GRANTS: usize = 5;
@@ -96,14 +96,6 @@ fn success_text(success: &Success, now: SystemTime) -> String {
     };
     let last = when_and_by(success, now);
     format!("Last success: {last}.\nIts record {record} {effect}.")
-}
-
-/// `12 minutes ago, 2031-04-05 02:04:05 UTC, by cron@web-1`.
-pub(in crate::lockc) fn when_and_by(success: &Success, now: SystemTime) -> String {
-    let at = UnixTime(success.at).time();
-    let ago = roughly(now.duration_since(at).unwrap_or_default());
-    let by = success.by().map(|it| format!(", by {}", escaped(it)));
-    format!("{ago} ago, {}{}", stamp(at), by.unwrap_or_default())
 }
 
 /// The grants, and since when they are complete, for a terminal with `width` columns.

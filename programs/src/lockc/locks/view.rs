@@ -3,10 +3,11 @@
 #[cfg(test)]
 mod tests;
 
-use std::fmt::{self, Write as _};
+use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
 
 use crate::escape::escaped;
+use crate::lockc::phrases::{HolderName, roughly, stamp};
 use crate::view::table::{Column, table};
 use lockservice::service::{LockInfo, LockMode, QueueEntryInfo};
 use lockservice::types::{ClientAddress, Lifetime, Token, UnixTime};
@@ -233,19 +234,6 @@ pub(super) fn is_forever(left: Duration) -> bool {
     left == Lifetime::FOREVER.duration()
 }
 
-/// Formats a span in the largest unit that fits into it twice.
-pub(in crate::lockc) fn roughly(span: Duration) -> String {
-    let seconds = span.as_secs();
-    let (count, unit) = match seconds {
-        0..=119 => (seconds, "second"),
-        120..=7_199 => (seconds / 60, "minute"),
-        7_200..=172_799 => (seconds / 3_600, "hour"),
-        _ => (seconds / 86_400, "day"),
-    };
-    let plural = if count == 1 { "" } else { "s" };
-    format!("{count} {unit}{plural}")
-}
-
 fn address(entry: &QueueEntryInfo) -> String {
     let address = entry.address.as_ref().map(ClientAddress::as_str);
     escaped(address.unwrap_or("-")).to_string()
@@ -276,24 +264,6 @@ fn since(since: UnixTime, now: SystemTime) -> String {
     let ago = now.duration_since(since).unwrap_or_default().as_secs();
     let ago = humantime::format_duration(Duration::from_secs(ago));
     format!("{ago} ago, {stamp}")
-}
-
-pub(super) fn stamp(time: SystemTime) -> String {
-    let stamp = humantime::format_rfc3339_seconds(time).to_string();
-    stamp.replace('T', " ").replace('Z', " UTC")
-}
-
-/// Shows whose entry it is: by the name of its session; without one, by the beginning of the
-/// client's id and the number of the session.
-pub(in crate::lockc) struct HolderName<'a>(pub(in crate::lockc) &'a QueueEntryInfo);
-
-impl fmt::Display for HolderName<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(name) = &self.0.name {
-            return write!(f, "{}", escaped(name.as_str()));
-        }
-        write!(f, "{}/{}", self.0.client, self.0.session)
-    }
 }
 
 /// Describes what a holder or waiter has asked for.

@@ -3,8 +3,9 @@
 use std::fmt::Write as _;
 use std::time::SystemTime;
 
-use super::view::{HolderName, headline, holder, unnamed_holders};
+use super::view::{headline, holder, unnamed_holders};
 use crate::escape::escaped;
+use crate::lockc::phrases::HolderName;
 use crate::text::counted;
 use lockservice::inspect::WaitGraph;
 use lockservice::service::QueueEntryInfo;

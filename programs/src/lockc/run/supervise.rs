@@ -10,12 +10,12 @@ use std::io;
 use std::mem;
 use std::time::Duration;
 
-use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatus, wait, waitid};
+use rustix::process::{Pid, Signal, WaitStatus};
 use rustix::thread::{Timespec, nanosleep};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep_until};
 
+use super::children::{exit, has_children, next_change};
 use super::group::Group;
 use super::job::{Job, Origin, Reach};
 use super::killed::Killed;
@@ -27,7 +27,6 @@ use super::signals::stop_job;
 use super::stragglers::{Stragglers, Terminated};
 use super::terminal::Terminal;
 use super::watchdog::{Moment, Report, Watchdog, WatchdogCommand};
-use crate::death::SignalDeath;
 use crate::exit::{Exit, complain};
 use crate::platform;
 use crate::signals::Signals;
@@ -485,38 +484,4 @@ impl Drop for Supervisor<'_> {
             let _ = nanosleep(&pause);
         }
     }
-}
-
-/// Whether this process has a child, even if only a zombie.
-fn has_children() -> bool {
-    let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-    waitid(WaitId::All, peek).is_ok()
-}
-
-/// Returns the next child that has ended or was stopped.
-fn next_change() -> io::Result<Option<(Pid, WaitStatus)>> {
-    match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
-        Ok(change) => Ok(change),
-        // `ECHILD` means that this process has no children.
-        Err(Errno::CHILD) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Returns how `lockc run` ends after its command.
-fn exit(status: WaitStatus, had_terminal: bool) -> Exit {
-    if let Some(signal) = status.terminating_signal() {
-        let is_key = [Signal::INT, Signal::QUIT].map(Signal::as_raw);
-        // Ctrl-C or Ctrl-\ was meant for the shell's whole job, but reached only the command's
-        // group, which had the terminal. So the group of this process gets the signal too.
-        return Exit::Signal(if had_terminal && is_key.contains(&signal) {
-            SignalDeath::with_group(signal)
-        } else {
-            SignalDeath::of_this_process(signal)
-        });
-    }
-    let code = status
-        .exit_status()
-        .and_then(|code| u8::try_from(code).ok());
-    Exit::Code(code.unwrap_or(u8::MAX))
 }

@@ -10,8 +10,8 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::options::TortureOptions;
 use crate::cluster::Cluster;
-use crate::lockc::args::TortureOptions;
 use lockservice::checker::holders::{Granted, Holders, Wrong};
 use lockservice::clerk::{Clerk, ConnectError, GuardState, LockGuard, LossReason};
 use lockservice::types::LockName;

@@ -12,9 +12,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::counters::Counters;
+use super::options::TortureOptions;
 use super::workload::Workload;
 use crate::cluster::Cluster;
-use crate::lockc::args::TortureOptions;
 use lockservice::checker::history::{History, RecordedClerk, Recorder};
 use lockservice::clerk::{CallError, Clerk, ConnectError};
 use lockservice::service::Verb;

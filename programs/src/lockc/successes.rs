@@ -1,0 +1,40 @@
+//! Reads and describes the successes of jobs, for `lockc jobs` and `lockc why`.
+
+use std::time::SystemTime;
+
+use super::phrases::{roughly, stamp};
+use crate::escape::escaped;
+use crate::records::Success;
+use lockservice::clerk::{Clerk, InspectError, Unavailable};
+use lockservice::types::UnixTime;
+
+/// The successes of the records with `prefix`.
+pub(super) async fn retained_successes(
+    clerk: &Clerk,
+    prefix: &str,
+) -> Result<Vec<Success>, InspectError> {
+    let locks = clerk.list(prefix).await?;
+    Ok(locks.iter().flat_map(Success::retained).collect())
+}
+
+/// The successes of the ended records with `prefix`, as far as the history has them. Read them
+/// after the retained ones, so that a record which ends in between is not missed.
+pub(super) async fn ended_successes(
+    clerk: &Clerk,
+    prefix: &str,
+) -> Result<Vec<Success>, InspectError> {
+    let grants = match clerk.history(prefix).await {
+        // Servers before 0.4.0 keep no history.
+        Err(InspectError::Unavailable(Unavailable::Outdated(_))) => Vec::new(),
+        history => history?.grants,
+    };
+    Ok(grants.into_iter().filter_map(Success::ended).collect())
+}
+
+/// `12 minutes ago, 2031-04-05 02:04:05 UTC, by cron@web-1`.
+pub(super) fn when_and_by(success: &Success, now: SystemTime) -> String {
+    let at = UnixTime(success.at).time();
+    let ago = roughly(now.duration_since(at).unwrap_or_default());
+    let by = success.by().map(|it| format!(", by {}", escaped(it)));
+    format!("{ago} ago, {}{}", stamp(at), by.unwrap_or_default())
+}
