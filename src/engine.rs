@@ -15,12 +15,13 @@ pub mod leader;
 mod now;
 mod overload;
 pub mod pair;
-#[cfg(feature = "testkit")]
-mod pause;
 #[cfg(feature = "quorum")]
 mod quorum;
 mod report;
 mod requests;
+pub(crate) mod task;
+#[cfg(feature = "testkit")]
+mod task_group;
 mod trace;
 mod wall_clock;
 
@@ -40,13 +41,13 @@ pub use self::leader::{QuotaTable, Usage};
 pub use self::now::Now;
 use self::overload::OverloadControl;
 use self::pair::PairHandle;
-#[cfg(feature = "testkit")]
-pub(crate) use self::pause::Pause;
 #[cfg(all(feature = "quorum", feature = "testkit"))]
 pub use self::quorum::simulated;
 #[cfg(feature = "quorum")]
 pub(crate) use self::quorum::{MemberConfig, QuorumHandle, Storage};
 pub(crate) use self::requests::Requests;
+#[cfg(feature = "testkit")]
+pub(crate) use self::task_group::TaskGroup;
 pub(crate) use self::trace::RequestTrace;
 pub use self::wall_clock::WallClock;
 use crate::config::{Limits, Timing};
@@ -87,8 +88,6 @@ pub(crate) struct PairConfig {
     /// Throttles warnings that repeat.
     pub(crate) warnings: Arc<Warnings>,
     pub(crate) metrics: Arc<Metrics>,
-    #[cfg(feature = "testkit")]
-    pub(crate) pause: Pause,
 }
 
 /// The number of a connection, in the order in which they were accepted.
@@ -137,10 +136,8 @@ impl Engine {
         match config {
             EngineConfig::Pair(config) => {
                 let (pair, driver, locator) = PairHandle::new(&config);
-                #[cfg(feature = "testkit")]
-                let driver = config.pause.clone().govern(driver);
                 let mut tasks = JoinSet::new();
-                tasks.spawn(async { match driver.await {} });
+                tasks.spawn(task::child(async { match driver.await {} }));
                 tasks.spawn(async { match locator.await {} });
                 (Self::Pair(pair), tasks)
             }

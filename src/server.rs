@@ -67,7 +67,7 @@ pub use self::token_lead::TokenLead;
 #[doc(hidden)]
 pub use self::trust::Trust;
 #[cfg(feature = "testkit")]
-pub(crate) use crate::engine::Pause;
+pub(crate) use crate::engine::TaskGroup;
 #[doc(hidden)]
 pub use crate::engine::WallClock;
 use crate::engine::{Budget, Engine, EngineConfig, PairConfig};
@@ -106,9 +106,6 @@ pub struct ServerConfig {
     pub wall_clock: WallClock,
     /// How connections are authenticated and authorized. Default: not at all.
     pub trust: Trust,
-    /// Pauses the task that owns the state.
-    #[cfg(feature = "testkit")]
-    pub(crate) pause: Pause,
 }
 
 impl ServerConfig {
@@ -126,8 +123,6 @@ impl ServerConfig {
             network: Arc::new(SystemNetwork::default()),
             wall_clock: WallClock::default(),
             trust: Trust::default(),
-            #[cfg(feature = "testkit")]
-            pause: Pause::default(),
         }
     }
 
@@ -144,8 +139,6 @@ impl ServerConfig {
             wall_clock: self.wall_clock,
             warnings: warnings.clone(),
             metrics: metrics.clone(),
-            #[cfg(feature = "testkit")]
-            pause: self.pause.clone(),
         }
     }
 

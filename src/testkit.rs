@@ -8,8 +8,9 @@
 //! - [`linearizability`] and the [`invariants`] check a history. A [`HistoryChecker`] checks one
 //!   that is too long to keep. [`holders`] checks owned locks.
 //!
-//! A pair [in memory](PairOptions::memory) follows Tokio's clock, so a test may pause that. All
-//! other servers run in real time, and the kit panics if the clock is paused.
+//! A pair or a cluster [in memory](PairOptions::memory) follows Tokio's clock, so a test may pause
+//! that, and repeat a run from its [seed](PairOptions::seed). All other servers run in real time,
+//! and the kit panics if the clock is paused.
 
 #[cfg(feature = "quorum")]
 mod cluster;
@@ -22,6 +23,7 @@ mod pair;
 mod process;
 mod proxy;
 mod reserved;
+mod seed;
 mod task;
 #[cfg(all(test, feature = "quorum"))]
 mod tests;
@@ -36,7 +38,7 @@ pub use crate::checker::{holders, invariants, linearizability};
 #[doc(inline)]
 pub use crate::service::Verb;
 #[cfg(feature = "quorum")]
-pub use cluster::Cluster;
+pub use cluster::{Cluster, ClusterOptions};
 pub use faults::Faults;
 pub use pair::{Pair, PairOptions};
 pub use process::Process;

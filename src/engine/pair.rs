@@ -195,7 +195,6 @@ mod tests {
     #[tokio::test]
     async fn connections_learn_of_a_new_cluster_before_it_answers_a_client() {
         let (pair, running, _locating) = PairHandle::new(&PairConfig {
-            pause: crate::engine::Pause::default(),
             servers: "memory:a,memory:b".parse().unwrap(),
             me: ServerId::A,
             run: RunId(1),

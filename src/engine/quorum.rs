@@ -48,6 +48,7 @@ mod tests;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures::FutureExt as _;
 use tokio::sync::{Semaphore, SetOnce, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -67,7 +68,7 @@ use self::status::Replicas;
 pub(crate) use self::storage::Storage;
 use super::inbox::ClientInbox;
 use super::requests::Requests;
-use super::{Dialer, EngineFailure, QuotaTable, WallClock};
+use super::{Dialer, EngineFailure, QuotaTable, WallClock, task};
 use crate::config::{Limits, Timing};
 use crate::metrics::Metrics;
 use crate::rpc::{Purpose, Rejection};
@@ -213,11 +214,11 @@ impl QuorumHandle {
         let mut tasks = JoinSet::new();
         let busy_poll = config.timing.busy_poll;
         let running = Driver::new(settings, sources, busy_poll, config.metrics, logs_after).run();
-        tasks.spawn(async { EngineFailure(running.await.to_string()) });
+        tasks.spawn(task::child(running.map(|it| EngineFailure(it.to_string()))));
         handle.spawn_upkeep(config.bootstrap.then_some(config.servers), &mut tasks);
         let shared = handle.0.clone();
         let network = config.network;
-        tasks.spawn(async move {
+        tasks.spawn(task::child(async move {
             let cluster = cluster_of(identities).await;
             tell_cluster.send_replace(Some(cluster));
             let link_config = LinkConfig {
@@ -246,35 +247,37 @@ impl QuorumHandle {
                 stopped = joined.run(&tell_raft_state) => EngineFailure(stopped.to_string()),
                 Err(stopped) = compacting => EngineFailure(stopped.to_string()),
             }
-        });
+        }));
         (handle, tasks)
     }
 
     /// Spawns the tasks that log the member's state and maintain its membership.
     fn spawn_upkeep(&self, initial: Option<Vec<Addr>>, tasks: &mut JoinSet<EngineFailure>) {
         let shared = self.0.clone();
-        tasks.spawn(async move {
+        tasks.spawn(task::child(async move {
             tokio::join!(
                 shared.report_raft_state(),
                 shared.report_problems(),
                 shared.report_timing()
             );
             std::future::pending().await
-        });
+        }));
         let shared = self.0.clone();
-        tasks.spawn(async move {
+        tasks.spawn(task::child(async move {
             reconfiguration::leave_joint_consensus(&shared).await;
             std::future::pending().await
-        });
+        }));
         let shared = self.0.clone();
-        tasks.spawn(async move {
+        tasks.spawn(task::child(async move {
             match shared.remind_founder().await {
                 Ok(()) => std::future::pending().await,
                 Err(error) => EngineFailure(error.to_string()),
             }
-        });
+        }));
         let shared = self.0.clone();
-        tasks.spawn(async move { shared.maintain_membership(initial).await });
+        tasks.spawn(task::child(async move {
+            shared.maintain_membership(initial).await
+        }));
     }
 
     pub(crate) fn requests(&self) -> &Requests {

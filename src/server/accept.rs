@@ -10,6 +10,7 @@ use super::Shared;
 use super::connection;
 use super::greeting::Greetings;
 use crate::engine::ConnectionNumber;
+use crate::engine::task;
 use crate::transport::{Listener, Stream};
 
 /// The pause after a connection could not be accepted, in which others may free file descriptors.
@@ -99,7 +100,7 @@ impl Acceptor {
         let shared = self.shared.clone();
         let greeting = self.greetings.begin();
         let serving = connection::serve(shared, number, stream, who, greeting);
-        self.connections.spawn(serving);
+        self.connections.spawn(task::child(serving));
     }
 
     /// Accepts until `done` completes.

@@ -1,28 +1,26 @@
 //! A cluster of three or five servers inside a test, with a proxy between any two of them.
 //!
-//! Each server runs on its own thread, and keeps its data in a directory of the cluster. Clients
-//! connect through one proxy per server. Each server reaches each other one through a separate
-//! proxy, so that a test can cause any partition.
+//! Each server runs on its own thread with a data directory, or on the test's runtime with a
+//! simulated disk. Clients connect through one proxy per server. Each server reaches each other one
+//! through a separate proxy, so that a test can cause any partition.
 
 mod faults;
+mod hosting;
+mod options;
 
-use std::collections::BTreeMap;
-use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tempfile::TempDir;
-
+use self::hosting::Hosting;
+pub use self::options::ClusterOptions;
 use super::invariants::FinalState;
 use super::node::Node;
-use super::wait::expect_running_clock;
-use super::{History, Proxy, Reserved, final_state, wait_until};
+use super::wait::{expect_running_clock, wait_for_servers};
+use super::{History, Proxy, final_state};
 use crate::administration;
 use crate::clerk::{Clerk, ServerReport, is_whole, status};
-use crate::server::MemberOptions;
 use crate::service::RoleName;
-use crate::transport::{Addr, BoxFuture, Listener, Network, Servers, Stream, SystemNetwork};
+use crate::transport::{Network, Servers};
 use crate::types::ServerId;
 
 /// How long the kit waits for a condition. Ten times what a loaded machine needs.
@@ -57,11 +55,13 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct Cluster {
     servers: Servers,
     nodes: Vec<Node>,
-    directory: TempDir,
+    options: ClusterOptions,
+    hosting: Hosting,
 }
 
 impl Cluster {
-    /// Starts three or five servers that form a cluster, and waits until it can lose any server.
+    /// Starts three or five servers on [threads](ClusterOptions::threads), and waits until their
+    /// cluster can lose any server.
     ///
     /// # Panics
     ///
@@ -71,25 +71,40 @@ impl Cluster {
     ///
     /// Safe: the servers are killed.
     pub async fn start(count: usize) -> Self {
+        Self::start_with(ClusterOptions::threads(count)).await
+    }
+
+    /// Starts servers that form a cluster, and waits until it can lose any server.
+    ///
+    /// # Panics
+    ///
+    /// If the cluster cannot be started within a minute. Also if Tokio's clock is paused, unless the
+    /// cluster is [in memory](ClusterOptions::memory).
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe: the servers are killed.
+    pub async fn start_with(options: ClusterOptions) -> Self {
+        let count = options.count;
         assert!(
             matches!(count, 3 | 5),
             "a cluster has three or five servers"
         );
-        let directory = tempfile::tempdir().expect("a directory for data");
+        let hosting = Hosting::new(&options);
         let mut nodes = Vec::new();
         for server in ServerId::first(count) {
-            let listen = Reserved::tcp().expect("an address for the server");
-            nodes.push(Node::new(server, count, listen).await);
+            nodes.push(Node::new(server, count, hosting.reserve()).await);
         }
         let fronts = nodes.iter().map(|member| member.front.addr().clone());
         let mut cluster = Self {
             servers: Servers::of(fronts).expect("each has an address of its own"),
             nodes,
-            directory,
+            options,
+            hosting,
         };
         cluster.servers.ids().for_each(|server| cluster.run(server));
-        let network: Arc<dyn Network> = Arc::new(SystemNetwork::default());
-        wait_until("the servers form a cluster", SOON, async || {
+        let network = cluster.network();
+        wait_for_servers("the servers form a cluster", SOON, async || {
             let formed = administration::form(&network, cluster.servers.addresses()).await;
             formed.is_ok() // Forming fails while a server is still starting.
         })
@@ -104,6 +119,18 @@ impl Cluster {
         &self.servers
     }
 
+    /// The network on which the servers are, for [`network`](crate::ClerkBuilder::network).
+    #[must_use]
+    pub fn network(&self) -> Arc<dyn Network> {
+        self.hosting.network()
+    }
+
+    fn expect_fitting_clock(&self) {
+        if !self.options.is_in_memory {
+            expect_running_clock();
+        }
+    }
+
     /// A new client of the cluster.
     ///
     /// # Panics
@@ -114,8 +141,9 @@ impl Cluster {
     ///
     /// Safe.
     pub async fn clerk(&self) -> Clerk {
-        expect_running_clock();
-        let clerk = Clerk::connect(self.servers.clone()).await;
+        self.expect_fitting_clock();
+        let builder = Clerk::builder(self.servers.clone()).network(self.network());
+        let clerk = builder.connect().await;
         clerk.expect("a server of the cluster answers")
     }
 
@@ -125,9 +153,8 @@ impl Cluster {
     ///
     /// Safe.
     pub async fn reports(&self) -> Vec<ServerReport> {
-        expect_running_clock();
-        let network: Arc<dyn Network> = Arc::new(SystemNetwork::default());
-        status(&network, &self.servers, STATUS_TIMEOUT).await
+        self.expect_fitting_clock();
+        status(&self.network(), &self.servers, STATUS_TIMEOUT).await
     }
 
     /// Waits until the cluster survives the loss of any server.
@@ -141,7 +168,7 @@ impl Cluster {
     /// Safe.
     pub async fn wait_whole(&self) {
         let is_so = async || is_whole(&self.reports().await);
-        wait_until("the cluster is whole", SOON, is_so).await;
+        wait_for_servers("the cluster is whole", SOON, is_so).await;
     }
 
     /// Waits until a server leads a majority, and returns it.
@@ -155,7 +182,7 @@ impl Cluster {
     /// Safe.
     pub async fn leader(&self) -> ServerId {
         let mut leader = None;
-        wait_until("a server leads", SOON, async || {
+        wait_for_servers("a server leads", SOON, async || {
             let reports = self.reports().await.into_iter();
             let answered = reports.filter_map(|it| Some((it.server, it.status.ok()?)));
             let leaders = answered.filter(|(_, status)| status.role == RoleName::Leader);
@@ -193,38 +220,5 @@ impl Cluster {
     #[must_use]
     pub fn between(&self, one: ServerId, other: ServerId) -> [&Proxy; 2] {
         [(one, other), (other, one)].map(|(from, to)| &self.nodes[to.index()].links[&from])
-    }
-
-    fn options(&self, server: ServerId) -> MemberOptions {
-        let member = &self.nodes[server.index()];
-        let data_dir: PathBuf = self.directory.path().join(server.to_string());
-        let mut options = MemberOptions::new(data_dir, member.listen.addr().clone());
-        options.advertise = Some(member.front.addr().clone());
-        let others = self.nodes.iter().filter_map(|other| {
-            let link = other.links.get(&server)?;
-            Some((other.front.addr().clone(), link.addr().clone()))
-        });
-        options.network = Arc::new(Routed {
-            network: SystemNetwork::default(),
-            routes: others.collect(),
-        });
-        options
-    }
-}
-
-/// Dials the other servers through their proxies.
-#[derive(Debug)]
-struct Routed {
-    network: SystemNetwork,
-    routes: BTreeMap<Addr, Addr>,
-}
-
-impl Network for Routed {
-    fn connect<'a>(&'a self, addr: &'a Addr) -> BoxFuture<'a, io::Result<Stream>> {
-        self.network.connect(self.routes.get(addr).unwrap_or(addr))
-    }
-
-    fn listen<'a>(&'a self, addr: &'a Addr) -> BoxFuture<'a, io::Result<Listener>> {
-        self.network.listen(addr)
     }
 }

@@ -84,7 +84,8 @@ macro_rules! impl_faults {
             /// See [`Faults::run`].
             pub fn run(&mut self, server: ServerId) {
                 self.nodes[server.index()].prepare_to_run();
-                self.nodes[server.index()].host = Some(self.spawn(server));
+                let host = self.spawn(server);
+                self.nodes[server.index()].host = Some(host);
             }
 
             /// See [`Faults::restart`].

@@ -1,8 +1,9 @@
 //! Collects the final state of the servers, for the invariants.
 
+use super::History;
 use super::invariants::FinalState;
 use super::pair::SOON;
-use super::{History, wait_until};
+use super::wait::wait_for_servers;
 use crate::clerk::{Clerk, ServerReport};
 use crate::service::ServerStatus;
 
@@ -21,7 +22,7 @@ pub(super) async fn read(
         end.held.insert(name.clone(), !free);
     }
     clerk.close().await;
-    wait_until("servers at rest", SOON, async || {
+    wait_for_servers("servers at rest", SOON, async || {
         let reports = reports().await.into_iter();
         end.servers = reports.filter_map(|report| report.status.ok()).collect();
         are_level(&end.servers)

@@ -36,7 +36,7 @@ impl Hosting {
                 serve(config, stop)
             })
             .map(Host::Thread),
-            Self::Memory => Ok(Host::Memory(InMemory::start(config))),
+            Self::Memory => Ok(Host::Memory(InMemory::start(|stop| serve(config, stop)))),
         }
     }
 }
@@ -91,7 +91,7 @@ impl Host {
         match self {
             Self::Process(process) => process.stop(),
             Self::Thread(task) => task.stop(),
-            Self::Memory(server) => server.pause.begin(),
+            Self::Memory(server) => server.tasks.pause(),
         }
     }
 
@@ -99,7 +99,7 @@ impl Host {
         match self {
             Self::Process(process) => process.wake(),
             Self::Thread(task) => task.wake(),
-            Self::Memory(server) => server.pause.end(),
+            Self::Memory(server) => server.tasks.resume(),
         }
     }
 

@@ -1,7 +1,4 @@
 //! A server on the test's own runtime, which can be killed and paused.
-//!
-//! A pause stops the task that accepts connections, and the task that owns the state. Every reply
-//! and every decision needs the latter, so the other tasks only move bytes, as a kernel would.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -9,28 +6,32 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 
 use futures::future::{BoxFuture, FutureExt as _};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::task::serve;
-use crate::server::{Pause, ServerConfig};
+use crate::server::TaskGroup;
 
 /// A server that runs or has ended. Dropping it kills it.
 pub(super) struct InMemory {
     /// Shared with the task, because an abort would free the server's address only later.
     server: Arc<Mutex<Option<BoxFuture<'static, ()>>>>,
     pub(super) task: AbortOnDropHandle<()>,
-    pub(super) pause: Pause,
+    pub(super) tasks: TaskGroup,
     /// Asks for a graceful end.
     pub(super) shutdown: CancellationToken,
 }
 
 impl InMemory {
-    pub(super) fn start(config: ServerConfig) -> Self {
-        let pause = config.pause.clone();
+    /// Runs the future that `serve` returns. Its argument resolves when the server must stop.
+    pub(super) fn start<F>(serve: impl FnOnce(WaitForCancellationFutureOwned) -> F) -> Self
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let tasks = TaskGroup::default();
         let shutdown = CancellationToken::new();
-        let serving = serve(config, shutdown.clone().cancelled_owned());
-        let server = Arc::new(Mutex::new(Some(pause.clone().govern(serving).boxed())));
+        let serving = serve(shutdown.clone().cancelled_owned());
+        let serving = TaskGroup::run(Some(tasks.clone()), serving);
+        let server = Arc::new(Mutex::new(Some(serving.boxed())));
         let polled = server.clone();
         let task = tokio::spawn(poll_fn(move |cx| {
             let mut server = polled.lock().unwrap_or_else(PoisonError::into_inner);
@@ -41,12 +42,13 @@ impl InMemory {
         Self {
             server,
             task: AbortOnDropHandle::new(task),
-            pause,
+            tasks,
             shutdown,
         }
     }
 
     pub(super) fn kill(&self) {
+        self.tasks.kill();
         *self.server.lock().unwrap_or_else(PoisonError::into_inner) = None;
         let has_panicked = self.server.is_poisoned();
         assert!(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::proxy::KitNetwork;
 use super::{Proxy, Reserved};
 use crate::clerk::{Clerk, ClerkBuilder};
-use crate::transport::Servers;
+use crate::transport::{Network, Servers, SystemNetwork};
 
 /// A separate path to the servers, which a test can cut or delay.
 ///
@@ -41,8 +41,7 @@ impl Uplink {
     ///
     /// # Panics
     ///
-    /// If this machine has no ports left, or the servers are on a memory network other than that of
-    /// [`PairOptions::memory`](super::PairOptions::memory).
+    /// If this machine has no ports left, or the servers are on a memory network other than the kit's.
     ///
     /// # Cancel safety
     ///
@@ -64,15 +63,32 @@ impl Uplink {
     /// [`discovery`](ClerkBuilder::discovery) must stay off, or it finds a way around the cut.
     pub fn builder(&self) -> ClerkBuilder {
         let builder = Clerk::builder(self.addresses.clone()).discovery(false);
-        if self
-            .addresses
-            .addresses()
-            .iter()
-            .all(Reserved::is_in_memory)
-        {
-            return builder.network(Arc::new(KitNetwork));
+        if self.is_in_memory() {
+            return builder.network(self.network());
         }
         builder
+    }
+
+    /// The addresses of this path, for an application that builds its own clerk. That clerk needs
+    /// [`Self::network`], and its [`discovery`](ClerkBuilder::discovery) must be off.
+    #[must_use]
+    pub const fn servers(&self) -> &Servers {
+        &self.addresses
+    }
+
+    /// The network on which [`Self::servers`] are, for [`network`](ClerkBuilder::network).
+    #[must_use]
+    pub fn network(&self) -> Arc<dyn Network> {
+        if self.is_in_memory() {
+            Arc::new(KitNetwork)
+        } else {
+            Arc::new(SystemNetwork::default())
+        }
+    }
+
+    fn is_in_memory(&self) -> bool {
+        let mut addresses = self.addresses.addresses().iter();
+        addresses.all(Reserved::is_in_memory)
     }
 
     /// Puts the servers one `round_trip` away; zero ends this. See [`Proxy::set_round_trip`].

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use tokio::time::sleep;
+
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
 
@@ -15,7 +17,7 @@ fn pause(waited: Duration) -> Duration {
 ///
 /// # Panics
 ///
-/// If it does not hold within `timeout` of real time. The message names `what` was expected.
+/// If it does not hold within `timeout`, by Tokio's clock. The message names `what` was expected.
 ///
 /// # Cancel safety
 ///
@@ -43,6 +45,28 @@ where
 {
     let caller = std::panic::Location::caller();
     async move {
+        let start = tokio::time::Instant::now();
+        while !condition().await {
+            let waited = start.elapsed();
+            assert!(
+                waited < timeout,
+                "waited {timeout:?} in vain, at {caller}, for: {what}"
+            );
+            sleep(pause(waited).min(timeout.saturating_sub(waited))).await;
+        }
+    }
+}
+
+/// Waits for the servers as [`wait_until`] does, but for a `timeout` of real time. On a paused
+/// clock, they may thus take as long as their own timeouts say.
+#[track_caller]
+pub(super) fn wait_for_servers(
+    what: &str,
+    timeout: Duration,
+    mut condition: impl AsyncFnMut() -> bool,
+) -> impl Future<Output = ()> {
+    let caller = std::panic::Location::caller();
+    async move {
         let start = Instant::now();
         // The pauses follow Tokio's clock, so that a test on a paused clock repeats.
         let by_tokio = tokio::time::Instant::now();
@@ -51,7 +75,7 @@ where
                 start.elapsed() < timeout,
                 "waited {timeout:?} in vain, at {caller}, for: {what}"
             );
-            tokio::time::sleep(pause(by_tokio.elapsed())).await;
+            sleep(pause(by_tokio.elapsed())).await;
         }
     }
 }
@@ -66,7 +90,8 @@ pub(super) fn expect_running_clock() {
     assert!(
         !by_tokio.elapsed().is_zero(),
         "Tokio's clock is paused, but the test kit's servers run in real time, so every timeout \
-         would expire before they reply: use `PairOptions::memory()`, or do not pause the clock"
+         would expire before they reply: use `PairOptions::memory()` or \
+         `ClusterOptions::memory(3)`, or do not pause the clock"
     );
 }
 
@@ -80,9 +105,14 @@ mod tests {
         assert_eq!(pauses, [2, 25, 50].map(Duration::from_millis));
     }
 
-    #[tokio::test]
-    #[should_panic(expected = "for: the moon")]
-    async fn a_timeout_names_what_was_expected() {
-        wait_until("the moon", Duration::from_millis(10), async || false).await;
+    #[tokio::test(start_paused = true)]
+    async fn a_wait_ends_at_its_timeout_and_names_what_was_expected() {
+        let timeout = Duration::from_millis(5_001);
+        let start = tokio::time::Instant::now();
+        let is_late = async move || start.elapsed() > timeout;
+        let waited = tokio::spawn(wait_until("the moon", timeout, is_late)).await;
+        let message = waited.expect_err("it is too late").to_string();
+        assert!(message.contains("for: the moon"), "{message}");
+        assert_eq!(start.elapsed(), timeout);
     }
 }

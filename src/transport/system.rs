@@ -106,7 +106,7 @@ impl Resolve for Only {
 fn not_here(addr: &Addr) -> io::Error {
     let why = match addr {
         Addr::Unix(_) => "is a Unix socket, which is not supported on Windows: use HOST:PORT",
-        _ => "exists only on a MemoryNetwork, inside one process",
+        _ => "exists only on a MemoryNetwork, inside one process: pass that to `.network(..)`",
     };
     io::Error::new(io::ErrorKind::Unsupported, format!("`{addr}` {why}"))
 }

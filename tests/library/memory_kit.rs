@@ -1,42 +1,232 @@
-//! The test kit's pair in memory, on a paused clock.
+//! The test kit's pair and cluster in memory, on a paused clock.
 
+use std::collections::BTreeSet;
+use std::env;
+use std::process::Command;
 use std::time::Duration;
 
 use futures::future::join_all;
-use lockservice::testkit::{Pair, PairOptions, Uplink};
-use lockservice::{GuardState, LossReason, ServerId};
+use lockservice::clerk::status_of;
+use lockservice::testkit::{Cluster, ClusterOptions, Faults, Pair, PairOptions, Uplink};
+use lockservice::{Clerk, GuardState, LossReason, ServerId};
+use tokio::runtime::Builder;
 use tokio::time::{Instant, advance, sleep};
 
 const LEASE: Duration = Duration::from_secs(10);
+const SECOND: Duration = Duration::from_secs(1);
+
+async fn cluster() -> Cluster {
+    Cluster::start_with(ClusterOptions::memory(3)).await
+}
+
+async fn a_holder_outlasts_each_fault(mut kit: impl Faults, hits_leader: bool) {
+    let uplink = Uplink::to(kit.servers()).await;
+    for fault in ["kill", "restart", "stop", "terminate", "deafen"] {
+        let clerk = uplink.builder().connect().await.expect("answered");
+        let guard = clerk.acquire("before").await.expect("free");
+        let leader = kit.leader().await;
+        let server = kit
+            .servers()
+            .ids()
+            .find(|it| (*it == leader) == hits_leader);
+        let server = server.expect("there are several");
+        match fault {
+            "kill" => kit.kill(server),
+            "restart" => kit.restart(server),
+            "stop" => kit.stop(server),
+            "terminate" => kit.terminate(server).await,
+            _ => kit.deafen(server),
+        }
+        assert_eq!(clerk.lock("during").await, Ok(true), "{fault}");
+        sleep(LEASE + SECOND).await;
+        let report = status_of(&uplink.network(), kit.servers(), server, SECOND).await;
+        assert_eq!(report.status.is_ok(), fault == "restart", "{fault}");
+        match fault {
+            "stop" => kit.wake(server),
+            _ => kit.restart(server),
+        }
+        kit.wait_whole().await;
+        kit.restart(kit.leader().await);
+        assert_eq!(clerk.unlock("during").await, Ok(true), "{fault}");
+        assert_eq!(guard.release().await, Ok(()), "{fault}");
+        kit.wait_whole().await;
+    }
+}
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_outlasts_each_fault_of_either_server() {
-    for server in ServerId::BOTH {
-        for fault in ["kill", "restart", "stop", "terminate", "deafen"] {
-            let mut pair = Pair::start(PairOptions::memory()).await;
-            let clerk = pair.clerk().await;
-            let guard = clerk.acquire("before").await.expect("free");
-            match fault {
-                "kill" => pair.kill(server),
-                "restart" => pair.restart(server),
-                "stop" => pair.stop(server),
-                "terminate" => pair.terminate(server).await,
-                _ => pair.deafen(server),
-            }
-            assert_eq!(clerk.lock("during").await, Ok(true), "{fault}");
-            sleep(2 * LEASE).await;
-            let runs = matches!(fault, "restart" | "deafen");
-            assert_eq!(pair.status(server).await.is_some(), runs, "{fault}");
-            match fault {
-                "stop" => pair.wake(server),
-                _ => pair.restart(server),
-            }
-            pair.wait_whole().await;
-            pair.kill(server.peer());
-            assert_eq!(clerk.unlock("during").await, Ok(true), "{fault}");
-            assert_eq!(guard.release().await, Ok(()), "{fault}");
-        }
+async fn a_holder_outlasts_each_fault_of_either_server_of_a_pair() {
+    for hits_leader in [true, false] {
+        a_holder_outlasts_each_fault(Pair::start(PairOptions::memory()).await, hits_leader).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_outlasts_each_fault_of_the_leader_of_a_cluster() {
+    a_holder_outlasts_each_fault(cluster().await, true).await;
+}
+
+/// The application gets only addresses and a network.
+async fn only_the_clerk_that_is_cut_off_loses_its_lock(kit: impl Faults) {
+    let [cut, other] = [
+        Uplink::to(kit.servers()).await,
+        Uplink::to(kit.servers()).await,
+    ];
+    let acquire = async |uplink: &Uplink| {
+        let builder = Clerk::builder(uplink.servers().clone()).discovery(false);
+        let clerk = builder.network(uplink.network()).connect().await;
+        clerk
+            .expect("answered")
+            .acquire("x")
+            .await
+            .expect("granted")
+    };
+    let begun = Instant::now();
+    let first = acquire(&cut).await;
+    cut.cut();
+    let second = acquire(&other).await;
+    assert_eq!(begun.elapsed().as_secs(), LEASE.as_secs());
+    assert_eq!(first.state(), GuardState::Lost);
+    assert!(second.token() > first.token());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_uplink_cuts_off_one_clerk_on_both_engines() {
+    only_the_clerk_that_is_cut_off_loses_its_lock(Pair::start(PairOptions::memory()).await).await;
+    only_the_clerk_that_is_cut_off_loses_its_lock(cluster().await).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clerk_without_the_network_is_told_to_set_it() {
+    let pair = Pair::start(PairOptions::memory()).await;
+    let error = Clerk::connect(pair.servers().clone()).await;
+    let error = error.expect_err("it has no route").to_string();
+    assert!(error.contains("`.network(..)`"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_is_paused_or_killed_sends_nothing() {
+    let mut cluster = cluster().await;
+    for fault in [Cluster::stop, Cluster::kill] {
+        let leader = cluster.leader().await;
+        let other = cluster.servers().ids().find(|it| *it != leader);
+        let other = other.expect("there are three");
+        let sent = |cluster: &Cluster| {
+            let [out, back] = cluster.between(leader, other).map(|it| it.traffic());
+            out.requests.arrived + back.replies.arrived
+        };
+        let before = sent(&cluster);
+        sleep(SECOND).await;
+        let running = sent(&cluster);
+        assert!(running > before, "the control: it sends heartbeats");
+        fault(&mut cluster, leader);
+        sleep(Duration::from_millis(1)).await;
+        let stopped = sent(&cluster);
+        sleep(LEASE).await;
+        assert_eq!(sent(&cluster), stopped);
+        cluster.restart(leader);
+        cluster.wait_whole().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_that_are_all_killed_keep_their_locks() {
+    let mut cluster = cluster().await;
+    let clerk = cluster.clerk().await;
+    let guard = clerk.acquire("owned").await.expect("free");
+    assert_eq!(clerk.lock("plain").await, Ok(true));
+    for server in cluster.servers().clone().ids() {
+        cluster.restart(server);
+    }
+    assert_eq!(clerk.unlock("plain").await, Ok(true));
+    assert_eq!(guard.release().await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_waits_of_the_kit_outlast_a_long_timeout_of_the_servers() {
+    const TIMEOUT: Duration = Duration::from_mins(2);
+    let mut pair = Pair::start(PairOptions::memory().peer_timeout(TIMEOUT)).await;
+    pair.stop(ServerId::A);
+    let stopped = Instant::now();
+    assert_eq!(pair.leader().await, ServerId::B);
+    assert!(stopped.elapsed() > TIMEOUT / 2, "{:?}", stopped.elapsed());
+}
+
+/// Returns who got the lock, and when, among three candidates that lose their servers.
+async fn grants_through_faults(mut kit: impl Faults) -> Vec<(usize, Duration)> {
+    let uplink = Uplink::to(kit.servers()).await;
+    uplink.delay(Duration::from_millis(40));
+    let begun = Instant::now();
+    let candidate = async |number| {
+        let clerk = uplink.builder().connect().await.expect("answered");
+        let mut grants = Vec::new();
+        while begun.elapsed() < LEASE {
+            let _guard = clerk.acquire("x").await.expect("its turn comes");
+            grants.push((number, begun.elapsed()));
+            sleep(SECOND / 2).await;
+        }
+        grants
+    };
+    let faults = async {
+        let leader = kit.leader().await;
+        sleep(SECOND).await;
+        kit.stop(leader);
+        sleep(2 * SECOND).await;
+        kit.restart(leader);
+        kit.wait_whole().await;
+        // The clerks now back off, with jitter.
+        kit.servers().ids().for_each(|it| kit.cut_client(it));
+        sleep(2 * SECOND).await;
+        kit.servers().ids().for_each(|it| kit.mend_client(it));
+    };
+    let (grants, ()) = tokio::join!(join_all((0..3).map(candidate)), faults);
+    grants.concat()
+}
+
+#[test]
+fn a_seed_repeats_a_run_of_either_engine() {
+    for is_pair in [true, false] {
+        let run = |seed| {
+            let mut runtime = Builder::new_current_thread();
+            let runtime = runtime.enable_time().start_paused(true).build();
+            runtime.expect("a runtime").block_on(async {
+                if is_pair {
+                    let options = PairOptions::memory().seed(seed);
+                    grants_through_faults(Pair::start(options).await).await
+                } else {
+                    let options = ClusterOptions::memory(3).seed(seed);
+                    grants_through_faults(Cluster::start_with(options).await).await
+                }
+            })
+        };
+        assert_eq!(BTreeSet::from([1, 1, 1].map(run)).len(), 1, "{is_pair}");
+        assert_ne!(run(1), run(2), "the control: the jitter matters");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "run by another test, in a child process"]
+async fn a_scenario_that_fails_in_a_child() -> Result<(), String> {
+    let grants = grants_through_faults(Pair::start(PairOptions::memory()).await).await;
+    let is_child = env::args().any(|it| it == "--exact");
+    is_child.then(|| format!("{grants:?}")).map_or(Ok(()), Err)
+}
+
+#[test]
+fn a_test_that_fails_prints_the_variable_that_repeats_it() {
+    let run = |seed: &str| {
+        let mut test = Command::new(env::current_exe().expect("a path"));
+        test.args(["memory_kit::a_scenario_that_fails_in_a_child", "--exact"]);
+        let output = test.arg("--ignored").env("TESTKIT_SEED", seed).output();
+        let output = String::from_utf8(output.expect("it runs").stdout).expect("text");
+        let after = |text| {
+            let mut lines = output.lines();
+            let found = lines.find_map(|it| Some(it.split_once(text)?.1.to_owned()));
+            found.unwrap_or_else(|| panic!("{output}"))
+        };
+        (after("set TESTKIT_SEED="), after("Error: "))
+    };
+    let first = run("");
+    assert_eq!(run(&first.0), first);
 }
 
 #[tokio::test(start_paused = true)]
@@ -63,12 +253,28 @@ async fn an_uplink_delays_each_call_by_one_round_trip_also_after_a_cut() {
     assert_eq!(join_all([0, 10, 20].map(call)).await, [round_trip; 3]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn advance_skips_renewals_and_sleep_does_not() {
-    let pair = Pair::start(PairOptions::memory()).await;
-    let guard = pair.clerk().await.acquire("x").await.expect("free");
+async fn advance_ends_a_lease_only_for_its_holder(kit: impl Faults) {
+    let [cut, other] = [
+        Uplink::to(kit.servers()).await,
+        Uplink::to(kit.servers()).await,
+    ];
+    let holder = cut.builder().connect().await.expect("answered");
+    let guard = holder.acquire("x").await.expect("free");
     sleep(2 * LEASE).await;
     assert_eq!(guard.state(), GuardState::Held);
+    guard.set_value("renewed").await.expect("held");
+    cut.cut();
     advance(2 * LEASE).await;
     assert_eq!(guard.lost().await, LossReason::Expired);
+    let advanced = Instant::now();
+    let rival = other.builder().connect().await.expect("answered");
+    let _next = rival.acquire("x").await.expect("its turn comes");
+    let waited = advanced.elapsed();
+    assert!(waited.abs_diff(LEASE) < 2 * SECOND, "{waited:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn advance_skips_renewals_and_the_servers_take_it_for_a_pause() {
+    advance_ends_a_lease_only_for_its_holder(Pair::start(PairOptions::memory()).await).await;
+    advance_ends_a_lease_only_for_its_holder(cluster().await).await;
 }

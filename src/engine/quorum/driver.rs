@@ -24,7 +24,7 @@ use crate::engine::inbox::{ClientInbox, LINGER, MAX_ROUND, YIELDS};
 use crate::engine::leader::limit_usage;
 use crate::engine::report::report_leader;
 use crate::engine::requests::{FromClient, ReplyTo};
-use crate::engine::{Now, WallClock};
+use crate::engine::{Now, WallClock, task};
 use crate::metrics::Metrics;
 use crate::service::ServerStatus;
 use crate::types::{OpNumber, Term};
@@ -286,7 +286,7 @@ impl Driver {
         let election = consensus.timeouts().election;
         let steps = 1 + u32::from(self.core.is_checkpointing());
         self.handing_over = Some((Instant::now() + steps * election, handed_over));
-        tokio::spawn(async move {
+        task::spawn(async move {
             let _ = timeout(election, checkpointed).await;
             consensus.hand_over(next).await
         });
@@ -321,7 +321,7 @@ impl Driver {
     fn confirm(&self, term: Term, round: Round) {
         let consensus = self.sources.consensus.clone();
         let tell = self.tell.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             let is_leader = match consensus.get() {
                 Some(consensus) => consensus.confirm(term).await,
                 None => false,
@@ -360,5 +360,5 @@ impl Driver {
 
 /// Sends an input to the driver without waiting.
 fn tell_later(tell: mpsc::Sender<Input<ReplyTo>>, input: Input<ReplyTo>) {
-    tokio::spawn(async move { tell.send(input).await });
+    task::spawn(async move { tell.send(input).await });
 }

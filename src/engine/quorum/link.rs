@@ -20,6 +20,7 @@ use super::metadata::{MetadataStore, TooOld};
 use super::protocol::{Candidacy, ConsensusClient, ConsensusRequest};
 use super::raft_state::Addresses;
 use crate::config::RETRY_DELAY_MIN;
+use crate::engine::task;
 use crate::rpc::{Batcher, DialError, Purpose, dial_for_relay, without_deadline};
 use crate::transport::{Addr, Network, Stream};
 use crate::types::{ClusterId, MemberId};
@@ -83,7 +84,7 @@ impl Links {
             dial_error: watch::Sender::new(None),
             reset: Notify::new(),
         });
-        let task = tokio::spawn(peer.clone().maintain(self.refused.clone())).abort_handle();
+        let task = task::spawn(peer.clone().maintain(self.refused.clone())).abort_handle();
         Link(Arc::new(Handle { peer, task }))
     }
 
@@ -220,10 +221,6 @@ impl Peer {
         access(&mut self.health.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn has_replied_since(&self, moment: Instant) -> bool {
-        self.health(|health| health.replied_at >= Some(moment))
-    }
-
     async fn maintain(self: Arc<Self>, refused: Arc<Notify>) {
         let mut pause = RETRY_DELAY_MIN;
         let mut was_excluded = false;
@@ -261,7 +258,8 @@ impl Peer {
                     }
                 }
             }
-            if self.has_replied_since(begun) {
+            // On a paused clock, a reply at `begun` may be one of the connection before.
+            if self.health(|health| health.replied_at > Some(begun)) {
                 pause = RETRY_DELAY_MIN;
                 continue;
             }
@@ -334,7 +332,7 @@ impl Peer {
             let begun = Instant::now();
             sleep(probe).await;
             silence += probe;
-            if self.has_replied_since(begun) {
+            if self.health(|health| health.replied_at >= Some(begun)) {
                 silence = Duration::ZERO;
             }
         }

@@ -1,28 +1,11 @@
 //! The faults of a cluster: of its servers, and of their connections.
 
 use super::Cluster;
-use crate::server::Server;
 use crate::testkit::faults::impl_faults;
-use crate::testkit::host::Host;
-use crate::testkit::task::Task;
 use crate::testkit::{Direction, Faults, Proxy};
 use crate::types::ServerId;
 
 impl_faults!(Cluster);
-
-impl Cluster {
-    fn spawn(&self, server: ServerId) -> Host {
-        let options = self.options(server);
-        let task = Task::start(format!("server {server}"), |stop| async {
-            let server = Server::bind_member(options)
-                .await
-                .expect("it can be started");
-            let stop = async { stop.await.expect("who asks for the end waits for it") };
-            server.run(stop).await.expect("a server does not fail");
-        });
-        Host::Thread(task.expect("a thread"))
-    }
-}
 
 /// Faults of the connections.
 impl Cluster {

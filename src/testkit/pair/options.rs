@@ -30,6 +30,7 @@ pub struct PairOptions {
     unix: bool,
     timing: Timing,
     limits: Limits,
+    pub(super) seed: Option<u64>,
 }
 
 impl PairOptions {
@@ -60,6 +61,7 @@ impl PairOptions {
             unix: false,
             timing: Timing::default(),
             limits: Limits::default(),
+            seed: None,
         }
     }
 
@@ -85,6 +87,17 @@ impl PairOptions {
     /// Sets the limits of servers in this process.
     pub const fn limits(mut self, limits: Limits) -> Self {
         self.limits = limits;
+        self
+    }
+
+    /// Sets the seed of a pair in memory, for all jitter on the test's thread. On a paused clock, a
+    /// run with the same seed repeats.
+    ///
+    /// The variable `TESTKIT_SEED` takes precedence. By default the seed is the state of the
+    /// thread's generator in `fastrand`, which is random. The kit prints the seed, so a test that
+    /// fails shows it. Servers that start while others run in memory share the seed of those.
+    pub const fn seed(mut self, seed: u64) -> Self {
+        self.seed = Some(seed);
         self
     }
 

@@ -3,6 +3,7 @@
 use tokio::sync::mpsc;
 
 use crate::engine::quorum::disk::{DiskError, SnapshotFile};
+use crate::engine::task;
 
 /// The number of parts to read ahead.
 const PARTS_AHEAD: usize = 4;
@@ -10,7 +11,7 @@ const PARTS_AHEAD: usize = 4;
 /// Reads the chunks of a snapshot while earlier ones are processed.
 pub(super) fn read_ahead(file: SnapshotFile) -> mpsc::Receiver<Result<Vec<u8>, DiskError>> {
     let (parts, read) = mpsc::channel(PARTS_AHEAD);
-    tokio::spawn(async move {
+    task::spawn(async move {
         let mut chunks = file.chunks();
         loop {
             let next = move || (chunks.next(), chunks);

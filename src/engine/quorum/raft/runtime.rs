@@ -1,4 +1,4 @@
-//! Tokio, as openraft uses it, with random numbers that a simulation can repeat.
+//! Tokio, as openraft uses it, with tasks and random numbers that a simulation controls.
 
 use std::time::Duration;
 
@@ -6,6 +6,8 @@ use futures::FutureExt as _;
 use openraft::AsyncRuntime;
 use openraft::impls::TokioRuntime;
 use openraft::rt::deterministic_rng::DeterministicRng;
+
+use crate::engine::task;
 
 type Seeded = DeterministicRng<TokioRuntime>;
 
@@ -37,7 +39,7 @@ impl AsyncRuntime for Runtime {
         T: Future + Send + 'static,
         T::Output: Send + 'static,
     {
-        TokioRuntime::spawn(future)
+        task::spawn(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

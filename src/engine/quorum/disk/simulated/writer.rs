@@ -14,6 +14,7 @@ use super::super::writer::{Done, first_error};
 use super::super::{Change, DiskError, LogWriter, Wal};
 use super::SimulatedDisk;
 use crate::engine::quorum::latency::Latency;
+use crate::engine::task;
 
 /// A task that owns the log. It ends with its runtime: what was not written is lost then.
 #[derive(Debug)]
@@ -70,7 +71,7 @@ impl LogWriter for SimulatedWriter {
         state.changes.push(change);
         state.done.push(done);
         if !mem::replace(&mut state.is_writing, true) {
-            tokio::spawn(write(self.0.clone()));
+            task::spawn(write(self.0.clone()));
         }
     }
 
