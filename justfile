@@ -120,6 +120,10 @@ compare-release COMMIT *SEEDS:
 newest-tokio *FILTER:
     scripts/check-newest-tokio {{ FILTER }}
 
+# Pin the newest Python linters and test packages (needs uv)
+pin:
+    uv pip compile --quiet --upgrade --universal --python-version 3.9 --no-annotate --custom-compile-command 'just pin' --extra test python/pyproject.toml .ci/python-tools.in --output-file python/constraints.txt
+
 # Build the Debian package
 deb:
     packaging/debian/build

@@ -27,7 +27,7 @@ ROOT_TESTS=(--test hosts --test memory)
 # The system tests that keep every core busy. They run one at a time, so that they starve no other.
 LOADS=(
     a_large_snapshot a_server_with_many_holders more_observers_than_a_connection
-    thousands_of_handshakes two_hundred_waiters a_hundred_distant_clerks
+    thousands_of_handshakes a_hundred_distant_clerks
 )
 
 check_features() {
@@ -47,7 +47,7 @@ check_extras() {
 # What `cargo test` leaves out: long explorations, seed sweeps, and the dearest system tests. The
 # step `extras` has those of `hostile::overload`.
 check_exhaustively() {
-    from_debian jq || skip "the filter for the history is not tested: there is no jq"
+    from_debian valgrind || skip "the programs are not run under valgrind: there is none"
     command -v systemd-analyze >/dev/null || skip "schedules have no oracle: there is no systemd"
     install_nginx || skip "the configuration for nginx is not tested: there is no nginx"
     cargo test --locked --lib --test simulation --test shapes -- --ignored
@@ -336,7 +336,7 @@ step() {
         new-api) unreleased_api tests/public-api-unreleased.txt ;;
         lint) cargo test --locked --test lint ;;
         axum) check_axum_example ;;
-        tools) install_tools || skip "programs/tests/hosts will be skipped, and say so" ;;
+        tools) install_tools || skip "the tests that lack a program will be skipped, and say so" ;;
         test) cargo test --locked ;;
         root) cargo test --locked "${ROOT_TESTS[@]}" ;;
         exhaustive) check_exhaustively ;;

@@ -7,10 +7,12 @@ skip() {
     [[ -z ${FAIL_ON_SKIP-} ]] || exit 1
 }
 
-# Installs packages from PyPI, for the interpreter `target/pypi/bin/python`.
+# Installs packages from PyPI, for the interpreter `target/pypi/bin/python`. PYTHON_PINS names
+# other constraints than the usual ones.
 pip_install() {
     [[ -x target/pypi/bin/pip ]] || python3 -m venv target/pypi || return
-    target/pypi/bin/pip -q --disable-pip-version-check install "$@"
+    target/pypi/bin/pip -q --disable-pip-version-check install \
+        --constraint "${PYTHON_PINS-python/constraints.txt}" "$@"
 }
 
 # Puts the program $1 on the PATH, from PyPI if it is missing.
@@ -19,27 +21,30 @@ from_pypi() {
     command -v "$1" >/dev/null || pip_install "$1"
 }
 
-# The same from conda-forge, whose package is $2 if that is given.
+# The same from conda-forge, whose package is $2 if that is given. CONDA_PINS names another file
+# with the versions of linters.
 from_conda() {
-    local package=${2-$1}
-    PATH=$PATH:$PWD/target/conda/$package/bin
+    local package=${2-$1} prefix pinned
+    prefix=$PWD/target/conda/$package
+    PATH=$PATH:$prefix/bin
     command -v "$1" >/dev/null && return
+    pinned=$(grep "^$package=" "${CONDA_PINS-.ci/conda-pins.txt}") || pinned=$package
     command -v micromamba >/dev/null &&
-        micromamba create -y -q -p "$PWD/target/conda/$package" -c conda-forge "$package" >/dev/null
+        micromamba create -y -q -p "$prefix" -c conda-forge "$pinned" >/dev/null
 }
 
 # The same from Debian, as root.
 from_debian() {
     command -v "$1" >/dev/null && return
     ((EUID == 0)) && command -v apt-get >/dev/null &&
-        apt-get -qq update && apt-get -qq install -y "$1" >/dev/null
+        apt-get -qq update && apt-get -qq install -y "${2-$1}" >/dev/null
 }
 
-# programs/tests/hosts needs network namespaces and packet filters.
+# Installs the programs that tests call. programs/tests/hosts needs network namespaces and packet
+# filters.
 install_tools() {
-    command -v ip >/dev/null && command -v ss >/dev/null && command -v nft >/dev/null && return
-    ((EUID == 0)) && command -v apt-get >/dev/null || return
-    apt-get -qq update && apt-get -qq install -y iproute2 nftables >/dev/null
+    from_debian ip iproute2 && from_debian ss iproute2 && from_debian nft nftables &&
+        from_debian curl && from_debian jq && from_debian openssl && from_debian python3
 }
 
 # Puts Debian's nginx with its stream module on the PATH. Installed, it would start a service.

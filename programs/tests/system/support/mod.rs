@@ -18,7 +18,15 @@ use lockservice::testkit::Process;
 
 /// Reports that the current test cannot run here, and why. The standard harness still counts it as
 /// passed, so prefer `#[ignore]` where the reason is known at compile time.
+///
+/// With `FAIL_ON_SKIP` set, the test fails instead.
+#[expect(clippy::disallowed_methods, reason = "libtest owns the command line")]
 pub(crate) fn say_skipped(why: impl Display) {
+    let may_skip = std::env::var_os("FAIL_ON_SKIP").is_none_or(|it| it.is_empty());
+    assert!(
+        may_skip,
+        "FAIL_ON_SKIP is set, but the test cannot run: {why}"
+    );
     // The harness captures `eprintln`, and hides its output if the test passes.
     let thread = std::thread::current();
     let test = thread.name().unwrap_or_default();

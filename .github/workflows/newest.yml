@@ -1,0 +1,40 @@
+name: Newest dependencies
+
+# A release of Tokio can break users without a commit here. CI pins its linters and test packages,
+# so this also shows when their pins need work.
+on:
+  schedule:
+    - cron: "17 5 * * 1"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  shapes:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+      - run: rustup toolchain install
+      - run: scripts/check-newest-tokio
+
+  tools:
+    name: ${{ matrix.step }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        step: [scripts, spelling, deny, fencing, openapi, python, node]
+    steps:
+      - uses: actions/checkout@v7
+      - uses: mamba-org/setup-micromamba@v3
+      - run: rustup toolchain install
+      - if: matrix.step == 'node'
+        run: npm --prefix node update --ignore-scripts
+      - run: .ci/run "$STEP"
+        env:
+          CONDA_PINS: /dev/null
+          PYTHON_PINS: /dev/null
+          STEP: ${{ matrix.step }}
