@@ -13,7 +13,6 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
 use crate::alone::Alone;
-use crate::link::Link;
 
 const LIMIT: Duration = Duration::from_secs(2);
 /// As the manual states it.
@@ -163,17 +162,17 @@ async fn a_job_that_ends_within_the_margin_records_no_success() {
 #[tokio::test(start_paused = true)]
 async fn a_job_that_ends_in_time_is_recorded_although_that_outlasts_its_limit() {
     let (server, _, rival) = start().await;
-    let (link, holder) = Link::clerk(&server, SLACK).await;
+    let (uplink, holder) = server.distant_clerk(SLACK).await;
     let job = holder
         .once("job", "key")
         .at_most(LIMIT)
         .with_guard(async |_| {
-            link.cut();
+            uplink.cut();
             Ok::<_, Infallible>(())
         });
     let next = async {
         sleep(LIMIT + MARGIN * 2).await;
-        link.heal();
+        uplink.mend();
         rival.once("job", "key").begin().await
     };
     let (recorded, next) = tokio::join!(job, next);

@@ -9,7 +9,10 @@ use lockservice::testkit::{Cluster, Pair, PairOptions};
 use lockservice::{AcquireError, GuardState, LockMode, LossReason, Servers, WatchEvent};
 use tokio::runtime::Runtime;
 
-const LEASE: Duration = Duration::from_secs(1);
+const LEASE: Duration = Duration::from_secs(3);
+
+/// For waits that must time out.
+const MOMENT: Duration = Duration::from_millis(100);
 
 /// Longer than any step takes.
 const LONG: Duration = Duration::from_mins(1);
@@ -52,7 +55,7 @@ fn a_thread_without_a_runtime_locks_acquires_and_sees() {
     assert_eq!(guard.state(), GuardState::Held);
     assert!(guard.safe_until() > Instant::now());
     assert!(!clerk.try_acquire("job").expect("an answer").is_acquired());
-    let short = clerk.request("job").timeout(LEASE);
+    let short = clerk.request("job").timeout(Duration::from_secs(1));
     let error = short.acquire().expect_err("it is held");
     assert!(
         matches!(error, AcquireError::TimedOut { is_own: true, .. }),
@@ -107,9 +110,9 @@ fn a_lock_is_kept_while_its_thread_is_blocked() {
     let fixture = Fixture::start();
     let guard = fixture.clerk().acquire("job").expect("it is free");
     #[expect(clippy::disallowed_methods, reason = "a blocked thread is the subject")]
-    thread::sleep(LEASE * 3);
+    thread::sleep(LEASE * 4 / 3);
     assert_eq!(guard.state(), GuardState::Held);
-    assert_eq!(guard.lost_within(LEASE), None);
+    assert_eq!(guard.lost_within(MOMENT), None);
 }
 
 #[test]

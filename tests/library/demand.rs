@@ -14,7 +14,6 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::alone::Alone;
-use crate::link::Link;
 
 const ROUND_TRIP: Duration = Duration::from_millis(20);
 
@@ -47,7 +46,7 @@ async fn assert_in_order(clerk: &Clerk) {
 async fn contended() -> (Alone, LockGuard, Clerk) {
     let server = Alone::start().await;
     let held = server.clerk().await.acquire("x").await.expect("free");
-    let (_, clerk) = Link::clerk(&server, ROUND_TRIP).await;
+    let (_, clerk) = server.distant_clerk(ROUND_TRIP).await;
     (server, held, clerk)
 }
 
@@ -252,7 +251,7 @@ async fn a_burst_that_outlasts_the_lease_costs_no_lock_and_delays_no_loss() {
     let round_trip = LEASE / 10;
     let server = Alone::start().await;
     let operator = server.clerk().await;
-    let (_, clerk) = Link::clerk(&server, round_trip).await;
+    let (_, clerk) = server.distant_clerk(round_trip).await;
     let kept = clerk.acquire("kept").await.expect("free");
     let broken = clerk.acquire("broken").await.expect("free");
     let begun = Instant::now();
@@ -300,12 +299,12 @@ async fn every_try_ends_on_time_at_whichever_step_the_servers_fall_silent() {
     for limit in [Duration::from_millis(500), Duration::MAX] {
         for answered in 0..6 {
             let (server, _held, _) = contended().await;
-            let (link, clerk) = Link::clerk(&server, ROUND_TRIP).await;
+            let (uplink, clerk) = server.distant_clerk(ROUND_TRIP).await;
             let begun = Instant::now();
             let timed = tries(&clerk, limit)
                 .into_iter()
                 .map(|(kind, tried)| tried.map(move |error| (kind, error, begun.elapsed())));
-            let cut = sleep(ROUND_TRIP * answered + ROUND_TRIP / 4).map(|()| link.cut());
+            let cut = sleep(ROUND_TRIP * answered + ROUND_TRIP / 4).map(|()| uplink.cut());
             let (ended, ()) = tokio::join!(join_all(timed), cut);
             for (kind, error, elapsed) in ended {
                 let is_unavailable = error.as_ref().and_then(Error::unavailable).is_some();

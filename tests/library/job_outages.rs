@@ -1,5 +1,6 @@
 //! A job's time limit covers outages, for as long as the job cannot miss a record.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use lockservice::clerk::OnceRequest;
@@ -10,7 +11,6 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, advance, sleep};
 
 use crate::alone::Alone;
-use crate::link::Link;
 
 const ROUND_TRIP: Duration = Duration::from_millis(40);
 const SECOND: Duration = Duration::from_secs(1);
@@ -22,10 +22,10 @@ fn job(clerk: &Clerk) -> OnceRequest {
     clerk.once("job", "key").remember(REMEMBERED)
 }
 
-fn lazy_clerk(server: &Alone, lease: Duration) -> (Link, Clerk) {
-    let (link, builder) = Link::builder(server, ROUND_TRIP);
+async fn lazy_clerk(server: &Alone, lease: Duration) -> (Arc<Uplink>, Clerk) {
+    let (uplink, builder) = server.distant_builder(ROUND_TRIP).await;
     let clerk = builder.lease(lease).connect_lazily();
-    (link, clerk.expect("valid options"))
+    (uplink, clerk.expect("valid options"))
 }
 
 /// How long no server has answered, according to the error.
@@ -46,15 +46,15 @@ async fn a_job_outlasts_an_outage_that_begins_at_any_step() {
     for (lease, outage) in [(LEASE, OUTAGE), (2 * SECOND, 5 * SECOND)] {
         for step in 0.. {
             let server = Alone::start().await;
-            let (link, clerk) = lazy_clerk(&server, lease);
+            let (uplink, clerk) = lazy_clerk(&server, lease).await;
             let begun = tokio::spawn(job(&clerk).timeout(LIMIT).begin());
             sleep(ROUND_TRIP / 4 + ROUND_TRIP / 2 * step).await;
             if begun.is_finished() {
                 break;
             }
-            link.cut();
+            uplink.cut();
             sleep(outage).await;
-            link.heal();
+            uplink.mend();
             let begun = begun.await.expect("no panic");
             assert!(matches!(begun, Ok(Once::Due(_))), "{step}: {begun:?}");
         }
@@ -72,7 +72,7 @@ async fn an_outage_ends_a_job_at_its_limit_or_at_half_the_lifetime_of_its_record
         (Some(LIMIT), true, REMEMBERED / 2),
         (Some(LIMIT), false, CALL_TIMEOUT),
     ] {
-        let (_, clerk) = lazy_clerk(&server, LEASE);
+        let (_, clerk) = lazy_clerk(&server, LEASE).await;
         let request = limit.into_iter().fold(job(&clerk), OnceRequest::timeout);
         let begun = Instant::now();
         let error = if waits {
@@ -90,17 +90,17 @@ async fn an_outage_ends_a_job_at_its_limit_or_at_half_the_lifetime_of_its_record
 async fn a_waiter_with_a_limit_outlasts_each_of_several_outages_and_finds_the_record() {
     let server = Alone::start().await;
     let running = job(&server.clerk().await).begin().await.expect("free");
-    let (link, clerk) = lazy_clerk(&server, LEASE);
+    let (uplink, clerk) = lazy_clerk(&server, LEASE).await;
     let waiter = tokio::spawn(job(&clerk).timeout(LIMIT).begin());
     let unlimited = tokio::spawn(job(&clerk).begin());
     for _ in 0..3 {
-        link.heal();
+        uplink.mend();
         sleep(OUTAGE).await;
-        link.cut();
+        uplink.cut();
         sleep(2 * OUTAGE).await;
     }
     assert_eq!(running.due().expect("due").succeed().await, Ok(()));
-    link.heal();
+    uplink.mend();
     assert!(matches!(waiter.await, Ok(Ok(Once::Done))));
     let error = unlimited.await.expect("no panic").err();
     assert_eq!(error, Some(AcquireError::SessionLost.into()));
@@ -112,14 +112,14 @@ async fn a_waiter_that_is_cut_off_or_paused_for_the_lifetime_of_a_record_does_no
     for awake in [2 * REMEMBERED, Duration::ZERO, OUTAGE] {
         let server = Alone::start().await;
         let running = job(&server.clerk().await).begin().await.expect("free");
-        let (link, clerk) = lazy_clerk(&server, LEASE);
+        let (uplink, clerk) = lazy_clerk(&server, LEASE).await;
         let waiter = tokio::spawn(job(&clerk).timeout(LIMIT).begin());
         sleep(SECOND).await;
-        link.cut();
+        uplink.cut();
         drop(running);
         sleep(awake).await;
         advance(2 * REMEMBERED).await;
-        link.heal();
+        uplink.mend();
         let begun = waiter.await.expect("no panic");
         assert!(begun.is_err(), "{awake:?}: {begun:?}");
     }
@@ -129,7 +129,7 @@ async fn a_waiter_that_is_cut_off_or_paused_for_the_lifetime_of_a_record_does_no
 async fn a_waiter_whose_lease_outlasts_the_record_runs_after_a_restart() {
     let mut server = Alone::start().await;
     let _held = server.clerk().await.acquire("job").await.expect("free");
-    let (_, clerk) = lazy_clerk(&server, 2 * REMEMBERED);
+    let (_, clerk) = lazy_clerk(&server, 2 * REMEMBERED).await;
     let waiter = tokio::spawn(job(&clerk).timeout(LIMIT).begin());
     sleep(SECOND).await;
     server.kill();
@@ -143,7 +143,7 @@ async fn a_waiter_whose_lease_outlasts_the_record_runs_after_a_restart() {
 async fn closing_the_clerk_ends_the_wait_for_a_server() {
     let mut server = Alone::start().await;
     server.kill();
-    let (_, clerk) = lazy_clerk(&server, LEASE);
+    let (_, clerk) = lazy_clerk(&server, LEASE).await;
     let waiter = tokio::spawn(job(&clerk).timeout(LIMIT).begin());
     sleep(OUTAGE).await;
     clerk.close().await;

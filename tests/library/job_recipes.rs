@@ -3,19 +3,20 @@
 
 use std::error::Error;
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use lockservice::config::LEASE;
+use lockservice::testkit::Uplink;
 use lockservice::{Clerk, Once};
 use tokio::signal::unix::SignalKind;
 use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::sleep;
 
 use crate::alone::Alone;
-use crate::link::Link;
 
 tokio::task_local! {
-    static LINK: Link;
+    static UPLINK: Arc<Uplink>;
 }
 
 #[rustfmt::skip]
@@ -71,25 +72,25 @@ fn signal(_: SignalKind) -> io::Result<Receiver<()>> {
 /// Ends in an outage. That is shorter than the lease, because the server keeps running.
 async fn report<T>(_: T) -> io::Result<()> {
     sleep(LEASE).await;
-    cut_for(LINK.get(), LEASE / 2);
+    cut_for(UPLINK.get(), LEASE / 2);
     Ok(())
 }
 
-fn cut_for(link: Link, outage: Duration) {
-    link.cut();
+fn cut_for(uplink: Arc<Uplink>, outage: Duration) {
+    uplink.cut();
     tokio::spawn(async move {
         sleep(outage).await;
-        link.heal();
+        uplink.mend();
     });
 }
 
 /// Runs `recipe`, which begins in an outage, and returns how many records it has left.
 async fn records_of(recipe: impl AsyncFnOnce(Clerk) -> Result<(), Box<dyn Error>>) -> usize {
     let server = Alone::start().await;
-    let (link, builder) = Link::builder(&server, Duration::from_millis(40));
-    cut_for(link.clone(), Duration::from_secs(15));
+    let (uplink, builder) = server.distant_builder(Duration::from_millis(40)).await;
+    cut_for(uplink.clone(), Duration::from_secs(15));
     let clerk = builder.connect_lazily().expect("valid options");
-    let ran = Box::pin(LINK.scope(link, recipe(clerk))).await;
+    let ran = Box::pin(UPLINK.scope(uplink, recipe(clerk))).await;
     ran.expect("it outlasts both outages");
     sleep(2 * LEASE).await;
     let records = server.clerk().await.list("reports/").await;

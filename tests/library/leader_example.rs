@@ -190,7 +190,6 @@ impl Service {
 mod manual {
     use std::time::Duration;
 
-    use lockservice::transport::Network as _;
     use lockservice::{AcquireError, Clerk, Token};
     use tokio::io::AsyncWriteExt as _;
     use tokio::task::JoinSet;
@@ -233,9 +232,9 @@ mod manual {
     /// Answers at the servers' addresses as a proxy without a backend may, which ends a campaign.
     async fn serve_error_pages(server: &Alone) -> JoinSet<()> {
         let mut proxies = JoinSet::new();
-        for address in ["memory:a", "memory:b"] {
-            let address = address.parse().expect("an address");
-            let mut listener = server.network.listen(&address).await.expect("it is free");
+        let network = server.pair.network();
+        for address in server.pair.servers().addresses() {
+            let mut listener = network.listen(address).await.expect("it is free");
             proxies.spawn(async move {
                 let mut clients = Vec::new();
                 while let Ok((mut client, _)) = listener.accept().await {

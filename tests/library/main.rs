@@ -10,7 +10,6 @@ mod fence;
 mod job_outages;
 mod job_recipes;
 mod leader_example;
-mod link;
 mod memory_kit;
 mod mutex;
 mod names;

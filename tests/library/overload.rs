@@ -57,8 +57,8 @@ async fn sessions_with_a_lease_are_refused_only_while_many_renewals_wait_long() 
     drop(server.clerk().await);
     let connect = async |_| {
         let stream = dial(
-            &*server.network,
-            &server.servers.addresses()[0],
+            &*server.pair.network(),
+            &server.pair.servers().addresses()[0],
             Purpose::Client,
         )
         .await;

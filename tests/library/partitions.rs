@@ -1,22 +1,23 @@
 //! Partitions of three and five servers, judged by what clients saw: no call is answered wrongly,
-//! whatever is cut off from whatever, and a majority goes on.
+//! whatever is cut off from whatever, and a majority goes on. The clock is paused.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
 use lockservice::clerk::is_whole;
-use lockservice::testkit::{Cluster, Recorder, linearizability, wait_until};
+use lockservice::testkit::{Cluster, ClusterOptions, Recorder, linearizability, wait_until};
 use lockservice::{Clerk, Servers};
+use tokio::time::sleep;
 
 const SOON: Duration = Duration::from_mins(1);
 
 /// The locks that clients fight for.
 const LOCKS: [&str; 3] = ["a", "b", "c"];
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_leader_that_is_cut_off_answers_nobody_while_the_others_go_on() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_with(ClusterOptions::memory(3)).await;
     let clerk = cluster.clerk().await;
     assert_eq!(clerk.lock("a").await, Ok(true));
     let old = cluster.leader().await;
@@ -29,6 +30,7 @@ async fn a_leader_that_is_cut_off_answers_nobody_while_the_others_go_on() {
     // A client that reaches only the old leader gets no answer, neither a stale nor a current one.
     let alone = Servers::of([cluster.servers().address(old).clone()]).expect("a list");
     let cut_off = Clerk::builder(alone)
+        .network(cluster.network())
         .discovery(false)
         .timeout(Duration::from_secs(1))
         .connect()
@@ -40,7 +42,7 @@ async fn a_leader_that_is_cut_off_answers_nobody_while_the_others_go_on() {
 }
 
 /// This test also covers the test kit's faults.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_is_served_through_each_fault_of_the_leader_and_its_connections() {
     const FAULTS: [&str; 6] = [
         "ends",
@@ -50,7 +52,7 @@ async fn a_client_is_served_through_each_fault_of_the_leader_and_its_connections
         "reset",
         "large packets",
     ];
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with(ClusterOptions::memory(3)).await;
     let clerk = cluster.clerk().await;
     for fault in FAULTS {
         let leader = cluster.leader().await;
@@ -86,9 +88,9 @@ async fn a_client_is_served_through_each_fault_of_the_leader_and_its_connections
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_answer_is_right_while_servers_are_cut_off_killed_and_stopped() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with(ClusterOptions::memory(3)).await;
     let recorder = Recorder::new();
     let is_over = AtomicBool::new(false);
     let clerks = join_all((0..4).map(|_| cluster.clerk())).await;
@@ -98,6 +100,8 @@ async fn every_answer_is_right_while_servers_are_cut_off_killed_and_stopped() {
             // A call may fail without an answer. The checker allows that such a call took effect.
             let _ = clerk.lock(LOCKS[call % LOCKS.len()]).await;
             let _ = clerk.unlock(LOCKS[call % LOCKS.len()]).await;
+            // Calls take no time, so without a pause the clock would stand still.
+            sleep(Duration::from_millis(fastrand::u64(..100))).await;
             if is_over.load(Ordering::Relaxed) {
                 return;
             }
@@ -143,9 +147,9 @@ async fn every_answer_is_right_while_servers_are_cut_off_killed_and_stopped() {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn five_servers_survive_the_loss_of_two() {
-    let mut cluster = Cluster::start(5).await;
+    let mut cluster = Cluster::start_with(ClusterOptions::memory(5)).await;
     let clerk = cluster.clerk().await;
     assert_eq!(clerk.lock("a").await, Ok(true));
     for _ in 0..2 {

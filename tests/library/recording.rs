@@ -8,7 +8,6 @@ use lockservice::{Clerk, LossReason, OnceError};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::alone::Alone;
-use crate::link::Link;
 
 const ROUND_TRIP: Duration = Duration::from_millis(40);
 
@@ -21,12 +20,12 @@ async fn only_a_timeout_that_was_set_ends_the_wait_for_a_record_and_no_sooner_th
         (Some(LEASE * 3), Some(LEASE * 3)),
         (None, None),
     ] {
-        let (link, builder) = Link::builder(&server, ROUND_TRIP);
+        let (uplink, builder) = server.distant_builder(ROUND_TRIP).await;
         let builder = set.into_iter().fold(builder, ClerkBuilder::timeout);
         let clerk = builder.connect().await.expect("it answers");
         let once = clerk.once(format!("{set:?}"), "key").begin().await;
         let job = once.expect("free").due().expect("not done");
-        link.cut();
+        uplink.cut();
         let begun = Instant::now();
         let recorded = timeout(LEASE * 10, job.succeed()).await.ok();
         let lost = Err(OnceError::Lost(LossReason::Expired));
@@ -44,7 +43,7 @@ async fn a_job_that_loses_its_lock_at_any_step_of_its_recording_reports_that() {
     let server = Alone::start().await;
     let rival = server.clerk().await;
     for replies in 0..3 {
-        let (link, builder) = Link::builder(&server, ROUND_TRIP);
+        let (uplink, builder) = server.distant_builder(ROUND_TRIP).await;
         let clerk = builder.lease(LEASE / 5).connect().await;
         let begin = async |clerk: &Clerk| {
             let once = clerk.once("job", replies.to_string()).begin().await;
@@ -53,10 +52,10 @@ async fn a_job_that_loses_its_lock_at_any_step_of_its_recording_reports_that() {
         let job = begin(&clerk.expect("it answers")).await;
         let recording = tokio::spawn(job.succeed());
         sleep(ROUND_TRIP * replies + ROUND_TRIP / 4).await;
-        link.cut();
+        uplink.cut();
         sleep(LEASE / 2).await;
         let _second_run = begin(&rival).await;
-        link.heal();
+        uplink.mend();
         let lost = Err(OnceError::Lost(LossReason::Expired));
         assert_eq!(recording.await.expect("no panic"), lost, "{replies}");
     }

@@ -11,7 +11,6 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::alone::Alone;
-use crate::link::Link;
 
 const ROUND_TRIP: Duration = Duration::from_millis(40);
 
@@ -29,7 +28,7 @@ async fn batch(clerk: &Clerk, round_trips: usize) -> JoinSet<()> {
 #[tokio::test(start_paused = true)]
 async fn readers_of_one_free_lock_pass_a_full_send_queue_together() {
     let server = Alone::start().await;
-    let (_, clerk) = Link::clerk(&server, ROUND_TRIP).await;
+    let (_, clerk) = server.distant_clerk(ROUND_TRIP).await;
     let _batch = batch(&clerk, 3).await;
     let read = |number| {
         let request = clerk.request("x").shared().timeout(ROUND_TRIP * 5);
@@ -44,7 +43,7 @@ async fn readers_of_one_free_lock_pass_a_full_send_queue_together() {
 async fn a_try_passes_a_full_send_queue_together_with_the_earlier_waiters_of_its_lock() {
     let server = Alone::start().await;
     let _held = server.clerk().await.acquire("x").await.expect("free");
-    let (_, clerk) = Link::clerk(&server, ROUND_TRIP).await;
+    let (_, clerk) = server.distant_clerk(ROUND_TRIP).await;
     let _batch = batch(&clerk, 2).await;
     let _waiters: JoinSet<_> = (0..100).map(|_| clerk.request("x").acquire()).collect();
     sleep(ROUND_TRIP / 2).await;
@@ -59,7 +58,7 @@ async fn a_try_passes_a_full_send_queue_together_with_the_earlier_waiters_of_its
 #[tokio::test(start_paused = true)]
 async fn a_crowd_for_one_lock_does_not_hold_up_a_request_for_another() {
     let server = Alone::start().await;
-    let (_, clerk) = Link::clerk(&server, ROUND_TRIP).await;
+    let (_, clerk) = server.distant_clerk(ROUND_TRIP).await;
     let _held = clerk.acquire("hot").await.expect("free");
     let crowd = (0..5 * CALLS_IN_FLIGHT).map(|_| clerk.request("hot").try_acquire());
     let crowd: JoinSet<_> = crowd.collect();
@@ -77,7 +76,7 @@ async fn a_crowd_for_one_lock_does_not_hold_up_a_request_for_another() {
 #[tokio::test(start_paused = true)]
 async fn a_time_limit_that_ends_behind_the_clerks_own_requests_does_not_blame_the_servers() {
     let server = Alone::start().await;
-    let (link, clerk) = Link::clerk(&server, ROUND_TRIP).await;
+    let (uplink, clerk) = server.distant_clerk(ROUND_TRIP).await;
     let _batch = batch(&clerk, 6).await;
     let cause = async |limit| {
         let begun = Instant::now();
@@ -90,7 +89,7 @@ async fn a_time_limit_that_ends_behind_the_clerks_own_requests_does_not_blame_th
         let cause = cause(limit).await;
         assert!(cause.contains("earlier requests"), "{limit:?}: {cause}");
     }
-    link.cut();
+    uplink.cut();
     let during_a_pause = cause(ROUND_TRIP * 3).await;
     assert!(
         during_a_pause.contains("earlier requests"),
@@ -109,7 +108,7 @@ async fn a_request_of_several_steps_ends_on_time_if_the_queue_fills_before_a_rea
     for steps in 1..=2 {
         let server = Alone::start().await;
         let _held = server.clerk().await.acquire("x").await.expect("free");
-        let (_, clerk) = Link::clerk(&server, SLOW).await;
+        let (_, clerk) = server.distant_clerk(SLOW).await;
         let _session = clerk.acquire("other").await.expect("free");
         let limit = SLOW * (steps + 1) + SLOW / 6;
         let any = clerk.request_any(["x", "y"]).timeout(limit).acquire();
@@ -135,7 +134,7 @@ async fn a_request_of_several_steps_ends_on_time_if_the_queue_fills_before_a_rea
 async fn a_request_for_all_names_what_has_used_up_its_time() {
     let server = Alone::start().await;
     let held = server.clerk().await.acquire("a").await.expect("free");
-    let (link, clerk) = Link::clerk(&server, ROUND_TRIP).await;
+    let (uplink, clerk) = server.distant_clerk(ROUND_TRIP).await;
     let limit = ROUND_TRIP * 21 / 2;
     let all = tokio::spawn(clerk.request_all(["a", "b"]).timeout(limit).acquire());
     sleep(ROUND_TRIP * 19 / 2).await;
@@ -148,7 +147,7 @@ async fn a_request_for_all_names_what_has_used_up_its_time() {
     let many = many.timeout(limit);
     let error = many.clone().acquire().await.expect_err("too many");
     assert!(error.to_string().contains("earlier requests"), "{error}");
-    let cut = sleep(ROUND_TRIP * 3).map(|()| link.cut());
+    let cut = sleep(ROUND_TRIP * 3).map(|()| uplink.cut());
     let error = tokio::join!(many.acquire(), cut).0.expect_err("cut off");
     assert!(error.to_string().contains("no server answered"), "{error}");
 }
@@ -173,7 +172,7 @@ async fn ask_without_waiting(clerk: &Clerk, name: &str) -> Vec<Result<(), Error>
 async fn a_time_limit_of_zero_makes_a_try() {
     let server = Alone::start().await;
     let held = server.clerk().await.acquire("held").await.expect("free");
-    let (link, clerk) = Link::clerk(&server, ROUND_TRIP * 5).await;
+    let (uplink, clerk) = server.distant_clerk(ROUND_TRIP * 5).await;
     for result in ask_without_waiting(&clerk, "free").await {
         result.expect("it is free");
     }
@@ -185,7 +184,7 @@ async fn a_time_limit_of_zero_makes_a_try() {
         let error = result.expect_err("it is held").to_string();
         assert_eq!(error, "\"held\" was still held by others after 0s");
     }
-    link.cut();
+    uplink.cut();
     let begun = Instant::now();
     let tried = clerk.request("y").timeout(Duration::ZERO).acquire().await;
     assert!(matches!(tried, Err(AcquireError::Unavailable(_))));

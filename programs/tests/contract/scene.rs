@@ -327,6 +327,13 @@ impl Scene<'_> {
         self.control.within(FREED, "an empty queue", left).await
     }
 
+    /// Waits until the driver has closed all its connections to the servers.
+    pub(crate) async fn disconnects(&self) -> Verdict {
+        assert!(!self.proxies.is_empty(), "the situation needs proxies");
+        let is_closed = async || Ok(self.proxies.iter().all(|it| it.traffic().open == 0));
+        until("closed connections", is_closed).await
+    }
+
     pub(crate) fn unblock(&self) -> Verdict {
         Ok(fs::write(self.launcher.unblock(), "")?)
     }

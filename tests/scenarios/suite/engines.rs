@@ -9,7 +9,7 @@ use lockservice::types::ServerId;
 /// The servers of one engine, with the failures that both have.
 pub(crate) enum Replicas {
     Pair(Box<Pair>),
-    Cluster(Cluster),
+    Cluster(Box<Cluster>),
 }
 
 impl Replicas {
@@ -19,7 +19,7 @@ impl Replicas {
 
     /// Three servers.
     pub(crate) async fn cluster() -> Self {
-        Self::Cluster(Cluster::start(3).await)
+        Self::Cluster(Cluster::start(3).await.into())
     }
 
     pub(crate) fn servers(&self) -> &Servers {

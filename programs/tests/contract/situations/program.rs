@@ -69,7 +69,7 @@ pub(super) fn all() -> Vec<Situation> {
             Situation::new("background/holder", background),
         ),
     ];
-    let mut all = vec![Situation::new("killed/waiter", killed_waiter)];
+    let mut all = vec![Situation::new("killed/waiter", killed_waiter).with_proxies()];
     all.extend(slow.map(|it| it.lease(SHORT_LEASE)));
     all.extend(quick.map(Situation::quick));
     all
@@ -165,7 +165,7 @@ async fn killed_waiter(scene: &mut Scene<'_>) -> Verdict {
     scene.driver.report().await?;
     // A child such as curl may close its connection after the driver has exited. Until then, a
     // server would confirm the grant for it.
-    sleep(MOMENT).await;
+    scene.disconnects().await?;
     let next_turn = async {
         judge.release().await?;
         scene.take_over().await.map(drop)

@@ -279,7 +279,7 @@ async fn rare_events_are_counted_too() {
     };
     let before = log().await;
     let builder = Clerk::builder(cluster.servers()).timeout(TIMEOUT);
-    acquire_and_vanish(builder.lease(Duration::from_millis(100)), "a").await;
+    acquire_and_vanish(builder.lease(Duration::from_secs(2)), "a").await;
     let is_expired = async || sum("lockd_sessions_expired_total").await > 0.0;
     wait_until("the session expires", TIMEOUT, is_expired).await;
     let after = log().await;

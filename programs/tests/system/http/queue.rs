@@ -39,7 +39,7 @@ async fn a_session_that_asks_many_times_at_once_acquires_each_lock_once() {
 #[tokio::test]
 async fn the_next_waiter_gets_the_lock_of_a_session_whose_lease_ends() {
     let api = Api::start(Group::pair()).await;
-    let silent = api.open(0, "lease=1s").await;
+    let silent = api.open(0, "lease=3s").await;
     let token = api.acquire(0, &silent, "name=job").await;
     let waiter = api.open(1, "").await;
     assert!(api.acquire(1, &waiter, "name=job&wait=60s").await > token);

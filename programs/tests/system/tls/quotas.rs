@@ -186,17 +186,19 @@ async fn an_identity_can_always_unlock_what_it_has_locked() {
 async fn nobody_loses_a_lock_because_others_of_its_identity_call_too_often() {
     let (pair, [noisy, _]) = start("calls-per-second = 1").await;
     let holder = Clerk::builder(pair.addresses.join(",").parse().expect("a pair"));
-    let holder = holder.lease(Duration::from_millis(500));
-    let holder = holder.tls(noisy.tls()).connect().await;
-    let holder = holder.expect("it is let in");
-    let guard = holder.acquire("a").await.expect("it is free");
+    let holder = holder.lease(Duration::from_secs(3)).tls(noisy.tls());
+    let hold = async |name| {
+        let holder = holder.clone().connect().await.expect("it is let in");
+        holder.acquire(name).await.expect("it is free")
+    };
+    let guards = [hold("a").await, hold("b").await];
     let caller = clerk(&pair, &noisy).await;
     for _ in 0..4 {
         assert_eq!(caller.lock("a").await, Ok(false));
     }
-    assert_eq!(guard.state(), GuardState::Held);
-    guard.release().await.expect("it is held");
-    for clerk in [holder, caller] {
-        clerk.close().await;
+    for guard in guards {
+        assert_eq!(guard.state(), GuardState::Held);
+        guard.release().await.expect("it is held");
     }
+    caller.close().await;
 }

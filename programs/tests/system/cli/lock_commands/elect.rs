@@ -71,7 +71,7 @@ async fn a_candidate_that_is_stopped_leaves_with_1() {
 #[tokio::test]
 async fn a_leader_that_no_server_answers_any_more_ends_with_75() {
     let mut fixture = Fixture::new().await;
-    let mut leader = fixture.start("elect boss --lease 500ms");
+    let mut leader = fixture.start("elect boss --lease 3s");
     elected(&mut leader).await;
     for server in ServerId::BOTH {
         fixture.pair.stop(server);

@@ -179,7 +179,7 @@ async fn a_command_is_ended_in_time_though_nothing_can_be_said() {
         let script = "echo up; exec sleep 1000";
         let mut run = Faulty::start(
             env!("CARGO_BIN_EXE_lockc"),
-            &["run", "--lease", "1s", "x", "--", "sh", "-c", script],
+            &["run", "--grace", "200ms", "x", "--", "sh", "-c", script],
             &fixture.pair.servers().to_string(),
             (Stderr, fault),
             Stdio::piped(),

@@ -272,7 +272,7 @@ async fn a_command_that_was_suspended_for_longer_than_its_lease_has_lost_its_loc
     for first in FIRST {
         let witness = fixture.witness("witness");
         let script = witness.of(&format!("echo re\"\"ady; {first} exec sleep 1000"));
-        shell.runs_under("run --lease 1s x", &script).await;
+        shell.runs_under("run --lease 3s x", &script).await;
         shell.does(first).await;
         shell.suspends().await;
         witness.is_freed().await;

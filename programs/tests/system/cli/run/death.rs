@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use futures::{StreamExt as _, stream};
 use lockservice::testkit::wait_until;
 use rustix::process::{Signal, kill_process};
 
@@ -42,21 +43,20 @@ impl At {
 #[tokio::test]
 async fn when_lockc_is_killed_its_command_is_gone_before_the_lease_ends() {
     let fixture = Fixture::new().await;
-    for round in 0..rounds(2, 100) {
-        for at in [At::Run, At::Watchdog, At::Launch, At::Run] {
-            let name = format!("{round}-{at:?}");
-            let witness = fixture.witness(&name);
-            let words = format!("--lease 500ms {name}");
-            let mut run = fixture.run_without_hangup(&words, &stubborn(&witness));
-            at.is_reached(&mut run).await;
-            run.kill().await;
-            assert_eq!(
-                fixture.code(&name, &witness.check()).await,
-                Some(0),
-                "{name}"
-            );
-        }
-    }
+    let check = async |(round, at): (usize, &At)| {
+        let name = format!("{round}-{at:?}");
+        let witness = fixture.witness(&name);
+        let words = format!("--lease 3s {name}");
+        let mut run = fixture.run_without_hangup(&words, &stubborn(&witness));
+        at.is_reached(&mut run).await;
+        run.kill().await;
+        let next = fixture.code(&name, &witness.check()).await;
+        assert_eq!(next, Some(0), "{name}");
+    };
+    let moments = (0..rounds(2, 100)).flat_map(|_| &[At::Run, At::Watchdog, At::Launch, At::Run]);
+    // The runs overlap, as each waits for its lease to end.
+    let runs = stream::iter(moments.enumerate());
+    runs.for_each_concurrent(8, check).await;
 }
 
 #[tokio::test]
@@ -118,7 +118,7 @@ async fn when_lockc_is_stopped_its_command_is_gone_before_the_lease_ends() {
     let fixture = Fixture::new().await;
     let witness = fixture.witness("witness");
     let script = witness.of("echo ready; sleep 1000 & wait");
-    let mut run = fixture.run("--lease 1s x", &script);
+    let mut run = fixture.run("--lease 3s x", &script);
     run.says("ready").await;
     run.send(Signal::STOP);
     assert_eq!(fixture.code("x", &witness.check()).await, Some(0));

@@ -20,10 +20,10 @@ async fn has_held_locks(clerk: &Clerk, count: usize) {
     wait_until("the other locks are free", LONG, has).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_request_takes_the_first_free_name_or_gives_up_without_a_trace() {
     for engine in Engine::BOTH {
-        let replicas = engine.start().await;
+        let replicas = engine.simulate().await;
         let clerk = replicas.clerk(LONG).await;
         let request = clerk.request_any(["b", "a", "b"]).value("mine");
         let first = request.clone().acquire().await.expect("both are free");
@@ -45,10 +45,10 @@ async fn a_request_takes_the_first_free_name_or_gives_up_without_a_trace() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn overlapping_lists_and_direct_requests_are_served_in_order_through_a_failover() {
     for engine in Engine::BOTH {
-        let mut replicas = engine.start().await;
+        let mut replicas = engine.simulate().await;
         let holder = replicas.clerk(LONG).await;
         let clerk = replicas.clerk(LONG).await;
         let held = holder.acquire_all(["a", "b", "c"]).await.expect("free");
@@ -72,10 +72,10 @@ async fn overlapping_lists_and_direct_requests_are_served_in_order_through_a_fai
 }
 
 /// Closing the holder's session grants both locks by one command.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn of_two_grants_one_is_passed_on_even_unpolled_and_a_cancellation_frees_the_other() {
     for engine in Engine::BOTH {
-        let replicas = engine.start().await;
+        let replicas = engine.simulate().await;
         let holder = replicas.clerk(LONG).await;
         let clerk = replicas.clerk(LONG).await;
         let _held = holder.acquire_all(["a", "b"]).await.expect("free");

@@ -29,11 +29,12 @@ fn servers_of(pair: &Pair, server: ServerId) -> (Servers, Reserved) {
     (servers.expect("two addresses"), nobody)
 }
 
-async fn clerk_of(pair: &Pair, server: ServerId) -> (Clerk, Reserved) {
-    let (servers, nobody) = servers_of(pair, server);
-    let builder = Clerk::builder(servers).lease(LONG);
-    let clerk = builder.connect().await.expect("it answers");
-    (clerk, nobody)
+/// Connects a clerk that reaches only `server`.
+async fn clerk_of(pair: &Pair, server: ServerId) -> Clerk {
+    let only = Servers::of([pair.servers().address(server).clone()]).expect("an address");
+    let builder = Clerk::builder(only).network(pair.network());
+    let clerk = builder.discovery(false).lease(LONG).connect().await;
+    clerk.expect("it answers")
 }
 
 /// A pair, and at each server a clerk that has held a lock since before the cut.
@@ -41,22 +42,19 @@ struct Fixture {
     pair: Pair,
     clerks: [Clerk; 2],
     held: [LockGuard; 2],
-    _nobody: [Reserved; 2],
 }
 
 impl Fixture {
     async fn set() -> Self {
-        let pair = Pair::start(PairOptions::threads()).await;
-        pair.wait_whole().await;
-        let (of_a, nobody) = clerk_of(&pair, ServerId::A).await;
-        let (of_b, nowhere) = clerk_of(&pair, ServerId::B).await;
+        let pair = Pair::start(PairOptions::memory()).await;
+        let of_a = clerk_of(&pair, ServerId::A).await;
+        let of_b = clerk_of(&pair, ServerId::B).await;
         let held_by_a = of_a.acquire("of-a").await.expect("it is free");
         let held_by_b = of_b.acquire("of-b").await.expect("it is free");
         Self {
             pair,
             clerks: [of_a, of_b],
             held: [held_by_a, held_by_b],
-            _nobody: [nobody, nowhere],
         }
     }
 
@@ -86,7 +84,7 @@ impl Fixture {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn of_two_guards_of_one_lock_one_is_lost_when_a_cut_has_healed() {
     let fixture = Fixture::set().await;
     fixture.cut().await;
@@ -107,7 +105,7 @@ async fn of_two_guards_of_one_lock_one_is_lost_when_a_cut_has_healed() {
     kept.release().await.expect("it is held");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lock_that_was_released_at_the_server_whose_state_was_not_kept_is_free_in_the_end() {
     let fixture = Fixture::set().await;
     fixture.cut().await;
@@ -116,7 +114,7 @@ async fn a_lock_that_was_released_at_the_server_whose_state_was_not_kept_is_free
     }
     fixture.pair.mend_link();
     fixture.pair.wait_whole().await;
-    let other = clerk(fixture.pair.servers(), LONG).await;
+    let other = fixture.pair.clerk().await;
     for name in ["of-a", "of-b"] {
         let acquired = timeout(LONG, other.acquire(name)).await;
         let acquired = acquired.unwrap_or_else(|_| panic!("{name} is held for ever"));
@@ -124,10 +122,10 @@ async fn a_lock_that_was_released_at_the_server_whose_state_was_not_kept_is_free
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_request_that_queued_at_the_server_whose_state_was_not_kept_gets_its_lock_in_the_end() {
     let fixture = Fixture::set().await;
-    let holder = clerk(fixture.pair.servers(), LONG).await;
+    let holder = fixture.pair.clerk().await;
     let held = holder.acquire("job").await.expect("it is free");
     fixture.cut().await;
     let waiting = ServerId::BOTH.map(|server| {

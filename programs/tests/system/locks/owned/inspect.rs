@@ -26,10 +26,10 @@ async fn queue(clerk: &Clerk, name: &str) -> JoinHandle<LockGuard> {
     waits
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_listing_has_every_holder_and_everybody_who_waits() {
     for engine in Engine::BOTH {
-        let replicas = engine.start().await;
+        let replicas = engine.simulate().await;
         let clerk = replicas.clerk(LONG).await;
         let mut guards = Vec::new();
         for _ in 0..6 {
@@ -54,10 +54,10 @@ async fn a_listing_has_every_holder_and_everybody_who_waits() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn why_names_a_deadlock_that_ends_when_one_of_its_locks_is_broken() {
     for engine in Engine::BOTH {
-        let mut replicas = engine.start().await;
+        let mut replicas = engine.simulate().await;
         let alice = replicas.clerk(LONG).await;
         let bob = replicas.clerk(LONG).await;
         let a = alice.acquire("a").await.expect("it is free");
@@ -90,15 +90,15 @@ async fn why_names_a_deadlock_that_ends_when_one_of_its_locks_is_broken() {
 
 /// A clerk that works inside the session of `outer`.
 async fn inside(replicas: &Replicas, outer: &LockGuard) -> Clerk {
-    let builder = Clerk::builder(replicas.servers().clone()).lease(LONG);
+    let builder = replicas.builder().lease(LONG);
     let builder = builder.inside(outer.session()).name("inner");
     builder.connect().await.expect("a server answers")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn why_names_a_deadlock_of_two_that_each_run_inside_a_holder() {
     for engine in Engine::BOTH {
-        let mut replicas = engine.start().await;
+        let mut replicas = engine.simulate().await;
         let alice = replicas.clerk(LONG).await;
         let bob = replicas.clerk(LONG).await;
         let a = alice.acquire("a").await.expect("it is free");
@@ -117,10 +117,10 @@ async fn why_names_a_deadlock_of_two_that_each_run_inside_a_holder() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_nested_session_learns_that_it_waits_for_a_lock_held_around_it() {
     for engine in Engine::BOTH {
-        let replicas = engine.start().await;
+        let replicas = engine.simulate().await;
         let alice = replicas.clerk(LONG).await;
         let job = alice.acquire("job").await.expect("it is free");
         let between = inside(&replicas, &job).await;
@@ -210,10 +210,10 @@ fn of_holder(change: &LockChange) -> (&str, Option<Token>) {
     (change.name.as_str(), token)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_watch_tells_what_changes_also_across_a_failover() {
     for engine in Engine::BOTH {
-        let mut replicas = engine.start().await;
+        let mut replicas = engine.simulate().await;
         let clerk = replicas.clerk(LONG).await;
         let first = clerk.acquire("a/1").await.expect("it is free");
         let mut watch = clerk.watch("a/").every(Duration::from_millis(10));

@@ -1,10 +1,13 @@
-//! Owned locks on real servers and real sockets: leases, queues and tokens, also when servers and
-//! clients fail. Most tests run on a pair, and then on a cluster of three.
+//! Owned locks: leases, queues and tokens, also when servers and clients fail. Most tests run on a
+//! pair, and then on a cluster of three.
+//!
+//! A test runs in memory on a paused clock, unless its subject is a process, a thread or a socket.
 
 mod any;
 mod at_most;
 mod blocked;
 mod cut;
+mod expiry;
 mod fixture;
 mod inspect;
 mod linger;
@@ -12,7 +15,6 @@ mod long_texts;
 mod observe;
 mod once;
 mod order;
-#[cfg(target_os = "linux")]
 mod permits;
 mod queue;
 mod recording;

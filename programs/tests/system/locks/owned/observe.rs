@@ -5,10 +5,10 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use lockservice::testkit::wait_until;
-use lockservice::{Clerk, InspectError, Observation, QueueEntryInfo, Token, Watch, WatchEvent};
-use tokio::time::timeout;
+use lockservice::{InspectError, Observation, QueueEntryInfo, Token, Watch, WatchEvent};
+use tokio::time::{Instant, timeout};
 
-use super::fixture::{Engine, LONG, Replicas};
+use super::fixture::{Engine, LONG};
 
 /// The next state. A busy machine may lose contact before it.
 async fn holders(observation: &mut Observation) -> Vec<QueueEntryInfo> {
@@ -34,10 +34,10 @@ async fn events(watch: &mut Watch, count: usize) -> Vec<&'static str> {
     names.expect("a server answers")
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_observer_follows_tokens_and_values_through_a_handover_and_a_failover() {
     for engine in Engine::BOTH {
-        let mut replicas = engine.start().await;
+        let mut replicas = engine.simulate().await;
         let clerk = replicas.clerk(LONG).await;
         let rival = replicas.clerk(LONG).await;
         let mut observation = clerk.observe("db");
@@ -78,30 +78,29 @@ async fn an_observer_follows_tokens_and_values_through_a_handover_and_a_failover
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_observer_reports_lost_contact_and_then_the_same_holders_again() {
-    let on = async |engine: Engine| {
-        let mut replicas = engine.start().await;
+    const TIMEOUT: Duration = Duration::from_secs(1);
+    for engine in Engine::BOTH {
+        let mut replicas = engine.simulate().await;
         let holder = replicas.clerk(LONG).await;
         let _held = holder.acquire("db").await.expect("it is free");
-        let clerk = Clerk::builder(replicas.servers().clone()).timeout(Duration::from_secs(1));
+        let clerk = replicas.builder().timeout(TIMEOUT);
         let mut observation = clerk.connect_lazily().expect("valid").observe("db");
         let before = holders(&mut observation).await;
         replicas.stop_all();
+        let stopped = Instant::now();
         let lost = timeout(LONG, observation.next()).await.expect("in time");
         assert!(
             matches!(lost, Some(Err(InspectError::Unavailable(_)))),
             "{lost:?}"
         );
+        assert_eq!(stopped.elapsed(), TIMEOUT + Duration::from_secs(2));
         for server in replicas.servers().clone().ids() {
-            match &mut replicas {
-                Replicas::Pair(pair) => pair.wake(server),
-                Replicas::Cluster(cluster) => cluster.wake(server),
-            }
+            replicas.wake(server);
         }
         assert_eq!(holders(&mut observation).await, before);
-    };
-    futures::future::join_all(Engine::BOTH.map(on)).await;
+    }
 }
 
 #[tokio::test]
@@ -162,11 +161,10 @@ async fn more_observers_than_a_connection_has_requests_leave_room_for_calls() {
     }
 }
 
-#[tokio::test]
-#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+#[tokio::test(start_paused = true)]
 async fn a_watch_reports_the_shortest_holds_and_says_what_a_failover_hid() {
     for engine in Engine::BOTH {
-        let mut replicas = engine.start().await;
+        let mut replicas = engine.simulate().await;
         let clerk = replicas.clerk(LONG).await;
         let mut watch = clerk.watch("jobs/");
         assert_eq!(watch.changes_now().await, Ok(vec![]));

@@ -1,14 +1,10 @@
 //! Jobs that succeed once for each key or period.
 
 use std::cell::Cell;
-use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures::future::join_all;
-use lockservice::{
-    AcquireError, Clerk, LossReason, MemoryNetwork, Once, OnceError, OnceGuard, OnceRequest,
-    Server, ServerId, Servers,
-};
+use lockservice::{AcquireError, Clerk, LossReason, Once, OnceError, OnceGuard, OnceRequest};
 use tokio::time::sleep;
 
 use super::fixture::{Engine, LONG, Replicas, has_waiters};
@@ -30,11 +26,10 @@ async fn is_done(request: OnceRequest) -> bool {
     matches!(once.acquired(), Some(Once::Done))
 }
 
-#[tokio::test]
-#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+#[tokio::test(start_paused = true)]
 async fn candidates_run_until_one_succeeds_and_only_a_break_forgets_that() {
     for engine in Engine::BOTH {
-        let mut replicas = engine.start().await;
+        let mut replicas = engine.simulate().await;
         let clerk = replicas.clerk(LONG).await;
         drop(due(clerk.once("job", "key")).await);
         let runs = Cell::new(0);
@@ -77,10 +72,10 @@ async fn candidates_run_until_one_succeeds_and_only_a_break_forgets_that() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn periods_neither_overlap_nor_hide_each_other() {
     for engine in Engine::BOTH {
-        let replicas = engine.start().await;
+        let replicas = engine.simulate().await;
         let alice = replicas.clerk(LONG).await;
         let bob = replicas.clerk(LONG).await;
         for second in [1, 3] {
@@ -123,30 +118,25 @@ async fn a_holder_that_has_lost_its_lock_unawares_never_shows_a_record() {
     }
 }
 
-/// By a paused clock, which only a server on this runtime can follow.
 #[tokio::test(start_paused = true)]
 async fn a_record_ends_by_itself_but_no_waiter_misses_it() {
-    let network = Arc::new(MemoryNetwork::new());
-    let servers = Servers::new("memory:a", "memory:b").expect("a pair");
-    let server = Server::builder(servers.clone(), ServerId::A).alone(true);
-    let server = server.network(network.clone()).bind().await.expect("free");
-    tokio::spawn(server.run(std::future::pending()));
-    let clerk = Clerk::builder(servers).network(network).connect().await;
-    let clerk = clerk.expect("it answers");
+    for engine in Engine::BOTH {
+        let replicas = engine.simulate_with(LONG).await;
+        let clerk = replicas.clerk(LONG).await;
+        let first = due(period(&clerk, 1)).await;
+        let second = tokio::spawn(due(period(&clerk, 2)));
+        has_waiters(&clerk, "job", 1).await;
+        let late = tokio::spawn(period(&clerk, 1).begin());
+        has_waiters(&clerk, "job", 2).await;
+        first.succeed().await.expect("it is held");
+        let second = second.await.expect("no panic");
 
-    let first = due(period(&clerk, 1)).await;
-    let second = tokio::spawn(due(period(&clerk, 2)));
-    has_waiters(&clerk, "job", 1).await;
-    let late = tokio::spawn(period(&clerk, 1).begin());
-    has_waiters(&clerk, "job", 2).await;
-    first.succeed().await.expect("it is held");
-    let second = second.await.expect("no panic");
-
-    sleep(Duration::from_mins(1)).await;
-    assert!(is_done(period(&clerk, 1)).await);
-    sleep(Duration::from_secs(2)).await;
-    assert_eq!(clerk.list("job/").await.expect("an answer"), []);
-    drop(second);
-    let late = late.await.expect("no panic");
-    assert!(matches!(late, Ok(Once::Done)), "{late:?}");
+        sleep(Duration::from_mins(1)).await;
+        assert!(is_done(period(&clerk, 1)).await);
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(clerk.list("job/").await.expect("an answer"), []);
+        drop(second);
+        let late = late.await.expect("no panic");
+        assert!(matches!(late, Ok(Once::Done)), "{late:?}");
+    }
 }

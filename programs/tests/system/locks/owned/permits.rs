@@ -6,10 +6,11 @@ use lockservice::clerk::Clerk;
 use lockservice::service::LockInfo;
 use lockservice::testkit::wait_until;
 use lockservice::types::Token;
-use tokio::process::Command;
+use tokio::time::Instant;
 
-use super::fixture::{Engine, LONG};
+use super::fixture::{CALLS, Engine, LONG, assert_took};
 
+const LEASE: Duration = Duration::from_secs(5);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the tokens of all holders.
@@ -29,21 +30,15 @@ async fn wait_for_entries(clerk: &Clerk, name: &str, holders: usize, waiters: u6
     .await;
 }
 
-#[tokio::test]
-#[ignore = "takes long: `.ci/run exhaustive` runs it"]
-async fn one_more_than_there_are_permits_waits_until_a_holder_is_killed_also_through_a_failover() {
+#[tokio::test(start_paused = true)]
+async fn one_more_than_there_are_permits_waits_until_a_lease_ends_also_through_a_failover() {
     for engine in Engine::BOTH {
-        let mut replicas = engine.start().await;
+        let mut replicas = engine.simulate().await;
         let alice = replicas.clerk(LONG).await;
         let bob = replicas.clerk(LONG).await;
-        let mut holder = Command::new(env!("CARGO_BIN_EXE_lockc"))
-            .args(["--servers", &replicas.servers().to_string(), "run"])
-            .args(["--permits", "2", "--lease", "5s", "pool/db"])
-            .args(["--", "sleep", "600"])
-            .kill_on_drop(true)
-            .spawn()
-            .expect("lockc starts");
-        wait_for_entries(&alice, "pool/db", 1, 0).await;
+        let (holder, uplink) = replicas.clerk_with_uplink(LEASE).await;
+        let dying = holder.request("pool/db").permits(2).acquire().await;
+        let dying = dying.expect("it is free");
         let held = alice.request("pool/db").permits(2).acquire().await;
         let held = held.expect("there is another one");
         let waits = tokio::spawn({
@@ -60,8 +55,12 @@ async fn one_more_than_there_are_permits_waits_until_a_holder_is_killed_also_thr
         assert!(tried.expect("an answer").acquired().is_none());
         replicas.restore(killed).await;
 
-        holder.kill().await.expect("it runs");
+        // A call renews the lease.
+        let renewed = Instant::now();
+        dying.set_value("last").await.expect("it is held");
+        uplink.cut();
         let next = waits.await.expect("no panic").expect("its turn has come");
+        assert_took(renewed.elapsed(), LEASE, CALLS);
         assert!(
             tokens(&before)
                 .into_iter()
@@ -74,10 +73,10 @@ async fn one_more_than_there_are_permits_waits_until_a_holder_is_killed_also_thr
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_can_have_several_permits_and_an_exclusive_waiter_is_not_overtaken() {
     for engine in Engine::BOTH {
-        let replicas = engine.start().await;
+        let replicas = engine.simulate().await;
         let alice = replicas.clerk(LONG).await;
         let bob = replicas.clerk(LONG).await;
         let permit = || alice.request("pool").permits(3).acquire();

@@ -7,14 +7,14 @@ use lockservice::testkit::{Pair, PairOptions, wait_until};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use super::fixture::{Engine, LONG, clerk};
+use super::fixture::{Engine, LONG, clerk, has_waiters};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lock_goes_to_its_next_waiter_and_its_tokens_rise() {
     for engine in Engine::BOTH {
-        let replicas = engine.start().await;
+        let replicas = engine.simulate().await;
         let alice = replicas.clerk(LONG).await;
         let bob = replicas.clerk(LONG).await;
         let first = alice.acquire("jobs/nightly").await.expect("it is free");
@@ -98,12 +98,11 @@ async fn waiters_leave_room_for_renewals_and_other_calls() {
 }
 
 /// Clerks that took the locks in the order of their lists would deadlock.
-#[tokio::test]
-#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+#[tokio::test(start_paused = true)]
 async fn clerks_that_acquire_the_same_locks_in_other_orders_never_deadlock() {
     const ROUNDS: usize = 15;
     for engine in Engine::BOTH {
-        let replicas = engine.start().await;
+        let replicas = engine.simulate().await;
         let mut workers = JoinSet::new();
         for names in [["a", "b", "c"], ["c", "b", "a"], ["b", "c", "a"]] {
             let clerk = replicas.clerk(LONG).await;
@@ -121,12 +120,11 @@ async fn clerks_that_acquire_the_same_locks_in_other_orders_never_deadlock() {
     }
 }
 
-#[tokio::test]
-#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+#[tokio::test(start_paused = true)]
 async fn two_hundred_waiters_are_served_in_their_order_through_three_failovers() {
     const WAITERS: u64 = 200;
     for engine in Engine::BOTH {
-        let mut replicas = engine.start().await;
+        let mut replicas = engine.simulate().await;
         let owner = replicas.clerk(LONG).await;
         let first = owner.acquire("queue").await.expect("it is free");
         let served = Arc::new(Mutex::new(Vec::new()));
@@ -147,15 +145,7 @@ async fn two_hundred_waiters_are_served_in_their_order_through_three_failovers()
                 guard.release().await.expect("it was held");
             });
             // Each waiter is in the queue before the next one starts, so their order is known.
-            let places = number + 1;
-            wait_until("the waiter is in the queue", TIMEOUT, async || {
-                let reports = replicas.reports().await;
-                let counts = reports
-                    .iter()
-                    .filter_map(|it| Some(it.status.as_ref().ok()?.waiters));
-                counts.max() == Some(places)
-            })
-            .await;
+            has_waiters(&owner, "queue", number + 1).await;
         }
         let count = || served.lock().expect("no panic").len();
         first.release().await.expect("it was held");

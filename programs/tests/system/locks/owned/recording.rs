@@ -1,16 +1,13 @@
 //! A job's success is recorded and found, whatever happens after the job has ended.
 
-use std::time::Duration;
-
-use futures::future::join_all;
-use lockservice::testkit::{Cluster, Uplink, wait_until};
+use lockservice::config::LEASE;
+use lockservice::testkit::{Cluster, ClusterOptions, wait_until};
 use lockservice::{Clerk, GuardState, LossReason, Once, OnceError, OnceGuard};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
-use super::fixture::{Engine, LONG, clerk, has_waiters};
+use super::fixture::{CALLS, Engine, LONG, assert_took, has_waiters};
 use crate::support::group::Group;
-
-const LEASE: Duration = Duration::from_secs(10);
 
 async fn due(clerk: &Clerk, key: &str) -> OnceGuard {
     let once = clerk.once("job", key).begin().await.expect("an answer");
@@ -22,13 +19,11 @@ async fn is_done(clerk: &Clerk, key: &str) -> bool {
     matches!(once.expect("an answer"), Once::Done)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_success_is_recorded_although_its_caller_is_cancelled_during_a_cut() {
     for engine in Engine::BOTH {
-        let replicas = engine.start().await;
-        let uplink = Uplink::to(replicas.servers()).await;
-        let holder = uplink.builder().lease(LONG).connect().await;
-        let holder = holder.expect("it answers");
+        let replicas = engine.simulate().await;
+        let (holder, uplink) = replicas.clerk_with_uplink(LONG).await;
         let (succeed, has_succeeded) = oneshot::channel();
         let job = holder.once("job", "key").with_guard(async |_| {
             uplink.cut();
@@ -44,11 +39,10 @@ async fn a_success_is_recorded_although_its_caller_is_cancelled_during_a_cut() {
 }
 
 /// A pair that loses both servers forgets the session, so this is about a cluster.
-#[tokio::test]
-#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+#[tokio::test(start_paused = true)]
 async fn a_success_is_recorded_after_all_members_were_down_for_longer_than_the_lease() {
-    let mut cluster = Cluster::start(3).await;
-    let holder = clerk(cluster.servers(), LEASE).await;
+    let mut cluster = Cluster::start_with(ClusterOptions::memory(3)).await;
+    let holder = cluster.clerk().await;
     let other_lock = holder.acquire("other").await.expect("granted");
     let job = due(&holder, "key").await;
     let members: Vec<_> = cluster.servers().ids().collect();
@@ -70,22 +64,21 @@ async fn a_success_is_recorded_after_all_members_were_down_for_longer_than_the_l
     wait_until("the expired session is closed", LEASE / 2, is_free).await;
 }
 
-#[tokio::test]
-#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+#[tokio::test(start_paused = true)]
 async fn the_recording_fails_once_the_servers_have_ended_the_session() {
-    join_all(Engine::BOTH.map(async |engine| {
-        let replicas = engine.start().await;
-        let uplink = Uplink::to(replicas.servers()).await;
-        let holder = uplink.builder().lease(LEASE).connect().await;
-        let job = due(&holder.expect("it answers"), "key").await;
+    for engine in Engine::BOTH {
+        let replicas = engine.simulate().await;
+        let (holder, uplink) = replicas.clerk_with_uplink(LEASE).await;
+        let begun = Instant::now();
+        let job = due(&holder, "key").await;
         uplink.cut();
         let recording = tokio::spawn(job.succeed());
         let _next = due(&replicas.clerk(LONG).await, "key").await;
+        assert_took(begun.elapsed(), LEASE, CALLS);
         uplink.mend();
         let lost = OnceError::Lost(LossReason::Expired);
         assert_eq!(recording.await.expect("no panic"), Err(lost));
-    }))
-    .await;
+    }
 }
 
 #[tokio::test]
@@ -104,20 +97,20 @@ async fn at_the_limit_of_locks_a_job_is_either_recorded_or_not_begun() {
     }
 }
 
-#[tokio::test]
-#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+#[tokio::test(start_paused = true)]
 async fn a_waiter_whose_time_ends_behind_another_key_finds_the_success_of_its_own() {
-    join_all(Engine::BOTH.map(async |engine| {
-        let replicas = engine.start().await;
+    for engine in Engine::BOTH {
+        let replicas = engine.simulate().await;
         let clerk = replicas.clerk(LONG).await;
         let running = due(&clerk, "a").await;
         let _next = tokio::spawn(clerk.once("job", "b").begin());
         has_waiters(&clerk, "job", 1).await;
+        let begun = Instant::now();
         let waiter = tokio::spawn(clerk.once("job", "a").timeout(LEASE).begin());
         has_waiters(&clerk, "job", 2).await;
         running.succeed().await.expect("it is held");
         let found = waiter.await.expect("no panic");
         assert!(matches!(found, Ok(Once::Done)), "{found:?}");
-    }))
-    .await;
+        assert_took(begun.elapsed(), LEASE, CALLS);
+    }
 }

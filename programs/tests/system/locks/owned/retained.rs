@@ -7,15 +7,14 @@ use lockservice::testkit::wait_until;
 use lockservice::types::Retention;
 use tokio::time::Instant;
 
-use super::fixture::{Engine, LONG};
+use super::fixture::{CALLS, Engine, FAILOVER, LONG, assert_took};
 
 const TIME: Duration = Duration::from_secs(2);
 
-#[tokio::test]
-#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+#[tokio::test(start_paused = true)]
 async fn a_lock_stays_held_for_its_time_though_its_clerk_is_gone_and_a_server_as_well() {
     for engine in Engine::BOTH {
-        let mut replicas = engine.start().await;
+        let mut replicas = engine.simulate().await;
         let alice = replicas.clerk(LONG).await;
         let bob = replicas.clerk(LONG).await;
         let guard = alice.acquire("job").await.expect("it is free");
@@ -30,21 +29,21 @@ async fn a_lock_stays_held_for_its_time_though_its_clerk_is_gone_and_a_server_as
         assert_eq!((holder.session, holder.token), (session, Some(token)));
         assert!(holder.is_left, "{holder:?}");
         let left = holder.retained_for.expect("it is retained");
-        assert!(left <= TIME, "{left:?}");
+        assert_took(left + retained.elapsed(), TIME, CALLS);
         let refused = bob.try_acquire("job").await.expect("an answer");
         assert!(!refused.is_acquired(), "{refused:?}");
 
         replicas.kill_leader().await;
         let next = bob.acquire("job").await.expect("its turn comes");
-        assert!(retained.elapsed() >= TIME, "{:?}", retained.elapsed());
+        assert_took(retained.elapsed(), TIME, FAILOVER);
         assert!(next.token() > token, "{next:?}");
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lock_that_is_retained_is_broken_like_any_other() {
     for engine in Engine::BOTH {
-        let replicas = engine.start().await;
+        let replicas = engine.simulate().await;
         let alice = replicas.clerk(LONG).await;
         let bob = replicas.clerk(LONG).await;
         let guard = alice.acquire("job").await.expect("it is free");
@@ -56,10 +55,10 @@ async fn a_lock_that_is_retained_is_broken_like_any_other() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_guard_holds_its_lock_also_when_the_time_is_over_or_taken_back() {
     for engine in Engine::BOTH {
-        let replicas = engine.start().await;
+        let replicas = engine.simulate().await;
         let alice = replicas.clerk(LONG).await;
         let bob = replicas.clerk(LONG).await;
         let guard = alice.acquire("job").await.expect("it is free");

@@ -15,30 +15,30 @@ use tokio::time::Instant;
 
 use super::fixture::{Engine, LONG, clerk};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_locks_of_a_closed_clerk_are_free_at_once() {
     for engine in Engine::BOTH {
-        let replicas = engine.start().await;
+        let replicas = engine.simulate().await;
         let alice = replicas.clerk(LONG).await;
         let bob = replicas.clerk(LONG).await;
         let held = alice.acquire("job").await.expect("it is free");
         alice.close().await;
-        let next = bob.acquire("job").await.expect("it is free again");
-        drop((held, next));
+        let next = bob.try_acquire("job").await.expect("an answer");
+        assert!(next.is_acquired(), "{held:?}");
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_clerk_from_before_its_servers_connects_with_the_first_call() {
-    let mut pair = Pair::prepare(PairOptions::threads()).await;
+    let mut pair = Pair::prepare(PairOptions::memory()).await;
     let timeout = Duration::from_millis(500);
-    let builder = Clerk::builder(pair.servers().clone());
+    let builder = Clerk::builder(pair.servers().clone()).network(pair.network());
     let early = builder.clone().timeout(timeout).connect_lazily();
     let early = early.expect("described well");
     let late = builder.connect_lazily().expect("described well");
     let begun = Instant::now();
     let error = early.lock("x").await.expect_err("no server runs");
-    assert!(begun.elapsed() >= timeout, "{:?}", begun.elapsed());
+    assert_eq!(begun.elapsed(), timeout);
     let CallError::Unavailable {
         reason: Unavailable::Unanswered { after, .. },
         may_have_happened: false,
@@ -56,47 +56,10 @@ async fn a_clerk_from_before_its_servers_connects_with_the_first_call() {
     assert!(early.lock("x").await.expect("answered"));
 }
 
-/// When a holder's process is killed, the next waiter gets the lock after one lease, not two. A
-/// failover in between adds at most one lease.
-#[tokio::test]
-#[ignore = "takes long: `.ci/run exhaustive` runs it"]
-async fn a_dead_holders_lock_is_free_after_one_lease_and_one_more_for_a_failover() {
-    let lease = Duration::from_secs(4);
-    let check = async |fails_over: bool| {
-        let mut pair = Pair::start(PairOptions::processes(env!("CARGO_BIN_EXE_lockd"))).await;
-        let other = clerk(pair.servers(), LONG).await;
-        let mut holder = Command::new(env!("CARGO_BIN_EXE_lockc"))
-            .args(["--servers", &pair.servers().to_string()])
-            .args(["elect", "job", "--lease", "4s"])
-            .stdout(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .expect("lockc starts");
-        let mut lines = BufReader::new(holder.stdout.take().expect("it is piped")).lines();
-        let elected = lines.next_line().await.expect("it is text");
-        assert!(elected.is_some_and(|line| line.starts_with("leader ")));
-
-        // The holder renews its session, and so keeps the lock for longer than one lease.
-        let waits = other.request("job").timeout(lease * 5 / 4);
-        waits.acquire().await.expect_err("held by others");
-        let killed = Instant::now();
-        holder.kill().await.expect("it runs");
-        if fails_over {
-            pair.kill(ServerId::A);
-        }
-        let _next = other.acquire("job").await.expect("its lease ends");
-        let elapsed = killed.elapsed();
-        let leases = 1 + u32::from(fails_over);
-        // The bound allows another half lease for a busy machine.
-        assert!(elapsed < lease * leases + lease / 2, "{elapsed:?}");
-    };
-    tokio::join!(check(false), check(true));
-}
-
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn since_when_a_lock_is_held_is_told_by_the_wall_clock_also_after_a_failover() {
     for engine in Engine::BOTH {
-        let mut replicas = engine.start().await;
+        let mut replicas = engine.simulate().await;
         let alice = replicas.clerk(LONG).await;
         let before = UnixTime::from(SystemTime::now());
         let _held = alice.acquire("job").await.expect("it is free");

@@ -1,14 +1,14 @@
 //! Locks that one clerk acquires, and others renew, resume and release.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use lockservice::testkit::{Uplink, wait_until};
+use lockservice::testkit::wait_until;
 use lockservice::{
     AcquireError, Clerk, GuardState, LossReason, ReleaseError, Ticket, TicketError, TicketGuard,
 };
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
-use super::fixture::{Engine, LONG, has_waiters};
+use super::fixture::{CALLS, Engine, LONG, assert_took, has_waiters};
 
 /// No test waits it out: a lock that comes free was released.
 const HOUR: Duration = Duration::from_hours(1);
@@ -33,10 +33,10 @@ async fn is_held(clerk: &Clerk) -> bool {
     clerk.show("job").await.expect("an answer").is_held()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_ticket_outlives_its_clerk_and_a_leader_and_never_touches_the_next_holder() {
     for engine in Engine::BOTH {
-        let mut replicas = engine.start().await;
+        let mut replicas = engine.simulate().await;
         let alice = replicas.clerk(LONG).await;
         let bob = replicas.clerk(LONG).await;
         let (ticket, token) = alice.acquire_ticket("job", HOUR).await.expect("free");
@@ -58,10 +58,10 @@ async fn a_ticket_outlives_its_clerk_and_a_leader_and_never_touches_the_next_hol
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_request_without_a_ticket_leaves_nothing() {
     for engine in Engine::BOTH {
-        let replicas = engine.start().await;
+        let replicas = engine.simulate().await;
         let alice = replicas.clerk(LONG).await;
         let bob = replicas.clerk(LONG).await;
         let held = alice.acquire("job").await.expect("it is free");
@@ -91,36 +91,35 @@ async fn a_request_without_a_ticket_leaves_nothing() {
     }
 }
 
-#[tokio::test]
-#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+#[tokio::test(start_paused = true)]
 async fn a_guard_renews_the_tickets_own_lease_until_it_is_detached() {
-    let check = async |engine: Engine| {
-        let replicas = engine.start().await;
+    for engine in Engine::BOTH {
+        let replicas = engine.simulate().await;
         let clerk = replicas.clerk(HOUR).await;
         let guard = resume(&clerk, &ticket(&clerk, SHORT).await).await;
-        let first = guard.safe_until();
-        assert!(first <= Instant::now() + SHORT);
-        let is_renewed = async || guard.safe_until() > first + SHORT + SHORT / 4;
-        wait_until("it has outlasted a lease", LONG, is_renewed).await;
+        assert!(guard.safe_until() <= Instant::now().into_std() + SHORT);
+        sleep(2 * SHORT).await;
+        assert_eq!(guard.state(), GuardState::Held);
         let token = guard.token();
         let detached = guard.detach();
+        let renewed = Instant::now();
         assert_eq!(clerk.renew_ticket(&detached).await, Ok(token));
-        wait_until("it expires", LONG, async || !is_held(&clerk).await).await;
-    };
-    futures::future::join_all(Engine::BOTH.map(check)).await;
+        let _next = clerk.acquire("job").await.expect("it expires");
+        assert_took(renewed.elapsed(), SHORT, CALLS);
+    }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn two_guards_of_a_ticket_are_one_holder_and_learn_of_its_end() {
-    let check = async |engine: Engine| {
-        let replicas = engine.start().await;
+    for engine in Engine::BOTH {
+        let replicas = engine.simulate().await;
         let alice = replicas.clerk(LONG).await;
         let bob = replicas.clerk(LONG).await;
         let shared = ticket(&alice, HOUR).await;
         let one = resume(&alice, &shared).await;
         let other = resume(&bob, &shared).await;
         assert_eq!(one.token(), other.token());
-        assert!(one.safe_until() > Instant::now() + HOUR / 2);
+        assert!(one.safe_until() > Instant::now().into_std() + HOUR / 2);
         one.release().await.expect("it is held");
         let next = ticket(&alice, HOUR).await;
         assert_eq!(lost(&other).await, LossReason::SessionLost);
@@ -138,27 +137,27 @@ async fn two_guards_of_a_ticket_are_one_holder_and_learn_of_its_end() {
         bob.close().await;
         assert_eq!(lost(&guard).await, LossReason::Closed);
         wait_until("it is free", LONG, async || !is_held(&alice).await).await;
-    };
-    futures::future::join_all(Engine::BOTH.map(check)).await;
+    }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_guard_that_is_cut_off_is_lost_and_leaves_the_lock_to_the_one_that_took_over() {
-    let check = async |engine: Engine| {
-        let replicas = engine.start().await;
+    for engine in Engine::BOTH {
+        let replicas = engine.simulate().await;
         let clerk = replicas.clerk(LONG).await;
-        let uplink = Uplink::to(replicas.servers()).await;
-        let cut_off = uplink.builder().connect().await.expect("a server answers");
+        let (cut_off, uplink) = replicas.clerk_with_uplink(LONG).await;
         let ticket = ticket(&clerk, SHORT).await;
         let old = resume(&cut_off, &ticket).await;
         let new = resume(&clerk, &ticket).await;
         uplink.cut();
+        let cut = Instant::now();
+        let safe_for = old.safe_until() - cut.into_std();
         assert_eq!(lost(&old).await, LossReason::Expired);
+        assert_took(cut.elapsed(), safe_for, CALLS);
         uplink.mend();
         drop(old);
         cut_off.close_with_tickets().await;
         assert_ne!(new.state(), GuardState::Lost);
         assert_eq!(new.release().await, Ok(()));
-    };
-    futures::future::join_all(Engine::BOTH.map(check)).await;
+    }
 }

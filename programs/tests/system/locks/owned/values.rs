@@ -9,10 +9,10 @@ use tarpc::{client, context};
 
 use super::fixture::{Engine, LONG};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn values_and_weights_survive_failovers_and_a_heavy_waiter_keeps_its_turn() {
     for engine in Engine::BOTH {
-        let mut replicas = engine.start().await;
+        let mut replicas = engine.simulate().await;
         let clerk = replicas.clerk(LONG).await;
         let request = |weight| clerk.request("pool").permits(10).weight(weight);
         let show = async || clerk.show("pool").await.expect("an answer");
