@@ -2,7 +2,9 @@
 
 Programs should use the package `lockservice` instead (docs/python.md). This example only raises
 KeyboardInterrupt in a block that loses its lock. It stops no subprocess, blocks an event loop, and
-renews nothing during a call that keeps the GIL.
+renews nothing during a call that keeps the GIL. It can fail to acquire or to release during a
+failover or an outage. If no server answers, it can overrun its time limit: it tries each server
+three times, for 3 s.
 
 LOCK_URLS names the `lockd --http` of all servers, separated by commas or spaces. For https, it
 reads LOCK_TLS_CA, LOCK_TLS_CERT and LOCK_TLS_KEY.

@@ -14,7 +14,10 @@
 #
 # It cannot stop processes of another user (sudo), work handed to a daemon or another machine, what
 # the command leaves running when it exits by itself, or anything while the watchdog below is
-# paused, starved of CPU or killed. Against those, have the resource check the token.
+# paused, starved of CPU or killed, as by a SIGKILL to the script's process group. Against those,
+# have the resource check the token.
+#
+# If no server answers, it can overrun its time limit: it tries each server three times, for 3 s.
 #
 # Variables begin with `_`, so that they do not overwrite the command's environment.
 set -eu

@@ -47,7 +47,28 @@ class Held(BaseHeld):
 
 
 class Lock(BaseLock[Held]):
-    """A distributed lock with the interface of `threading.Lock`. Threads may share it."""
+    """A distributed lock with the interface of `threading.Lock`. Threads may share it.
+
+    A `with` block or an `ExitStack` always releases the grant that it acquired. But `release()`
+    does not say which grant it means, so with `acquire` and `release`, give each holder its own
+    lock object. On a shared object, the first of these rules that applies decides:
+
+    1. If the caller has a grant, `release()` frees the caller's latest one. If a `with` block
+       acquired that grant, the end of the block raises `NotHeld`, unless the block has acquired
+       the lock again.
+    2. If an `acquire` in the same function has just waited and failed, `release()` raises
+       `NotHeld`.
+    3. If others have grants from `acquire`, `release()` frees the oldest. So after a failed
+       non-blocking `acquire`, `release()` can free another thread's lock, as with `threading.Lock`.
+    4. If a non-blocking `acquire` in the same function has just failed, `release()` raises
+       `NotHeld`. That can include the previous call of the function in this thread or task.
+    5. Otherwise `release()` frees the grant of the oldest `with` block, which has then lost its
+       lock.
+
+    The object cannot tell blocks apart that begin and end in different functions, as with a wrapper
+    class or `ExitStack.pop_all`. If several such blocks overlap, all their grants stay held until
+    the last block ends, and the loss of one grant raises `LockLost` in each block.
+    """
 
     _public_module = "lockservice"
 

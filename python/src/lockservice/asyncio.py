@@ -80,7 +80,42 @@ class Lock(BaseLock[Held]):
     """A distributed lock. Tasks may share it.
 
     If it is lost during `async with`, the block is cancelled and `LockLost` is raised. After
-    `acquire`, nothing is cancelled: use `held.wait_lost()`.
+    `acquire`, nothing is cancelled: use `held.wait_lost()`. Before Python 3.11, a cancellation that
+    coincides with a loss is raised as `LockLost`. On a shared object, `release()` follows the rules
+    of `lockservice.Lock`.
+
+    Closed loops
+    ------------
+    `loop.close()` frees the locks that its unfinished tasks hold or wait for, and logs each held
+    lock as lost. A lock that a finished task has left held, as `asyncio.run(lock.acquire())` does,
+    stays held.
+
+    Async generators
+    ----------------
+    A generator that yields inside `async with lock` holds the lock until it ends or is closed.
+    Python closes an abandoned generator when it collects it, which a reference cycle or a stored
+    exception delays. To release the lock at a known point, consume the generator under
+    `contextlib.aclosing`.
+
+    If the lock is lost while the generator is suspended at a `yield`, its consumer gets `LockLost`
+    at its current `await`, also in `wait_for` or at the end of a `TaskGroup`. In two cases the
+    consumer ends with `CancelledError` instead, because nothing else can stop it:
+
+    - The consumer awaits other code that handles `CancelledError`, such as a semaphore.
+    - The consumer catches the `LockLost`, and goes on with a generator that never awaits.
+
+    The consumer is the task in which the generator has entered the block. Python does not reveal
+    which other task takes a generator over, so that task gets `LockLost` only at the end of the
+    block. The same holds for a consumer that awaits nothing but `sleep(0)`. In both cases, have the
+    generator call `held.check()` before each `yield`. Before Python 3.12,
+    `wait_for(anext(rows), ...)` runs each step in another task.
+
+    Two more things can keep an abandoned generator, and so its lock, alive:
+
+    - If `acquire` waits and fails in a function that also calls `release`, the variables of that
+      function and of its callers stay alive until the thread or task ends, or calls `acquire`
+      again.
+    - Before Python 3.11, a generator that its own variables refer to may never be collected.
     """
 
     _public_module = "lockservice.asyncio"
@@ -221,7 +256,11 @@ def _unwatch(hold: Hold[Held] | None, error: BaseException | None) -> BaseExcept
 
 
 class RLock(Lock):
-    """A lock that its task can acquire again, and that no other task can release."""
+    """A lock that its task can acquire again, and that no other task can release.
+
+    It belongs to the task that calls `acquire()`, even if `wait_for` or another task awaits the
+    call.
+    """
 
     _is_reentrant = True
 
