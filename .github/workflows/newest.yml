@@ -33,8 +33,10 @@ jobs:
       - run: rustup toolchain install
       - if: matrix.step == 'node'
         run: npm --prefix node update --ignore-scripts
-      - run: .ci/run "$STEP"
+      - run: sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run tools "$STEP"
         env:
+          FAIL_ON_SKIP: 1
           CONDA_PINS: /dev/null
           PYTHON_PINS: /dev/null
           STEP: ${{ matrix.step }}

@@ -18,6 +18,10 @@ const TOLERANCE: Duration = Duration::from_mins(1);
 /// How often a server compares its tokens with its clock, which can be corrected at any time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// With a `peer_timeout` above a minute, which only tests set, there are this many checks in it. A
+/// simulated week would otherwise consist of little else.
+const CHECKS_IN_PEER_TIMEOUT: u32 = 30;
+
 /// How far tokens are ahead of a clock. It displays as a warning, without the final period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TokenLead {
@@ -63,8 +67,9 @@ impl Shared {
     /// Logs whenever tokens get ahead of the clock, or further ahead.
     pub(super) async fn report_token_lead(&self) -> Infallible {
         let mut previous = None;
+        let interval = CHECK_INTERVAL.max(self.timing.peer_timeout / CHECKS_IN_PEER_TIMEOUT);
         loop {
-            sleep(CHECK_INTERVAL).await;
+            sleep(interval).await;
             let lead = self.token_lead(self.engine.highest_token().await);
             if let Some(lead) = lead.filter(|lead| lead.is_news(previous)) {
                 tracing::warn!("{lead}");

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::server::ServerConfig;
+use crate::testkit::Process;
 use crate::testkit::in_memory::InMemory;
 use crate::testkit::task::{Task, serve};
-use crate::testkit::{Process, wait_until};
+use crate::testkit::wait::wait_for_servers;
 use crate::types::ServerId;
 
 /// How to run the servers of a pair.
@@ -120,7 +121,7 @@ impl Host {
                 assert!(status.success(), "the server ended with {status}");
             }
             Self::Thread(task) => {
-                wait_until("the end of the server", timeout, async || task.is_over()).await;
+                wait_for_servers("the end of the server", timeout, async || task.is_over()).await;
                 task.kill();
             }
             Self::Memory(server) => {

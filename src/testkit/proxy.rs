@@ -7,6 +7,7 @@
 //! proxies must be able to distinguish a dead peer, whose connections are refused, from one that
 //! hangs.
 
+mod active_faults;
 mod carry;
 mod latency;
 mod memory;
@@ -21,8 +22,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
+use self::active_faults::ActiveFaults;
 use self::carry::Gauge;
 pub(super) use self::memory::KitNetwork;
 use self::memory::MemoryWire;
@@ -178,9 +180,9 @@ impl Proxy {
     pub async fn start(upstream: Addr) -> io::Result<Self> {
         let listen = beside(&upstream)?;
         let traffic = Arc::default();
-        let (faults, seen) = watch::channel(Faults::default());
+        let faults = ActiveFaults::default();
         let gauge = Gauge {
-            faults: seen,
+            faults: faults.clone(),
             traffic: Arc::clone(&traffic),
         };
         if Reserved::is_in_memory(&upstream) {

@@ -59,13 +59,14 @@ mod tests {
 
     #[test]
     fn only_the_first_servers_of_a_thread_seed_it() {
-        let next = fastrand::Rng::with_seed(7).u64(..);
         fastrand::seed(7);
         let first = Seed::begin(None);
+        let seed = fastrand::get_seed();
         let second = Seed::begin(Some(8));
-        assert_eq!(fastrand::u64(..), next);
+        assert_eq!(fastrand::get_seed(), seed);
         drop((first, second));
+        fastrand::seed(9);
         let _later = Seed::begin(Some(7));
-        assert_eq!(fastrand::u64(..), next);
+        assert_eq!(fastrand::get_seed(), seed);
     }
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use lockservice::clerk::status_of;
-use lockservice::testkit::{Cluster, ClusterOptions, Faults, Pair, PairOptions, Uplink};
+use lockservice::testkit::{Cluster, ClusterOptions, Faults, Pair, PairOptions, Proxy, Uplink};
 use lockservice::{Clerk, GuardState, LossReason, ServerId};
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Handle};
 use tokio::time::{Instant, advance, sleep};
 
 const LEASE: Duration = Duration::from_secs(10);
@@ -111,7 +111,7 @@ async fn a_member_that_is_paused_or_killed_sends_nothing() {
         let other = cluster.servers().ids().find(|it| *it != leader);
         let other = other.expect("there are three");
         let sent = |cluster: &Cluster| {
-            let [out, back] = cluster.between(leader, other).map(|it| it.traffic());
+            let [out, back] = cluster.between(leader, other).map(Proxy::traffic);
             out.requests.arrived + back.replies.arrived
         };
         let before = sent(&cluster);
@@ -149,6 +149,36 @@ async fn the_waits_of_the_kit_outlast_a_long_timeout_of_the_servers() {
     let stopped = Instant::now();
     assert_eq!(pair.leader().await, ServerId::B);
     assert!(stopped.elapsed() > TIMEOUT / 2, "{:?}", stopped.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pair_with_a_long_timeout_wakes_less_than_once_a_minute() {
+    let hour = Duration::from_hours(1);
+    let _pair = Pair::start(PairOptions::memory().peer_timeout(hour)).await;
+    let parks = || Handle::current().metrics().worker_park_count(0);
+    let before = parks();
+    sleep(hour).await;
+    // A wake-up takes a few turns of the runtime.
+    assert!(parks() - before < 10 * 60, "{}", parks() - before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_connections_of_an_uplink_resume_in_the_same_order_each_time() {
+    let pair = Pair::start(PairOptions::memory()).await;
+    let uplink = Uplink::to(pair.servers()).await;
+    let clerks = join_all((0..8).map(|_| uplink.builder().connect())).await;
+    let mut orders = BTreeSet::new();
+    for round in 0..4 {
+        uplink.cut();
+        let calls = clerks.iter().flatten().map(|it| it.lock(round.to_string()));
+        let mend = async {
+            sleep(Duration::from_millis(10)).await;
+            uplink.mend();
+        };
+        let (locked, ()) = tokio::join!(join_all(calls), mend);
+        orders.insert(locked.iter().position(|it| *it == Ok(true)));
+    }
+    assert_eq!(orders.len(), 1, "{orders:?}");
 }
 
 /// Returns who got the lock, and when, among three candidates that lose their servers.
@@ -199,7 +229,11 @@ fn a_seed_repeats_a_run_of_either_engine() {
             })
         };
         assert_eq!(BTreeSet::from([1, 1, 1].map(run)).len(), 1, "{is_pair}");
-        assert_ne!(run(1), run(2), "the control: the jitter matters");
+        let is_overridden = env::vars_os().any(|(name, _)| name == "TESTKIT_SEED");
+        assert!(
+            is_overridden || run(1) != run(2),
+            "the control: the jitter matters"
+        );
     }
 }
 

@@ -49,7 +49,7 @@ impl ClusterOptions {
     }
 
     /// Sets [`Timing::election_timeout`]. With a longer one, there are fewer heartbeats, so
-    /// simulated time passes faster.
+    /// simulated time passes faster. The maximum is a minute.
     pub const fn election_timeout(mut self, election_timeout: Duration) -> Self {
         self.timing.election_timeout = election_timeout;
         self

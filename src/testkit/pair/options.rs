@@ -91,7 +91,7 @@ impl PairOptions {
     }
 
     /// Sets the seed of a pair in memory, for all jitter on the test's thread. On a paused clock, a
-    /// run with the same seed repeats.
+    /// run with the same seed repeats, unless the pair loses its state under several clerks.
     ///
     /// The variable `TESTKIT_SEED` takes precedence. By default the seed is the state of the
     /// thread's generator in `fastrand`, which is random. The kit prints the seed, so a test that

@@ -9,9 +9,9 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
-use tokio::sync::watch;
 use tokio::time::sleep;
 
+use super::active_faults::ActiveFaults;
 use super::latency::DelayLine;
 use super::socket::Socket;
 use super::{Direction, Faults, Flow, Treatment};
@@ -29,7 +29,7 @@ pub(super) enum End {
 /// The context of every pump: the active faults, and the counters.
 #[derive(Debug, Clone)]
 pub(super) struct Gauge {
-    pub(super) faults: watch::Receiver<Faults>,
+    pub(super) faults: ActiveFaults,
     pub(super) traffic: Arc<Mutex<Traffic>>,
 }
 
@@ -39,7 +39,7 @@ impl Gauge {
     }
 
     fn treatment(&self, direction: Direction) -> Treatment {
-        *self.faults.borrow().of(direction)
+        *self.faults.now().of(direction)
     }
 }
 
@@ -48,11 +48,10 @@ impl Gauge {
 pub(super) async fn carry(
     client: Socket,
     dial: impl Future<Output = io::Result<Socket>>,
-    mut gauge: Gauge,
+    gauge: Gauge,
 ) -> End {
     let _open = Open::count(&gauge);
-    let _ = gauge.faults.wait_for(|faults| !faults.silent).await;
-    let handshake = gauge.faults.borrow().round_trip;
+    let handshake = gauge.faults.until(|faults| !faults.silent).await.round_trip;
     if !handshake.is_zero() {
         sleep(handshake).await;
     }
@@ -157,11 +156,11 @@ impl Pump {
     /// Reads bytes. Returns an error when the stream may pass again although it has lost bytes.
     async fn read(&mut self, from: &Socket, buffer: &mut [u8]) -> io::Result<usize> {
         let direction = self.direction;
-        let mut faults = self.gauge.faults.clone();
-        let latency = || self.gauge.faults.borrow().latency(direction);
+        let faults = &self.gauge.faults;
+        let latency = || faults.now().latency(direction);
         tokio::select! {
             biased;
-            _ = faults.wait_for(|faults| !faults.of(direction).discarded), if self.lost => {
+            _ = faults.until(|faults| !faults.of(direction).discarded), if self.lost => {
                 Err(io::ErrorKind::ConnectionReset.into())
             }
             length = self.line.read(from, buffer, latency) => length,
@@ -205,14 +204,9 @@ impl Pump {
     }
 
     /// Waits while this direction is held.
-    async fn gate(&mut self) -> Treatment {
-        let direction = self.direction;
-        let faults = &mut self.gauge.faults;
-        if let Ok(faults) = faults.wait_for(|faults| !faults.of(direction).held).await {
-            return *faults.of(direction);
-        }
-        // The proxy has been dropped, and its task is about to drop this connection too.
-        std::future::pending().await
+    async fn gate(&self) -> Treatment {
+        let is_open = |faults: &Faults| !faults.of(self.direction).held;
+        *self.gauge.faults.until(is_open).await.of(self.direction)
     }
 
     fn count<T>(&self, change: impl FnOnce(&mut Flow) -> T) -> T {

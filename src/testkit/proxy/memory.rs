@@ -12,12 +12,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, Weak};
 
 use tokio::io::duplex;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::Control;
+use super::active_faults::ActiveFaults;
 use super::carry::{End, Gauge, carry};
 use super::socket::{Socket, locked};
-use super::{Control, Faults};
 use crate::transport::{Addr, BoxFuture, Listener, MemoryNetwork, Network, Stream};
 
 /// How many bytes a connection buffers in each direction before its writer waits.
@@ -50,7 +50,7 @@ impl Network for KitNetwork {
 pub(super) struct MemoryWire {
     listen: Addr,
     upstream: Addr,
-    faults: watch::Sender<Faults>,
+    faults: ActiveFaults,
     gauge: Gauge,
     refuses: AtomicBool,
     connections: Mutex<JoinSet<End>>,
@@ -60,7 +60,7 @@ impl MemoryWire {
     pub(super) fn open(
         listen: Addr,
         upstream: Addr,
-        faults: watch::Sender<Faults>,
+        faults: ActiveFaults,
         gauge: Gauge,
     ) -> Arc<Self> {
         let wire = Arc::new(Self {
@@ -77,7 +77,7 @@ impl MemoryWire {
 
     pub(super) fn execute(&self, control: Control) {
         match control {
-            Control::Change(change) => self.faults.send_modify(change),
+            Control::Change(change) => self.faults.change(change),
             Control::Refuse => self.refuses.store(true, Ordering::Relaxed),
             Control::Listen => self.refuses.store(false, Ordering::Relaxed),
             Control::Reset => locked(&self.connections).abort_all(),
@@ -88,7 +88,7 @@ impl MemoryWire {
     fn listens(&self) -> bool {
         let is_up = SERVERS.has_listener(&self.upstream)
             || proxy_at(&self.upstream).is_some_and(|it| it.listens());
-        !self.refuses.load(Ordering::Relaxed) && (is_up || self.faults.borrow().silent)
+        !self.refuses.load(Ordering::Relaxed) && (is_up || self.faults.now().silent)
     }
 
     fn accept(&self) -> Stream {

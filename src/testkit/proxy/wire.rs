@@ -13,12 +13,13 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::runtime::{Builder, Handle};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
+use super::Control;
+use super::active_faults::ActiveFaults;
 use super::carry::{End, Gauge, carry, is_refusal};
 use super::socket::{Listener, Socket};
-use super::{Control, Faults};
 use crate::transport::Addr;
 
 /// How often a server that refuses connections is checked. Each check costs some 20 us.
@@ -61,18 +62,13 @@ pub(super) struct Wire {
     listen: Addr,
     upstream: Addr,
     reach: Reach,
-    faults: watch::Sender<Faults>,
+    faults: ActiveFaults,
     gauge: Gauge,
     connections: FuturesUnordered<Pin<Box<dyn Future<Output = End> + Send>>>,
 }
 
 impl Wire {
-    pub(super) fn new(
-        listen: Addr,
-        upstream: Addr,
-        faults: watch::Sender<Faults>,
-        gauge: Gauge,
-    ) -> Self {
+    pub(super) fn new(listen: Addr, upstream: Addr, faults: ActiveFaults, gauge: Gauge) -> Self {
         Self {
             listen,
             upstream,
@@ -124,7 +120,7 @@ impl Wire {
     async fn execute(&mut self, control: Control) -> io::Result<()> {
         match control {
             Control::Change(change) => {
-                self.faults.send_modify(change);
+                self.faults.change(change);
                 Ok(())
             }
             Control::Refuse => {

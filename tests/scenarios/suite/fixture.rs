@@ -5,7 +5,7 @@ use std::time::Duration;
 use lockservice::clerk::Clerk;
 use lockservice::config::HEDGE_DELAY;
 use lockservice::service::Verb;
-use lockservice::testkit::{Proxy, RecordedClerk, Recorder, invariants};
+use lockservice::testkit::{Proxy, RecordedClerk, Recorder, invariants, wait_until};
 use lockservice::transport::Servers;
 use lockservice::types::{OpNumber, ServerId};
 
@@ -73,10 +73,16 @@ impl Fixture {
 
     /// The last operation that the other server has executed.
     pub(crate) async fn op_of_other(&self) -> OpNumber {
-        let reports = self.servers.reports().await.into_iter();
-        let mut statuses = reports.filter(|report| report.server == self.other);
-        let status = statuses.next().and_then(|report| report.status.ok());
-        status.expect("it answers").op
+        let mut op = None;
+        // On a busy machine, a request for the status can time out.
+        wait_until("its status", Duration::from_secs(30), async || {
+            let reports = self.servers.reports().await.into_iter();
+            let mut statuses = reports.filter(|report| report.server == self.other);
+            op = statuses.next().and_then(|it| Some(it.status.ok()?.op));
+            op.is_some()
+        })
+        .await;
+        op.expect("it was waited for")
     }
 
     /// Runs the server that was killed, waits until all are whole, and checks everything.
