@@ -78,8 +78,8 @@ impl Cluster {
     ///
     /// # Panics
     ///
-    /// If the cluster cannot be started within a minute. Also if Tokio's clock is paused, unless the
-    /// cluster is [in memory](ClusterOptions::memory).
+    /// If the cluster cannot be started within a minute. Also if Tokio's clock is paused, unless
+    /// the cluster is [in memory](ClusterOptions::memory).
     ///
     /// # Cancel safety
     ///

@@ -41,7 +41,8 @@ impl Uplink {
     ///
     /// # Panics
     ///
-    /// If this machine has no ports left, or the servers are on a memory network other than the kit's.
+    /// If this machine has no ports left, or the servers are on a memory network other than the
+    /// kit's.
     ///
     /// # Cancel safety
     ///

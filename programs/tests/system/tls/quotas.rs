@@ -181,7 +181,7 @@ async fn an_identity_can_always_unlock_what_it_has_locked() {
     assert!(unlocked.expect("lockc runs").status.success());
 }
 
-/// The quota is smaller than the number of renewals in a second.
+/// The quota has room for fewer calls in a lease than there are holders.
 #[tokio::test]
 async fn nobody_loses_a_lock_because_others_of_its_identity_call_too_often() {
     let (pair, [noisy, _]) = start("calls-per-second = 1").await;
@@ -191,7 +191,10 @@ async fn nobody_loses_a_lock_because_others_of_its_identity_call_too_often() {
         let holder = holder.clone().connect().await.expect("it is let in");
         holder.acquire(name).await.expect("it is free")
     };
-    let guards = [hold("a").await, hold("b").await];
+    let mut guards = Vec::new();
+    for name in ["a", "b", "c", "d"] {
+        guards.push(hold(name).await);
+    }
     let caller = clerk(&pair, &noisy).await;
     for _ in 0..4 {
         assert_eq!(caller.lock("a").await, Ok(false));

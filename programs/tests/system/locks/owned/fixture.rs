@@ -112,7 +112,7 @@ impl Replicas {
     }
 }
 
-/// How long the calls around a timer may take. Those of a cluster can each take a tick of the clock.
+/// How long the calls around a timer may take. On a cluster, each can take a tick of the clock.
 pub(crate) const CALLS: Duration = Duration::from_millis(5);
 
 /// How long the loss of a leader may delay a timer, if its host refuses connections.
