@@ -64,7 +64,9 @@ async function work(request: Request, lock: Job | null, cancel: AbortSignal): Pr
 }
 
 function limitsOf(request: Request, cancel: AbortSignal): LockOptions {
-  const limit = request.wait_ms === 0 ? (request.cancel_ms ?? TRY_MS) : request.wait_ms;
+  // `waitMs` must be above 0, and a cancellation may be due at once.
+  const tryMs = Math.max(1, request.cancel_ms ?? TRY_MS);
+  const limit = request.wait_ms === 0 ? tryMs : request.wait_ms;
   return {
     ...(limit === null ? { signal: cancel } : limitOf(limit, request.id % 2 === 0)),
     ...(request.at_most_ms === null ? {} : { atMostMs: request.at_most_ms }),
