@@ -85,7 +85,15 @@ struct Client<'a> {
     /// Its requests at the servers.
     running: JoinSet<()>,
     /// For each lock, the last job that it knows to have succeeded.
-    done: BTreeMap<LockName, Record>,
+    done: BTreeMap<LockName, DoneJob>,
+}
+
+#[derive(Clone)]
+struct DoneJob {
+    record: Record,
+    /// Whether its recording was acknowledged. A job counts as done as soon as a recording has
+    /// begun, but that record ends with its session unless the recording is completed.
+    is_kept: bool,
 }
 
 impl Client<'_> {
@@ -161,7 +169,9 @@ impl Client<'_> {
                 Err(GatewayError::Refused(Refusal::UnknownSession)) => return Ok(false),
                 Err(done @ (GatewayError::Done | GatewayError::DoneButHeld(_))) => {
                     self.context.note_owner_answer(self.number);
-                    self.done.extend(job.map(|job| (name.clone(), job)));
+                    if let Some(record) = job {
+                        self.note_done(&name, record, false);
+                    }
                     return Ok(match done {
                         GatewayError::DoneButHeld(token) => {
                             self.release(secret, &name, token).await
@@ -186,16 +196,23 @@ impl Client<'_> {
         Ok(self.release(secret, &name, token).await)
     }
 
+    fn note_done(&mut self, name: &LockName, record: Record, is_kept: bool) {
+        let known = self.done.get(name);
+        let was_kept = known.is_some_and(|it| it.is_kept && it.record.name == record.name);
+        let is_kept = is_kept || was_kept;
+        self.done.insert(name.clone(), DoneJob { record, is_kept });
+    }
+
     /// Delivers late copies of an earlier job's acquire.
     async fn repeat_done_job(&mut self, secret: Secret, name: &LockName) -> Result<(), String> {
-        let Some(job) = self.done.get(name).cloned() else {
+        let Some(DoneJob { record, is_kept }) = self.done.get(name).cloned() else {
             return Ok(());
         };
-        let copies = self.acquire(secret, name, LockMode::Exclusive, Some(&job), false);
-        let granted = copies.await;
-        granted.map_or(Ok(()), |token| {
-            Err(format!("{} is due again, by token {token}", job.name))
-        })
+        let copies = self.acquire(secret, name, LockMode::Exclusive, Some(&record), false);
+        match copies.await {
+            Ok(token) if is_kept => Err(format!("{} is due again, by token {token}", record.name)),
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     /// Records a success by a few requests at once.
@@ -216,7 +233,7 @@ impl Client<'_> {
             self.send(record).boxed_local()
         });
         match select_ok(attempts).await {
-            Ok(_) => drop(self.done.insert(name.clone(), job)),
+            Ok(_) => self.note_done(name, job, true),
             Err(GatewayError::NotHeld) => self.context.model().taken_over_http(name, token)?,
             Err(_) => {}
         }
