@@ -179,7 +179,7 @@ async fn two_jobs_under_a_common_lock_both_run_but_never_together() {
         let recipe = recipe.replace("--once-per", "--at 2021-04-04 --once-per");
         let mut jobs = recipe.lines().map(|line| group.start_script(line));
         let mut first = jobs.next().expect("a job");
-        first.says("--changes").await;
+        assert_eq!(first.line().await, "--changes");
         let second = jobs.next().expect("another job");
         group.has_waiters("backup/disk", 1).await;
         Ended::of(first).await.expect(0, "");
