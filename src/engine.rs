@@ -30,7 +30,6 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 #[cfg(feature = "quorum")]
 use futures::future::Either;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -59,6 +58,7 @@ use crate::service::{
 use crate::throttle::Warnings;
 use crate::transport::{Addr, Network, Servers, Stream};
 use crate::types::{ClusterId, IdentityHash, ServerId, Token};
+use crate::watched::Watched;
 
 /// The configuration of an engine.
 #[derive(Debug)]
@@ -242,7 +242,7 @@ impl Engine {
     }
 
     /// The cluster that this server is a member of, as it changes.
-    pub(crate) fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {
+    pub(crate) fn cluster(&self) -> &Watched<Option<ClusterId>> {
         match self {
             Self::Pair(pair) => pair.cluster(),
             #[cfg(feature = "quorum")]

@@ -175,6 +175,7 @@ mod platform;
 mod suspension;
 #[cfg(feature = "server")]
 mod throttle;
+mod watched;
 
 // The client.
 #[doc(no_inline)]

@@ -37,7 +37,7 @@ mod versions;
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -51,13 +51,14 @@ use super::{ConnectionNumber, PairConfig};
 use crate::rpc::{Purpose, Rejection, RunId};
 use crate::transport::{Addr, Fingerprint, Servers, Stream};
 use crate::types::{ClusterId, ServerId};
+use crate::watched::Watched;
 
 /// A handle to the engine of one server. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct PairHandle {
     requests: Requests,
     peers: PeerInbox,
-    cluster: watch::Receiver<Option<ClusterId>>,
+    cluster: Arc<Watched<Option<ClusterId>>>,
     own: Own,
     versions: Arc<PairVersions>,
     servers: Servers,
@@ -86,14 +87,14 @@ impl PairHandle {
         let (requests, from_clients) = Requests::new(&settings.limits);
         let (peers, from_peers) = mpsc::channel(INBOX);
         let peers = PeerInbox(peers);
-        let (announce, cluster) = watch::channel(None);
+        let cluster = Arc::new(Watched::new(None));
         let driver = Driver::new(
             settings,
             peer.clone(),
             from_clients,
             from_peers,
             peers.clone(),
-            announce,
+            cluster.clone(),
             config.wall_clock,
         );
         let pair = Self {
@@ -151,8 +152,8 @@ impl PairHandle {
     }
 
     /// The cluster of this server, as it changes.
-    pub(crate) fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {
-        self.cluster.clone()
+    pub(crate) fn cluster(&self) -> &Watched<Option<ClusterId>> {
+        &self.cluster
     }
 
     /// Serves a connection from the peer until it ends, the engine closes it, or the server stops

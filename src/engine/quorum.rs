@@ -75,6 +75,7 @@ use crate::rpc::{Purpose, Rejection};
 use crate::throttle::Warnings;
 use crate::transport::{Addr, Network, Stream};
 use crate::types::{ClusterId, MemberId};
+use crate::watched::Watched;
 
 /// The capacity of the channel from Raft to the driver. A message has up to some hundred entries.
 const FROM_LOG: usize = 16;
@@ -115,7 +116,7 @@ struct Shared {
     storage: storage::MemberDir,
     warnings: Warnings,
     identity: watch::Sender<Option<ClusterIdentity>>,
-    cluster: watch::Receiver<Option<ClusterId>>,
+    cluster: Watched<Option<ClusterId>>,
     raft_state: watch::Receiver<RaftState>,
     addresses: Addresses,
     provisional: ProvisionalTrust,
@@ -171,8 +172,7 @@ impl QuorumHandle {
         let (driver, from_log) = mpsc::channel(FROM_LOG);
         let (checkpoints, asked_checkpoints) = mpsc::channel(1);
         let (tell_raft_state, raft_state) = watch::channel(RaftState::default());
-        let cluster = identity.as_ref().map(|identity| identity.cluster);
-        let (tell_cluster, cluster) = watch::channel(cluster);
+        let cluster = Watched::new(identity.as_ref().map(|identity| identity.cluster));
         let (identity, identities) = watch::channel(identity);
         let consensus = Arc::<SetOnce<Consensus>>::default();
         let sources = Sources {
@@ -220,7 +220,9 @@ impl QuorumHandle {
         let network = config.network;
         tasks.spawn(task::child(async move {
             let cluster = cluster_of(identities).await;
-            tell_cluster.send_replace(Some(cluster));
+            shared
+                .cluster
+                .modify(|known| known.replace(cluster).is_none());
             let link_config = LinkConfig {
                 network,
                 from: me,
@@ -289,8 +291,8 @@ impl QuorumHandle {
     }
 
     /// The cluster that this server is a member of, once it is one.
-    pub(crate) fn cluster(&self) -> watch::Receiver<Option<ClusterId>> {
-        self.0.cluster.clone()
+    pub(crate) fn cluster(&self) -> &Watched<Option<ClusterId>> {
+        &self.0.cluster
     }
 
     /// The advertised address of this member.

@@ -220,8 +220,8 @@ async fn serve_client(
     address: ClientAddress,
     caller: Option<Arc<Caller>>,
 ) {
-    let mut cluster = shared.engine.cluster();
-    let announced = *cluster.borrow_and_update();
+    let cluster = shared.engine.cluster();
+    let announced = *cluster.borrow();
     if welcome(&mut stream, announced).await.is_err() {
         return;
     }
@@ -237,7 +237,7 @@ async fn serve_client(
     let is_another = |now: &Option<ClusterId>| now.is_some() && *now != announced;
     tokio::select! {
         biased;
-        Ok(_) = cluster.wait_for(is_another) => {}
+        () = cluster.wait_for(is_another) => {}
         why = ends => tracing::info!("closed the connection of a client: {why}"),
         () = answer_requests(transport, rpc, cost, most, pending, idle, shared.drain.turn()) => {}
     }

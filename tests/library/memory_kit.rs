@@ -10,6 +10,7 @@ use lockservice::clerk::status_of;
 use lockservice::testkit::{Cluster, ClusterOptions, Faults, Pair, PairOptions, Proxy, Uplink};
 use lockservice::{Clerk, GuardState, LossReason, ServerId};
 use tokio::runtime::{Builder, Handle};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, advance, sleep};
 
 const LEASE: Duration = Duration::from_secs(10);
@@ -181,6 +182,46 @@ async fn the_connections_of_an_uplink_resume_in_the_same_order_each_time() {
     assert_eq!(orders.len(), 1, "{orders:?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_tasks_of_a_clerk_learn_of_a_loss_in_the_order_in_which_they_waited() {
+    let pair = Pair::start(PairOptions::memory()).await;
+    let clerk = pair.clerk().await;
+    let mut holders = JoinSet::new();
+    for number in 0..16 {
+        let guard = clerk.acquire(number.to_string()).await.expect("free");
+        holders.spawn(async move {
+            guard.lost().await;
+            number
+        });
+    }
+    sleep(SECOND).await;
+    clerk.close().await;
+    assert_eq!(holders.join_all().await, Vec::from_iter(0..16));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_seed_repeats_a_run_in_which_a_pair_loses_its_state() {
+    let mut runs = BTreeSet::new();
+    for _ in 0..3 {
+        let mut pair = Pair::start(PairOptions::memory().seed(1)).await;
+        let clerks = join_all((0..8).map(|_| pair.clerk())).await;
+        pair.kill(ServerId::B);
+        pair.restart(ServerId::A);
+        // The clerks connect to A while it waits for B, and again when the new pair has its id.
+        let begun = Instant::now();
+        let calls = clerks.iter().map(async |clerk| {
+            let _ = clerk.try_acquire("x").await;
+            begun.elapsed()
+        });
+        let restart = async {
+            sleep(SECOND).await;
+            pair.restart(ServerId::B);
+        };
+        runs.insert(tokio::join!(join_all(calls), restart).0);
+    }
+    assert_eq!(runs.len(), 1, "{runs:?}");
+}
+
 /// Returns who got the lock, and when, among three candidates that lose their servers.
 async fn grants_through_faults(mut kit: impl Faults) -> Vec<(usize, Duration)> {
     let uplink = Uplink::to(kit.servers()).await;
@@ -228,10 +269,11 @@ fn a_seed_repeats_a_run_of_either_engine() {
                 }
             })
         };
-        assert_eq!(BTreeSet::from([1, 1, 1].map(run)).len(), 1, "{is_pair}");
+        let first = run(1);
+        assert_eq!(run(1), first, "{is_pair}");
         let is_overridden = env::vars_os().any(|(name, _)| name == "TESTKIT_SEED");
         assert!(
-            is_overridden || run(1) != run(2),
+            is_overridden || run(2) != first,
             "the control: the jitter matters"
         );
     }

@@ -13,13 +13,13 @@ mod tests;
 
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use crate::clerk::call::driven::expect_runtime;
 use crate::clerk::error::LossReason;
 use crate::config::{LEASE_AT_RISK, LEASE_MARGIN};
 use crate::suspension::suspended;
+use crate::watched::Watched;
 
 /// The minimum RTT rises by at most a 32nd of the elapsed time, and begins at no more than a 32nd
 /// of the lease. So a brief load spike hardly shortens the time for which a holder backs off.
@@ -62,7 +62,7 @@ impl Sent {
 #[derive(Debug)]
 pub(super) struct LeaseState {
     pub(super) duration: Duration,
-    state: watch::Sender<State>,
+    state: Watched<State>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -122,7 +122,7 @@ impl LeaseState {
         };
         Self {
             duration: lease,
-            state: watch::Sender::new(state),
+            state: Watched::new(state),
         }
     }
 
@@ -131,7 +131,7 @@ impl LeaseState {
     /// It wakes nobody, because thousands of tasks may wait in the session. A task
     /// that waits for the end checks again when the lease that it knows would end.
     pub(super) fn renewed(&self, sent: Sent) {
-        self.state.send_if_modified(|state| {
+        self.state.modify(|state| {
             let now = Instant::now();
             if state.loss(now).is_none() && sent.at > state.renewed.at {
                 let min_rtt = state.round_trips.min_rtt;
@@ -146,7 +146,7 @@ impl LeaseState {
     /// Ends the session, and returns the reason: an earlier one if it has ended already.
     pub(super) fn end(&self, reason: LossReason) -> LossReason {
         let mut ended = reason;
-        self.state.send_if_modified(|state| {
+        self.state.modify(|state| {
             ended = state.loss(Instant::now()).unwrap_or(reason);
             state.ended.replace(ended).is_none()
         });
@@ -157,7 +157,7 @@ impl LeaseState {
     /// before.
     pub(super) fn detach(&self) -> Result<(), LossReason> {
         let mut loss = None;
-        self.state.send_if_modified(|state| {
+        self.state.modify(|state| {
             loss = state.loss(Instant::now());
             state.is_detached |= loss.is_none();
             let ended = loss.unwrap_or(LossReason::Closed);
@@ -218,7 +218,7 @@ impl LeaseState {
 
     /// Waits for a call of [`end`](Self::end). Unlike [`lost`](Self::lost), it needs no timer.
     pub(super) async fn ended(&self) {
-        let _ = (self.state.subscribe().wait_for(|it| it.ended.is_some())).await;
+        self.state.wait_for(|it| it.ended.is_some()).await;
     }
 
     /// Waits until the session ends.
@@ -228,15 +228,12 @@ impl LeaseState {
     /// Safe.
     pub(super) async fn lost(&self) -> LossReason {
         expect_runtime();
-        let mut changes = self.state.subscribe();
         loop {
-            let state = *changes.borrow_and_update();
+            let state = *self.state.borrow();
             if let Some(reason) = state.loss(Instant::now()) {
                 return reason;
             }
-            // `self` owns the sender, so the channel cannot close. The wait ends only on a change
-            // or at the deadline.
-            let _ = timeout_at(state.safe_until(), changes.changed()).await;
+            let _ = timeout_at(state.safe_until(), self.ended()).await;
         }
     }
 }

@@ -11,9 +11,10 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::{AbortHandle, yield_now};
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
@@ -37,6 +38,7 @@ use crate::engine::{Now, WallClock};
 use crate::rpc::without_deadline;
 use crate::service::Request;
 use crate::types::{ClusterId, OpNumber, View};
+use crate::watched::Watched;
 
 pub(super) struct Driver {
     core: Core<ReplyTo>,
@@ -47,7 +49,7 @@ pub(super) struct Driver {
     peers: mpsc::Receiver<FromPeer>,
     inbox: PeerInbox,
     /// Announces this server's cluster to its connections.
-    cluster: watch::Sender<Option<ClusterId>>,
+    cluster: Arc<Watched<Option<ClusterId>>>,
     peer: Peer,
     relay_capacity: usize,
     /// The connections accepted from the peer, with what closes them.
@@ -70,7 +72,7 @@ impl Driver {
         clients: mpsc::Receiver<FromClient>,
         peers: mpsc::Receiver<FromPeer>,
         inbox: PeerInbox,
-        cluster: watch::Sender<Option<ClusterId>>,
+        cluster: Arc<Watched<Option<ClusterId>>>,
         wall_clock: WallClock,
     ) -> Self {
         let relay_capacity = settings.limits.relays();
@@ -316,7 +318,7 @@ impl Driver {
 
     fn announce_cluster(&self) {
         let cluster = self.core.cluster();
-        self.cluster.send_if_modified(|announced| {
+        self.cluster.modify(|announced| {
             let is_new = *announced != cluster;
             *announced = cluster;
             is_new

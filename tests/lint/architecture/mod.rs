@@ -246,12 +246,13 @@ fn the_pure_parts_draw_no_random_numbers_and_have_no_order_of_their_own() {
 }
 
 /// The modules that each module of the library may use, and those that the programs may.
-const ARROWS: [(&str, &[&str]); 22] = [
+const ARROWS: [(&str, &[&str]); 23] = [
     ("user_file", &[]),
     ("types", &[]),
     ("config", &[]),
     ("throttle", &[]),
     ("suspension", &[]),
+    ("watched", &[]),
     ("fencing", &["types"]),
     ("service", &["types", "config"]),
     ("metrics", &["service"]),
@@ -278,6 +279,7 @@ const ARROWS: [(&str, &[&str]); 22] = [
             "rpc",
             "throttle",
             "suspension",
+            "watched",
         ],
     ),
     (
@@ -304,6 +306,7 @@ const ARROWS: [(&str, &[&str]); 22] = [
             "inspect",
             "settings",
             "suspension",
+            "watched",
         ],
     ),
     (

@@ -1,0 +1,55 @@
+//! A shared value whose changes wake tasks in the order in which they began to wait.
+//!
+//! Tokio's `watch` channel wakes several tasks in a random order, which no seed reaches. So a value
+//! on which several tasks of a clerk or a pair wait is kept here, and a test repeats from its seed.
+
+use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+
+use tokio::sync::Notify;
+
+/// A value that tasks can wait for.
+#[derive(Debug)]
+pub(crate) struct Watched<T> {
+    value: RwLock<T>,
+    changed: Notify,
+}
+
+impl<T> Watched<T> {
+    pub(crate) fn new(value: T) -> Self {
+        Self {
+            value: RwLock::new(value),
+            changed: Notify::new(),
+        }
+    }
+
+    /// Locks the value for reading.
+    pub(crate) fn borrow(&self) -> RwLockReadGuard<'_, T> {
+        self.value.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the value, and wakes the waiting tasks if `change` returns true.
+    pub(crate) fn modify(&self, change: impl FnOnce(&mut T) -> bool) {
+        let mut value = self.value.write().unwrap_or_else(PoisonError::into_inner);
+        let wakes = change(&mut value);
+        drop(value);
+        if wakes {
+            self.changed.notify_waiters();
+        }
+    }
+
+    /// Waits until `condition` holds for the value.
+    ///
+    /// # Cancel safety
+    ///
+    /// Safe.
+    pub(crate) async fn wait_for(&self, condition: impl Fn(&T) -> bool) {
+        loop {
+            // This future sees every later change, so none is missed after the check.
+            let changed = self.changed.notified();
+            if condition(&self.borrow()) {
+                return;
+            }
+            changed.await;
+        }
+    }
+}
