@@ -15,7 +15,7 @@ use self::hosting::Hosting;
 pub use self::options::ClusterOptions;
 use super::invariants::FinalState;
 use super::node::Node;
-use super::wait::{expect_running_clock, wait_for_servers};
+use super::wait::{expect_running_clock, wait_until};
 use super::{History, Proxy, final_state};
 use crate::administration;
 use crate::clerk::{Clerk, ServerReport, is_whole, status};
@@ -104,7 +104,7 @@ impl Cluster {
         };
         cluster.servers.ids().for_each(|server| cluster.run(server));
         let network = cluster.network();
-        wait_for_servers("the servers form a cluster", SOON, async || {
+        wait_until("the servers form a cluster", SOON, async || {
             let formed = administration::form(&network, cluster.servers.addresses()).await;
             formed.is_ok() // Forming fails while a server is still starting.
         })
@@ -168,7 +168,7 @@ impl Cluster {
     /// Safe.
     pub async fn wait_whole(&self) {
         let is_so = async || is_whole(&self.reports().await);
-        wait_for_servers("the cluster is whole", SOON, is_so).await;
+        wait_until("the cluster is whole", SOON, is_so).await;
     }
 
     /// Waits until a server leads a majority, and returns it.
@@ -182,7 +182,7 @@ impl Cluster {
     /// Safe.
     pub async fn leader(&self) -> ServerId {
         let mut leader = None;
-        wait_for_servers("a server leads", SOON, async || {
+        wait_until("a server leads", SOON, async || {
             let reports = self.reports().await.into_iter();
             let answered = reports.filter_map(|it| Some((it.server, it.status.ok()?)));
             let leaders = answered.filter(|(_, status)| status.role == RoleName::Leader);

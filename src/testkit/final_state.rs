@@ -3,7 +3,7 @@
 use super::History;
 use super::invariants::FinalState;
 use super::pair::SOON;
-use super::wait::wait_for_servers;
+use super::wait::wait_until;
 use crate::clerk::{Clerk, ServerReport};
 use crate::service::ServerStatus;
 
@@ -22,7 +22,7 @@ pub(super) async fn read(
         end.held.insert(name.clone(), !free);
     }
     clerk.close().await;
-    wait_for_servers("servers at rest", SOON, async || {
+    wait_until("servers at rest", SOON, async || {
         let reports = reports().await.into_iter();
         end.servers = reports.filter_map(|report| report.status.ok()).collect();
         are_level(&end.servers)

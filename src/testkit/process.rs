@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-use super::wait::wait_for_servers;
+use super::wait::wait_until;
 
 /// How many lines of a log a failed test shows.
 const SHOWN_LINES: usize = 60;
@@ -130,7 +130,7 @@ impl Process {
     pub async fn wait(&mut self, timeout: Duration) -> ExitStatus {
         let what = format!("the end of {} ({})", self.name, self.id());
         let mut status = None;
-        wait_for_servers(&what, timeout, async || {
+        wait_until(&what, timeout, async || {
             status = self.status();
             status.is_some()
         })
@@ -205,7 +205,7 @@ mod tests {
 
     impl Shell {
         async fn wrote(&self, text: &str) {
-            wait_for_servers(text, SOON, async || self.process.log().contains(text)).await;
+            wait_until(text, SOON, async || self.process.log().contains(text)).await;
         }
     }
 

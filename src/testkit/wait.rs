@@ -2,8 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use tokio::time::sleep;
-
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(50);
 
@@ -15,9 +13,12 @@ fn pause(waited: Duration) -> Duration {
 
 /// Waits until `condition` holds. It is evaluated every 2 ms at first, and every 50 ms at last.
 ///
+/// On a paused clock, any amount of simulated time can pass within `timeout`. To limit that too,
+/// wrap the wait in [`tokio::time::timeout`].
+///
 /// # Panics
 ///
-/// If it does not hold within `timeout`, by Tokio's clock. The message names `what` was expected.
+/// If it does not hold within `timeout` of real time. The message names `what` was expected.
 ///
 /// # Cancel safety
 ///
@@ -45,28 +46,6 @@ where
 {
     let caller = std::panic::Location::caller();
     async move {
-        let start = tokio::time::Instant::now();
-        while !condition().await {
-            let waited = start.elapsed();
-            assert!(
-                waited < timeout,
-                "waited {timeout:?} in vain, at {caller}, for: {what}"
-            );
-            sleep(pause(waited).min(timeout.saturating_sub(waited))).await;
-        }
-    }
-}
-
-/// Waits for the servers as [`wait_until`] does, but for a `timeout` of real time. On a paused
-/// clock, they may thus take as long as their own timeouts say.
-#[track_caller]
-pub(super) fn wait_for_servers(
-    what: &str,
-    timeout: Duration,
-    mut condition: impl AsyncFnMut() -> bool,
-) -> impl Future<Output = ()> {
-    let caller = std::panic::Location::caller();
-    async move {
         let start = Instant::now();
         // The pauses follow Tokio's clock, so that a test on a paused clock repeats.
         let by_tokio = tokio::time::Instant::now();
@@ -75,7 +54,7 @@ pub(super) fn wait_for_servers(
                 start.elapsed() < timeout,
                 "waited {timeout:?} in vain, at {caller}, for: {what}"
             );
-            sleep(pause(by_tokio.elapsed())).await;
+            tokio::time::sleep(pause(by_tokio.elapsed())).await;
         }
     }
 }
@@ -105,14 +84,21 @@ mod tests {
         assert_eq!(pauses, [2, 25, 50].map(Duration::from_millis));
     }
 
+    #[tokio::test]
+    #[should_panic(expected = "for: the moon")]
+    async fn a_timeout_names_what_was_expected() {
+        wait_until("the moon", Duration::from_millis(10), async || false).await;
+    }
+
     #[tokio::test(start_paused = true)]
-    async fn a_wait_ends_at_its_timeout_and_names_what_was_expected() {
-        let timeout = Duration::from_millis(5_001);
-        let start = tokio::time::Instant::now();
-        let is_late = async move || start.elapsed() > timeout;
-        let waited = tokio::spawn(wait_until("the moon", timeout, is_late)).await;
-        let message = waited.expect_err("it is too late").to_string();
-        assert!(message.contains("for: the moon"), "{message}");
-        assert_eq!(start.elapsed(), timeout);
+    async fn only_a_timeout_of_tokio_limits_the_simulated_time_of_a_wait() {
+        let limit = Duration::from_secs(30);
+        let a_minute = || {
+            let start = tokio::time::Instant::now();
+            let has_passed = async move || start.elapsed() >= Duration::from_mins(1);
+            wait_until("a minute has passed", limit, has_passed)
+        };
+        a_minute().await;
+        assert!(tokio::time::timeout(limit, a_minute()).await.is_err());
     }
 }

@@ -7,7 +7,7 @@ use crate::clerk::{ServerReport, is_whole, status, status_of};
 use crate::service::{RoleName, ServerStatus};
 use crate::testkit::host::log_file;
 use crate::testkit::invariants::FinalState;
-use crate::testkit::wait::wait_for_servers;
+use crate::testkit::wait::wait_until;
 use crate::testkit::{History, final_state};
 use crate::types::ServerId;
 
@@ -70,7 +70,7 @@ impl Pair {
     /// Safe.
     pub async fn leader(&self) -> ServerId {
         let mut primary = None;
-        wait_for_servers("a primary", SOON, async || {
+        wait_until("a primary", SOON, async || {
             primary = self.primary().await;
             primary.is_some()
         })
@@ -88,7 +88,7 @@ impl Pair {
     ///
     /// Safe.
     pub async fn wait_whole(&self) {
-        wait_for_servers("a whole pair", SOON, async || {
+        wait_until("a whole pair", SOON, async || {
             is_whole(&self.reports().await)
         })
         .await;
@@ -105,7 +105,7 @@ impl Pair {
     /// Safe.
     pub async fn wait_role(&self, server: ServerId, role: RoleName) {
         let what = format!("server {server} to be {role}");
-        wait_for_servers(&what, SOON, async || {
+        wait_until(&what, SOON, async || {
             self.status(server)
                 .await
                 .is_some_and(|status| status.role == role)
