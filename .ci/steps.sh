@@ -103,7 +103,7 @@ check_scripts() {
     local shell python script
     mapfile -t shell < <(scripts_for 'sh$')
     mapfile -t python < <(scripts_for python)
-    from_debian shellcheck || from_conda shellcheck
+    from_conda shellcheck || from_debian shellcheck
     from_pypi ruff
     from_pypi mypy
     shellcheck "${shell[@]}" {.ci,scripts}/*.sh

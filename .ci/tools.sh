@@ -15,20 +15,26 @@ pip_install() {
         --constraint "${PYTHON_PINS-python/constraints.txt}" "$@"
 }
 
+# Whether the machine has the program $1. A copy below `target/` may be older than its pin.
+is_installed() {
+    local found
+    found=$(command -v "$1") && [[ $found != "$PWD"/target/* ]]
+}
+
 # Puts the program $1 on the PATH, from PyPI if it is missing.
 from_pypi() {
     PATH=$PATH:$PWD/target/pypi/bin
-    command -v "$1" >/dev/null || pip_install "$1"
+    is_installed "$1" || pip_install "$1"
 }
 
 # The same from conda-forge, whose package is $2 if that is given. CONDA_PINS names another file
 # with the versions of linters.
 from_conda() {
     local package=${2-$1} prefix pinned
-    prefix=$PWD/target/conda/$package
+    pinned=$(grep "^$package=" "${CONDA_PINS-.ci/conda-pins.txt}") || pinned=$package
+    prefix=$PWD/target/conda/${pinned/=/-}
     PATH=$PATH:$prefix/bin
     command -v "$1" >/dev/null && return
-    pinned=$(grep "^$package=" "${CONDA_PINS-.ci/conda-pins.txt}") || pinned=$package
     command -v micromamba >/dev/null &&
         micromamba create -y -q -p "$prefix" -c conda-forge "$pinned" >/dev/null
 }
