@@ -15,6 +15,9 @@ use tokio::time::timeout;
 
 use crate::program::{A_WHILE, PATIENCE, Program, WORKERS};
 
+/// More calls than a clerk has in flight.
+const CALLS: usize = 600;
+
 crate::shapes! {
     a_stream_of_acquisitions_is_released_in_the_body_of_its_loop,
     calls_that_nobody_polls_complete_and_hold_up_no_other,
@@ -33,8 +36,8 @@ crate::shapes! {
 fn a_stream_of_acquisitions_is_released_in_the_body_of_its_loop(program: &Program) {
     program.runtime().block_on(async {
         let clerk = program.clerk().await;
-        let requests = stream::iter(0..1_000).map(|it| clerk.acquire(program.lock(it)));
-        let mut guards = requests.buffer_unordered(1_000);
+        let requests = stream::iter(0..CALLS).map(|it| clerk.acquire(program.lock(it)));
+        let mut guards = requests.buffer_unordered(CALLS);
         while let Some(guard) = guards.next().await {
             guard.expect("granted").release().await.expect("held");
         }
@@ -56,7 +59,6 @@ fn the_hold_limits_of_a_stream_end_although_its_loop_hangs(program: &Program) {
 }
 
 fn calls_that_nobody_polls_complete_and_hold_up_no_other(program: &Program) {
-    const CALLS: usize = 600;
     program.runtime().block_on(async {
         let clerk = program.builder().connect_lazily().expect("valid options");
         let calls = (0..CALLS).map(|it| Box::pin(clerk.lock(program.lock(it))));

@@ -39,6 +39,14 @@ async fn assert_has_released_locks(site: &Site, release: Release) -> u64 {
 }
 
 #[tokio::test]
+async fn the_data_directories_of_the_first_and_the_last_release_open_whole() {
+    for release in [Release::all().last(), Release::all().next()] {
+        assert_opens_whole(release.expect("a release")).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_released_data_directory_keeps_its_locks_sessions_queues_tickets_and_records() {
     for release in Release::all().chain([Release::UPGRADED, Release::RAISED]) {
         assert_opens_whole(release).await;

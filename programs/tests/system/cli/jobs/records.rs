@@ -113,7 +113,10 @@ async fn the_monitor_passes_only_after_a_recent_success_even_if_its_record_has_e
         );
         output(&group, IMPORT).await;
         output(&group, monitor).await;
-        let have_ended = async || !output(&group, "lockc ls").await.contains(".once/k");
+        let have_ended = async || {
+            let locks = group.json(0, "/api/v1/locks").await;
+            !locks.to_string().contains(".once/k")
+        };
         wait_until("the records have ended", TIMEOUT, have_ended).await;
         assert!(output(&group, monitor).await.contains("minutes ago"));
         assert!(output(&group, "lockc jobs").await.contains("\nended "));

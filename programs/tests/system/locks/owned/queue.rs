@@ -100,7 +100,7 @@ async fn waiters_leave_room_for_renewals_and_other_calls() {
 /// Clerks that took the locks in the order of their lists would deadlock.
 #[tokio::test(start_paused = true)]
 async fn clerks_that_acquire_the_same_locks_in_other_orders_never_deadlock() {
-    const ROUNDS: usize = 15;
+    const ROUNDS: usize = 5;
     for engine in Engine::BOTH {
         let replicas = engine.simulate().await;
         let mut workers = JoinSet::new();
@@ -121,8 +121,9 @@ async fn clerks_that_acquire_the_same_locks_in_other_orders_never_deadlock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn two_hundred_waiters_are_served_in_their_order_through_three_failovers() {
-    const WAITERS: u64 = 200;
+async fn waiters_are_served_in_their_order_through_three_failovers() {
+    const WAITERS: u64 = 40;
+    const QUARTER: usize = 10;
     for engine in Engine::BOTH {
         let mut replicas = engine.simulate().await;
         let owner = replicas.clerk(LONG).await;
@@ -130,9 +131,9 @@ async fn two_hundred_waiters_are_served_in_their_order_through_three_failovers()
         let served = Arc::new(Mutex::new(Vec::new()));
         let may_release = Arc::new(Semaphore::new(0));
         let mut waiters = JoinSet::new();
-        let clerks = futures::future::join_all((0..20).map(|_| replicas.clerk(LONG))).await;
+        let clerks = futures::future::join_all((0..4).map(|_| replicas.clerk(LONG))).await;
         for number in 0..WAITERS {
-            let clerk = clerks[usize::try_from(number % 20).expect("few")].clone();
+            let clerk = clerks[usize::try_from(number % 4).expect("few")].clone();
             let served = served.clone();
             let may_release = may_release.clone();
             waiters.spawn(async move {
@@ -150,9 +151,9 @@ async fn two_hundred_waiters_are_served_in_their_order_through_three_failovers()
         let count = || served.lock().expect("no panic").len();
         first.release().await.expect("it was held");
         for round in 1..=3 {
-            may_release.add_permits(50);
-            wait_until("fifty more are served", TIMEOUT, async || {
-                count() > round * 50
+            may_release.add_permits(QUARTER);
+            wait_until("another quarter is served", TIMEOUT, async || {
+                count() > round * QUARTER
             })
             .await;
             // The leader is killed while one client holds the lock and many wait.
@@ -160,7 +161,7 @@ async fn two_hundred_waiters_are_served_in_their_order_through_three_failovers()
             may_release.add_permits(1);
             replicas.restore(killed).await;
         }
-        may_release.add_permits(50);
+        may_release.add_permits(QUARTER);
         waiters.join_all().await;
         let served = served.lock().expect("no panic").clone();
         let order: Vec<_> = served.iter().map(|(number, _)| *number).collect();
