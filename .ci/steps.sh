@@ -51,7 +51,7 @@ check_exhaustively() {
     command -v systemd-analyze >/dev/null || skip "schedules have no oracle: there is no systemd"
     install_nginx || skip "the configuration for nginx is not tested: there is no nginx"
     cargo test --locked --lib --test simulation --test shapes -- --ignored
-    cargo test --locked --test library -- --ignored ids_rise readers_that callers_with_a_time
+    cargo test --locked --test library -- --ignored ids_rise that_give_up callers_with_a_time
     cargo test --locked --test system -- --ignored --skip hostile::overload "${LOADS[@]/#/--skip=}"
     cargo test --locked --test system -- --ignored --test-threads=1 "${LOADS[@]}"
     PROPTEST_CASES=512 cargo test --locked --lib -- properties checker::

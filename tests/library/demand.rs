@@ -184,6 +184,7 @@ async fn callers_that_give_up_do_not_stop_the_work_under_one_lock() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn callers_that_give_up_do_not_stop_the_work_under_distinct_locks() {
     let load = Load {
         request: |clerk, name| clerk.request(name),

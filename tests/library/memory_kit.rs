@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use lockservice::clerk::status_of;
+use lockservice::rpc::{Purpose, dial};
 use lockservice::testkit::{Cluster, ClusterOptions, Faults, Pair, PairOptions, Proxy, Uplink};
 use lockservice::{Clerk, GuardState, LossReason, ServerId};
+use tokio::io::AsyncReadExt as _;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, advance, sleep};
@@ -200,26 +202,22 @@ async fn the_tasks_of_a_clerk_learn_of_a_loss_in_the_order_in_which_they_waited(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_seed_repeats_a_run_in_which_a_pair_loses_its_state() {
-    let mut runs = BTreeSet::new();
-    for _ in 0..3 {
-        let mut pair = Pair::start(PairOptions::memory().seed(1)).await;
-        let clerks = join_all((0..8).map(|_| pair.clerk())).await;
-        pair.kill(ServerId::B);
-        pair.restart(ServerId::A);
-        // The clerks connect to A while it waits for B, and again when the new pair has its id.
-        let begun = Instant::now();
-        let calls = clerks.iter().map(async |clerk| {
-            let _ = clerk.try_acquire("x").await;
-            begun.elapsed()
+async fn a_server_that_joins_a_pair_closes_its_connections_in_the_order_of_their_arrival() {
+    let mut pair = Pair::prepare(PairOptions::memory()).await;
+    pair.run(ServerId::A);
+    sleep(SECOND).await;
+    let mut connections = JoinSet::new();
+    for number in 0..16 {
+        let address = pair.servers().address(ServerId::A);
+        let dialed = dial(&*pair.network(), address, Purpose::Client).await;
+        let mut stream = dialed.expect("it listens");
+        connections.spawn(async move {
+            let _ = stream.read_u8().await;
+            number
         });
-        let restart = async {
-            sleep(SECOND).await;
-            pair.restart(ServerId::B);
-        };
-        runs.insert(tokio::join!(join_all(calls), restart).0);
     }
-    assert_eq!(runs.len(), 1, "{runs:?}");
+    pair.run(ServerId::B);
+    assert_eq!(connections.join_all().await, Vec::from_iter(0..16));
 }
 
 /// Returns who got the lock, and when, among three candidates that lose their servers.

@@ -241,8 +241,10 @@ async fn work_that_lockc_may_not_signal_is_named_and_keeps_the_lock() {
 #[tokio::test]
 async fn a_forwarded_signal_spares_the_other_groups_while_the_command_runs() {
     let fixture = Fixture::new().await;
-    let script = "trap 'echo asked' TERM; timeout 1h sh -c 'echo $$; exec sleep 1000' & \
-                  wait; read go; kill -HUP $!; wait $!; echo $?";
+    // Unlike `wait`, the loop also ends if the signal comes before it has begun.
+    let script = "trap 'echo asked; asked=1' TERM; timeout 1h sh -c 'echo $$; exec sleep 1000' & \
+                  until [ $asked ]; do sleep 0.05; done 2>&-; \
+                  read go; kill -HUP $!; wait $!; echo $?";
     let mut run = Run::start(&fixture, BRIEF_GRACE, "x", script).await;
     run.lockc.send(Signal::TERM);
     run.lockc.says("asked").await;
