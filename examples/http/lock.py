@@ -7,7 +7,8 @@ failover or an outage. If no server answers, it can overrun its time limit: it t
 three times, for 3 s.
 
 LOCK_URLS names the `lockd --http` of all servers, separated by commas or spaces. For https, it
-reads LOCK_TLS_CA, LOCK_TLS_CERT and LOCK_TLS_KEY.
+reads LOCK_TLS_CA, LOCK_TLS_CERT and LOCK_TLS_KEY. The lock counts as lost if it is broken, or if
+two thirds of the lease pass without a renewal.
 """
 
 from __future__ import annotations

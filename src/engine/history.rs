@@ -1,4 +1,7 @@
 //! Makes a driver's machine record its history, and passes the ended grants to the history log.
+//!
+//! A member that restarts replays its Raft log. It passes a grant on only if the grant ended after
+//! the last command that this log shows as applied. No clock decides that.
 
 use std::sync::Arc;
 

@@ -19,6 +19,9 @@ pub struct History {
     /// The grants in the order in which they ended, the oldest first.
     pub grants: Vec<EndedGrant>,
     /// No grant that ended at this time or later is missing. Earlier ones may be.
+    ///
+    /// After the leader's clock was ahead, this can be later than necessary, up to the present.
+    /// After it was behind, this can be too early for the grants of that period.
     pub complete_since: UnixTime,
     /// Whether the server remembers older grants than the number that was asked for.
     pub is_truncated: bool,

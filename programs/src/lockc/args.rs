@@ -244,15 +244,16 @@ pub(super) enum Command {
     /// The first lines are the locks that are held. Then the servers push each change: granted,
     /// updated (a new value), ended (released, broken, or lease expired), queued, left (the queue),
     /// and for unowned locks locked and unlocked. After a failover, or if it falls behind, it
-    /// prints missed, followed by the net changes. While no server answers, it reports that on
-    /// stderr and continues. It exits with 0 when it is interrupted, or when its output is closed.
+    /// prints missed (on stderr without --json), followed by the net changes. While no server
+    /// answers, it reports that on stderr and continues. It exits with 0 when it is interrupted, or
+    /// when its output is closed.
     Watch(WatchOptions),
     /// Print the holders of a lock, now and after each change
     ///
     /// Prints one line per state, with the token and the value of every holder. It may skip to the
     /// latest state, but never goes back. While no server answers, it reports that on stderr and
-    /// keeps trying; then it prints the state again. It exits with 0 when it is interrupted, or
-    /// when its output is closed.
+    /// keeps trying; then it prints the state again. A permanent error ends it. It exits with 0
+    /// when it is interrupted, or when its output is closed.
     Observe(ObserveOptions),
     /// Campaign for leadership, and lead until interrupted
     ///
@@ -276,7 +277,11 @@ pub(super) enum Command {
     ///
     /// Options follow the name: `--value TEXT` for whatever answers with a token, `--shared` for
     /// acquire and try, `--weight N` for permits. `update NAME --value=TEXT` replaces the value.
-    /// Other options, such as `--lease`, are errors; `--` before a name makes them part of it.
+    /// These are errors: `--at-least`, `--conflict-exit-code`, `--every`, `--grace`, `--json`,
+    /// `--lease`, `--nonblock`, `--permits`, `--timeout` and `--wait`. Any other word is part of
+    /// the name or value, as are short options, blanks and quotes. If a name contains a long
+    /// option, put `--` first: `lock -- curl --json`. Otherwise a leading `--` is part of the name.
+    /// `unlock` and `release` take such a name without `--` too.
     ///
     /// ls PREFIX, show NAME and why NAME: answer with the JSON of `lockc ls --json`, and so on.
     /// watch PREFIX: answers with an array of the objects of `lockc watch --json`: the changes
@@ -291,6 +296,10 @@ pub(super) enum Command {
     /// the signal's number if SIGINT, SIGTERM or SIGHUP ended it. On exit it releases all locks
     /// that it holds. If a lock was lost meanwhile (no server answered for 10s, or the lock was
     /// broken), its `release` reports that.
+    ///
+    /// `release` of a lock that this shell does not hold, and `unlock` of an owned lock, are errors
+    /// that change nothing. If `elect` loses its session, it queues again within --timeout. The
+    /// input is UTF-8 or UTF-16, with or without a byte order mark, and lines end with LF or CRLF.
     Shell,
     /// Show the status of all servers
     ///
@@ -355,7 +364,8 @@ pub(super) enum Command {
     /// Correct means linearizable: each call takes effect once, at one moment between its start and
     /// its end, and no lock is granted while it is held. Exit code 0 if every reply was correct; 1
     /// if one was wrong (the history file has the calls that show it); 69 if no server answered at
-    /// all. Calls that failed are counted, and are not wrong. SIGINT ends it early.
+    /// all. Calls that failed are counted, and are not wrong. SIGINT ends it early. Calls are
+    /// checked and dropped every second, so memory does not grow with the duration.
     Torture(TortureOptions),
     /// Print a completion script
     ///
@@ -368,6 +378,9 @@ pub(super) enum Command {
     /// These three also complete the names of locks, and the command of `lockc run`. The names come
     /// from the servers of --servers or `LOCK_SERVERS`: at most 1,000, those that can be printed.
     /// If no server answers within a second, or `LOCK_COMPLETION_TIMEOUT`, no names are offered.
+    ///
+    /// Completion in bash needs version 4, and the package bash-completion for the arguments of the
+    /// command of `lockc run`. Other shells complete only commands and options.
     Completions {
         /// The shell
         shell: Shell,

@@ -40,6 +40,11 @@ enum Command {
     /// Show the members, as the leader sees them
     List {
         /// Print JSON
+        ///
+        /// The array `members` has these fields for each: `member`, its id; `address`, as it is
+        /// advertised; `leads`; `votes`, which is false while a new member catches up; `answers`,
+        /// whether it has answered the leader within the last second; `lag`, the log entries that
+        /// it is behind, or null if that is unknown.
         #[arg(long)]
         json: bool,
     },

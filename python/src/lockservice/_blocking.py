@@ -209,7 +209,18 @@ class Observer(BaseObserver):
 
 
 class Client(BaseClient[Lock, RLock, Once]):
-    """A client of the lock servers. Threads may share it, and a forked child may use it."""
+    """A client of the lock servers. Threads may share it, and a forked child may use it.
+
+    A pickled client or lock becomes a new one, which holds nothing.
+
+    The package starts its threads at the first call of a client. From then on, Python 3.12 and
+    later emit a `DeprecationWarning` when the process forks. A daemon may close all file
+    descriptors before that call, or after a fork. Each waiting thread or greenlet uses two file
+    descriptors, and so does each event loop for all of its tasks.
+
+    If a signal handler raises just as a `with` block begins or ends, the lock is released, except
+    during a few instructions that Python cannot guard. Close the client if the program goes on.
+    """
 
     def show(self, name: str) -> LockInfo:
         """Returns the holders and waiters of a lock."""

@@ -65,6 +65,11 @@ impl Clerk {
 /// The first changes are the locks that are held now. From then on it reports every change, unless
 /// it says that it has [missed](WatchEvent::Missed) some.
 ///
+/// A change of the client's rights is also a gap. A lock that becomes visible is reported as held.
+/// A lock that becomes invisible gets no event, because it may still be held. To tell an invisible
+/// lock from a released one, the watch calls `show` once for it, which the audit log records as
+/// denied.
+///
 /// As a [`Stream`] it yields what [`event`](Self::event) returns, and ends after
 /// [`InspectError::Closed`] or [`InspectError::TooLong`].
 #[must_use = "it follows the locks only when asked for changes"]

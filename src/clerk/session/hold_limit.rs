@@ -6,6 +6,10 @@
 //!
 //! As for a [lease](super::lease), the clock decides whether the limit is reached, not the timer,
 //! and that is final.
+//!
+//! The locks of `request_all` share one limit, which restarts at each grant and stops while the
+//! request waits in a queue. A job that succeeds in time stops its limit, so its recording may take
+//! longer.
 
 use std::sync::Arc;
 use std::time::Duration;

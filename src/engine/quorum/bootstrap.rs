@@ -11,7 +11,8 @@
 //! - The founder listens for a while before it bootstraps. A dial for its former member id shows
 //!   that its cluster exists.
 //! - Raft stops dialing a member that was removed. So every other member stores the founder's
-//!   address, and keeps dialing it while no member has that address.
+//!   address, and dials it once per election timeout while no member has that address. Members that
+//!   join after the founder's removal do not.
 //! - The founder asks each IP address of its own host name, because replicas that share a name
 //!   would each find only themselves.
 

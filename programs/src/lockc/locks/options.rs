@@ -19,7 +19,12 @@ Print JSON
 \"address\", and \"inside\", the sessions that it runs inside. If the lock is retained, \
 \"retained_seconds\" is how much longer, even if the session ends, and \"is_left\" is true if the \
 session has released it already. \"value\" is present if the holder has one, and \"weight\" \
-unless it is 1";
+unless it is 1.
+
+\"mode\" is \"exclusive\", \"shared\" or \"permits\". \"waiters\" counts all waiters, and \
+\"truncated\" is present if holders or waiters may be missing. A record that is kept forever has \
+the \"retained_seconds\" of a hundred years, 3153600000. \"client\" is only a prefix of the id, as \
+the whole id would let others end the client's sessions";
 
 const JSON_OF_WHY: &str = "\
 Print JSON
@@ -29,7 +34,12 @@ Print JSON
 \"waits_for\", \"held_by\", \"token\" } ] }. If known, also \"session_name\", and in \"inside\" \
 the holder, or the sessions, that it runs inside. \"history\" has the last grants, as `history` \
 prints them. \"last_success\" is { \"record\", \"at\", \"session_name\", \"retained_seconds\" }, \
-if the lock is a job that has succeeded";
+if the lock is a job that has succeeded.
+
+\"deadlock\" is true if two consecutive inspections found the same cycle, with the same tokens, and \
+\"truncated\" if a cycle may have been missed. In \"cycle\", each session waits for the next, and \
+\"held_by\", \"held_by_client\", \"held_by_name\" and \"token\" describe the holder. With nested \
+`lockc run`, \"held_by\" and \"inside\" name the outer session";
 
 const JSON_OF_HISTORY: &str = "\
 Print JSON

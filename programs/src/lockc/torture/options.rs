@@ -73,6 +73,9 @@ pub(in crate::lockc) struct TortureOptions {
     #[arg(long, value_name = "FILE", default_value = "lockc-torture.history")]
     pub(super) history: PathBuf,
     /// Print JSON, with latencies in microseconds
+    ///
+    /// The fields include `verdict`, `answered`, `failed`, `calls_per_second`, `latency_us` and
+    /// `longest_gap_us`, the longest time without an answer.
     #[arg(long)]
     pub(super) json: bool,
 }
