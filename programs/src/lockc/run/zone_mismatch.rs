@@ -39,9 +39,8 @@ impl ZoneMismatch {
         zone::of_cron().find_map(|(source, theirs)| {
             let planned = planned_time(schedule, &theirs, start)?;
             let previous = schedule.period_at(planned - SignedDuration::from_secs(1), &theirs)?;
-            // Machines in several zones may agree on one by `--time-zone`. That works for as long
-            // as each start has a period of its own.
-            let is_harmless = options.time_zone.is_some() && previous.start < period.start;
+            // Different zones do no harm for as long as each start has a period of its own.
+            let is_harmless = previous.start < period.start;
             (!is_harmless).then_some(Self { source })
         })
     }

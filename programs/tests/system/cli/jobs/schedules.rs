@@ -88,11 +88,15 @@ async fn a_start_that_is_skipped_for_the_zone_of_cron_warns_even_if_quiet() {
     assert_eq!(in_zone("UTC").await.expect(0, "of CRON_TZ"), "");
     assert_eq!(in_zone("America/Bogota").await.expect(0, ""), "ran\n");
 
-    let daily = "--once-per '0 3 * * *' --time-zone UTC daily";
-    assert_eq!(run(3 * 60, daily).await.expect(0, ""), "ran\n");
-    assert_eq!(run(8 * 60, daily).await.expect(0, ""), "");
+    for daily in ["--time-zone UTC named", "unnamed"] {
+        let daily = format!("--once-per '0 3 * * *' {daily}");
+        assert_eq!(run(3 * 60, &daily).await.expect(0, ""), "ran\n");
+        assert_eq!(run(8 * 60, &daily).await.expect(0, ""), "");
+    }
 
-    let twice = r#"schedule="$(date '+%M %H') * * *"
+    // The machine's zone has this start and one an hour earlier, which share a period in ours.
+    let twice = r#"set -- $(date '+%M %H')
+        schedule="$1 $2,$(( (${2#0} + 23) % 24 )) * * *"
         for _ in 1 2; do TZ=Etc/GMT+12 lockc run -q --once-per "$schedule" local -- true; done"#;
     group.script(twice).await.expect(0, "of /etc/localtime");
 }

@@ -4,7 +4,7 @@ use lockservice::config::LEASE;
 use lockservice::testkit::{Cluster, ClusterOptions, wait_until};
 use lockservice::{Clerk, GuardState, LossReason, Once, OnceError, OnceGuard};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::fixture::{CALLS, Engine, LONG, assert_took, has_waiters};
 use crate::support::group::Group;
@@ -61,10 +61,7 @@ async fn a_success_is_recorded_after_all_members_were_down_for_longer_than_the_l
     assert_eq!(recording.await.expect("no panic"), Ok(()));
     assert_eq!(other_lock.state(), GuardState::Lost);
     let is_free = async || rival.list("other").await.expect("an answer").is_empty();
-    let closed = wait_until("the expired session is closed", LONG, is_free);
-    timeout(LEASE / 2, closed)
-        .await
-        .expect("before its lease ends");
+    wait_until("the expired session is closed", LEASE / 2, is_free).await;
 }
 
 #[tokio::test(start_paused = true)]
