@@ -130,7 +130,9 @@ async fn when_lockc_is_stopped_its_command_is_gone_before_the_lease_ends() {
 async fn when_the_watchdog_is_killed_there_is_another() {
     let fixture = Fixture::new().await;
     let witness = fixture.witness("witness");
-    let mut run = fixture.run("--lease 1h --grace 1s x", &stubborn(&witness));
+    let script =
+        "trap '' TERM; trap 'echo resized' WINCH; echo ready; while :; do sleep 0.05; done";
+    let mut run = fixture.run("--lease 1h --grace 1s x", &witness.of(script));
     run.says("ready").await;
     for _ in 0..3 {
         let watchdog = run.watchdog().await;
@@ -140,6 +142,9 @@ async fn when_the_watchdog_is_killed_there_is_another() {
         })
         .await;
     }
+    // `lockc` passes a signal on only after it has told the new watchdog about the command.
+    run.send(Signal::WINCH);
+    run.says("resized").await;
     assert!(!run.has_ended() && !witness.is_free());
     run.kill().await;
     witness.is_freed().await;
