@@ -27,14 +27,19 @@ from_pypi() {
     is_installed "$1" || pip_install "$1"
 }
 
-# The same from conda-forge, whose package is $2 if that is given. CONDA_PINS names another file
-# with the versions of linters.
+# The same from conda-forge, whose package is $2 if that is given. A pinned version comes before the
+# machine's. CONDA_PINS names another file with the versions of linters.
 from_conda() {
     local package=${2-$1} prefix pinned
     pinned=$(grep "^$package=" "${CONDA_PINS-.ci/conda-pins.txt}") || pinned=$package
     prefix=$PWD/target/conda/${pinned/=/-}
-    PATH=$PATH:$prefix/bin
-    command -v "$1" >/dev/null && return
+    if [[ $pinned != "$package" ]] && command -v micromamba >/dev/null; then
+        PATH=$prefix/bin:$PATH
+        [[ -x $prefix/bin/$1 ]] && return
+    else
+        PATH=$PATH:$prefix/bin
+        command -v "$1" >/dev/null && return
+    fi
     command -v micromamba >/dev/null &&
         micromamba create -y -q -p "$prefix" -c conda-forge "$pinned" >/dev/null
 }
