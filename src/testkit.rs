@@ -45,4 +45,4 @@ pub use process::Process;
 pub use proxy::{Direction, Flow, Proxy, Traffic};
 pub use reserved::Reserved;
 pub use uplink::Uplink;
-pub use wait::wait_until;
+pub use wait::{wait_until, wait_within};

@@ -25,7 +25,7 @@ use super::Proxy;
 use super::host::Hosting;
 use super::node::Node;
 use super::proxy::KitNetwork;
-use super::seed::Seed;
+use super::seed::seed_thread;
 use super::wait::expect_running_clock;
 use crate::clerk::Clerk;
 use crate::transport::{Addr, Network, Servers, SystemNetwork};
@@ -63,7 +63,6 @@ pub struct Pair {
     /// In the order of the servers.
     nodes: Vec<Node>,
     directory: TempDir,
-    _seed: Option<Seed>,
 }
 
 impl Pair {
@@ -97,7 +96,9 @@ impl Pair {
     /// Safe.
     pub async fn prepare(options: PairOptions) -> Self {
         let directory = tempfile::tempdir().expect("a directory for sockets and logs");
-        let seed = options.is_in_memory().then(|| Seed::begin(options.seed));
+        if options.is_in_memory() {
+            seed_thread(options.seed);
+        }
         let mut nodes = Vec::new();
         for server in ServerId::BOTH {
             let listen = options.listen(server, directory.path());
@@ -110,7 +111,6 @@ impl Pair {
             options,
             nodes,
             directory,
-            _seed: seed,
         }
     }
 

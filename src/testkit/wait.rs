@@ -13,8 +13,8 @@ fn pause(waited: Duration) -> Duration {
 
 /// Waits until `condition` holds. It is evaluated every 2 ms at first, and every 50 ms at last.
 ///
-/// On a paused clock, any amount of simulated time can pass within `timeout`. To limit that too,
-/// wrap the wait in [`tokio::time::timeout`].
+/// On a paused clock, any amount of simulated time can pass within `timeout`. [`wait_within`]
+/// limits simulated time.
 ///
 /// # Panics
 ///
@@ -59,6 +59,30 @@ where
     }
 }
 
+/// Waits as [`wait_until`] does, but for a `timeout` on Tokio's clock, which may be paused.
+///
+/// # Panics
+///
+/// If `condition` does not hold within `timeout`. The message names `what` was expected.
+///
+/// # Cancel safety
+///
+/// Dropping it drops the condition's current future, and has no other effect.
+#[track_caller]
+pub fn wait_within<C>(what: &str, timeout: Duration, condition: C) -> impl Future<Output = ()>
+where
+    C: AsyncFnMut() -> bool,
+{
+    let caller = std::panic::Location::caller();
+    async move {
+        let waited = tokio::time::timeout(timeout, wait_until(what, Duration::MAX, condition));
+        assert!(
+            waited.await.is_ok(),
+            "waited {timeout:?} in vain, at {caller}, for: {what}"
+        );
+    }
+}
+
 /// Panics with an explanation if Tokio's clock is paused. Tokio has no function that reports this.
 pub(super) fn expect_running_clock() {
     let by_tokio = tokio::time::Instant::now();
@@ -91,14 +115,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_timeout_of_tokio_limits_the_simulated_time_of_a_wait() {
-        let limit = Duration::from_secs(30);
-        let a_minute = || {
-            let start = tokio::time::Instant::now();
-            let has_passed = async move || start.elapsed() >= Duration::from_mins(1);
-            wait_until("a minute has passed", limit, has_passed)
-        };
-        a_minute().await;
-        assert!(tokio::time::timeout(limit, a_minute()).await.is_err());
+    async fn only_wait_within_counts_simulated_time() {
+        let timeout = Duration::from_secs(30);
+        let start = tokio::time::Instant::now();
+        let is_late = async move || start.elapsed() > 2 * timeout;
+        let waited = tokio::spawn(wait_within("the moon", timeout, is_late)).await;
+        let message = waited.expect_err("it is too late").to_string();
+        assert!(message.contains("for: the moon"), "{message}");
+        assert_eq!(start.elapsed(), timeout);
+        wait_until("the moon", timeout, is_late).await;
     }
 }

@@ -198,7 +198,7 @@ async fn the_tasks_of_a_clerk_learn_of_a_loss_in_the_order_in_which_they_waited(
     }
     sleep(SECOND).await;
     clerk.close().await;
-    assert_eq!(holders.join_all().await, Vec::from_iter(0..16));
+    assert_eq!(holders.join_all().await, (0..16).collect::<Vec<_>>());
 }
 
 #[tokio::test(start_paused = true)]
@@ -217,7 +217,7 @@ async fn a_server_that_joins_a_pair_closes_its_connections_in_the_order_of_their
         });
     }
     pair.run(ServerId::B);
-    assert_eq!(connections.join_all().await, Vec::from_iter(0..16));
+    assert_eq!(connections.join_all().await, (0..16).collect::<Vec<_>>());
 }
 
 /// Returns who got the lock, and when, among three candidates that lose their servers.
@@ -280,7 +280,10 @@ fn a_seed_repeats_a_run_of_either_engine() {
 #[tokio::test(start_paused = true)]
 #[ignore = "run by another test, in a child process"]
 async fn a_scenario_that_fails_in_a_child() -> Result<(), String> {
-    let grants = grants_through_faults(Pair::start(PairOptions::memory()).await).await;
+    let mut grants = Vec::new();
+    for _ in 0..2 {
+        grants.push(grants_through_faults(Pair::start(PairOptions::memory()).await).await);
+    }
     let is_child = env::args().any(|it| it == "--exact");
     is_child.then(|| format!("{grants:?}")).map_or(Ok(()), Err)
 }

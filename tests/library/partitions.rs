@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use lockservice::clerk::is_whole;
-use lockservice::testkit::{Cluster, ClusterOptions, Recorder, linearizability, wait_until};
+use lockservice::testkit::{Cluster, ClusterOptions, Recorder, linearizability, wait_within};
 use lockservice::{Clerk, Servers};
 use tokio::time::sleep;
 
@@ -22,7 +22,7 @@ async fn a_leader_that_is_cut_off_answers_nobody_while_the_others_go_on() {
     assert_eq!(clerk.lock("a").await, Ok(true));
     let old = cluster.leader().await;
     cluster.isolate(old);
-    wait_until("another one leads", SOON, async || {
+    wait_within("another one leads", SOON, async || {
         cluster.leader().await != old
     })
     .await;
@@ -75,7 +75,7 @@ async fn a_client_is_served_through_each_fault_of_the_leader_and_its_connections
         );
         if !matches!(fault, "restarts" | "reset") {
             let is_broken = async || !is_whole(&cluster.reports().await);
-            wait_until("the fault shows", SOON, is_broken).await;
+            wait_within("the fault shows", SOON, is_broken).await;
         }
         match fault {
             "ends" => cluster.run(leader),
@@ -114,7 +114,7 @@ async fn every_answer_is_right_while_servers_are_cut_off_killed_and_stopped() {
                 0 => {
                     cluster.isolate(leader);
                     let replaced = async || cluster.leader().await != leader;
-                    wait_until("another one leads", SOON, replaced).await;
+                    wait_within("another one leads", SOON, replaced).await;
                     cluster.join(leader);
                 }
                 1 => {
@@ -136,7 +136,7 @@ async fn every_answer_is_right_while_servers_are_cut_off_killed_and_stopped() {
     let history = recorder.history();
     println!("{} operations", history.operations().len());
     linearizability::check(&history).expect("each lock can explain its answers");
-    wait_until("all servers have the same state", SOON, async || {
+    wait_within("all servers have the same state", SOON, async || {
         let states = cluster.reports().await.into_iter().map(|report| {
             let status = report.status.ok()?;
             Some((status.op, status.digest))

@@ -14,7 +14,7 @@ use crate::testkit::Reserved;
 use crate::testkit::host::Host;
 use crate::testkit::in_memory::InMemory;
 use crate::testkit::proxy::KitNetwork;
-use crate::testkit::seed::Seed;
+use crate::testkit::seed::seed_thread;
 use crate::testkit::task::Task;
 use crate::transport::{Addr, BoxFuture, Listener, Network, Stream, SystemNetwork};
 use crate::types::ServerId;
@@ -23,10 +23,7 @@ use crate::types::ServerId;
 #[derive(Debug)]
 pub(super) enum Hosting {
     Threads(TempDir),
-    Memory {
-        disks: Vec<SimulatedDisk>,
-        _seed: Seed,
-    },
+    Memory(Vec<SimulatedDisk>),
 }
 
 impl Hosting {
@@ -34,25 +31,23 @@ impl Hosting {
         if !options.is_in_memory {
             return Self::Threads(tempfile::tempdir().expect("a directory for data"));
         }
+        seed_thread(options.seed);
         // The upper half of a disk's id is the id of its member.
         let disks = (1..).map(|member| SimulatedDisk::new(member << u32::BITS));
-        Self::Memory {
-            disks: disks.take(options.count).collect(),
-            _seed: Seed::begin(options.seed),
-        }
+        Self::Memory(disks.take(options.count).collect())
     }
 
     pub(super) fn reserve(&self) -> Reserved {
         match self {
             Self::Threads(_) => Reserved::tcp().expect("an address for the server"),
-            Self::Memory { .. } => Reserved::memory(),
+            Self::Memory(_) => Reserved::memory(),
         }
     }
 
     pub(super) fn network(&self) -> Arc<dyn Network> {
         match self {
             Self::Threads(_) => Arc::new(SystemNetwork::default()),
-            Self::Memory { .. } => Arc::new(KitNetwork),
+            Self::Memory(_) => Arc::new(KitNetwork),
         }
     }
 }
@@ -69,7 +64,7 @@ impl Cluster {
                 });
                 Host::Thread(task.expect("a thread"))
             }
-            Hosting::Memory { disks, .. } => {
+            Hosting::Memory(disks) => {
                 // The tasks of the last run may not have been dropped yet, so they keep their disk.
                 let disk = disks[server.index()].copy();
                 disk.lose_power(&[], Names::Lost);

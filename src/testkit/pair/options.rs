@@ -91,11 +91,11 @@ impl PairOptions {
     }
 
     /// Sets the seed of a pair in memory, for all jitter on the test's thread. On a paused clock, a
-    /// run with the same seed repeats, unless the pair loses its state under several clerks.
+    /// run with the same seed repeats.
     ///
-    /// The variable `TESTKIT_SEED` takes precedence. By default the seed is the state of the
-    /// thread's generator in `fastrand`, which is random. The kit prints the seed, so a test that
-    /// fails shows it. Servers that start while others run in memory share the seed of those.
+    /// For the first servers of a runtime, the variable `TESTKIT_SEED` takes precedence, and the
+    /// kit prints the seed, so that a test that fails shows it. By default the seed is the state of
+    /// the thread's generator in `fastrand`, which is random.
     pub const fn seed(mut self, seed: u64) -> Self {
         self.seed = Some(seed);
         self

@@ -10,7 +10,7 @@ use crate::engine::quorum::protocol::{Append, Appended, ConsensusClient, Positio
 use crate::engine::quorum::tests::fixtures::{Member, TIMEOUT, cluster};
 use crate::rpc::{Batcher, Purpose, dial, without_deadline};
 use crate::service::Versions;
-use crate::testkit::wait_until;
+use crate::testkit::wait_within;
 use crate::types::Term;
 
 const NO_MAJORITY: Refused = Refused::NoMajority {
@@ -200,7 +200,7 @@ async fn a_leader_completes_the_joint_consensus_that_an_older_release_has_begun(
         assert_eq!(appended.unwrap(), Ok(Appended::Done));
     }
 
-    wait_until("two members are left", TIMEOUT, async || {
+    wait_within("two members are left", TIMEOUT, async || {
         one.leads().await == Some(2) || other.leads().await == Some(2)
     })
     .await;

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::poll;
-use lockservice::testkit::wait_until;
+use lockservice::testkit::wait_within;
 use lockservice::{AcquireError, Clerk, LockGuard};
 use tokio::task::JoinHandle;
 
@@ -17,7 +17,7 @@ fn wait_for_any(clerk: &Clerk, names: &[&str]) -> JoinHandle<LockGuard> {
 
 async fn has_held_locks(clerk: &Clerk, count: usize) {
     let has = async || clerk.list("").await.expect("an answer").len() == count;
-    wait_until("the other locks are free", LONG, has).await;
+    wait_within("the other locks are free", LONG, has).await;
 }
 
 #[tokio::test(start_paused = true)]

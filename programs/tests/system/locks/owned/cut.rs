@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lockservice::clerk::{Clerk, GuardState, GuardWatcher, LockGuard, LossReason};
 use lockservice::service::RoleName;
-use lockservice::testkit::{Pair, PairOptions, Reserved, wait_until};
+use lockservice::testkit::{Pair, PairOptions, Reserved, wait_within};
 use lockservice::transport::Servers;
 use lockservice::types::ServerId;
 use tokio::runtime::Builder;
@@ -136,14 +136,14 @@ async fn a_request_that_queued_at_the_server_whose_state_was_not_kept_gets_its_l
         })
     });
     for server in ServerId::BOTH {
-        wait_until("one waits at each", LONG, async || {
+        wait_within("one waits at each", LONG, async || {
             let status = fixture.pair.status(server).await;
             status.is_some_and(|status| status.waiters == 1)
         })
         .await;
     }
     fixture.mend().await;
-    wait_until("both wait", LONG, async || {
+    wait_within("both wait", LONG, async || {
         let status = fixture.pair.status(ServerId::A).await;
         status.is_some_and(|status| status.waiters == 2)
     })

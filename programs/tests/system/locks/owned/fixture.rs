@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lockservice::clerk::{Clerk, ClerkBuilder};
-use lockservice::testkit::{Cluster, ClusterOptions, PairOptions, Uplink, wait_until};
+use lockservice::testkit::{Cluster, ClusterOptions, PairOptions, Uplink, wait_within};
 use lockservice::transport::{Network, Servers};
 use lockservice::types::ServerId;
 
@@ -131,5 +131,5 @@ pub(crate) fn assert_took(elapsed: Duration, expected: Duration, slack: Duration
 /// Waits until the lock `name` has exactly `count` waiters.
 pub(crate) async fn has_waiters(clerk: &Clerk, name: &str, count: u64) {
     let has = async || clerk.show(name).await.expect("an answer").waiters == count;
-    wait_until("the queue has that length", LONG, has).await;
+    wait_within("the queue has that length", LONG, has).await;
 }

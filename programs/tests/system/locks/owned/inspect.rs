@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lockservice::testkit::wait_until;
+use lockservice::testkit::wait_within;
 use lockservice::{Clerk, ConnectError, LockChange, LockEvent, LockGuard, SessionName, Token};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -19,7 +19,7 @@ async fn queue(clerk: &Clerk, name: &str) -> JoinHandle<LockGuard> {
         let name = name.to_owned();
         async move { clerk.acquire(&name).await.expect("its turn comes") }
     });
-    wait_until("it is in the queue", TIMEOUT, async || {
+    wait_within("it is in the queue", TIMEOUT, async || {
         clerk.show(name).await.expect("an answer").waiters > before
     })
     .await;
@@ -190,7 +190,7 @@ async fn a_crowd_of_waiters_with_the_longest_names_is_shown_as_far_as_it_fits_in
             tokio::spawn(async move { clerk.acquire("job").await })
         });
         let crowd: Vec<_> = crowd.collect();
-        wait_until("all of them wait", TIMEOUT, async || {
+        wait_within("all of them wait", TIMEOUT, async || {
             let listed = clerk.list("job").await.expect("an answer");
             listed[0].waiters == CROWD
         })

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use lockservice::testkit::wait_until;
+use lockservice::testkit::wait_within;
 use lockservice::{InspectError, Observation, QueueEntryInfo, Token, Watch, WatchEvent};
 use tokio::time::{Instant, timeout};
 
@@ -54,7 +54,7 @@ async fn an_observer_follows_tokens_and_values_through_a_handover_and_a_failover
         );
 
         let second = tokio::spawn(rival.request("db").value("two").acquire());
-        wait_until("the rival waits", LONG, async || {
+        wait_within("the rival waits", LONG, async || {
             clerk.show("db").await.is_ok_and(|lock| lock.waiters == 1)
         })
         .await;

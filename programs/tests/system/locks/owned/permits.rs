@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lockservice::clerk::Clerk;
 use lockservice::service::LockInfo;
-use lockservice::testkit::wait_until;
+use lockservice::testkit::wait_within;
 use lockservice::types::Token;
 use tokio::time::Instant;
 
@@ -23,7 +23,7 @@ fn tokens(lock: &LockInfo) -> Vec<Token> {
 
 /// Waits until the lock has this many holders and waiters.
 async fn wait_for_entries(clerk: &Clerk, name: &str, holders: usize, waiters: u64) {
-    wait_until("the places are taken", TIMEOUT, async || {
+    wait_within("the places are taken", TIMEOUT, async || {
         let lock = clerk.show(name).await.expect("an answer");
         (tokens(&lock).len(), lock.waiters) == (holders, waiters)
     })

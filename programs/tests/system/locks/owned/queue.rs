@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lockservice::testkit::{Pair, PairOptions, wait_until};
+use lockservice::testkit::{Pair, PairOptions, wait_within};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -72,13 +72,13 @@ async fn waiters_leave_room_for_renewals_and_other_calls() {
             let request = alice.request("job").shared();
             waiters.spawn(async move { request.acquire().await });
         }
-        wait_until("they wait", TIMEOUT, async || {
+        wait_within("they wait", TIMEOUT, async || {
             bob.show("job").await.expect("an answer").waiters == round * WAITERS
         })
         .await;
     }
     let before = own.safe_until();
-    wait_until("the lease is renewed", TIMEOUT, async || {
+    wait_within("the lease is renewed", TIMEOUT, async || {
         own.safe_until() > before + Duration::from_secs(1)
     })
     .await;
@@ -152,7 +152,7 @@ async fn waiters_are_served_in_their_order_through_three_failovers() {
         first.release().await.expect("it was held");
         for round in 1..=3 {
             may_release.add_permits(QUARTER);
-            wait_until("another quarter is served", TIMEOUT, async || {
+            wait_within("another quarter is served", TIMEOUT, async || {
                 count() > round * QUARTER
             })
             .await;

@@ -1,7 +1,7 @@
 //! A job's success is recorded and found, whatever happens after the job has ended.
 
 use lockservice::config::LEASE;
-use lockservice::testkit::{Cluster, ClusterOptions, wait_until};
+use lockservice::testkit::{Cluster, ClusterOptions, wait_within};
 use lockservice::{Clerk, GuardState, LossReason, Once, OnceError, OnceGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -61,7 +61,7 @@ async fn a_success_is_recorded_after_all_members_were_down_for_longer_than_the_l
     assert_eq!(recording.await.expect("no panic"), Ok(()));
     assert_eq!(other_lock.state(), GuardState::Lost);
     let is_free = async || rival.list("other").await.expect("an answer").is_empty();
-    wait_until("the expired session is closed", LEASE / 2, is_free).await;
+    wait_within("the expired session is closed", LEASE / 2, is_free).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lockservice::ReleaseError;
-use lockservice::testkit::wait_until;
+use lockservice::testkit::wait_within;
 use lockservice::types::Retention;
 use tokio::time::Instant;
 
@@ -69,7 +69,7 @@ async fn a_guard_holds_its_lock_also_when_the_time_is_over_or_taken_back() {
         );
         let short = guard.retain(Duration::from_millis(1)).await;
         short.expect("it is held");
-        wait_until("its time is over", LONG, async || {
+        wait_within("its time is over", LONG, async || {
             let shown = bob.show("job").await.expect("an answer");
             let mut holders = shown.holders();
             holders.all(|holder| holder.retained_for.is_none())

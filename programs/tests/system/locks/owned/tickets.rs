@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lockservice::testkit::wait_until;
+use lockservice::testkit::wait_within;
 use lockservice::{
     AcquireError, Clerk, GuardState, LossReason, ReleaseError, Ticket, TicketError, TicketGuard,
 };
@@ -87,7 +87,7 @@ async fn a_request_without_a_ticket_leaves_nothing() {
         has_waiters(&alice, "job", 1).await;
         held.release().await.expect("it is held");
         drop(waiter);
-        wait_until("it is free", LONG, async || !is_held(&alice).await).await;
+        wait_within("it is free", LONG, async || !is_held(&alice).await).await;
     }
 }
 
@@ -136,7 +136,7 @@ async fn two_guards_of_a_ticket_are_one_holder_and_learn_of_its_end() {
         let guard = resume(&bob, &ticket(&alice, HOUR).await).await;
         bob.close().await;
         assert_eq!(lost(&guard).await, LossReason::Closed);
-        wait_until("it is free", LONG, async || !is_held(&alice).await).await;
+        wait_within("it is free", LONG, async || !is_held(&alice).await).await;
     }
 }
 

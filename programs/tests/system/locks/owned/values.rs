@@ -3,7 +3,7 @@
 use lockservice::config::MAX_FRAME_BYTES;
 use lockservice::rpc::{Purpose, client_transport, dial};
 use lockservice::service::{Cursor, LockServiceClient};
-use lockservice::testkit::wait_until;
+use lockservice::testkit::wait_within;
 use lockservice::{LockValue, QueueEntryInfo, SystemNetwork};
 use tarpc::{client, context};
 
@@ -20,7 +20,7 @@ async fn values_and_weights_survive_failovers_and_a_heavy_waiter_keeps_its_turn(
         let killed = replicas.kill_leader().await;
         let light = request(3).value("old").acquire().await.expect("it is free");
         let heavy = tokio::spawn(request(8).value("heavy").acquire());
-        wait_until("it waits", LONG, async || show().await.waiters == 1).await;
+        wait_within("it waits", LONG, async || show().await.waiters == 1).await;
         light.set_value("new\n\u{1b}").await.expect("it is held");
         replicas.restore(killed).await;
         replicas.kill_leader().await;
