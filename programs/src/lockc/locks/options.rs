@@ -36,10 +36,10 @@ the holder, or the sessions, that it runs inside. \"history\" has the last grant
 prints them. \"last_success\" is { \"record\", \"at\", \"session_name\", \"retained_seconds\" }, \
 if the lock is a job that has succeeded.
 
-\"deadlock\" is true if two consecutive inspections found the same cycle, with the same tokens, and \
-\"truncated\" if a cycle may have been missed. In \"cycle\", each session waits for the next, and \
-\"held_by\", \"held_by_client\", \"held_by_name\" and \"token\" describe the holder. With nested \
-`lockc run`, \"held_by\" and \"inside\" name the outer session";
+\"deadlock\" is true if two consecutive inspections found the same cycle, with the same tokens, \
+and \"truncated\" if a cycle may have been missed. In \"cycle\", each session waits for the next, \
+and \"held_by\", \"held_by_client\", \"held_by_name\" and \"token\" describe the holder. With \
+nested `lockc run`, \"held_by\" and \"inside\" name the outer session";
 
 const JSON_OF_HISTORY: &str = "\
 Print JSON

@@ -75,7 +75,8 @@ pub(in crate::lockc) struct TortureOptions {
     /// Print JSON, with latencies in microseconds
     ///
     /// The fields include `verdict`, `answered`, `failed`, `calls_per_second`, `latency_us` and
-    /// `longest_gap_us`, the longest time without an answer.
+    /// `longest_gap_us`, the longest time without an answer. The verdict is `violated` if an answer
+    /// was wrong.
     #[arg(long)]
     pub(super) json: bool,
 }
