@@ -48,12 +48,18 @@ test("dials share a late look-up and go on without it, but its result counts", a
   assert.equal(await host.addresses(), NEW);
 });
 
-test("Deno, whose permissions name hosts, does its own look-ups", (t) => {
-  process.versions.deno = "2";
-  t.after(() => delete process.versions.deno);
-  const { host, lookups } = scriptedHost();
-  assert.equal(host.lookup, undefined);
-  assert.equal(lookups.length, 0);
+test("Deno does its own look-ups only if its permissions name hosts", (t) => {
+  t.after(() => Reflect.deleteProperty(globalThis, "Deno"));
+  for (const [state, partial, count] of [
+    ["prompt", false, 0],
+    ["granted", true, 0],
+    ["granted", false, 1],
+  ] as const) {
+    Object.assign(globalThis, { Deno: { permissions: { querySync: () => ({ state, partial }) } } });
+    const { host, lookups } = scriptedHost();
+    assert.equal(host.lookup === undefined, count === 0);
+    assert.equal(lookups.length, count);
+  }
 });
 
 for (const engine of ENGINES) {

@@ -21,6 +21,22 @@ type Resolve = (name: string) => Promise<LookupAddress[]>;
 const resolveBySystem: Resolve = (name) =>
   dns.lookup(name, { all: true, hints: process.platform === "win32" ? 0 : ADDRCONFIG });
 
+interface DenoGlobal {
+  Deno?: { permissions: { querySync(permission: { name: "net" }): PermissionStatus } };
+}
+
+interface PermissionStatus {
+  state: string;
+  /** Whether `--deny-net` excepts some hosts. */
+  partial: boolean;
+}
+
+/** Deno's `--allow-net=HOST:PORT` allows neither a look-up nor a dial by address. */
+function mayDialAnyAddress(): boolean {
+  const net = (globalThis as DenoGlobal).Deno?.permissions.querySync({ name: "net" });
+  return net === undefined || (net.state === "granted" && !net.partial);
+}
+
 interface Lookup {
   result: Promise<LookupAddress[]>;
   /** Resolves when the look-up has succeeded, has failed, or is late. */
@@ -39,8 +55,7 @@ export class Host {
   constructor(name: string, resolve = resolveBySystem) {
     this.name = name;
     this.#resolve = resolve;
-    // Deno's `--allow-net=HOST:PORT` allows neither a look-up nor a dial by address.
-    if (process.versions.deno !== undefined) return;
+    if (!mayDialAnyAddress()) return;
     this.lookup = this.#lookup;
     this.#pending = this.#startLookup();
   }
