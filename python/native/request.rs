@@ -126,9 +126,9 @@ pub(crate) fn all(
             Some(limit) => match request.clone().try_acquire().await?.acquired() {
                 Some(guards) => guards,
                 None => match request.timeout(limit).acquire().await {
-                    Err(AcquireError::Unavailable(
-                        Unavailable::Unanswered { .. } | Unavailable::Backlogged { .. },
-                    )) => return Err(held(&all)),
+                    Err(AcquireError::Unavailable(why)) if ran_out_of_time(&why) => {
+                        return Err(held(&all));
+                    }
                     acquired => acquired?,
                 },
             },
@@ -137,6 +137,15 @@ pub(crate) fn all(
     };
     Call::new(wait.run(clerk.clone(), names.clone(), acquired))
         .on_cancel(locks_released(clerk.clone(), names))
+}
+
+/// Whether the clerk has tried until the end of the time limit, rather than given up at once.
+const fn ran_out_of_time(why: &Unavailable) -> bool {
+    match why {
+        Unavailable::Unanswered { .. } | Unavailable::Backlogged { .. } => true,
+        Unavailable::Overloaded { resource, .. } => !resource.is_lasting(),
+        _ => false,
+    }
 }
 
 /// The call returns no guard if the job is done.

@@ -147,6 +147,16 @@ def test_a_job_without_room_for_its_record_does_not_begin(engine: str) -> None:
     assert job.call_count == 3
 
 
+def test_a_short_wait_for_several_held_locks_fails_alike_under_a_quota(tmp_path: Path) -> None:
+    """The first attempt finds a lock held, and uses up the quota for the rest of the wait."""
+    policy = tmp_path / "access.toml"
+    policy.write_text(f"{POLICY}\n[quota.client]\ncalls-per-second = 1\n")
+    with running("pair", f"--access={policy}", tls=True) as servers:
+        client = Client(servers.addresses, **tls_arguments(servers))
+        assert client.lock("allowed/a").acquire()
+        assert not client.lock_all(["allowed/a", "allowed/b"]).acquire(timeout=0.3)
+
+
 def test_a_denial_is_an_error_of_its_own(tmp_path: Path) -> None:
     policy = tmp_path / "access.toml"
     policy.write_text(POLICY)
