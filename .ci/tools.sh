@@ -33,15 +33,16 @@ from_conda() {
     local package=${2-$1} prefix pinned
     pinned=$(grep "^$package=" "${CONDA_PINS-.ci/conda-pins.txt}") || pinned=$package
     prefix=$PWD/target/conda/${pinned/=/-}
-    if [[ $pinned != "$package" ]] && command -v micromamba >/dev/null; then
-        PATH=$prefix/bin:$PATH
-        [[ -x $prefix/bin/$1 ]] && return
-    else
+    if [[ $pinned == "$package" ]]; then
         PATH=$PATH:$prefix/bin
         command -v "$1" >/dev/null && return
+    else
+        PATH=$prefix/bin:$PATH
     fi
-    command -v micromamba >/dev/null &&
-        micromamba create -y -q -p "$prefix" -c conda-forge "$pinned" >/dev/null
+    if ! [[ -x $prefix/bin/$1 ]] && command -v micromamba >/dev/null; then
+        micromamba create -y -q -p "$prefix" -c conda-forge "$pinned" >/dev/null || true
+    fi
+    command -v "$1" >/dev/null
 }
 
 # The same from Debian, as root.

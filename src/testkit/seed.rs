@@ -17,13 +17,14 @@ thread_local! {
 /// Seeds the thread for the first servers of a runtime, and prints how to repeat that.
 ///
 /// Later servers continue from there unless they are `given` a seed, because the tasks of earlier
-/// ones may still draw from the generator. So one number repeats the whole test.
+/// ones may still draw from the generator. So one number repeats the whole runtime.
 #[expect(clippy::disallowed_methods, reason = "libtest owns the command line")]
 pub(super) fn seed_thread(given: Option<u64>) {
     let runtime = Some(Handle::current().id());
     if SEEDED.replace(runtime) == runtime {
         if let Some(seed) = given {
             fastrand::seed(seed);
+            eprintln!("further servers start with `.seed({seed})`");
         }
         return;
     }

@@ -40,7 +40,7 @@ impl ZoneMismatch {
             let planned = planned_time(schedule, &theirs, start)?;
             let previous = schedule.period_at(planned - SignedDuration::from_secs(1), &theirs)?;
             // Different zones do no harm for as long as each start has a period of its own.
-            let is_harmless = previous.start < period.start;
+            let is_harmless = schedule.period_of_start(previous.start, ours)?.start < period.start;
             (!is_harmless).then_some(Self { source })
         })
     }

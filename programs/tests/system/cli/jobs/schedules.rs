@@ -94,9 +94,11 @@ async fn a_start_that_is_skipped_for_the_zone_of_cron_warns_even_if_quiet() {
         assert_eq!(run(8 * 60, &daily).await.expect(0, ""), "");
     }
 
-    // The machine's zone has this start and one an hour earlier, which share a period in ours.
-    let twice = r#"set -- $(date '+%M %H')
+    // The machine's zone has this start and one an hour earlier. Ours is at least five hours away
+    // from it, so there they share a period.
+    let twice = r#"set -- $(date '+%M %H %z')
+        case $3 in [+-]0[0-5]*) zone=Etc/GMT+12 ;; *) zone=UTC ;; esac
         schedule="$1 $2,$(( (${2#0} + 23) % 24 )) * * *"
-        for _ in 1 2; do TZ=Etc/GMT+12 lockc run -q --once-per "$schedule" local -- true; done"#;
+        for _ in 1 2; do TZ=$zone lockc run -q --once-per "$schedule" local -- true; done"#;
     group.script(twice).await.expect(0, "of /etc/localtime");
 }
