@@ -154,7 +154,8 @@ def test_a_short_wait_for_several_held_locks_fails_alike_under_a_quota(tmp_path:
     with running("pair", f"--access={policy}", tls=True) as servers:
         client = Client(servers.addresses, **tls_arguments(servers))
         assert client.lock("allowed/a").acquire()
-        assert not client.lock_all(["allowed/a", "allowed/b"]).acquire(timeout=0.3)
+        for _ in range(4):
+            assert not client.lock_all(["allowed/a", "allowed/b"]).acquire(timeout=0.1)
 
 
 def test_a_denial_is_an_error_of_its_own(tmp_path: Path) -> None:
