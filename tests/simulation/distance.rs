@@ -135,6 +135,7 @@ fn distant_members_keep_their_leader_and_expire_a_dead_holders_lease() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn a_killed_leader_is_replaced_in_time() {
     let cases = [
         (0, 0, 100),

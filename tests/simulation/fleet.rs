@@ -56,6 +56,7 @@ fn a_failover_of_a_pair_costs_a_holder_little() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn a_failover_of_a_cluster_costs_a_holder_little() {
     // In about one seed of twenty, the election takes one more retry.
     let limit = Cost {

@@ -175,6 +175,7 @@ fn through_faults(seed: u64, spec: RunSpec) {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 fn no_fault_of_a_pair_shows_a_step_back_or_hides_a_gap() {
     seeds(0..2).for_each(|seed| through_faults(seed, real(seed)));
 }

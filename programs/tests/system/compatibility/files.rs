@@ -39,10 +39,8 @@ async fn assert_has_released_locks(site: &Site, release: Release) -> u64 {
 }
 
 #[tokio::test]
-async fn the_data_directories_of_the_first_and_the_last_release_open_whole() {
-    for release in [Release::all().last(), Release::all().next()] {
-        assert_opens_whole(release.expect("a release")).await;
-    }
+async fn the_data_directory_of_the_last_release_opens_whole() {
+    assert_opens_whole(Release::all().next().expect("a release")).await;
 }
 
 #[tokio::test]

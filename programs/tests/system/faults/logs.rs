@@ -206,6 +206,7 @@ async fn lines_that_the_disk_accepts_and_then_fails_to_store_are_counted() {
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn a_file_that_hangs_is_reported_at_once_and_its_lines_are_counted_at_the_exit() {
     // At 2 KiB each, the lines of these grants exceed a sixteenth of `--max-memory`.
     const GRANTS: usize = 1_100;
@@ -233,6 +234,7 @@ async fn a_file_that_hangs_is_reported_at_once_and_its_lines_are_counted_at_the_
 }
 
 #[tokio::test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
 async fn all_grants_of_a_client_that_exits_with_10_000_locks_are_logged() {
     const LOCKS: usize = 10_000;
     for mut bed in both_engines() {

@@ -12,6 +12,9 @@ use crate::types::{IdentityHash, ServerId};
 /// A leader with one session.
 struct Fixture {
     machine: Machine,
+    /// The machine with only the session. Each request gets a new leader, which would otherwise
+    /// scan all earlier locks.
+    opened: Machine,
     id: CallId,
     limits: Limits,
     quotas: QuotaTable,
@@ -28,6 +31,7 @@ impl Fixture {
             panic!("no session");
         };
         Self {
+            opened: machine.clone(),
             machine,
             id: CallId {
                 client,
@@ -50,7 +54,7 @@ impl Fixture {
             quotas: &self.quotas,
             oldest: self.oldest,
         };
-        let mut leader = Leader::<()>::new(&self.machine, Duration::from_mins(1), context.now);
+        let mut leader = Leader::<()>::new(&self.opened, Duration::from_mins(1), context.now);
         match leader.plan(context, request) {
             Plan::Propose(command) => self.machine.apply(&command, ServerId::A),
             Plan::Read(Err(refusal)) => return Err(refusal),
