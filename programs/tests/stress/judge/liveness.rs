@@ -19,7 +19,7 @@ const MAX_MEAN_CYCLE: Duration = Duration::from_millis(50);
 
 /// A wait ends soon after its time limit, whatever the servers and the network do.
 pub(super) fn on_time(history: &History, it: &Attempt) -> Option<Finding> {
-    let limit = Duration::from_millis(it.request.wait_ms?);
+    let limit = time_limit(it)?;
     // Only a refusal counts as the end of a wait without work, because a command can be granted its
     // lock and be terminated before it reports anything.
     let was_refused = matches!(
@@ -33,6 +33,15 @@ pub(super) fn on_time(history: &History, it: &Attempt) -> Option<Finding> {
         let finding = Finding::new("on time", "a wait outlasted its time limit", &[it]);
         finding.inconclusive_if(history.has_machine_stalled(span))
     })
+}
+
+fn time_limit(it: &Attempt) -> Option<Duration> {
+    let limit = match (it.client.language, it.request.wait_ms?) {
+        // `ifAvailable` is no time limit, so Node's driver gives a try that of its cancellation.
+        (Language::Node, 0) => it.request.cancel_ms.unwrap_or(0),
+        (_, limit) => limit,
+    };
+    Some(Duration::from_millis(limit))
 }
 
 /// Whether the request has waited for something that its time limit does not cover.

@@ -283,6 +283,15 @@ fn a_wait_ends_on_time_even_without_servers() {
     let cut = Effect::Disconnected(python_try().attempts[0].client);
     python_try().with(cut, 0, 9_000).breaks("on time");
     python_try().with(Effect::Degraded, 0, 3_000).passes();
+    let cancelled_try = |client, until| {
+        let mut tried = wait(0, until).asking(|it| it.wait_ms = Some(0));
+        tried.request.cancel_ms = Some(1_000);
+        tried.client = client;
+        history([tried])
+    };
+    cancelled_try(OTHER, 6_000).passes();
+    cancelled_try(OTHER, 6_001).breaks("on time");
+    cancelled_try(ONE, 5_001).breaks("on time");
     let mut with_a_slow_read = waited(6_001);
     with_a_slow_read.controls.reads.push(span(0, 3_000));
     with_a_slow_read.has_no_verdict();
