@@ -1,8 +1,8 @@
 //! Runs a pair or a cluster inside a test, with fault injection (feature `testkit`).
 //!
-//! - [`Pair`] runs two servers, as processes, as threads or in memory. It can kill, pause and
-//!   restart them, lose their replies, and cut the connections between them. It uses [`Proxy`] and
-//!   [`Process`].
+//! - [`Pair`] runs two servers, as processes, as threads or in memory. It can kill, pause, unplug
+//!   and restart them, lose their replies, and cut the connections between them. It uses [`Proxy`]
+//!   and [`Process`].
 //! - [`Faults`] has what a pair and a cluster have in common. An [`Uplink`] cuts off one client.
 //! - [`Recorder`] records the calls of clients and their answers as a [`History`].
 //! - [`linearizability`] and the [`invariants`] check a history. A [`HistoryChecker`] checks one

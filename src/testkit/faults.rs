@@ -19,7 +19,8 @@ pub trait Faults {
     /// The list of servers for clients.
     fn servers(&self) -> &Servers;
 
-    /// Waits until a server is the primary or leader, and returns it.
+    /// Waits until a server is the primary or leader, and returns it. An unplugged server does not
+    /// count.
     fn leader(&self) -> impl Future<Output = ServerId>;
 
     /// Waits until any one server can be lost.
@@ -53,13 +54,34 @@ pub trait Faults {
     /// Ends [`Self::deafen`]. Client connections that have lost replies are reset.
     fn undeafen(&mut self, server: ServerId);
 
-    /// Cuts all clients off from one server, until [`Self::mend_client`]. An
-    /// [`Uplink`](super::Uplink) cuts one client off from all servers.
+    /// Resets the connections of all clients to one server, and refuses new ones until
+    /// [`Self::mend_client`]. An [`Uplink`](super::Uplink) cuts one client off from all servers.
     fn cut_client(&self, server: ServerId);
 
     /// Ends [`Self::cut_client`].
     #[doc(alias = "heal")]
     fn mend_client(&self, server: ServerId);
+
+    /// Takes a server's host off the network, until [`Self::plug`]. The server keeps running, but
+    /// nothing passes between it and clients or other servers. No connection is reset or refused,
+    /// even if the server is killed, so the others learn of it only by their timeouts.
+    ///
+    /// # Panics
+    ///
+    /// The default implementation panics. A pair and a cluster override it.
+    fn unplug(&self, server: ServerId) {
+        panic!("cannot unplug server {server}: this type must implement `Faults::unplug`");
+    }
+
+    /// Ends [`Self::unplug`], and no other fault. What was sent meanwhile arrives now, as TCP
+    /// retransmits it.
+    ///
+    /// # Panics
+    ///
+    /// The default implementation panics. A pair and a cluster override it.
+    fn plug(&self, server: ServerId) {
+        panic!("cannot plug in server {server}: this type must implement `Faults::plug`");
+    }
 }
 
 /// Implements [`Faults`] for a type with the field `nodes` and the method `spawn`. The faults are
@@ -80,6 +102,16 @@ macro_rules! impl_faults {
             pub fn $of_front(&self, server: ServerId) {
                 self.nodes[server.index()].$of_front();
             })*
+
+            /// See [`Faults::unplug`].
+            pub fn unplug(&self, server: ServerId) {
+                self.nodes[server.index()].set_unplugged(true, &self.nodes);
+            }
+
+            /// See [`Faults::plug`].
+            pub fn plug(&self, server: ServerId) {
+                self.nodes[server.index()].set_unplugged(false, &self.nodes);
+            }
 
             /// See [`Faults::run`].
             pub fn run(&mut self, server: ServerId) {
@@ -110,6 +142,8 @@ macro_rules! impl_faults {
         impl Faults for $kit {
             $(fn $of_server(&mut self, server: ServerId) { self.$of_server(server) })*
             $(fn $of_front(&self, server: ServerId) { self.$of_front(server) })*
+            fn unplug(&self, server: ServerId) { self.unplug(server) }
+            fn plug(&self, server: ServerId) { self.plug(server) }
             fn run(&mut self, server: ServerId) { self.run(server) }
             fn restart(&mut self, server: ServerId) { self.restart(server) }
             async fn terminate(&mut self, server: ServerId) { self.terminate(server).await }

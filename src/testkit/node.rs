@@ -2,6 +2,7 @@
 //! methods.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::host::Host;
@@ -23,6 +24,7 @@ pub(super) struct Node {
     /// The proxy for each other server.
     pub(super) links: BTreeMap<ServerId, Proxy>,
     is_deaf: bool,
+    is_unplugged: AtomicBool,
 }
 
 impl Node {
@@ -42,6 +44,7 @@ impl Node {
             links,
             listen,
             is_deaf: false,
+            is_unplugged: AtomicBool::new(false),
         }
     }
 
@@ -92,6 +95,20 @@ impl Node {
 
     pub(super) fn mend_client(&self) {
         self.front.mend();
+    }
+
+    /// Changes the proxies to this server, and those through which it dials the other `nodes`.
+    pub(super) fn set_unplugged(&self, is_unplugged: bool, nodes: &[Self]) {
+        self.is_unplugged.store(is_unplugged, Ordering::Relaxed);
+        self.front.set_server_unplugged(is_unplugged);
+        for (other, link) in &self.links {
+            link.set_server_unplugged(is_unplugged);
+            nodes[other.index()].links[&self.id].set_client_unplugged(is_unplugged);
+        }
+    }
+
+    pub(super) fn is_unplugged(&self) -> bool {
+        self.is_unplugged.load(Ordering::Relaxed)
     }
 
     /// The proxy for the peer; `None` in a cluster.

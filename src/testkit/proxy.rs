@@ -132,12 +132,28 @@ enum Control {
 struct Faults {
     /// Whether new connections are accepted without connecting to the server.
     silent: bool,
+    unplugged: Unplugged,
     round_trip: Duration,
     requests: Treatment,
     replies: Treatment,
 }
 
+/// Which of the hosts at the two ends are off the network.
+#[derive(Debug, Clone, Copy, Default)]
+struct Unplugged {
+    client: bool,
+    server: bool,
+}
+
 impl Faults {
+    const fn is_plugged(&self) -> bool {
+        !self.unplugged.client && !self.unplugged.server
+    }
+
+    const fn holds(&self, direction: Direction) -> bool {
+        self.of(direction).held || !self.is_plugged()
+    }
+
     const fn of(&self, direction: Direction) -> &Treatment {
         match direction {
             Direction::Requests => &self.requests,
@@ -223,10 +239,11 @@ impl Proxy {
     }
 
     /// Ends every fault: the proxy listens and passes everything. Resets connections that have lost
-    /// bytes.
+    /// bytes. It does not [plug](super::Faults::plug) a server in.
     pub fn pass(&self) {
         self.change(|faults| {
             *faults = Faults {
+                unplugged: faults.unplugged,
                 round_trip: faults.round_trip,
                 ..Faults::default()
             };
@@ -307,6 +324,14 @@ impl Proxy {
     /// Ends [`Self::lose_larger_than`], for connections that have not lost anything yet.
     pub fn lose_nothing(&self, direction: Direction) {
         self.change(move |faults| faults.of_mut(direction).hole = None);
+    }
+
+    pub(super) fn set_client_unplugged(&self, is_unplugged: bool) {
+        self.change(move |faults| faults.unplugged.client = is_unplugged);
+    }
+
+    pub(super) fn set_server_unplugged(&self, is_unplugged: bool) {
+        self.change(move |faults| faults.unplugged.server = is_unplugged);
     }
 
     fn change(&self, change: impl FnOnce(&mut Faults) + Send + 'static) {

@@ -20,4 +20,5 @@ mod tarpc_facts;
 mod threads;
 mod time_limits;
 mod transports;
+mod unplug;
 mod withdrawal;

@@ -9,7 +9,7 @@ impl_faults!(Cluster);
 
 /// Faults of the connections.
 impl Cluster {
-    /// Partitions two servers from each other, until [`Self::mend`].
+    /// Resets the connections between two servers, and refuses new ones until [`Self::mend`].
     pub fn cut(&self, one: ServerId, other: ServerId) {
         self.between(one, other).into_iter().for_each(Proxy::cut);
     }
@@ -20,7 +20,8 @@ impl Cluster {
         self.between(one, other).into_iter().for_each(Proxy::pass);
     }
 
-    /// Partitions a server from all others. Clients still reach it.
+    /// [Cuts](Self::cut) a server off from all others, until [`Self::join`]. Clients still reach
+    /// it. The others notice at once, as after a crash; [`Self::unplug`] is the silent fault.
     pub fn isolate(&self, server: ServerId) {
         let others = self.servers.ids().filter(|other| *other != server);
         others.for_each(|other| self.cut(server, other));

@@ -42,8 +42,8 @@ impl Pair {
 
 /// Faults of the connections.
 impl Pair {
-    /// Cuts all connections between the servers, until [`Self::mend_link`]. Both servers may then
-    /// continue alone.
+    /// Resets all connections between the servers, and refuses new ones until [`Self::mend_link`].
+    /// Both servers notice at once, unlike after [`Self::unplug`], and may then continue alone.
     pub fn cut_link(&self) {
         self.links().for_each(Proxy::cut);
     }

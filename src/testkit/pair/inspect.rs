@@ -45,7 +45,7 @@ impl Pair {
     }
 
     /// Returns the primary, if a server reports that it is one. If both do, returns the one in the
-    /// higher view.
+    /// higher view. An [unplugged](Self::unplug) server does not count.
     ///
     /// # Cancel safety
     ///
@@ -53,6 +53,7 @@ impl Pair {
     pub async fn primary(&self) -> Option<ServerId> {
         let reports = self.reports().await.into_iter();
         reports
+            .filter(|report| !self.nodes[report.server.index()].is_unplugged())
             .filter_map(|report| report.status.ok())
             .filter(|status| status.role.leads())
             .max_by_key(|status| status.view)

@@ -55,6 +55,7 @@ pub(super) async fn carry(
     if !handshake.is_zero() {
         sleep(handshake).await;
     }
+    gauge.faults.until(Faults::is_plugged).await;
     let server = match dial.await {
         Ok(server) => server,
         Err(error) if is_refusal(&error) => return End::Refused,
@@ -66,6 +67,8 @@ pub(super) async fn carry(
         requests.run(&client, &server),
         replies.run(&server, &client)
     );
+    // A reset is a packet too, so it waits for an unplugged host.
+    gauge.faults.until(Faults::is_plugged).await;
     if both.is_ok() {
         client.close();
         server.close();
@@ -192,8 +195,8 @@ impl Pump {
         chunk: &[u8],
         to: &Socket,
     ) -> Poll<io::Result<usize>> {
-        let treatment = self.gauge.treatment(self.direction);
-        if treatment.held || treatment.discarded {
+        let faults = self.gauge.faults.now();
+        if faults.holds(self.direction) || faults.of(self.direction).discarded {
             return Poll::Ready(Ok(0));
         }
         self.count(|flow| {
@@ -205,7 +208,7 @@ impl Pump {
 
     /// Waits while this direction is held.
     async fn gate(&self) -> Treatment {
-        let is_open = |faults: &Faults| !faults.of(self.direction).held;
+        let is_open = |faults: &Faults| !faults.holds(self.direction);
         *self.gauge.faults.until(is_open).await.of(self.direction)
     }
 

@@ -14,10 +14,10 @@ use std::sync::{Arc, LazyLock, Mutex, Weak};
 use tokio::io::duplex;
 use tokio::task::JoinSet;
 
-use super::Control;
 use super::active_faults::ActiveFaults;
 use super::carry::{End, Gauge, carry};
 use super::socket::{Socket, locked};
+use super::{Control, Faults};
 use crate::transport::{Addr, BoxFuture, Listener, MemoryNetwork, Network, Stream};
 
 /// How many bytes a connection buffers in each direction before its writer waits.
@@ -33,6 +33,9 @@ pub(in crate::testkit) struct KitNetwork;
 impl Network for KitNetwork {
     fn connect<'a>(&'a self, addr: &'a Addr) -> BoxFuture<'a, io::Result<Stream>> {
         Box::pin(async move {
+            if let Some(faults) = proxy_at(addr).map(|it| it.faults.clone()) {
+                faults.until(Faults::is_plugged).await;
+            }
             if let Some(proxy) = proxy_at(addr).filter(|it| it.listens()) {
                 return Ok(proxy.accept());
             }
@@ -84,11 +87,13 @@ impl MemoryWire {
         }
     }
 
-    /// A proxy refuses connections when its server does, unless a black hole hides that.
+    /// A proxy refuses connections when its server does, unless a black hole or an unplugged host
+    /// hides that.
     fn listens(&self) -> bool {
         let is_up = SERVERS.has_listener(&self.upstream)
             || proxy_at(&self.upstream).is_some_and(|it| it.listens());
-        !self.refuses.load(Ordering::Relaxed) && (is_up || self.faults.now().silent)
+        let faults = self.faults.now();
+        !faults.is_plugged() || (!self.refuses.load(Ordering::Relaxed) && (is_up || faults.silent))
     }
 
     fn accept(&self) -> Stream {

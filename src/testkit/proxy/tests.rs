@@ -366,3 +366,20 @@ async fn a_connection_that_lost_a_large_packet_carries_nothing_more_in_that_dire
     sends(&mut third, "larger than that").await;
     receives(&mut third, "larger than that").await;
 }
+
+#[tokio::test]
+async fn the_reset_of_an_unplugged_server_arrives_after_its_return() {
+    let echo = Echo::start().await;
+    let server = echo.proxy().await;
+    let proxy = Proxy::start(server.addr().clone()).await.expect("a proxy");
+    let mut client = client(&proxy).await;
+    sends(&mut client, "hello").await;
+    receives(&mut client, "hello").await;
+
+    proxy.set_server_unplugged(true);
+    server.reset();
+    let read = tokio::time::timeout(Duration::from_millis(100), client.read_u8()).await;
+    assert!(read.is_err(), "{read:?}");
+    proxy.set_server_unplugged(false);
+    is_reset(&mut client).await;
+}

@@ -79,9 +79,9 @@ impl Wire {
         }
     }
 
-    /// Listens, if the server does.
+    /// Listens, if the server does. An unplugged host cannot refuse a connection either.
     pub(super) async fn open(&mut self) -> io::Result<()> {
-        if is_up(&self.upstream).await {
+        if !self.faults.now().is_plugged() || is_up(&self.upstream).await {
             self.listen().await
         } else {
             self.reach = Reach::Mirrored;
@@ -121,6 +121,9 @@ impl Wire {
         match control {
             Control::Change(change) => {
                 self.faults.change(change);
+                if matches!(self.reach, Reach::Mirrored) && !self.faults.now().is_plugged() {
+                    self.listen().await?;
+                }
                 Ok(())
             }
             Control::Refuse => {
@@ -147,7 +150,8 @@ impl Wire {
     }
 
     fn ended(&mut self, end: End) {
-        if end == End::Refused && matches!(self.reach, Reach::Listening(_)) {
+        let is_refused = end == End::Refused && self.faults.now().is_plugged();
+        if is_refused && matches!(self.reach, Reach::Listening(_)) {
             self.reach = Reach::Mirrored;
         }
     }
