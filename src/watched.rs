@@ -1,7 +1,7 @@
 //! A shared value whose changes wake tasks in the order in which they began to wait.
 //!
 //! Tokio's `watch` channel wakes several tasks in a random order, which no seed reaches. So a value
-//! on which several tasks of a clerk or a pair wait is kept here, and a test repeats from its seed.
+//! on which many tasks of a clerk or a server wait is kept here, and a test repeats from its seed.
 
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 

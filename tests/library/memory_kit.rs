@@ -99,6 +99,15 @@ async fn an_uplink_cuts_off_one_clerk_on_both_engines() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn safe_until_follows_the_paused_clock() {
+    let pair = Pair::start(PairOptions::memory()).await;
+    let guard = pair.clerk().await.acquire("x").await.expect("free");
+    sleep(2 * LEASE).await;
+    let left = guard.safe_until() - Instant::now().into_std();
+    assert!((LEASE / 2..=LEASE).contains(&left), "{left:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_clerk_without_the_network_is_told_to_set_it() {
     let pair = Pair::start(PairOptions::memory()).await;
     let error = Clerk::connect(pair.servers().clone()).await;
@@ -251,13 +260,17 @@ async fn grants_through_faults(mut kit: impl Faults) -> Vec<(usize, Duration)> {
     grants.concat()
 }
 
+fn on_a_new_runtime<T>(test: impl Future<Output = T>) -> T {
+    let mut runtime = Builder::new_current_thread();
+    let runtime = runtime.enable_time().start_paused(true).build();
+    runtime.expect("a runtime").block_on(test)
+}
+
 #[test]
 fn a_seed_repeats_a_run_of_either_engine() {
     for is_pair in [true, false] {
         let run = |seed| {
-            let mut runtime = Builder::new_current_thread();
-            let runtime = runtime.enable_time().start_paused(true).build();
-            runtime.expect("a runtime").block_on(async {
+            on_a_new_runtime(async {
                 if is_pair {
                     let options = PairOptions::memory().seed(seed);
                     grants_through_faults(Pair::start(options).await).await
@@ -274,6 +287,29 @@ fn a_seed_repeats_a_run_of_either_engine() {
             is_overridden || run(2) != first,
             "the control: the jitter matters"
         );
+    }
+}
+
+/// Returns when each of several clerks got a lock that it asked for while the leader hung.
+async fn grants_after_a_hang(options: ClusterOptions) -> Vec<Duration> {
+    let mut cluster = Cluster::start_with(options).await;
+    let clerks = join_all((0..8).map(|_| cluster.clerk())).await;
+    cluster.stop(cluster.leader().await);
+    let stopped = Instant::now();
+    join_all(clerks.iter().map(async |clerk| {
+        let _guard = clerk.acquire("x").await.expect("its turn comes");
+        sleep(Duration::from_millis(10)).await;
+        stopped.elapsed()
+    }))
+    .await
+}
+
+#[test]
+fn a_seed_repeats_the_failover_from_a_hung_leader() {
+    for seed in 0..2 {
+        let run = |_| on_a_new_runtime(grants_after_a_hang(ClusterOptions::memory(3).seed(seed)));
+        let outcomes: BTreeSet<_> = (0..4).map(run).collect();
+        assert_eq!(outcomes.len(), 1, "{outcomes:?}");
     }
 }
 

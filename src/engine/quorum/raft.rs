@@ -57,6 +57,7 @@ use crate::administration::MemberInfo;
 use crate::service::{MemberTiming, PeerTiming};
 use crate::transport::Addr;
 use crate::types::{MemberId, Term};
+use crate::watched::Watched;
 
 /// The consensus of one member. Cheap to clone.
 #[derive(Clone)]
@@ -71,6 +72,8 @@ pub(super) struct Consensus {
     /// The last term in which this member has handed over; 0 for none.
     handed_over: Arc<AtomicU64>,
     leaders: Arc<stored::Leaders>,
+    /// The leader in the published Raft state. All relayed calls wait on it.
+    leader: Arc<Watched<Option<MemberId>>>,
     sent_snapshots: SentSnapshots,
 }
 
@@ -136,6 +139,7 @@ impl Consensus {
             timeouts,
             handed_over: Arc::default(),
             leaders: Arc::default(),
+            leader: Arc::new(Watched::new(None)),
             sent_snapshots,
         })
     }
@@ -181,7 +185,7 @@ impl Consensus {
         let mut _open: Vec<Link>;
         loop {
             let state = raft_state_of(&metrics.borrow_and_update());
-            // A follower's metrics change with each append, which must not wake every relayed call.
+            // A follower's metrics change with each append, which must not wake every subscriber.
             if state != *raft_state.borrow() {
                 let members = state.membership.members.clone();
                 let others = members.iter().filter(|(id, _)| **id != self.me);
@@ -189,6 +193,8 @@ impl Consensus {
                     .map(|(id, address)| self.link_to(*id, address))
                     .collect();
                 self.leaders.note(&state);
+                self.leader
+                    .modify(|it| std::mem::replace(it, state.leader) != state.leader);
                 // A stale copy of a member that has moved may keep the old connection alive.
                 for (id, old) in raft_state.send_replace(state).membership.members {
                     if members.get(&id).is_some_and(|new| *new != old) {
@@ -200,6 +206,13 @@ impl Consensus {
                 return Stopped(self.cause_of_stop().to_string());
             }
         }
+    }
+
+    /// Waits until a member other than `leader` leads. Tasks wake in the order in which they began
+    /// to wait, so that a test repeats from its seed.
+    pub(super) async fn replaced(&self, leader: MemberId) {
+        let is_other = |now: &Option<MemberId>| now.is_some_and(|it| it != leader);
+        self.leader.wait_for(is_other).await;
     }
 
     /// Why openraft has ended.

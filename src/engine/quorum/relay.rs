@@ -1,11 +1,10 @@
 //! Forwards the requests of a follower's clients to the leader.
 
 use futures::future::join_all;
-use tokio::sync::watch;
 
 use super::QuorumHandle;
 use super::link::Link;
-use super::raft_state::RaftState;
+use super::raft::Consensus;
 use crate::engine::requests::refuse_all;
 use crate::engine::{Batch, RequestTrace};
 use crate::rpc::Failure;
@@ -22,14 +21,12 @@ impl QuorumHandle {
     /// first, their outcome is unknown.
     pub(crate) async fn relay(&self, mut batch: Batch, trace: RequestTrace) -> Answers {
         let _permits = self.requests().admission.admit(&mut batch);
-        let Some((leader, link)) = self.link_to_leader() else {
+        let Some((consensus, leader, link)) = self.link_to_leader() else {
             return refuse_all(&batch, self.leaderless_refusal());
         };
-        let mut raft_state = self.0.raft_state.clone();
         // The wait for the connection ends if the leader is replaced, because a hung leader accepts
         // the connection but never completes the handshake.
-        let Some(Ok(batcher)) = until_replaced(&mut raft_state, leader, link.batcher()).await
-        else {
+        let Some(Ok(batcher)) = until_replaced(consensus, leader, link.batcher()).await else {
             return refuse_all(&batch, Refusal::NotReady);
         };
         let interrupted = refuse_all(&batch, Refusal::Interrupted);
@@ -45,7 +42,7 @@ impl QuorumHandle {
                 Err(_) => Err(Refusal::Interrupted),
             }
         }));
-        let answers = until_replaced(&mut raft_state, leader, relayed).await;
+        let answers = until_replaced(consensus, leader, relayed).await;
         answers.unwrap_or(interrupted)
     }
 
@@ -56,24 +53,24 @@ impl QuorumHandle {
         }
     }
 
-    fn link_to_leader(&self) -> Option<(MemberId, Link)> {
+    fn link_to_leader(&self) -> Option<(&Consensus, MemberId, Link)> {
         let leader = self.0.raft_state.borrow().leader;
         let leader = leader.filter(|leader| *leader != self.0.me)?;
         let address = self.0.addresses.of(leader)?;
-        Some((leader, self.0.consensus.get()?.link_to(leader, &address)))
+        let consensus = self.0.consensus.get()?;
+        Some((consensus, leader, consensus.link_to(leader, &address)))
     }
 }
 
 /// Returns none if another member becomes leader before `work` is done.
 async fn until_replaced<T>(
-    raft_state: &mut watch::Receiver<RaftState>,
+    consensus: &Consensus,
     leader: MemberId,
     work: impl Future<Output = T>,
 ) -> Option<T> {
-    let is_other = |raft_state: &RaftState| raft_state.leader.is_some_and(|other| other != leader);
     tokio::select! {
         biased;
         done = work => Some(done),
-        Ok(_) = raft_state.wait_for(is_other) => None,
+        () = consensus.replaced(leader) => None,
     }
 }
