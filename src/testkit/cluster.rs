@@ -15,7 +15,7 @@ use self::hosting::Hosting;
 pub use self::options::ClusterOptions;
 use super::invariants::FinalState;
 use super::node::Node;
-use super::wait::{expect_running_clock, wait_until};
+use super::wait::{Wait, expect_running_clock};
 use super::{History, Proxy, final_state};
 use crate::administration;
 use crate::clerk::{Clerk, ServerReport, is_whole, status};
@@ -104,11 +104,12 @@ impl Cluster {
         };
         cluster.servers.ids().for_each(|server| cluster.run(server));
         let network = cluster.network();
-        wait_until("the servers form a cluster", SOON, async || {
-            let formed = administration::form(&network, cluster.servers.addresses()).await;
-            formed.is_ok() // Forming fails while a server is still starting.
-        })
-        .await;
+        let addresses = cluster.servers.addresses();
+        let wait = Wait::new("the servers form a cluster", SOON);
+        // Forming fails while a server is still starting.
+        while administration::form(&network, addresses).await.is_err() {
+            wait.pause().await;
+        }
         cluster.wait_whole().await;
         cluster
     }
@@ -167,8 +168,10 @@ impl Cluster {
     ///
     /// Safe.
     pub async fn wait_whole(&self) {
-        let is_so = async || is_whole(&self.reports().await);
-        wait_until("the cluster is whole", SOON, is_so).await;
+        let wait = Wait::new("the cluster is whole", SOON);
+        while !is_whole(&self.reports().await) {
+            wait.pause().await;
+        }
     }
 
     /// Waits until a server leads a majority, and returns it.
@@ -181,19 +184,13 @@ impl Cluster {
     ///
     /// Safe.
     pub async fn leader(&self) -> ServerId {
-        let mut leader = None;
-        wait_until("a server leads", SOON, async || {
-            let reports = self.reports().await.into_iter();
-            let answered = reports.filter_map(|it| Some((it.server, it.status.ok()?)));
-            let leaders = answered.filter(|(_, status)| status.role == RoleName::Leader);
-            let term = |status: &crate::service::ServerStatus| status.member.map(|it| it.term);
-            leader = leaders
-                .max_by_key(|(_, status)| term(status))
-                .map(|(server, _)| server);
-            leader.is_some()
-        })
-        .await;
-        leader.expect("it was waited for")
+        let wait = Wait::new("a server leads", SOON);
+        loop {
+            if let Some(leader) = leader_in(self.reports().await) {
+                return leader;
+            }
+            wait.pause().await;
+        }
     }
 
     /// Reads the final state for the [invariants](super::invariants), once all calls of `history`
@@ -207,7 +204,7 @@ impl Cluster {
     ///
     /// A lock may stay held.
     pub async fn final_state(&self, history: &History) -> FinalState {
-        final_state::read(self.clerk().await, history, async || self.reports().await).await
+        final_state::read(self.clerk().await, history, || self.reports()).await
     }
 
     /// The proxy between clients and a server.
@@ -221,4 +218,14 @@ impl Cluster {
     pub fn between(&self, one: ServerId, other: ServerId) -> [&Proxy; 2] {
         [(one, other), (other, one)].map(|(from, to)| &self.nodes[to.index()].links[&from])
     }
+}
+
+/// The server that reports to lead in the highest term.
+fn leader_in(reports: Vec<ServerReport>) -> Option<ServerId> {
+    reports
+        .into_iter()
+        .filter_map(|it| Some((it.server, it.status.ok()?)))
+        .filter(|(_, status)| status.role == RoleName::Leader)
+        .max_by_key(|(_, status)| status.member.map(|it| it.term))
+        .map(|(server, _)| server)
 }

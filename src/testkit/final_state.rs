@@ -3,15 +3,15 @@
 use super::History;
 use super::invariants::FinalState;
 use super::pair::SOON;
-use super::wait::wait_until;
+use super::wait::Wait;
 use crate::clerk::{Clerk, ServerReport};
 use crate::service::ServerStatus;
 
 /// Reads the final state of the servers that `clerk` asks, and that give these reports.
-pub(super) async fn read(
+pub(super) async fn read<R: Future<Output = Vec<ServerReport>>>(
     clerk: Clerk,
     history: &History,
-    reports: impl AsyncFn() -> Vec<ServerReport>,
+    reports: impl Fn() -> R,
 ) -> FinalState {
     let mut end = FinalState::default();
     for name in history.by_name().into_keys() {
@@ -22,13 +22,15 @@ pub(super) async fn read(
         end.held.insert(name.clone(), !free);
     }
     clerk.close().await;
-    wait_until("servers at rest", SOON, async || {
+    let wait = Wait::new("servers at rest", SOON);
+    loop {
         let reports = reports().await.into_iter();
         end.servers = reports.filter_map(|report| report.status.ok()).collect();
-        are_level(&end.servers)
-    })
-    .await;
-    end
+        if are_level(&end.servers) {
+            return end;
+        }
+        wait.pause().await;
+    }
 }
 
 /// Whether a server runs, and all running servers are at the same op.

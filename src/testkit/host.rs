@@ -8,7 +8,7 @@ use crate::server::ServerConfig;
 use crate::testkit::Process;
 use crate::testkit::in_memory::InMemory;
 use crate::testkit::task::{Task, serve};
-use crate::testkit::wait::wait_until;
+use crate::testkit::wait::Wait;
 use crate::types::ServerId;
 
 /// How to run the servers of a pair.
@@ -121,7 +121,10 @@ impl Host {
                 assert!(status.success(), "the server ended with {status}");
             }
             Self::Thread(task) => {
-                wait_until("the end of the server", timeout, async || task.is_over()).await;
+                let wait = Wait::new("the end of the server", timeout);
+                while !task.is_over() {
+                    wait.pause().await;
+                }
                 task.kill();
             }
             Self::Memory(server) => {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-use super::wait::wait_until;
+use super::wait::Wait;
 
 /// How many lines of a log a failed test shows.
 const SHOWN_LINES: usize = 60;
@@ -129,13 +129,13 @@ impl Process {
     /// Safe.
     pub async fn wait(&mut self, timeout: Duration) -> ExitStatus {
         let what = format!("the end of {} ({})", self.name, self.id());
-        let mut status = None;
-        wait_until(&what, timeout, async || {
-            status = self.status();
-            status.is_some()
-        })
-        .await;
-        status.expect("that was waited for")
+        let wait = Wait::new(&what, timeout);
+        loop {
+            if let Some(status) = self.status() {
+                return status;
+            }
+            wait.pause().await;
+        }
     }
 
     /// The log so far, including that of earlier processes with the same file.
@@ -185,6 +185,7 @@ mod tests {
     use std::os::unix::process::ExitStatusExt;
 
     use super::*;
+    use crate::testkit::wait_until;
 
     const SOON: Duration = Duration::from_secs(10);
 

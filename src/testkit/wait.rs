@@ -1,5 +1,6 @@
 //! Waits for conditions. Nothing else in the test kit sleeps.
 
+use std::panic::Location;
 use std::time::{Duration, Instant};
 
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
@@ -9,6 +10,47 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(50);
 /// condition often calls the servers.
 fn pause(waited: Duration) -> Duration {
     (waited / 4).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
+}
+
+/// Paces a loop that checks a condition.
+///
+/// The kit's own methods use this instead of [`wait_until`], because the compiler cannot prove that
+/// a future is `Send` if it calls an async closure that borrows.
+pub(super) struct Wait<'a> {
+    what: &'a str,
+    timeout: Duration,
+    caller: &'static Location<'static>,
+    start: Instant,
+    /// The pauses follow Tokio's clock, so that a test on a paused clock repeats.
+    start_by_tokio: tokio::time::Instant,
+}
+
+impl<'a> Wait<'a> {
+    #[track_caller]
+    pub(super) fn new(what: &'a str, timeout: Duration) -> Self {
+        Self {
+            what,
+            timeout,
+            caller: Location::caller(),
+            start: Instant::now(),
+            start_by_tokio: tokio::time::Instant::now(),
+        }
+    }
+
+    /// Sleeps until the next check. Panics once the timeout has passed in real time.
+    pub(super) async fn pause(&self) {
+        let Self {
+            what,
+            timeout,
+            caller,
+            ..
+        } = *self;
+        assert!(
+            self.start.elapsed() < timeout,
+            "waited {timeout:?} in vain, at {caller}, for: {what}"
+        );
+        tokio::time::sleep(pause(self.start_by_tokio.elapsed())).await;
+    }
 }
 
 /// Waits until `condition` holds. It is evaluated every 2 ms at first, and every 50 ms at last.
@@ -44,17 +86,14 @@ pub fn wait_until<C>(what: &str, timeout: Duration, mut condition: C) -> impl Fu
 where
     C: AsyncFnMut() -> bool,
 {
-    let caller = std::panic::Location::caller();
+    let caller = Location::caller();
     async move {
-        let start = Instant::now();
-        // The pauses follow Tokio's clock, so that a test on a paused clock repeats.
-        let by_tokio = tokio::time::Instant::now();
+        let wait = Wait {
+            caller,
+            ..Wait::new(what, timeout)
+        };
         while !condition().await {
-            assert!(
-                start.elapsed() < timeout,
-                "waited {timeout:?} in vain, at {caller}, for: {what}"
-            );
-            tokio::time::sleep(pause(by_tokio.elapsed())).await;
+            wait.pause().await;
         }
     }
 }
@@ -73,7 +112,7 @@ pub fn wait_within<C>(what: &str, timeout: Duration, condition: C) -> impl Futur
 where
     C: AsyncFnMut() -> bool,
 {
-    let caller = std::panic::Location::caller();
+    let caller = Location::caller();
     async move {
         let waited = tokio::time::timeout(timeout, wait_until(what, Duration::MAX, condition));
         assert!(

@@ -8,11 +8,13 @@ use std::time::Duration;
 use futures::future::join_all;
 use lockservice::clerk::status_of;
 use lockservice::rpc::{Purpose, dial};
-use lockservice::testkit::{Cluster, ClusterOptions, Faults, Pair, PairOptions, Proxy, Uplink};
+use lockservice::testkit::{
+    Cluster, ClusterOptions, Faults, Pair, PairOptions, Proxy, Recorder, Uplink,
+};
 use lockservice::{Clerk, GuardState, LossReason, ServerId};
 use tokio::io::AsyncReadExt as _;
 use tokio::runtime::{Builder, Handle};
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, advance, sleep};
 
 const LEASE: Duration = Duration::from_secs(10);
@@ -390,4 +392,25 @@ async fn advance_ends_a_lease_only_for_its_holder(kit: impl Faults) {
 async fn advance_skips_renewals_and_the_servers_take_it_for_a_pause() {
     advance_ends_a_lease_only_for_its_holder(Pair::start(PairOptions::memory()).await).await;
     advance_ends_a_lease_only_for_its_holder(cluster().await).await;
+}
+
+/// A macro, as generic code cannot know that the futures of `Faults` are `Send`.
+macro_rules! hand_over_in_a_task {
+    ($start:expr) => {
+        tokio::spawn(async {
+            let mut kit = $start.await;
+            let leader = kit.leader().await;
+            kit.terminate(leader).await;
+            assert_ne!(Faults::leader(&kit).await, leader);
+            kit.run(leader);
+            kit.wait_whole().await;
+            kit.final_state(&Recorder::new().history()).await;
+        })
+    };
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spawned_task_can_drive_either_engine() -> Result<(), JoinError> {
+    hand_over_in_a_task!(Pair::start(PairOptions::memory())).await?;
+    hand_over_in_a_task!(cluster()).await
 }

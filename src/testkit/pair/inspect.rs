@@ -7,7 +7,7 @@ use crate::clerk::{ServerReport, is_whole, status, status_of};
 use crate::service::{RoleName, ServerStatus};
 use crate::testkit::host::log_file;
 use crate::testkit::invariants::FinalState;
-use crate::testkit::wait::wait_until;
+use crate::testkit::wait::Wait;
 use crate::testkit::{History, final_state};
 use crate::types::ServerId;
 
@@ -70,13 +70,13 @@ impl Pair {
     ///
     /// Safe.
     pub async fn leader(&self) -> ServerId {
-        let mut primary = None;
-        wait_until("a primary", SOON, async || {
-            primary = self.primary().await;
-            primary.is_some()
-        })
-        .await;
-        primary.expect("it was waited for")
+        let wait = Wait::new("a primary", SOON);
+        loop {
+            if let Some(primary) = self.primary().await {
+                return primary;
+            }
+            wait.pause().await;
+        }
     }
 
     /// Waits until the pair is whole: a primary and its backup, both confirmed.
@@ -89,10 +89,10 @@ impl Pair {
     ///
     /// Safe.
     pub async fn wait_whole(&self) {
-        wait_until("a whole pair", SOON, async || {
-            is_whole(&self.reports().await)
-        })
-        .await;
+        let wait = Wait::new("a whole pair", SOON);
+        while !is_whole(&self.reports().await) {
+            wait.pause().await;
+        }
     }
 
     /// Waits until a server has a role.
@@ -106,12 +106,10 @@ impl Pair {
     /// Safe.
     pub async fn wait_role(&self, server: ServerId, role: RoleName) {
         let what = format!("server {server} to be {role}");
-        wait_until(&what, SOON, async || {
-            self.status(server)
-                .await
-                .is_some_and(|status| status.role == role)
-        })
-        .await;
+        let wait = Wait::new(&what, SOON);
+        while self.status(server).await.is_none_or(|it| it.role != role) {
+            wait.pause().await;
+        }
     }
 
     /// Reads the final state for the [invariants](crate::testkit::invariants), once all calls of
@@ -125,6 +123,6 @@ impl Pair {
     ///
     /// A lock may stay held.
     pub async fn final_state(&self, history: &History) -> FinalState {
-        final_state::read(self.clerk().await, history, async || self.reports().await).await
+        final_state::read(self.clerk().await, history, || self.reports()).await
     }
 }
