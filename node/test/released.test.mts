@@ -1,5 +1,5 @@
 /**
- * The API of every release up to 0.7.0. Programs depend on it, so add to this file, and remove
+ * The API of every release up to 0.8.0. Programs depend on it, so add to this file, and remove
  * nothing. `tsc` checks the types, and the tests check what exists at run time.
  */
 
@@ -29,6 +29,7 @@ type ClientOptions = Optional<{
 type LockOptions = Optional<{
   mode: "exclusive" | "shared";
   ifAvailable: boolean;
+  waitMs: number;
   signal: AbortSignal;
   permits: number;
   weight: number;
@@ -162,6 +163,8 @@ for (const [way, { Client, LockError }] of Object.entries(MODULES)) {
     assert.equal(await locks.request("a", ({ mode }) => mode), "exclusive");
     const options = { mode: "shared", ifAvailable: true, atMostMs: 600_000 } as const;
     assert.equal(await locks.request("a", options, (it) => it?.mode), "shared");
+    assert.equal(await locks.request("a", { waitMs: 600_000 }, ({ token }) => token), TOKEN);
+    await (await locks.acquire("a", { waitMs: 600_000 })).release();
     const { value: holders } = await locks.observe("a", { signal }).next();
     assert.deepEqual(holders, [{ token: 7n, value: "v", sessionName: "n" }]);
     await locks.close();
