@@ -5,6 +5,7 @@
 //! Raft engine in `quorum` for three or five servers. The server knows only `Engine`.
 
 mod admission;
+mod arrival;
 mod budget;
 mod busy_poll;
 mod dialer;
@@ -31,9 +32,11 @@ use futures::FutureExt as _;
 #[cfg(feature = "quorum")]
 use futures::future::Either;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::admission::Batch;
+pub(crate) use self::arrival::Arrival;
 pub(crate) use self::budget::{Budget, Permit};
 pub(crate) use self::dialer::{Dialer, Hosts};
 pub use self::leader::{QuotaTable, Usage};
@@ -172,17 +175,19 @@ impl Engine {
         request: Request,
         trace: RequestTrace,
     ) -> impl Future<Output = Result<Answer, Refusal>> + Send {
-        self.submit_batch(vec![Ok(request)], trace).map(sole_answer)
+        self.submit_batch(vec![Ok(request)], Arrival::UNKNOWN, trace)
+            .map(sole_answer)
     }
 
     /// Submits several requests in the same way, in their order.
     pub(crate) fn submit_batch(
         &self,
         batch: Batch,
+        arrival: Arrival<Instant>,
         trace: RequestTrace,
     ) -> impl Future<Output = Answers> + Send {
         #[cfg(not(feature = "quorum"))]
-        return self.requests().submit(Via::Client, batch, trace);
+        return self.requests().submit(Via::Client, batch, arrival, trace);
         #[cfg(feature = "quorum")]
         match self {
             // The relay future is boxed, so that it does not enlarge the future of each request
@@ -190,7 +195,7 @@ impl Engine {
             Self::Quorum(quorum) if !quorum.leads() => {
                 Either::Left(quorum.relay(batch, trace).boxed())
             }
-            _ => Either::Right(self.requests().submit(Via::Client, batch, trace)),
+            _ => Either::Right(self.requests().submit(Via::Client, batch, arrival, trace)),
         }
     }
 

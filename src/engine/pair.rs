@@ -1,7 +1,7 @@
 //! The pair engine: a primary and a backup keep the same [lock machine](crate::machine) in memory.
 //!
-//! The pair tolerates a server that crashes or is paused. `docs/protocol.md` has the terms, the
-//! rules M1 to M12 with the trace that each prevents, and the safety argument. In short:
+//! The pair tolerates a server that crashes, is paused or is unplugged. `docs/protocol.md` has the
+//! terms, the rules M1 to M15 with the trace that each prevents, and the safety argument. In short:
 //!
 //! - The primary applies each command and *forwards* it to the backup. The client gets the answer
 //!   when the backup has acknowledged the command. A backup *relays* its clients' requests to the
@@ -13,9 +13,11 @@
 //!   Each makes a new view, and frames from older views are refused.
 //! - A server that was paused does not continue from its state until its peer has confirmed it.
 //! - A restarted server rejoins by state transfer, while clients continue.
-//! - A network partition between the servers is **not tolerated**: it causes a split brain. The two
-//!   sides grant different fencing tokens. When the partition heals, one server steps down, and
-//!   sessions reconcile their locks with the state that was kept.
+//! - If both servers have continued alone, the one that has served more keeps its state. A server
+//!   that no client reaches acknowledges nothing.
+//! - A network partition with clients on both sides is **not tolerated**. The two sides grant
+//!   different fencing tokens. When the partition heals, one server steps down, and sessions
+//!   reconcile their locks with the state that was kept.
 //!
 //! `core` makes every decision, as a pure function of its inputs, and the `driver` task owns it.
 //! `forwarder`, `relay` and `probe` are the clients of the [`protocol`] between the servers, and

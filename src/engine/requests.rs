@@ -5,9 +5,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::FutureExt as _;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 use super::admission::{Admission, Batch, Permits};
-use super::{QuotaTable, RequestTrace, Usage, Via};
+use super::{Arrival, QuotaTable, RequestTrace, Usage, Via};
 use crate::config::Limits;
 use crate::machine::Machine;
 use crate::rpc::send_at_once;
@@ -62,6 +63,7 @@ impl Drop for Replies {
 #[derive(Debug)]
 pub(super) struct Submitted {
     pub(super) via: Via,
+    pub(super) arrival: Arrival<Instant>,
     batch: Batch,
     to: oneshot::Sender<Answers>,
     trace: RequestTrace,
@@ -171,6 +173,7 @@ impl Requests {
         &self,
         via: Via,
         mut batch: Batch,
+        arrival: Arrival<Instant>,
         trace: RequestTrace,
     ) -> impl Future<Output = Answers> + Send {
         let count = batch.len();
@@ -178,6 +181,7 @@ impl Requests {
         let (to, answers) = oneshot::channel();
         let message = FromClient::Requests(Submitted {
             via,
+            arrival,
             batch,
             to,
             trace,
@@ -196,7 +200,7 @@ impl Requests {
     /// Submits requests that another server has authorized.
     pub(super) fn relayed(&self, requests: Vec<Request>) -> impl Future<Output = Answers> + Send {
         let batch = requests.into_iter().map(Ok).collect();
-        self.submit(Via::Peer, batch, RequestTrace::default())
+        self.submit(Via::Peer, batch, Arrival::UNKNOWN, RequestTrace::default())
     }
 
     /// Returns the server's status. A stopping server reports that it is starting.
@@ -259,7 +263,12 @@ mod tests {
         };
         watch.hold = WatchRequest::MAX_HOLD;
         let batch = vec![Ok(Request::Watch(watch)); 3];
-        drop(requests.submit(Via::Client, batch, RequestTrace::default()));
+        drop(requests.submit(
+            Via::Client,
+            batch,
+            Arrival::UNKNOWN,
+            RequestTrace::default(),
+        ));
         let Ok(FromClient::Requests(submitted)) = inbox.try_recv() else {
             panic!("no batch");
         };
@@ -284,7 +293,12 @@ mod tests {
         let renewal = Ok(Request::KeepAlive { client, session });
         let denied = Refusal::Denied(Denial::Unknown);
         let batch = vec![Err(denied), call(), call(), call(), renewal];
-        let answers = requests.submit(Via::Client, batch, RequestTrace::default());
+        let answers = requests.submit(
+            Via::Client,
+            batch,
+            Arrival::UNKNOWN,
+            RequestTrace::default(),
+        );
         let Ok(FromClient::Requests(submitted)) = inbox.try_recv() else {
             panic!("no batch");
         };

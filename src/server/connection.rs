@@ -12,7 +12,7 @@ use super::audit::AUDIT;
 use super::greeting::Greeting;
 use super::rpc::ClientHandler;
 use crate::config::{MAX_FRAME_BYTES, MAX_REQUEST_BYTES};
-use crate::engine::{ConnectionNumber, Permit};
+use crate::engine::{Arrival, ConnectionNumber, Permit};
 use crate::rpc::serve::{Cost, Idle, answer_requests};
 use crate::rpc::{GreetError, Purpose, Rejection, greet, reject, server_transport, welcome};
 use crate::service::{Class, Dispatch, LockService as _, LockServiceRequest, Request, Versions};
@@ -226,7 +226,11 @@ async fn serve_client(
         return;
     }
     let ends = shared.trust.ends(stream.security(), caller.clone());
-    let rpc = Dispatch(ClientHandler::new(shared.clone(), address, caller)).serve();
+    let arrival = Arrival {
+        last_heard: Some(Instant::now()),
+        http_request: None,
+    };
+    let rpc = Dispatch(ClientHandler::new(shared.clone(), address, caller, arrival)).serve();
     let most = shared.limits.calls_per_connection;
     let transport = server_transport(stream, MAX_REQUEST_BYTES).writing_up_to(MAX_FRAME_BYTES);
     let pending = shared.admission.connection();

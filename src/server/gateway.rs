@@ -13,6 +13,7 @@ mod single_lock;
 
 use std::fmt;
 use std::io;
+use std::mem;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ use super::connection::{log_refusal, log_rejection};
 use super::http_budgets::HttpBudgets;
 use super::observer::{Observer, SomeLocks, list};
 use super::rpc::ClientHandler;
-use crate::engine::{Permit, RequestTrace};
+use crate::engine::{Arrival, Permit, RequestTrace};
 use crate::rpc::Rejection;
 use crate::service::{
     Answer, History, LockInfo, Mirror, Priority, QueueEntryInfo, Refusal, Request,
@@ -53,6 +54,8 @@ pub struct GatewayConnection {
     budgets: Arc<HttpBudgets>,
     /// The sender of the last request, and its permit to keep the connection idle.
     last: Mutex<Option<(Arc<Caller>, Option<Permit>)>>,
+    /// When the last request arrived, or else the connection.
+    last_arrival: Mutex<Instant>,
     _counted: Option<Permit>,
 }
 
@@ -96,6 +99,7 @@ impl Gateway {
             security: stream.shared_security(),
             budgets: self.0.http().clone(),
             last: Mutex::default(),
+            last_arrival: Mutex::new(Instant::now()),
             _counted: self.0.http().connections.take(usize::MAX),
         })
     }
@@ -144,7 +148,8 @@ impl GatewayConnection {
         }
         let last = caller.clone().map(|caller| (caller, None));
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) = last;
-        let handler = ClientHandler::new(shared.clone(), ClientAddress::new(who), caller.clone());
+        let address = ClientAddress::new(who);
+        let handler = ClientHandler::new(shared.clone(), address, caller.clone(), self.arrival());
         Ok(GatewayClient {
             runtime: self.runtime.clone(),
             shared: shared.clone(),
@@ -155,6 +160,17 @@ impl GatewayConnection {
             handler,
             _connected: None,
         })
+    }
+
+    /// Notes that a request has arrived. Its client has received the previous response.
+    fn arrival(&self) -> Arrival<Instant> {
+        let now = Instant::now();
+        let last = self.last_arrival.lock();
+        let previous = mem::replace(&mut *last.unwrap_or_else(PoisonError::into_inner), now);
+        Arrival {
+            last_heard: Some(previous),
+            http_request: Some(now),
+        }
     }
 
     /// Counts the connection for the client of its last request, which has ended. Returns false if

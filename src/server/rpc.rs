@@ -8,12 +8,13 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use rustix::time::{ClockId, clock_gettime};
 use tarpc::trace;
+use tokio::time::Instant;
 
 use super::access::Caller;
 use super::owned_times::OwnedTimes;
 use super::request_timer::RequestTimer;
 use super::{Shared, audit};
-use crate::engine::RequestTrace;
+use crate::engine::{Arrival, RequestTrace};
 use crate::service::{
     AccessStatus, Answer, Answers, Class, MAX_BATCH_REQUESTS, Refusal, Request, RequestHandler,
     Resource, ServerStatus, sole_answer,
@@ -29,6 +30,7 @@ pub(super) struct ClientHandler {
     /// The client's identity; `None` without an access policy.
     caller: Option<Arc<Caller>>,
     owned_times: Arc<OwnedTimes>,
+    arrival: Arc<Arrival<Instant>>,
 }
 
 impl ClientHandler {
@@ -36,12 +38,14 @@ impl ClientHandler {
         shared: Arc<Shared>,
         address: ClientAddress,
         caller: Option<Arc<Caller>>,
+        arrival: Arrival<Instant>,
     ) -> Self {
         Self {
             shared,
             address,
             caller,
             owned_times: Arc::default(),
+            arrival: Arc::new(arrival),
         }
     }
 
@@ -148,7 +152,7 @@ impl RequestHandler for ClientHandler {
             Ok(request)
         };
         let batch = requests.into_iter().enumerate().map(admit).collect();
-        let answers = self.shared.engine.submit_batch(batch, trace);
+        let answers = self.shared.engine.submit_batch(batch, *self.arrival, trace);
         answers.inspect(move |answers| {
             let caller = self.caller.as_deref();
             let address = &self.address;

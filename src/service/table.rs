@@ -189,7 +189,7 @@ impl Request {
     }
 
     /// The id of the request, if it is a numbered call.
-    #[cfg(feature = "quorum")]
+    #[cfg(feature = "server")]
     pub(crate) const fn call_id(&mut self) -> Option<CallId> {
         match self.sender() {
             Numbered(id) => Some(*id),

@@ -62,10 +62,11 @@ impl Versions {
     /// Version 15 adds the gateway's `AcquireEntry`, `ChangeEntry` and `Grants`, and no command.
     /// Version 16 adds `RaiseTokens`, tokens that follow the clock, and for the gateway's jobs
     /// `IsRecorded` and `EntryChange::Retain`. Version 17 adds `EntryChange::Decline`, and version
-    /// 18 `Withdraw`, both without a command.
+    /// 18 `Withdraw`, both without a command. In version 19, the probes of a pair say what each
+    /// server has served alone.
     pub const OURS: Self = Self {
         oldest: 11,
-        newest: 18,
+        newest: 19,
     };
 
     /// Returns the newest version that both sides speak, if there is one.

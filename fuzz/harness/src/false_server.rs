@@ -66,7 +66,10 @@ impl FalseAnswer {
         let append = |is: FrameAnswer| answer(&ReplicationResponse::Append(is));
         let relay = |is: Result<Answer, Refusal>| answer(&ReplicationResponse::Relay(is));
         match self {
-            Self::PeerState(state) => answer(&ReplicationResponse::Probe(state.peer_info(known))),
+            Self::PeerState(state) => answer(&ReplicationResponse::ProbeServed((
+                state.peer_info(known),
+                None,
+            ))),
             Self::Ack(op) => append(FrameAnswer::Ack {
                 op: op.number(known),
             }),

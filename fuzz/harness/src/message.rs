@@ -427,6 +427,7 @@ impl AnyOp {
 impl AnyPeerState {
     pub(crate) fn peer_info(&self, known: &Known) -> PeerInfo {
         PeerInfo {
+            served: None,
             state: self.state(known),
             peer_timeout: lockservice::Timing::default().peer_timeout,
             highest: known.op,

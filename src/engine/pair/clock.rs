@@ -32,7 +32,12 @@ impl Clock {
     }
 
     pub(super) fn now(&self) -> Now {
-        Now(self.started.elapsed() + self.suspended)
+        self.moment(Instant::now())
+    }
+
+    /// Converts an instant since the last suspension.
+    pub(super) fn moment(&self, instant: Instant) -> Now {
+        Now(instant.saturating_duration_since(self.started) + self.suspended)
     }
 
     /// Converts `moment` to the deadline of a Tokio timer.

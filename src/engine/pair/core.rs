@@ -2,7 +2,7 @@
 //!
 //! The core has no clock, I/O, randomness or tasks. The driver passes in each event and the time,
 //! and executes the effects. So tests explore, replay and simulate the code that runs in
-//! production. Comments mark where the rules M1 to M12 of `docs/protocol.md` are enforced.
+//! production. Comments mark where the rules M1 to M15 of `docs/protocol.md` are enforced.
 //!
 //! A request enters at [`Core::step`] and passes through these files:
 //!
@@ -12,7 +12,8 @@
 //!
 //! A backup *relays* its own clients' requests to the primary (`relay_table.rs`). Failover takes
 //! three more files: `timers.rs` starts a probe, `probes.rs` interprets the result, and `roles.rs`
-//! changes the role.
+//! changes the role. If the peer was merely silent, `isolation.rs` checks that clients reach this
+//! server, and `split_brain.rs` decides whose state survives.
 //!
 //! A *replication stream* is the connection on which a primary forwards. The primary dials it and
 //! calls it [`OutStream`]; the receiver accepts it and calls it [`InStream`]. A *sync* is the state
@@ -24,6 +25,7 @@ mod event;
 mod failure_detector;
 mod forward;
 mod io;
+mod isolation;
 mod pending_answers;
 mod primary;
 mod probes;
@@ -31,6 +33,7 @@ mod relay_table;
 mod replication_queue;
 mod replication_stream;
 mod roles;
+mod split_brain;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -44,17 +47,17 @@ pub(crate) use io::{
 
 use self::backup::{Backup, MinimumStream, Starting};
 use self::failure_detector::FailureDetector;
+use self::isolation::Isolation;
 use self::primary::{Primary, ReplicationMode};
 use self::relay_table::{RelayEnd, RelayTable};
 use self::replication_queue::ReplicationQueue;
 use self::roles::Retired;
-use super::protocol::{Dropped, PeerState};
+use self::split_brain::SoloRecord;
+use super::protocol::{Dropped, PeerState, Served};
 use crate::engine::leader::{PendingRequest, limit_usage};
-use crate::engine::{Now, QuotaTable, Via};
+use crate::engine::{Arrival, Now, QuotaTable, Via};
 use crate::machine::{HistorySettings, Machine, Unlogged};
-use crate::service::{
-    Answer, Obstacle, Refusal, Request, Resource, RoleName, ServerStatus, StateLimits,
-};
+use crate::service::{Answer, Obstacle, Refusal, Resource, RoleName, ServerStatus, StateLimits};
 use crate::types::{ClusterId, Digest, OpNumber, UnixTime, View};
 
 /// The protocol state of one server. `T` is where the answer to a request goes.
@@ -72,6 +75,12 @@ pub(crate) struct Core<T> {
     obstacle: Option<Obstacle>,
     minimum_stream: MinimumStream,
     relays: RelayTable<T>,
+    /// Exists from a failover for silence until the peer joins or this server steps down.
+    solo: Option<SoloRecord>,
+    /// Exists from the same failover until a client hears from this server, or the peer is found.
+    isolation: Option<Isolation<T>>,
+    /// What the peer has last reported to have served alone.
+    peer_served: Option<Served>,
     /// The server was asked to stop.
     retiring: bool,
     next_stream: OutStream,
@@ -108,6 +117,9 @@ impl<T> Core<T> {
             obstacle: None,
             minimum_stream: MinimumStream::new(),
             relays: RelayTable::new(),
+            solo: None,
+            isolation: None,
+            peer_served: None,
             retiring: false,
             dropped: None,
             peer_dropped: None,
@@ -124,6 +136,11 @@ impl<T> Core<T> {
         self.clock = clock;
     }
 
+    /// Sets the round-trip time to the peer, from which the duration of a probe is estimated.
+    pub(crate) const fn set_round_trip(&mut self, round_trip: Duration) {
+        self.detector.set_round_trip(round_trip);
+    }
+
     /// Replaces the quotas of all identities.
     pub(crate) fn set_quotas(&mut self, quotas: QuotaTable) {
         self.settings.quotas = quotas;
@@ -137,8 +154,15 @@ impl<T> Core<T> {
         self.check_clock(now, effects);
         match input {
             Input::Wake => self.wake(now, effects),
-            Input::Request { to, via, request } => {
-                self.route_request(now, to, via, request, effects);
+            Input::Request {
+                to,
+                via,
+                mut request,
+                arrival,
+            } => {
+                self.note_arrival(now, &mut request, arrival);
+                let pending = PendingRequest { to, via, request };
+                self.route_request(now, pending, arrival, effects);
             }
             Input::Probe { stream, prober } => self.answer_probe(now, stream, prober, effects),
             Input::Frame { stream, frame } => {
@@ -176,31 +200,39 @@ impl<T> Core<T> {
     fn route_request(
         &mut self,
         now: Now,
-        to: T,
-        via: Via,
-        request: Request,
+        pending: PendingRequest<T>,
+        arrival: Arrival<Now>,
         effects: &mut Vec<Effect<T>>,
     ) {
-        let is_handing_over = self.is_handing_over();
-        let refusal = match &mut self.role {
+        let refusal = match &self.role {
             // [M11] The pending answers must drain, so no new request may add to them.
-            _ if is_handing_over => Refusal::NotReady,
-            Role::Primary(primary) => {
-                let pending = PendingRequest { to, via, request };
-                primary.clock = self.clock;
-                return primary.execute(now, &self.settings, self.next_frame, pending, effects);
-            }
+            _ if self.is_handing_over() => Refusal::NotReady,
+            Role::Primary(_) => match &self.solo {
+                None => return self.execute(now, pending, effects),
+                // [M13] This state is about to be dropped.
+                Some(solo) if solo.yields => Refusal::NotReady,
+                Some(_) => return self.route_alone(now, pending, arrival, effects),
+            },
             // A request is relayed at most once, so that it cannot circle between the servers.
-            Role::Backup(_) if via == Via::Client => {
+            Role::Backup(_) if pending.via == Via::Client => {
                 if self.relays.len() < self.settings.limits.relays() {
-                    return self.relays.relay(to, request, false, effects);
+                    return self
+                        .relays
+                        .relay(pending.to, pending.request, false, effects);
                 }
                 Refusal::Overloaded(Resource::Calls)
             }
             Role::Backup(_) | Role::Starting(_) | Role::Retired(_) => Refusal::NotReady,
         };
-        let result = Err(refusal);
-        effects.push(Effect::Reply(Reply { to, result }));
+        effects.push(Effect::refusal(pending.to, refusal));
+    }
+
+    /// Executes a request at this primary.
+    fn execute(&mut self, now: Now, pending: PendingRequest<T>, effects: &mut Vec<Effect<T>>) {
+        if let Role::Primary(primary) = &mut self.role {
+            primary.clock = self.clock;
+            primary.execute(now, &self.settings, self.next_frame, pending, effects);
+        }
     }
 
     /// Passes the primary's answer on to the client, or suspects the primary if the relay failed.
@@ -239,6 +271,11 @@ impl<T> Core<T> {
         debug_assert!(
             self.dropped.is_none() || self.machine().is_none(),
             "a lost state is reported only until the server has a new state"
+        );
+        debug_assert!(
+            self.isolation.is_none()
+                || self.solo.is_some() && self.machine().is_some() && !self.has_stream(),
+            "only a standalone primary that has not found its peer may be isolated"
         );
         if let Role::Primary(primary) = &self.role {
             debug_assert_eq!(self.relays.len(), 0, "a primary relays nothing");

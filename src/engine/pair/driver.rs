@@ -192,8 +192,15 @@ impl Driver {
             FromClient::Requests(submitted) => {
                 let now = self.now();
                 let via = submitted.via;
+                let arrival = submitted.arrival.map(|it| self.clock.moment(it));
                 for (request, to) in submitted.into_requests() {
-                    self.step_at(now, Input::Request { to, via, request }, Some);
+                    let input = Input::Request {
+                        to,
+                        via,
+                        request,
+                        arrival,
+                    };
+                    self.step_at(now, input, Some);
                 }
             }
             FromClient::Status { to } => {
@@ -242,6 +249,7 @@ impl Driver {
             FromPeer::OutStreamClosed { stream } => Input::OutStreamClosed { stream },
             FromPeer::Probed { probe, result } => {
                 self.reporter.probed(Some(&result));
+                self.core.set_round_trip(self.peer.round_trip.estimate());
                 Input::Probed { probe, result }
             }
             FromPeer::Relayed { relay, result } => Input::Relayed { relay, result },

@@ -2,7 +2,8 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -34,6 +35,24 @@ pub(super) struct Peer {
     /// Whether to use a small TCP segment size, because of an MTU black hole.
     pub(super) small_segments: bool,
     pub(super) versions: Arc<PairVersions>,
+    pub(super) round_trip: Arc<RoundTrip>,
+}
+
+/// The round-trip times of the last two probes that the peer has answered.
+#[derive(Debug, Default)]
+pub(super) struct RoundTrip(Mutex<[Option<Duration>; 2]>);
+
+impl RoundTrip {
+    pub(super) fn record(&self, sample: Duration) {
+        let mut samples = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *samples = [samples[1], Some(sample)];
+    }
+
+    /// Returns the shorter one, as a pause or a lost packet may have delayed the other.
+    pub(super) fn estimate(&self) -> Duration {
+        let samples = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        samples.into_iter().flatten().min().unwrap_or_default()
+    }
 }
 
 /// A connection to the peer. `running` does the I/O and ends with the connection, so the owner must
@@ -60,6 +79,7 @@ impl Peer {
             metrics: config.metrics.clone(),
             small_segments: false,
             versions: Arc::default(),
+            round_trip: Arc::default(),
         }
     }
 

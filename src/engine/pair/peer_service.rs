@@ -11,7 +11,7 @@ use super::PairHandle;
 use super::core::InStream;
 use super::inbox::FromPeer;
 use crate::config::{LONGEST_WAIT, MAX_FRAME_BYTES};
-use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo, Replication};
+use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo, Replication, Served};
 use crate::machine::BreakNotes;
 use crate::rpc::serve::{AdmissionControl, Cost, Idle, answer_requests};
 use crate::rpc::{accept, server_transport};
@@ -92,6 +92,16 @@ impl Replication for ReplicationRpc {
         let stream = self.stream;
         self.ask_driver(|to| FromPeer::Probe { stream, prober, to })
             .await
+    }
+
+    async fn probe_served(
+        self,
+        context: Context,
+        prober: PeerInfo,
+        served: Option<Served>,
+    ) -> (PeerInfo, Option<Served>) {
+        let info = self.probe(context, PeerInfo { served, ..prober }).await;
+        (info, info.served)
     }
 
     async fn append(self, _: Context, frame: Frame) -> FrameAnswer {

@@ -19,12 +19,15 @@ mod tests;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use tokio::time::{sleep, timeout};
+use tarpc::client::RpcError;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::core::ProbeResult;
 use super::peer::{Connection, Peer};
-use crate::engine::pair::protocol::{PeerInfo, PeerState, ReplicationClient};
-use crate::rpc::{DialError, Rejection, without_deadline};
+use crate::engine::pair::protocol::{
+    PeerInfo, PeerState, ReplicationClient, ReplicationRequest, SERVED_VERSION,
+};
+use crate::rpc::{Batcher, DialError, Rejection, without_deadline};
 use crate::service::Obstacle;
 use crate::types::View;
 
@@ -46,6 +49,20 @@ pub(super) enum ProbeRequest {
 }
 
 impl ProbeRequest {
+    async fn send(self, connection: Batcher<ReplicationRequest>) -> Result<PeerInfo, RpcError> {
+        let version = connection.version();
+        let client = ReplicationClient::from(connection);
+        let context = without_deadline();
+        match self {
+            Self::Probe(prober) if version < SERVED_VERSION => client.probe(context, prober).await,
+            Self::Probe(prober) => {
+                let (info, served) = client.probe_served(context, prober, prober.served).await?;
+                Ok(PeerInfo { served, ..info })
+            }
+            Self::StepDown { view, .. } => client.dismiss(context, view).await,
+        }
+    }
+
     /// How long the probe may continue; without limit if the prober has no state to lose.
     fn time_limit(&self) -> Option<Duration> {
         match self {
@@ -100,20 +117,15 @@ pub(super) async fn ask(peer: &Peer, request: ProbeRequest) -> ProbeResult {
                 return ProbeResult::Broken;
             }
         };
-        let client = ReplicationClient::from(client);
-        let ask = async {
-            match request {
-                ProbeRequest::Probe(prober) => client.probe(without_deadline(), prober).await,
-                ProbeRequest::StepDown { view, .. } => {
-                    client.dismiss(without_deadline(), view).await
-                }
-            }
-        };
+        let sent = Instant::now();
         let answer = tokio::select! {
             biased;
-            answer = ask => answer.ok(),
+            answer = request.send(client) => answer.ok(),
             () = running => None,
         };
+        if answer.is_some() {
+            peer.round_trip.record(sent.elapsed());
+        }
         return answer.map_or(ProbeResult::Broken, ProbeResult::Answered);
     }
 }

@@ -10,6 +10,9 @@ use crate::machine::{BreakNotes, Chunk, Command};
 use crate::service::{Answer, Answers, Detailed, Refusal, Request, StateLimits, kinds, relays};
 use crate::types::{ClusterId, Digest, OpNumber, View};
 
+/// The protocol version from which probes carry [`Served`].
+pub(super) const SERVED_VERSION: u16 = 19;
+
 /// The requests between the two servers of a pair. `docs/protocol.md` describes the protocol.
 #[tarpc::service]
 pub trait Replication {
@@ -27,11 +30,13 @@ pub trait Replication {
     async fn relay_batch(requests: Vec<Request>) -> Detailed<Answers>;
     /// `append` for a frame whose commands break locks, from version 14 on.
     async fn append_noted(frame: Frame, notes: BreakNotes) -> FrameAnswer;
+    /// `probe` with [`PeerInfo::served`] in both directions, from version 19 on.
+    async fn probe_served(prober: PeerInfo, served: Option<Served>) -> (PeerInfo, Option<Served>);
 }
 
 kinds!(
     ReplicationRequest, ReplicationResponse:
-    Probe, Append, AnnounceView, Relay, Dismiss, RelayBatch, AppendNoted
+    Probe, Append, AnnounceView, Relay, Dismiss, RelayBatch, AppendNoted, ProbeServed
 );
 relays!(ReplicationRequest, ReplicationResponse);
 
@@ -50,6 +55,21 @@ pub struct PeerInfo {
     pub dropped: Option<Dropped>,
     /// The server's limits on the size of the state.
     pub limits: StateLimits,
+    /// What the server has served since its peer fell silent. It travels beside the other fields,
+    /// whose format older releases know.
+    #[serde(skip)]
+    pub served: Option<Served>,
+}
+
+/// What a server has served alone. It decides whose state survives a split brain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Served {
+    /// The last view that the server had with its peer.
+    pub since: View,
+    /// The number of sessions' requests, including renewals.
+    pub requests: u64,
+    /// Whether a client is known to have heard from the server.
+    pub is_heard: bool,
 }
 
 impl From<Limits> for StateLimits {

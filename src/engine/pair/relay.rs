@@ -194,6 +194,7 @@ mod tests {
             metrics: Arc::default(),
             small_segments: false,
             versions: Arc::default(),
+            round_trip: Arc::default(),
         };
         let (inbox, mut driver) = mpsc::channel(1);
         let relays = RelayQueue::spawn(peer, 1, Duration::from_mins(1), PeerInbox(inbox));

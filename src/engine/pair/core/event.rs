@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::config::SMALL_SEGMENT_BYTES;
 use crate::engine::leader::LeaderEvent;
 use crate::engine::pair::protocol::Dropped;
 use crate::service::{DifferentLimits, Obstacle};
@@ -97,6 +98,9 @@ pub(crate) enum Event {
         /// What is lost with its state, if it was a standalone primary.
         dropped: Option<Dropped>,
     },
+    /// Both servers had continued alone, and this one makes a higher view to keep its state. `ours`
+    /// and `theirs` are the requests that each has served meanwhile.
+    Prevailed { view: View, ours: u64, theirs: u64 },
     /// A split brain has ended, and the peer has dropped what it did alone.
     PeerDropped { dropped: Dropped },
     /// This server was asked to stop, and gave up its role and its state to its peer.
@@ -112,7 +116,7 @@ pub(crate) enum Event {
     /// The stream to the peer may be broken, so this server probes the peer.
     Suspect { reason: Suspicion },
     /// A payload of `bytes` was not acknowledged for a whole `peer_timeout`, while the peer
-    /// answered probes. That suggests an MTU black hole, so frames are small from now on.
+    /// answered probes. That may be an MTU black hole, so frames are small from now on.
     FrameLost { bytes: usize },
     /// A frame as large as the lost frame was acknowledged.
     FramePassed { bytes: usize },
@@ -187,6 +191,20 @@ fn peer_dropped(f: &mut fmt::Formatter<'_>, dropped: &Dropped) -> fmt::Result {
     )
 }
 
+/// Blames the size of packets only if the frame needs more than a segment that every path carries.
+fn frame_lost(f: &mut fmt::Formatter<'_>, bytes: usize) -> fmt::Result {
+    let packets = if bytes > SMALL_SEGMENT_BYTES as usize {
+        "large packets"
+    } else {
+        "packets"
+    };
+    write!(
+        f,
+        "a frame of {bytes} bytes was not acknowledged, though the peer answers: {packets} seem to \
+         get lost between the servers; frames are small from now on"
+    )
+}
+
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -214,6 +232,11 @@ impl fmt::Display for Event {
                 reason,
                 dropped,
             } => stepped_down(f, *view, *reason, *dropped),
+            Self::Prevailed { view, ours, theirs } => write!(
+                f,
+                "primary of view {view}, standalone: the peer is back, and this server keeps its \
+                 state; requests served meanwhile: {ours} here, {theirs} there"
+            ),
             Self::PeerDropped { dropped } => peer_dropped(f, dropped),
             Self::Retired { view: Some(view) } => {
                 write!(f, "handed over for shutdown: gave up view {view}")
@@ -235,11 +258,7 @@ impl fmt::Display for Event {
             Self::Suspect { reason } => {
                 write!(f, "the connection to the peer may be broken: {reason}")
             }
-            Self::FrameLost { bytes } => write!(
-                f,
-                "a frame of {bytes} bytes was not acknowledged, though the peer answers: large \
-                 packets seem to get lost between the servers; frames are small from now on"
-            ),
+            Self::FrameLost { bytes } => frame_lost(f, *bytes),
             Self::FramePassed { bytes } => {
                 write!(
                     f,

@@ -10,6 +10,9 @@ use std::time::Duration;
 use super::tests::Names;
 use super::{FrameNumber, Now, ProbeId};
 
+/// The round trips of a probe: for TCP, for TLS, for the preface, and for the request.
+const ROUND_TRIPS_IN_PROBE: u32 = 4;
+
 /// What this server knows about the peer's liveness and its own.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct FailureDetector {
@@ -27,6 +30,10 @@ pub(super) struct FailureDetector {
     pause: Duration,
     /// While this server is unconfirmed: the first frame that it sends after the pause.
     unconfirmed_since: Option<FrameNumber>,
+    round_trip: Duration,
+    /// If a session's request has arrived while the peer was quiet: when a probe has had the time to
+    /// find the peer since (rule M14).
+    request_checked: Option<Now>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -59,6 +66,8 @@ impl FailureDetector {
             next_probe: now,
             pause: Duration::ZERO,
             unconfirmed_since: None,
+            round_trip: Duration::ZERO,
+            request_checked: None,
         }
     }
 
@@ -77,6 +86,56 @@ impl FailureDetector {
     /// than one `peer_timeout`, not two.
     pub(super) fn quiet(&self) -> Duration {
         self.peer_timeout / 16 * 3
+    }
+
+    pub(super) const fn set_round_trip(&mut self, round_trip: Duration) {
+        self.round_trip = round_trip;
+    }
+
+    /// How long a reachable peer takes to answer a new probe, with some time for computing.
+    pub(super) fn probe_time(&self) -> Duration {
+        self.probe_time_after(self.peer_timeout / 32)
+    }
+
+    /// The same if the first dial is lost. Dials are repeated each eighth of `peer_timeout`.
+    pub(super) fn check_time(&self) -> Duration {
+        self.probe_time_after(self.peer_timeout / 4)
+    }
+
+    fn probe_time_after(&self, delay: Duration) -> Duration {
+        (delay + self.round_trip * ROUND_TRIPS_IN_PROBE).min(self.peer_timeout)
+    }
+
+    /// Whether the probe in progress is too young to be replaced.
+    pub(super) fn has_fresh_probe(&self, now: Now) -> bool {
+        let probe = self.probe.as_ref();
+        probe.is_some_and(|probe| now.since(probe.begun) < self.check_time())
+    }
+
+    /// Notes that a session's request has arrived while the peer was quiet.
+    pub(super) fn note_request(&mut self, arrived: Now) {
+        let checked = arrived.after(self.check_time());
+        self.request_checked.get_or_insert(checked);
+    }
+
+    /// Whether a session's request has arrived since the peer fell quiet.
+    pub(super) const fn was_reached(&self) -> bool {
+        self.request_checked.is_some()
+    }
+
+    /// Notes a probe from the peer. The network may be back, so earlier requests need a new check.
+    pub(super) fn note_probed(&mut self, now: Now) {
+        if self.request_checked.take().is_some() {
+            self.note_request(now);
+        }
+    }
+
+    /// Begins a short probe, if a request has arrived too late for the one that is over.
+    pub(super) fn begin_last_probe(&mut self, now: Now) -> Option<ProbeId> {
+        self.request_checked.take_if(|checked| *checked > now)?;
+        let ends = now.after(self.probe_time());
+        self.request_checked = Some(ends);
+        Some(self.begin_probe(Now(ends.0.saturating_sub(self.peer_timeout))))
     }
 
     /// Checks the clock. Call this before processing any input.
@@ -107,8 +166,7 @@ impl FailureDetector {
     pub(super) const fn restart(&mut self, now: Now) {
         self.probe = None;
         self.unconfirmed_since = None;
-        self.last_seen = now;
-        self.last_seen_on_stream = now;
+        self.note_seen_on_stream(now);
         self.next_probe = now;
         self.pause = Duration::ZERO;
     }
@@ -116,6 +174,7 @@ impl FailureDetector {
     pub(super) const fn note_seen_on_stream(&mut self, now: Now) {
         self.last_seen = now;
         self.last_seen_on_stream = now;
+        self.request_checked = None;
     }
 
     /// Whether nothing came on the stream for a whole `peer_timeout`.
@@ -194,6 +253,7 @@ impl FailureDetector {
         self.probe = None;
         self.unconfirmed_since = None;
         self.last_seen = now;
+        self.request_checked = None;
     }
 
     /// Whether it is time to probe a peer without a stream.
@@ -266,6 +326,8 @@ impl FailureDetector {
         names.past(&mut self.last_seen_on_stream, self.peer_timeout);
         names.due(&mut self.next_probe, self.peer_timeout / 16);
         names.forget(&mut self.pause);
+        let checked = self.request_checked.iter_mut();
+        checked.for_each(|checked| names.forget(checked));
         if let Some(probe) = &mut self.probe {
             names.past(&mut probe.begun, self.peer_timeout);
             names.probe(&mut probe.id);

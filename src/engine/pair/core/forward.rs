@@ -66,7 +66,10 @@ impl<T> Core<T> {
         effects: &mut Vec<Effect<T>>,
     ) {
         // [M7] The peer has continued without this server, which must not answer any more.
-        if let FrameAnswer::HigherView { view } = answer {
+        // If this server has continued alone too, only a probe can tell which state survives.
+        if let FrameAnswer::HigherView { view } = answer
+            && self.solo.is_none()
+        {
             return self.view_announced(now, view, effects);
         }
         let Role::Primary(primary) = &mut self.role else {
@@ -240,6 +243,8 @@ impl<T> Core<T> {
         };
         primary.end_polls(self.next_frame, effects);
         self.detector.restart(now);
+        self.solo = None;
+        self.peer_served = None;
         effects.push(Effect::Event(Event::BackupJoining { view }));
         true
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Event;
 use crate::config::{Limits, Timing};
 use crate::engine::pair::protocol::{Frame, FrameAnswer, PeerInfo};
-use crate::engine::{Now, QuotaTable, Via};
+use crate::engine::{Arrival, Now, QuotaTable, Via};
 use crate::service::{Answer, Obstacle, PeerVersion, Refusal, Request};
 use crate::types::{OpNumber, ServerId, View};
 
@@ -92,7 +92,12 @@ pub(crate) enum Input<T> {
     /// Time has passed. Due at [`Core::next_wake`](super::Core::next_wake).
     Wake,
     /// A client's request. [`Effect::Reply`] answers it, now or later.
-    Request { to: T, via: Via, request: Request },
+    Request {
+        to: T,
+        via: Via,
+        request: Request,
+        arrival: Arrival<Now>,
+    },
     /// The peer probes this server. [`Effect::ProbeAnswer`] answers it in the same step.
     Probe { stream: InStream, prober: PeerInfo },
     /// A frame from the peer. [`Effect::FrameAnswer`] answers it in the same step.
@@ -194,4 +199,11 @@ pub(crate) enum Effect<T> {
     AbandonRelays,
     /// Log an event.
     Event(Event),
+}
+
+impl<T> Effect<T> {
+    pub(super) const fn refusal(to: T, refusal: Refusal) -> Self {
+        let result = Err(refusal);
+        Self::Reply(Reply { to, result })
+    }
 }

@@ -19,9 +19,13 @@ use crate::types::{OpNumber, ServerId, View};
 impl<T> Core<T> {
     pub(super) fn probe(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
         let probe = self.detector.begin_probe(now);
+        self.send_probe(probe, Duration::ZERO, effects);
+    }
+
+    pub(super) fn send_probe(&self, probe: ProbeId, pause: Duration, effects: &mut Vec<Effect<T>>) {
         effects.push(Effect::Probe {
             probe,
-            pause: Duration::ZERO,
+            pause,
             prober: self.peer_info(),
         });
     }
@@ -56,6 +60,8 @@ impl<T> Core<T> {
         }
         self.note_limits(prober.limits, effects);
         let fits = self.check_peer(&prober, effects);
+        self.detector.note_probed(now);
+        self.compare_service(&prober, effects);
         let prober = prober.state;
         if !fits && prober == PeerState::Starting {
             // An incompatible peer that is starting sends no frames and has no state to give up.
@@ -113,6 +119,7 @@ impl<T> Core<T> {
         if !self.detector.is_probe(probe) {
             return;
         }
+        self.stop_yielding();
         match result {
             // [M2] A probe whose connection breaks proves nothing.
             ProbeResult::Broken => self.repeat_probe(now, effects),
@@ -123,6 +130,7 @@ impl<T> Core<T> {
             }
             ProbeResult::Refused => {
                 self.note_obstacle(None, effects);
+                self.end_isolation(now, effects);
                 self.probe_refused(now, effects);
             }
             ProbeResult::Answered(peer) => self.probe_answered(now, peer, effects),
@@ -131,11 +139,7 @@ impl<T> Core<T> {
 
     fn repeat_probe(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
         let (probe, pause) = self.detector.repeat_probe(now);
-        effects.push(Effect::Probe {
-            probe,
-            pause,
-            prober: self.peer_info(),
-        });
+        self.send_probe(probe, pause, effects);
     }
 
     /// [M2] No process listens at the peer's address.
@@ -164,6 +168,10 @@ impl<T> Core<T> {
     fn probe_answered(&mut self, now: Now, peer: PeerInfo, effects: &mut Vec<Effect<T>>) {
         self.note_limits(peer.limits, effects);
         let fits = self.check_peer(&peer, effects);
+        self.compare_service(&peer, effects);
+        if peer.state == PeerState::Starting {
+            self.end_isolation(now, effects);
+        }
         let (view, alone) = match &mut self.role {
             Role::Starting(starting) => {
                 let receiving = starting.is_receiving();
@@ -288,6 +296,7 @@ impl<T> Core<T> {
             highest: self.highest(),
             dropped: self.dropped,
             limits: self.limits,
+            served: self.solo.as_ref().map(|solo| solo.served),
         }
     }
 

@@ -5,11 +5,11 @@
 //! `forward.rs`.
 
 use super::backup::{Backup, Starting};
-use super::pending_answers::{PendingAnswer, PendingAnswers};
+use super::pending_answers::PendingAnswers;
 use super::primary::{Primary, ReplicationMode};
 use super::replication_queue::ReplicationQueue;
-use super::{Core, Effect, Event, FailureCause, InStream, Now, Reply, Role, StepDownReason, Via};
-use crate::engine::leader::Leader;
+use super::{Core, Effect, Event, FailureCause, InStream, Now, Role, StepDownReason, Via};
+use crate::engine::leader::{Leader, PendingRequest};
 use crate::engine::pair::protocol::StreamPurpose;
 use crate::machine::Machine;
 use crate::service::Refusal;
@@ -36,6 +36,9 @@ impl<T> Core<T> {
         // [M8] An unconfirmed server may have an old state, and must not continue from it.
         if self.detector.is_unconfirmed() {
             return self.step_down(now, StepDownReason::Unconfirmed(cause), effects);
+        }
+        if let Some(view) = self.peer_state().view() {
+            self.suspect_isolation(now, view, cause);
         }
         match &self.role {
             Role::Starting(_) | Role::Retired(_) => {}
@@ -101,10 +104,11 @@ impl<T> Core<T> {
         let view = primary.view;
         effects.extend(queue.close().map(Effect::CloseOutStream));
         effects.push(Effect::Event(Event::WentStandalone { view, cause }));
+        let mut ended_polls = Vec::new();
+        primary.end_polls(self.next_frame, &mut ended_polls);
         // The dead backup cannot take over, so the answers that waited for it are safe.
-        let replies = waiting.into_all().map(PendingAnswer::into_reply);
-        effects.extend(replies.map(Effect::Reply));
-        primary.end_polls(self.next_frame, effects);
+        effects.extend(waiting.into_all().map(|it| self.release_answer(it)));
+        effects.append(&mut ended_polls);
         self.detector.restart(now);
         self.detector.back_off(now);
     }
@@ -154,7 +158,8 @@ impl<T> Core<T> {
         let (view, highest, waiting, leader) = match role {
             Role::Starting(_) | Role::Retired(_) => return,
             Role::Primary(primary) => {
-                self.dropped = primary.unreplicated();
+                let has_written = self.solo.take().is_none_or(|solo| solo.has_written);
+                self.dropped = primary.unreplicated().filter(|_| has_written);
                 let (queue, waiting) = match primary.mode {
                     ReplicationMode::Standalone { sync, .. } => (sync, None),
                     ReplicationMode::Replicated { queue, waiting } => (Some(queue), Some(waiting)),
@@ -170,6 +175,7 @@ impl<T> Core<T> {
             }
         };
         self.highest = self.highest.max(highest);
+        self.peer_served = None;
         self.detector.restart(now);
         effects.push(Effect::Event(Event::SteppedDown {
             view,
@@ -182,10 +188,16 @@ impl<T> Core<T> {
         for poll in leader.into_iter().flat_map(Leader::into_polls) {
             self.relays.reroute(poll, effects);
         }
+        self.reroute_held(effects);
         self.probe_if_due(now, effects);
     }
 
     pub(super) fn view_announced(&mut self, now: Now, view: View, effects: &mut Vec<Effect<T>>) {
+        // [M13] This server may have served since the peer decided, so a probe compares again.
+        if self.may_overtake() {
+            self.detector.reset_backoff(now);
+            return;
+        }
         // [M7] A late copy of an old announcement must change nothing.
         if self.peer_state().view().is_some_and(|own| view > own) {
             self.step_down(now, StepDownReason::HigherView(view), effects);
@@ -214,7 +226,8 @@ impl<T> Core<T> {
     fn execute_relays(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
         effects.push(Effect::AbandonRelays);
         for (to, request) in self.relays.take_all() {
-            self.route_request(now, to, Via::Client, request, effects);
+            let via = Via::Client;
+            self.execute_relay(now, PendingRequest { to, via, request }, effects);
         }
     }
 
@@ -333,7 +346,13 @@ impl<T> Core<T> {
     }
 
     fn retire(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
-        let view = self.peer_state().view();
+        // [M13] A view in which no client was served must not make the peer drop its state.
+        let idle = self.solo.take_if(|solo| solo.served.requests == 0);
+        let view = match idle {
+            Some(solo) => Some(solo.served.since),
+            None => self.peer_state().view(),
+        };
+        self.reroute_held(effects);
         let may_end = !self.has_partner();
         let retired = Role::Retired(Retired { view, may_end });
         match std::mem::replace(&mut self.role, retired) {
@@ -396,7 +415,6 @@ impl<T> Core<T> {
     }
 }
 
-fn not_ready<T>(to: T) -> Effect<T> {
-    let result = Err(Refusal::NotReady);
-    Effect::Reply(Reply { to, result })
+const fn not_ready<T>(to: T) -> Effect<T> {
+    Effect::refusal(to, Refusal::NotReady)
 }

@@ -11,11 +11,27 @@ mod retire;
 mod scenarios;
 mod sessions;
 mod traces;
+mod unplugged;
 mod world;
 
 pub(super) use explore::Names;
 
+use super::Input;
+use crate::engine::{Arrival, Via};
+use crate::service::Request;
 use crate::types::ServerId;
 
 const A: ServerId = ServerId::A;
 const B: ServerId = ServerId::B;
+
+impl<T> Input<T> {
+    /// A request on a connection that is older than any failure.
+    const fn request(to: T, via: Via, request: Request) -> Self {
+        Self::Request {
+            to,
+            via,
+            request,
+            arrival: Arrival::UNKNOWN,
+        }
+    }
+}

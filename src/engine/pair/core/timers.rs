@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use super::failure_detector::Lateness;
+use super::isolation::Isolation;
 use super::primary::ReplicationMode;
 use super::replication_queue::ReplicationQueue;
 use super::{Core, Effect, Event, FailureCause, Now, Role, Suspicion};
@@ -31,6 +32,9 @@ impl<T> Core<T> {
         // progress may lie unread and be stale, so a new probe replaces that probe.
         if self.detector.is_probing() {
             self.probe(now, effects);
+        }
+        if self.check_ends().is_some() {
+            self.begin_check(now, effects);
         }
         let Some(late) = late else { return };
         // [M8] The peer may have taken over, answered clients and stopped since.
@@ -78,12 +82,7 @@ impl<T> Core<T> {
                         self.break_sync(now, effects);
                     }
                     ReplicationMode::Standalone { sync: Some(_), .. } => {}
-                    ReplicationMode::Standalone { sync: None, .. } => {
-                        if self.detector.probe_is_over(now) {
-                            self.detector.back_off(now);
-                        }
-                        self.probe_if_due(now, effects);
-                    }
+                    ReplicationMode::Standalone { sync: None, .. } => self.seek_peer(now, effects),
                     ReplicationMode::Replicated { .. } => self.monitor_peer(now, effects),
                 }
             }
@@ -94,12 +93,34 @@ impl<T> Core<T> {
         }
     }
 
+    /// Probes the peer of a standalone primary. A server that may be isolated does so without a
+    /// pause, because it answers reads from an old state until it finds the peer.
+    fn seek_peer(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
+        self.end_check_if_due(now, effects);
+        if self.detector.probe_is_over(now) {
+            self.stop_yielding();
+            self.detector.back_off(now);
+            if self.isolation.is_some() {
+                self.detector.reset_backoff(now);
+            }
+        }
+        self.probe_if_due(now, effects);
+    }
+
+    pub(super) fn check_ends(&self) -> Option<Now> {
+        self.isolation.as_ref().and_then(Isolation::check_ends)
+    }
+
     /// Probes a quiet peer, and acts on a probe that has timed out.
     fn monitor_peer(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
         let cut = !self.has_stream();
         if self.detector.probe_is_over(now) {
             // Traffic on the stream proves that the peer lives, even if the probe got no answer.
             if cut || self.detector.stream_is_silent(now) {
+                // [M14] The request may have come because this server's network is back.
+                if let Some(probe) = self.detector.begin_last_probe(now) {
+                    return self.send_probe(probe, Duration::ZERO, effects);
+                }
                 return self.peer_is_dead(now, FailureCause::Silent, effects);
             }
             self.detector.end_probe();
@@ -163,7 +184,8 @@ impl<T> Core<T> {
                         detector.silence_deadline().min(self.overdue_wake())
                     }
                     ReplicationMode::Standalone { sync: None, .. } => {
-                        self.probe_wake(detector.next_probe())
+                        let probe = self.probe_wake(detector.next_probe());
+                        self.check_ends().map_or(probe, |check| check.min(probe))
                     }
                     ReplicationMode::Replicated { .. } => self.monitor_wake(),
                 };

@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::{BoxFuture, pending, ready};
 use rustix::io::Errno;
-use tokio::time::Instant;
 
 use super::*;
 use crate::config::Limits;
@@ -63,6 +62,7 @@ fn peer_in(state: PeerState) -> PeerInfo {
         peer_timeout: PEER_TIMEOUT,
         highest: OpNumber(1),
         dropped: None,
+        served: None,
         limits: Limits::default().into(),
     }
 }
@@ -90,6 +90,7 @@ async fn probed(
         metrics: Arc::default(),
         small_segments: false,
         versions: Arc::default(),
+        round_trip: Arc::default(),
     };
     let start = Instant::now();
     let result = timeout(PEER_TIMEOUT * 100, ask(&peer, ProbeRequest::Probe(prober))).await;

@@ -66,6 +66,11 @@ fn two_partitioned_servers_never_give_the_same_token() {
         for (server, times) in ServerId::BOTH.into_iter().zip(times_each) {
             given.add(&grants(&mut world, server, times));
         }
+        // B wins by its renewals, even where A has given more tokens.
+        let session = TestSession::open(&mut world, B, 2);
+        for _ in 0..20 {
+            world.answer(B, session.keep_alive()).expect("alive");
+        }
         world.heal();
         world.assert_whole(B);
         given.add_above(&grants(&mut world, A, 1));
@@ -133,7 +138,7 @@ fn both_servers_report_once_what_is_lost_when_a_partition_heals() {
     granted(world.answer(A, holder.acquire("held")));
     world.cut();
     grants(&mut world, A, 3);
-    grants(&mut world, B, 2);
+    grants(&mut world, B, 4);
     let lost = Dropped {
         view: world.view(A).expect("it is primary"),
         operations: 1 + 2 * 3,
@@ -176,7 +181,7 @@ fn a_loss_is_not_reported_again_when_a_server_gives_up_a_later_state() {
     let mut world = World::new().whole();
     world.cut();
     grants(&mut world, A, 1);
-    grants(&mut world, B, 1);
+    grants(&mut world, B, 2);
     world.heal();
     world.assert_whole(B);
     let stream = world.accept();

@@ -1,6 +1,6 @@
 //! Explores every state that two real [`Core`](super::super::Core)s can reach, in scopes that are
-//! small enough. Messages arrive in any order, streams break, servers halt, are paused, wake late
-//! and restart, clients retry anywhere, and copies arrive late.
+//! small enough. Messages arrive in any order, streams break, servers halt, are paused, wake late,
+//! restart and are unplugged, clients retry anywhere, and copies arrive late.
 //!
 //! In every state:
 //!
@@ -17,9 +17,9 @@
 //! And from every state without further faults, the pair can become whole and answer every call.
 //!
 //! Time is not a number here. A server's clock advances just enough for one thing to happen: the
-//! next heartbeat, a probe of a quiet peer, a whole `peer_timeout` of silence. Only a paused peer
-//! is silent for that long. A lease or the wait of a poll may end at any moment, because the client
-//! may have been seen last at any earlier one.
+//! next heartbeat, a probe of a quiet peer, a whole `peer_timeout` of silence. Only a pause or an
+//! outage causes such silence. A lease or the wait of a poll may end at any moment, because the
+//! client may have been seen last at any earlier one.
 //!
 //! `just explore stop halts` explores the scopes with those names. `scope.rs` has more of them than
 //! CI has time for.
@@ -72,7 +72,8 @@ fn every_state_of_two_locks_that_are_granted_at_once_is_safe() {
 #[expect(clippy::disallowed_methods, reason = "a long run is asked for by name")]
 fn every_state_of_the_requested_scopes_is_safe() {
     const USUAL: &str = "forming halt end reset stop-primary stop-backup close-session owned-halt \
-                         owned-lease queue permits shared shared-comer broken retained crosswise";
+                         owned-lease queue permits shared shared-comer broken retained crosswise \
+                         unplug-primary unplug-backup";
     let names = std::env::var("EXPLORE").unwrap_or_else(|_| USUAL.to_owned());
     // The scope named `quorum` belongs to the exploration of the Raft engine.
     let scopes = names.split_whitespace().filter(|name| *name != "quorum");

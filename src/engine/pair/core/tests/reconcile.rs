@@ -136,18 +136,14 @@ fn after_a_partition_a_session_learns_what_the_servers_kept() {
     let mut world = World::new().whole();
     let mut alice = TestSession::open(&mut world, A, 1);
     let mut bob = TestSession::open(&mut world, B, 2);
-    world.run_but(PEER_TIMEOUT * 2, |_| true);
-    let there = |world: &mut World, server, request| {
-        let pending = world.ask(server, request);
-        world.run_to_rest_but(|_| true);
-        world.reply_to(pending).expect("it is alone")
-    };
-    granted(there(&mut world, A, alice.acquire("job")));
-    let kept = granted(there(&mut world, B, bob.acquire("job")));
+    world.cut();
+    granted(world.answer(A, alice.acquire("job")));
+    let kept = granted(world.answer(B, bob.acquire("job")));
     let views = [A, B].map(|server| world.view(server).expect("it is alone"));
     for session in [&alice, &bob] {
-        there(&mut world, B, session.keep_alive()).expect("it lives");
+        world.answer(B, session.keep_alive()).expect("it lives");
     }
+    world.mend();
     world.run(PEER_TIMEOUT * 2);
     world.assert_whole(B);
     let of_alice = holdings(Some(world.answer(A, alice.holdings(0))));

@@ -203,6 +203,7 @@ fn a_primary_whose_backup_hangs_stops_when_the_backup_counts_as_dead() {
     let mut world = World::new().whole();
     let mut client = world.open_session(A, 1);
     world.stop(B);
+    world.run(PEER_TIMEOUT / 4);
     let call = world.ask(A, client.lock("x"));
     world.end(A);
     world.run(PEER_TIMEOUT / 2);

@@ -154,6 +154,7 @@ fn a_call_that_the_backup_had_relayed_is_answered_when_it_takes_over() {
     let mut world = World::new().whole();
     let mut client = world.open_session(B, 1);
     world.stop(A);
+    world.run(PEER_TIMEOUT / 4);
     let token = world.ask(B, client.lock("x"));
     world.run(PEER_TIMEOUT / 2);
     assert_eq!(world.reply_to(token), None);

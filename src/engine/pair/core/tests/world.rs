@@ -10,6 +10,7 @@ use std::time::Duration;
 pub(super) use self::clients::{Client, name};
 
 use crate::config::{Limits, Timing};
+use crate::engine::Arrival;
 use crate::engine::pair::core::{
     Core, Effect, Event, FrameNumber, InStream, Input, Now, OutStream, ProbeId, ProbeResult,
     RelayId, Reply, Settings, Via,
@@ -158,6 +159,7 @@ impl World {
             peer_timeout: PEER_TIMEOUT,
             highest: OpNumber(0),
             dropped: None,
+            served: None,
             limits: Limits::default().into(),
         }
     }
@@ -211,10 +213,13 @@ impl World {
         self.hosts[server.index()].core.as_ref().expect("it runs")
     }
 
+    pub(super) fn core_mut(&mut self, server: ServerId) -> &mut Core<Caller> {
+        self.hosts[server.index()].core.as_mut().expect("it runs")
+    }
+
     /// Sets the wall clock of a server.
     pub(super) fn tell_time(&mut self, server: ServerId, seconds: u64) {
-        let core = self.hosts[server.index()].core.as_mut().expect("it runs");
-        core.tell_time(UnixTime(seconds));
+        self.core_mut(server).tell_time(UnixTime(seconds));
     }
 
     pub(super) fn status(&self, server: ServerId) -> ServerStatus {
@@ -516,6 +521,7 @@ impl World {
                     relay,
                 },
                 via: Via::Peer,
+                arrival: Arrival::UNKNOWN,
                 request,
             },
             Message::RelayResult { relay, result } => Input::Relayed { relay, result },

@@ -14,7 +14,7 @@ fn a_backup_relays_up_to_its_limit_and_never_relays_a_relayed_request() {
     let to = Caller::Client(99);
     let via = Via::Peer;
     let request = open_request();
-    let circling = effects_of(&world, B, Input::Request { to, via, request });
+    let circling = effects_of(&world, B, Input::request(to, via, request));
     assert_eq!(replies(&circling), [Err(Refusal::NotReady)]);
 
     // These limits allow 11 relays: one call, two watches, a poll, a keepalive and six releases.

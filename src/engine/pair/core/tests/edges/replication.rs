@@ -10,7 +10,7 @@ fn a_primary_refuses_calls_when_too_many_wait_for_its_backup() {
         let to = Caller::Client(0);
         let via = Via::Client;
         let request = open_request();
-        replies(&step(core, world.now, Input::Request { to, via, request }))
+        replies(&step(core, world.now, Input::request(to, via, request)))
     };
     fill(&mut core, MAX_UNACKED_COMMANDS - 1);
     assert_eq!(ask(&mut core), [], "it waits for the backup");
@@ -43,7 +43,7 @@ fn the_replication_queue_stays_within_its_memory_limit() {
         let to = Caller::Client(0);
         let via = Via::Client;
         let request = open_request();
-        let effects = step(&mut core, world.now, Input::Request { to, via, request });
+        let effects = step(&mut core, world.now, Input::request(to, via, request));
         replies(&effects) == [Err(Refusal::Overloaded(Resource::Calls))]
     };
     assert!(!refused(1_000) && refused(20_000));

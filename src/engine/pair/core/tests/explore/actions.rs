@@ -44,6 +44,10 @@ pub(super) enum Action {
     Overdue(ServerId),
     Stalled(ServerId),
     Reset,
+    Unplug(ServerId),
+    Plug,
+    /// A lease ends at the unplugged server, while its client renews it at the other one.
+    Lapse(u8, ServerId),
     Drop(u8, u8, ServerId),
     Copy(u8, u8, ServerId),
     LateAnnouncement(usize),
@@ -59,6 +63,8 @@ impl Action {
                 | Self::End(_)
                 | Self::Stick(_)
                 | Self::Reset
+                | Self::Unplug(_)
+                | Self::Lapse(..)
                 | Self::Drop(..)
                 | Self::Copy(..)
                 | Self::LateAnnouncement(_)
@@ -73,8 +79,11 @@ impl World {
     /// Returns all actions that can happen now.
     pub(super) fn actions(&self, scope: &Scope, cores: &Cores) -> Vec<Action> {
         let mut actions = Vec::new();
-        self.deliveries(&mut actions);
+        if self.unplugged.is_none() {
+            self.deliveries(&mut actions);
+        }
         let still = actions.is_empty();
+        self.outages(scope, cores, &mut actions);
         for server in [A, B] {
             self.times(server, still, scope, cores, &mut actions);
             self.sessions(server, cores, &mut actions);
@@ -85,6 +94,25 @@ impl World {
             actions.push(Action::Reset);
         }
         actions
+    }
+
+    fn outages(&self, scope: &Scope, cores: &Cores, actions: &mut Vec<Action>) {
+        if self.unplugged.is_some() {
+            return actions.push(Action::Plug);
+        }
+        let Some(server) = scope.unplugging.filter(|_| self.budget.unplugs > 0) else {
+            return;
+        };
+        // A network that has brought a request stays for as long as a probe takes.
+        let core = self.host(server).core.map(|core| cores.core(core));
+        let is_checking =
+            core.is_some_and(|it| it.detector.was_reached() || it.check_ends().is_some());
+        // A second outage is of interest while the first one has not been resolved.
+        let is_first = self.budget.unplugs == scope.budget.unplugs;
+        let mut both = self.hosts.iter().filter_map(|host| host.core);
+        if !is_checking && (is_first || both.all(|it| cores.core(it).solo.is_some())) {
+            actions.push(Action::Unplug(server));
+        }
     }
 
     pub(super) fn deliveries(&self, actions: &mut Vec<Action>) {
@@ -154,7 +182,7 @@ impl World {
             actions.push(Action::Quiet(server));
         }
         // A message in flight arrives long before any timeout; only silence causes one.
-        if peer_is_stopped && !self.hears_something(server) {
+        if self.unplugged.is_some() || peer_is_stopped && !self.hears_something(server) {
             actions.push(Action::Timeout(server));
         }
     }
@@ -183,6 +211,14 @@ impl World {
                 entries.any(|((session, _), _)| session == session_id)
             };
             if !core.leases(session_id) {
+                continue;
+            }
+            if self.unplugged == Some(server) {
+                let peer = self.host(server.peer()).core;
+                let served = peer.and_then(|peer| cores.core(peer).peer_info().served);
+                if served.is_some_and(|it| it.requests > 0) {
+                    actions.push(Action::Lapse(client, server));
+                }
                 continue;
             }
             if !state.is_finished() && self.budget.leases > 0 {
@@ -225,7 +261,9 @@ impl World {
             actions.extend(late.map(|late| Action::Rouse(server, late)));
         }
         let budget = &self.budget;
-        if budget.failures == 0 {
+        // An unplugged server may fail too, once it has continued alone. That is still one failure.
+        let is_idle = self.unplugged == Some(server) && core.is_unreached();
+        if budget.failures == 0 || scope.unplugging.is_some() && !is_idle {
             return;
         }
         if budget.halts > 0 && scope.halting.contains(&server) {
@@ -242,7 +280,7 @@ impl World {
     pub(super) fn asks(&self, scope: &Scope, actions: &mut Vec<Action>) {
         for (client, state) in (0..).zip(&self.clients) {
             for server in scope.asked.iter().copied() {
-                if state.is_finished() || self.is_halted(server) {
+                if state.is_finished() || self.is_halted(server) || self.unplugged == Some(server) {
                     continue;
                 }
                 let step = scope.clients[usize::from(client)][usize::from(state.done)];

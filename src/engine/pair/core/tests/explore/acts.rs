@@ -46,7 +46,9 @@ impl World {
             Action::Beat(server) => self.drive(server, Drive::Beat, None, context)?,
             Action::Quiet(server) => self.drive(server, Drive::Quiet, None, context)?,
             Action::Timeout(server) => {
-                self.host_mut(server.peer()).stopped = Some(Late::Long);
+                if self.unplugged.is_none() {
+                    self.host_mut(server.peer()).stopped = Some(Late::Long);
+                }
                 self.drive(server, Drive::Timeout, None, context)?;
             }
             Action::Fade(client, server) => self.end_now(client, server, context)?,
@@ -98,6 +100,16 @@ impl World {
                 self.failures = (self.failures + 1).min(2);
                 self.drive(server, Drive::Stalled, None, context)?;
             }
+            Action::Unplug(server) => {
+                self.budget.unplugs -= 1;
+                self.unplugged = Some(server);
+            }
+            Action::Plug => self.plug(),
+            Action::Lapse(client, server) => {
+                let session = self.clients[usize::from(client)].session;
+                let drive = Drive::LeaseEnds(session.unwrap_or_default());
+                self.drive(server, drive, None, context)?;
+            }
             Action::Reset => self.reset(context),
             Action::Drop(client, step, at) => {
                 self.budget.drops -= 1;
@@ -108,7 +120,7 @@ impl World {
                 let request = self.request(client, step, context.scope);
                 let to = Caller::Nobody;
                 let via = Via::Client;
-                self.input(server, Input::Request { to, via, request }, None, context)?;
+                self.input(server, Input::request(to, via, request), None, context)?;
             }
             Action::LateAnnouncement(at) => {
                 self.budget.announcements -= 1;
@@ -118,6 +130,16 @@ impl World {
         }
         self.tidy(context.cores);
         Ok(())
+    }
+
+    /// Ends an outage. Abandoned streams and probes are lost, which keeps the scopes small; those
+    /// with pauses deliver them late.
+    fn plug(&mut self) {
+        self.unplugged = None;
+        let abandoned = self.conns.iter_mut().filter(|conn| conn.forth.ended);
+        abandoned.for_each(Conn::reset);
+        self.flights
+            .retain(|it| !matches!(it.message, Message::Probe { awaited: false, .. }));
     }
 
     pub(super) fn fail(&mut self) {
@@ -147,7 +169,7 @@ impl World {
             Message::Relay { who: to, request } => {
                 let via = Via::Peer;
                 let request = Rc::unwrap_or_clone(request);
-                (Input::Request { to, via, request }, None)
+                (Input::request(to, via, request), None)
             }
             Message::Relayed { who, result } => {
                 let core = context.cores.core(self.host(to).core.expect("it runs"));
@@ -162,7 +184,7 @@ impl World {
             Message::Request { who, request } => {
                 let to = Caller::Client(who);
                 let request = Rc::unwrap_or_clone(request);
-                (Input::Request { to, via, request }, None)
+                (Input::request(to, via, request), None)
             }
         };
         self.input(to, input, pending, context)
@@ -262,7 +284,7 @@ impl World {
         }
         let to = Caller::Client(who);
         let via = Via::Client;
-        self.input(server, Input::Request { to, via, request }, None, context)
+        self.input(server, Input::request(to, via, request), None, context)
     }
 
     /// The client stops waiting for this attempt.

@@ -180,7 +180,11 @@ pub(super) fn answers(world: &World, server: ServerId, cores: &Cores) -> Outcome
 pub(super) fn check(world: &World, scope: &Scope, cores: &Cores) -> Outcome {
     let core_of = |server: ServerId| Some(cores.core(world.host(server).core?));
     let role = |server| Some(cores.status(world.host(server).core?).role);
-    if role(A) == Some(RoleName::Standalone) && role(B) == Some(RoleName::Standalone) {
+    // After an outage both may be standalone, but one that no client has reached does not answer.
+    let is_idle =
+        |server| scope.unplugging.is_some() && core_of(server).is_some_and(Servant::is_unreached);
+    let answers = |server| role(server) == Some(RoleName::Standalone) && !is_idle(server);
+    if answers(A) && answers(B) {
         return violation("both servers answer, apart from each other");
     }
     let mut answering = Vec::new();
@@ -194,8 +198,7 @@ pub(super) fn check(world: &World, scope: &Scope, cores: &Cores) -> Outcome {
         owned::are_notified(world, scope, server, core)?;
         owned::entries(world, scope, server, machine)?;
         never_ran(world, scope, server, machine)?;
-        let answers = role(server) == Some(RoleName::Standalone);
-        if answers {
+        if answers(server) {
             nothing_acknowledged_is_missing(world, scope, server, machine)?;
             is_explained(world, scope, cores, (server, machine))?;
             answering.push(machine);

@@ -38,6 +38,12 @@ fn show(core: &mut Servant, names: &mut impl Names) {
     core.detector.canonicalize(names);
     core.minimum_stream.canonicalize(names);
     core.relays.canonicalize(names);
+    if let Some(solo) = &mut core.solo {
+        solo.canonicalize(names);
+    }
+    if let Some(isolation) = &mut core.isolation {
+        isolation.canonicalize(peer_timeout, names);
+    }
     names.out_stream(&mut core.next_stream);
     names.frame(&mut core.next_frame);
     match &mut core.role {

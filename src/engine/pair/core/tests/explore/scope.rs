@@ -30,6 +30,8 @@ pub(super) struct Scope {
     pub(super) halting: &'static [ServerId],
     pub(super) stopping: &'static [ServerId],
     pub(super) ending: &'static [ServerId],
+    /// The server whose network may go away.
+    pub(super) unplugging: Option<ServerId>,
     /// The servers that clients ask.
     pub(super) asked: &'static [ServerId],
     /// Whether a client that one server has answered still waits for the other.
@@ -55,6 +57,7 @@ const NONE: Budget = Budget {
     ends: 0,
     failures: 0,
     resets: 0,
+    unplugs: 0,
     holes: 0,
     drops: 0,
     copies: 0,
@@ -71,6 +74,7 @@ const QUIET: Scope = Scope {
     halting: &[A, B],
     stopping: &[A, B],
     ending: &[A, B],
+    unplugging: None,
     asked: &[A, B],
     hears_all: false,
     idle_probes: false,
@@ -137,6 +141,18 @@ const NO_FAILURE: Scope = Scope {
     views: 1,
     ..QUIET
 };
+
+/// The network of `server` goes away and comes back, `times` times.
+const fn unplugged(server: ServerId, times: u8) -> Scope {
+    Scope {
+        unplugging: Some(server),
+        budget: Budget {
+            unplugs: times,
+            ..NONE
+        },
+        ..QUIET
+    }
+}
 
 pub(super) const SCOPES: &[Scope] = &[
     // These scopes are small. `cargo test` runs `hole`, and `.ci/run exhaustive` runs the others.
@@ -293,6 +309,43 @@ pub(super) const SCOPES: &[Scope] = &[
         stopping: &[A],
         asked: &[A],
         ..QUIET
+    },
+    // In these scopes, a server's network goes away and comes back.
+    Scope {
+        name: "unplug-primary",
+        asked: &[B],
+        ..unplugged(A, 1)
+    },
+    Scope {
+        name: "unplug-backup",
+        asked: &[A],
+        ..unplugged(B, 1)
+    },
+    Scope {
+        name: "unplug-any",
+        ..unplugged(A, 1)
+    },
+    Scope {
+        name: "unplug-owned",
+        clients: HOLDER_AND_WAITER,
+        before: 2,
+        asked: &[A],
+        ..unplugged(B, 1)
+    },
+    Scope {
+        name: "unplug-twice",
+        asked: &[B],
+        ..unplugged(A, 2)
+    },
+    Scope {
+        name: "unplug-end",
+        budget: Budget {
+            unplugs: 1,
+            ..ends(1)
+        },
+        ending: &[B],
+        asked: &[A],
+        ..unplugged(B, 1)
     },
     // In these scopes, a server is asked to stop.
     Scope {

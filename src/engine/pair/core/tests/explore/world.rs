@@ -36,6 +36,8 @@ pub(super) struct Budget {
     /// Halts, stops and ends together.
     pub(super) failures: u8,
     pub(super) resets: u8,
+    /// Outages of the network of [`Scope::unplugging`].
+    pub(super) unplugs: u8,
     /// Streams that lose everything.
     pub(super) holes: u8,
     /// Connections of clients that break.
@@ -51,6 +53,8 @@ pub(super) struct Budget {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct World {
     pub(super) hosts: [Host; 2],
+    /// The server that no packet reaches or leaves. Messages between the servers wait meanwhile.
+    pub(super) unplugged: Option<ServerId>,
     pub(super) conns: Vec<Conn>,
     pub(super) flights: Vec<Flight>,
     pub(super) clients: Vec<Client>,
@@ -75,6 +79,7 @@ impl World {
         let clients = scope.clients.iter();
         Self {
             hosts: [host.clone(), host],
+            unplugged: None,
             conns: Vec::new(),
             flights: Vec::new(),
             clients: clients.map(|steps| Client::new(steps.len())).collect(),
@@ -95,6 +100,7 @@ impl World {
         let mut hasher = state.build_hasher();
         (&self.hosts, &self.clients, &self.history, self.budget).hash(&mut hasher);
         (
+            self.unplugged,
             self.epoch,
             self.failures,
             &self.announcements,

@@ -5,6 +5,15 @@ use super::*;
 impl World {
     /// Sends a client's request to `server`, and returns the number for [`Self::reply_to`].
     pub(in crate::engine::pair::core) fn ask(&mut self, server: ServerId, request: Request) -> u32 {
+        self.ask_with(server, request, Arrival::UNKNOWN)
+    }
+
+    pub(in crate::engine::pair::core) fn ask_with(
+        &mut self,
+        server: ServerId,
+        request: Request,
+        arrival: Arrival<Now>,
+    ) -> u32 {
         let token = self.next_token;
         self.next_token += 1;
         self.input(
@@ -13,6 +22,7 @@ impl World {
                 to: Caller::Client(token),
                 via: Via::Client,
                 request,
+                arrival,
             },
         );
         token
@@ -25,7 +35,7 @@ impl World {
         self.replies.get(&token).cloned()
     }
 
-    /// Sends a client's request and delivers all messages.
+    /// Sends a client's request and delivers all messages. Time passes only for a check (M14).
     pub(in crate::engine::pair::core) fn answer(
         &mut self,
         server: ServerId,
@@ -33,6 +43,9 @@ impl World {
     ) -> Result<Answer, Refusal> {
         let token = self.ask(server, request);
         self.run_to_rest();
+        if let (None, Some(ends)) = (self.reply_to(token), self.core(server).check_ends()) {
+            self.run(ends.since(Now(self.now)));
+        }
         self.reply_to(token).expect("an answer")
     }
 

@@ -1,0 +1,132 @@
+//! Decides which state survives when both servers have continued alone (rule M13).
+//!
+//! The order of their views says nothing about clients: a backup whose host was unplugged has the
+//! higher view, and an old state. So each server counts the requests that it has served, and probes
+//! carry the count. If the server with the lower view has served more, it makes a higher view.
+//!
+//! Counts may be stale, so they never make a server drop its state. Only a higher view does that,
+//! and two views cannot each be higher than the other.
+
+#[cfg(test)]
+use super::tests::Names;
+use super::{Core, Effect, Event, Now, Role};
+use crate::engine::pair::protocol::{PeerInfo, Served};
+use crate::types::{ServerId, View};
+
+/// What a server has done since its peer fell silent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct SoloRecord {
+    pub(super) served: Served,
+    /// Whether a client has changed the state.
+    pub(super) has_written: bool,
+    /// When the newest HTTP request arrived that was counted.
+    last_http_request: Option<Now>,
+    /// Whether this server has made a view above that of a peer which had served too. It does so
+    /// only once, or two servers under equal loads could overtake each other for ever.
+    has_overtaken: bool,
+    /// Whether the peer has just reported that it served more. This server then refuses clients.
+    pub(super) yields: bool,
+}
+
+impl SoloRecord {
+    pub(super) const fn new(since: View) -> Self {
+        Self {
+            served: Served {
+                since,
+                requests: 0,
+                is_heard: false,
+            },
+            has_written: false,
+            last_http_request: None,
+            has_overtaken: false,
+            yields: false,
+        }
+    }
+
+    /// Counts a session's request. All steps of one HTTP request count once.
+    pub(super) fn count(&mut self, http_request: Option<Now>) {
+        if http_request.is_none() || http_request > self.last_http_request {
+            self.served.requests += 1;
+        }
+        self.last_http_request = self.last_http_request.max(http_request);
+    }
+
+    #[cfg(test)]
+    pub(super) fn canonicalize(&mut self, names: &mut impl Names) {
+        self.served.requests = self.served.requests.min(1);
+        names.forget(&mut self.has_written);
+        names.forget(&mut self.served.is_heard);
+    }
+}
+
+/// Orders the claims of two servers that have left the same view. A server that can receive but not
+/// send gets requests too, so being heard comes first. In a tie, the former primary has every
+/// command that the former backup has.
+fn rank(served: Served, server: ServerId) -> impl Ord {
+    let was_primary = served.since.primary == server;
+    (served.is_heard, served.requests, was_primary)
+}
+
+/// The lowest view of `me` that is above the peer's view `theirs`.
+fn view_above(theirs: View, me: ServerId) -> View {
+    let same_number = View {
+        number: theirs.number,
+        primary: me,
+    };
+    if same_number > theirs {
+        same_number
+    } else {
+        theirs.next(me)
+    }
+}
+
+impl<T> Core<T> {
+    /// [M13] Compares what both servers have served, and makes a higher view if this one wins.
+    pub(super) fn compare_service(&mut self, peer: &PeerInfo, effects: &mut Vec<Effect<T>>) {
+        let (Some(theirs), Some(their_view)) = (peer.served, peer.state.view()) else {
+            return;
+        };
+        self.peer_served = Some(theirs);
+        let may_overtake = self.may_overtake();
+        let is_outranked = self.outranks_peer() == Some(false);
+        let (Some(solo), Role::Primary(primary)) = (&mut self.solo, &mut self.role) else {
+            return;
+        };
+        // A peer that is being synced has no state, so this report is a late one.
+        if primary.queue().is_some() {
+            return;
+        }
+        solo.yields = is_outranked && theirs.requests > 0;
+        if may_overtake && their_view > primary.view {
+            solo.has_overtaken |= theirs.requests > 0;
+            primary.view = view_above(their_view, self.settings.me);
+            effects.push(Effect::Event(Event::Prevailed {
+                view: primary.view,
+                ours: solo.served.requests,
+                theirs: theirs.requests,
+            }));
+        }
+    }
+
+    /// Whether this server keeps its state even if the peer has the higher view.
+    pub(super) fn may_overtake(&self) -> bool {
+        let has_overtaken = self.solo.as_ref().is_some_and(|it| it.has_overtaken);
+        self.outranks_peer() == Some(true) && !has_overtaken
+    }
+
+    /// Whether this server's claim beats the last one that the peer has reported. `None` unless
+    /// both have continued alone from the same view.
+    fn outranks_peer(&self) -> Option<bool> {
+        let ours = self.solo.as_ref()?.served;
+        let theirs = self.peer_served.filter(|it| it.since == ours.since)?;
+        let me = self.settings.me;
+        Some(rank(ours, me) > rank(theirs, me.peer()))
+    }
+
+    /// Serves clients again, because the peer that had the better claim does not answer any more.
+    pub(super) const fn stop_yielding(&mut self) {
+        if let Some(solo) = &mut self.solo {
+            solo.yields = false;
+        }
+    }
+}

@@ -1,0 +1,409 @@
+//! A server whose network goes away and comes back: the traces of the rules M13 to M15. The servers
+//! are cut off from each other, and clients ask only the one that is still plugged in.
+
+use std::time::Duration;
+
+use super::sessions::{LEASE, TestSession, granted};
+use super::world::{Envelope, Message, PEER_TIMEOUT, World, name};
+use super::{A, B};
+use crate::engine::Arrival;
+use crate::engine::pair::core::{Event, Input, Now, OutStream};
+use crate::engine::pair::protocol::FrameAnswer;
+use crate::service::{Answer, Refusal, Request, RoleName};
+use crate::types::{Seq, ServerId};
+
+const LONG_CHECK: Duration = PEER_TIMEOUT.checked_div(4).expect("not by zero");
+const SHORT_CHECK: Duration = PEER_TIMEOUT.checked_div(32).expect("not by zero");
+const INSTANT: Duration = Duration::from_millis(1);
+
+const YES: Result<Answer, Refusal> = Ok(Answer::Call(true));
+const NO: Result<Answer, Refusal> = Ok(Answer::Call(false));
+
+fn is_announcement(envelope: &Envelope) -> bool {
+    matches!(envelope.message, Message::AnnounceView { .. })
+}
+
+fn is_probe(envelope: &Envelope) -> bool {
+    matches!(envelope.message, Message::Probe { .. })
+}
+
+fn read() -> Request {
+    Request::IsHeld { name: name("x") }
+}
+
+fn reports_loss(world: &World) -> bool {
+    let mut events = world.events(A).iter().chain(world.events(B));
+    events.any(|event| event.to_string().contains("is lost"))
+}
+
+/// Returns how long a request waits for its answer, which must not be a refusal.
+fn delay(world: &mut World, server: ServerId, request: Request) -> Duration {
+    let begun = world.now;
+    world.answer(server, request).expect("an answer");
+    world.now.saturating_sub(begun)
+}
+
+fn run_until_alone(world: &mut World, server: ServerId) {
+    let limit = world.now + PEER_TIMEOUT * 2;
+    while world.role(server) != RoleName::Standalone {
+        assert!(world.now < limit, "{server} does not continue alone");
+        world.run(INSTANT);
+    }
+}
+
+/// An HTTP request that arrives now, on a new connection.
+fn http_request(world: &World) -> Arrival<Now> {
+    Arrival {
+        last_heard: Some(Now(world.now)),
+        http_request: Some(Now(world.now)),
+    }
+}
+
+fn grants(session: &TestSession) -> Request {
+    Request::Grants {
+        client: session.0.id,
+        session: session.0.session,
+        from: Seq(0),
+    }
+}
+
+#[test]
+fn m13_the_server_that_served_keeps_its_state_beside_a_monitor_on_the_other() {
+    for survivor in [A, B] {
+        let mut world = World::new().whole();
+        let mut holder = TestSession::open(&mut world, A, 1);
+        granted(world.answer(A, holder.acquire("x")));
+        world.cut();
+        for _ in 0..4 {
+            world.answer(survivor, holder.keep_alive()).expect("alive");
+            world.run(LEASE / 2);
+            let monitor = world.open_session(survivor.peer(), 2);
+            for request in [read(), monitor.close_session()] {
+                assert_eq!(delay(&mut world, survivor.peer(), request), Duration::ZERO);
+            }
+        }
+        assert!(!world.is_held(survivor.peer(), "x"), "it has expired there");
+        world.mend();
+        world.run(PEER_TIMEOUT);
+        world.assert_whole(survivor);
+        assert!(world.is_held(survivor, "x"));
+        assert!(!reports_loss(&world));
+    }
+}
+
+#[test]
+fn m13_the_former_primary_wins_if_neither_served() {
+    let mut world = World::new().whole();
+    world.cut();
+    world.heal();
+    world.assert_whole(A);
+    world.halt(A);
+    world.start(A);
+    world.run(PEER_TIMEOUT * 4);
+    world.assert_whole(B);
+    world.cut();
+    world.heal();
+    world.assert_whole(B);
+    assert!(!reports_loss(&world));
+}
+
+#[test]
+fn m13_a_late_announcement_does_not_erase_what_was_served_since() {
+    let mut world = World::new().whole();
+    let mut client = world.open_session(A, 1);
+    world.cut();
+    world.mend();
+    world.run_to_rest_but(|it| is_announcement(it) || is_probe(it) && it.from == B);
+    let late = world.take(is_announcement);
+    assert_eq!(late.len(), 1, "A has won the tie");
+    world.cut();
+    assert_eq!(world.answer(B, client.lock("x")), YES);
+    late.into_iter().for_each(|it| world.deliver(it));
+    world.heal();
+    world.assert_whole(B);
+    assert!(world.is_held(B, "x"));
+}
+
+#[test]
+fn m13_a_late_rejection_of_a_frame_does_not_erase_what_was_served_since() {
+    let mut world = World::new().whole();
+    let mut client = world.open_session(A, 1);
+    world.cut();
+    assert_eq!(world.answer(A, client.lock("x")), YES);
+    let view = world.view(B).expect("it is primary");
+    let late = Input::FrameAnswered {
+        stream: OutStream(0),
+        frame: world.core(A).next_frame,
+        answer: FrameAnswer::HigherView { view },
+    };
+    world.input(A, late);
+    assert!(world.is_held(A, "x"));
+}
+
+#[test]
+fn m13_the_pair_heals_if_only_the_winner_can_dial() {
+    let mut world = World::new().whole();
+    let mut client = world.open_session(A, 1);
+    world.cut();
+    assert_eq!(world.answer(A, client.lock("x")), YES);
+    world.mend();
+    let is_from_b = |it: &Envelope| is_probe(it) && it.from == B;
+    world.run_to_rest_but(|it| is_from_b(it) || is_announcement(it));
+    let stale = world.ask(B, read());
+    assert_eq!(world.reply_to(stale), Some(Err(Refusal::NotReady)));
+    world.run_but(PEER_TIMEOUT * 4, is_from_b);
+    world.assert_whole(A);
+}
+
+#[test]
+fn m13_an_idle_server_that_retires_leaves_its_peer_the_state() {
+    let mut world = World::new().whole();
+    let mut client = world.open_session(A, 1);
+    assert_eq!(world.answer(A, client.lock("x")), YES);
+    // Only B has noticed the outage.
+    world.stop(A);
+    run_until_alone(&mut world, B);
+    world.end(B);
+    world.wake(A);
+    world.heal();
+    assert_eq!(world.answer(A, client.lock("x")), NO);
+}
+
+#[test]
+fn m13_a_server_that_was_heard_beats_one_that_only_received() {
+    let mut world = World::new().whole();
+    let mut client = world.open_session(A, 1);
+    world.cut();
+    let unanswered = client.lock("x");
+    for _ in 0..5 {
+        world.ask(B, unanswered.clone());
+    }
+    assert_eq!(world.answer(A, unanswered), YES);
+    assert_eq!(world.answer(A, client.lock("y")), YES);
+    world.end(B);
+    world.heal();
+    assert!(world.is_held(A, "y"));
+}
+
+#[test]
+fn m13_two_servers_under_equal_loads_do_not_overtake_each_other_for_ever() {
+    let mut world = World::new().whole();
+    let mut clients = [1, 2].map(|id| world.open_session(A, id));
+    world.cut();
+    for (server, client) in [A, B].into_iter().zip(&mut clients) {
+        assert_eq!(world.answer(server, client.lock("x")), YES);
+    }
+    world.mend();
+    for _ in 0..200 {
+        for (server, client) in [A, B].into_iter().zip(&mut clients) {
+            world.ask(server, client.lock("x"));
+        }
+        let sent = world.take(|_| true);
+        sent.into_iter().for_each(|it| world.deliver(it));
+        world.run_but(SHORT_CHECK, |_| true);
+    }
+    assert!([A, B].map(|it| world.role(it)).contains(&RoleName::Backup));
+    assert!(reports_loss(&world));
+}
+
+#[test]
+fn beside_an_older_release_nothing_waits_and_the_higher_view_wins() {
+    let mut world = World::new().whole();
+    let mut client = world.open_session(A, 1);
+    for server in [A, B] {
+        world.core_mut(server).set_peer_version(Some(18));
+    }
+    world.cut();
+    assert_eq!(delay(&mut world, A, client.lock("x")), Duration::ZERO);
+    world.heal();
+    world.assert_whole(B);
+    assert!(reports_loss(&world));
+}
+
+#[test]
+fn m14_a_server_that_returns_passes_a_request_on_to_its_peer() {
+    for (survivor, has_received) in [(A, false), (B, false), (A, true), (B, true)] {
+        let mut world = World::new().whole();
+        let mut first = world.open_session(A, 1);
+        let mut second = world.open_session(A, 2);
+        world.cut();
+        let hedged = first.lock("y");
+        if has_received {
+            world.ask(survivor.peer(), hedged.clone());
+        }
+        assert_eq!(world.answer(survivor, hedged), YES);
+        assert_eq!(world.answer(survivor, first.lock("x")), YES);
+        world.mend();
+        world.take(|_| true);
+        assert_eq!(world.answer(survivor.peer(), second.lock("x")), NO);
+    }
+}
+
+#[test]
+fn m14_after_a_quiet_failover_requests_wait_until_a_client_was_heard() {
+    let mut world = World::new().whole();
+    let [mut first, mut second, mut third] = [1, 2, 3].map(|id| world.open_session(A, id));
+    world.cut();
+    assert_eq!(delay(&mut world, B, read()), Duration::ZERO);
+    assert_eq!(delay(&mut world, B, first.lock("x")), LONG_CHECK);
+    assert_eq!(delay(&mut world, B, second.lock("x")), SHORT_CHECK);
+    world.run(PEER_TIMEOUT * 4);
+    assert_eq!(delay(&mut world, B, first.unlock("x")), Duration::ZERO);
+    assert_eq!(delay(&mut world, B, third.lock("x")), Duration::ZERO);
+}
+
+#[test]
+fn m14_a_new_connection_or_a_poll_in_the_new_view_ends_the_checks() {
+    for by_poll in [false, true] {
+        let mut world = World::new().whole();
+        let mut session = TestSession::open(&mut world, A, 1);
+        world.cut();
+        if by_poll {
+            world.ask(B, session.poll_in(world.view(B).expect("primary"), 0));
+        } else {
+            world.ask_with(B, grants(&session), http_request(&world));
+        }
+        world.run(PEER_TIMEOUT);
+        assert_eq!(delay(&mut world, B, session.acquire("x")), Duration::ZERO);
+    }
+}
+
+#[test]
+fn m14_a_check_allows_for_a_distant_peer_and_begins_again_after_a_pause() {
+    let round_trip = PEER_TIMEOUT / 8;
+    let mut world = World::new().whole();
+    let mut client = world.open_session(A, 1);
+    world.core_mut(B).set_round_trip(round_trip);
+    world.cut();
+    let before_pause = world.ask(B, client.lock("x"));
+    world.stop(B);
+    world.run(PEER_TIMEOUT);
+    world.wake(B);
+    let waited = delay(&mut world, B, client.lock("y"));
+    assert_eq!(waited, LONG_CHECK + round_trip * 4);
+    assert_eq!(world.reply_to(before_pause), Some(YES));
+}
+
+#[test]
+fn m14_nothing_waits_after_a_busy_failover_or_a_crash() {
+    for survivor in [A, B] {
+        let mut world = World::new().whole();
+        let [mut first, mut second] = [1, 2].map(|id| world.open_session(A, id));
+        world.stop(survivor.peer());
+        world.run(PEER_TIMEOUT / 2);
+        let pending = world.ask(survivor, first.lock("x"));
+        run_until_alone(&mut world, survivor);
+        assert_eq!(world.reply_to(pending), Some(YES));
+        assert_eq!(
+            delay(&mut world, survivor, second.lock("x")),
+            Duration::ZERO
+        );
+
+        let mut world = World::new().whole();
+        let mut client = world.open_session(A, 1);
+        world.stop(survivor.peer());
+        run_until_alone(&mut world, survivor);
+        world.halt(survivor.peer());
+        world.run(PEER_TIMEOUT * 2);
+        assert_eq!(
+            delay(&mut world, survivor, client.lock("x")),
+            Duration::ZERO
+        );
+    }
+}
+
+#[test]
+fn m14_a_request_just_before_the_failover_gets_a_probe_of_its_own() {
+    let mut world = World::new().whole();
+    let mut client = world.open_session(A, 1);
+    world.run_but(PEER_TIMEOUT, |_| true);
+    world.take(|_| true);
+    world.ask(B, client.lock("x"));
+    world.take(|_| true);
+    // The network is back, but the dials of both probes are lost.
+    let is_of_b = |it: &Envelope| match it.message {
+        Message::Probe { .. } => it.from == B,
+        Message::ProbeResult { .. } => it.to == B,
+        _ => false,
+    };
+    world.run_but(LONG_CHECK, |it| !is_of_b(it));
+    let took_over = |it: &Event| matches!(it, Event::TookOver { .. });
+    assert!(!world.events(B).iter().any(took_over));
+}
+
+#[test]
+fn a_server_that_may_be_isolated_always_probes_and_a_read_renews_the_probe() {
+    let mut world = World::new().whole();
+    world.cut();
+    for _ in 0..40 {
+        world.run(LONG_CHECK);
+        assert!(world.core(B).detector.is_probing());
+    }
+    let mut probes = 0;
+    for _ in 0..8 {
+        world.take(|_| true);
+        world.ask(B, read());
+        world.ask(B, read());
+        probes += world.take(is_probe).len();
+        world.run(LONG_CHECK);
+    }
+    assert!((7..=8).contains(&probes), "{probes}");
+}
+
+#[test]
+fn m15_a_call_in_flight_is_not_acknowledged_until_its_client_asks_again() {
+    for server in [A, B] {
+        let mut world = World::new().whole();
+        let mut session = TestSession::open(&mut world, A, 1);
+        let call = session.acquire("x");
+        world.stop(server.peer());
+        let in_flight = world.ask(server, call.clone());
+        let harmless = [read(), session.keep_alive()].map(|it| world.ask(server, it));
+        run_until_alone(&mut world, server);
+        assert_eq!(world.reply_to(in_flight), Some(Err(Refusal::Interrupted)));
+        for request in harmless {
+            assert!(matches!(world.reply_to(request), Some(Ok(_))));
+        }
+        assert_eq!(delay(&mut world, server, call), SHORT_CHECK);
+    }
+}
+
+#[test]
+fn m15_a_poll_does_not_report_a_grant_that_the_backup_lacks() {
+    let mut world = World::new().whole();
+    let [mut holder, mut waiter] = [1, 2].map(|id| TestSession::open(&mut world, A, id));
+    granted(world.answer(A, holder.acquire("x")));
+    world.answer(A, waiter.acquire("x")).expect("queued");
+    let poll = world.ask(A, waiter.poll(0));
+    world.ask(A, holder.release(0));
+    world.cut();
+    assert_eq!(world.reply_to(poll), Some(Err(Refusal::Interrupted)));
+}
+
+#[test]
+fn m15_an_http_wait_goes_on_but_confirms_a_grant_only_where_clients_arrive() {
+    let mut world = World::new().whole();
+    let [holder, waiter] = [1, 2].map(|id| TestSession::open(&mut world, A, id));
+    let waiting = http_request(&world);
+    world.run_but(PEER_TIMEOUT / 2, |_| true);
+    world.ask_with(B, waiter.poll(0), waiting);
+    world.cut();
+    let step = |world: &mut World, request| {
+        let token = world.ask_with(B, request, waiting);
+        world.reply_to(token).expect("it does not wait").map(drop)
+    };
+    assert_eq!(step(&mut world, waiter.poll(0)), Ok(()));
+    assert_eq!(step(&mut world, grants(&waiter)), Err(Refusal::NotReady));
+    let served = |world: &World| world.core(B).peer_info().served.map(|it| it.requests);
+    assert_eq!(served(&world), Some(0));
+    world.ask_with(B, grants(&holder), http_request(&world));
+    world.run(PEER_TIMEOUT);
+    assert_eq!(step(&mut world, grants(&waiter)), Ok(()));
+    assert_eq!(served(&world), Some(1));
+}
+
+#[test]
+fn only_a_large_lost_frame_is_blamed_on_large_packets() {
+    let blames = |bytes| Event::FrameLost { bytes }.to_string().contains("large");
+    assert_eq!([0, 80, 1_400].map(blames), [false, false, true]);
+}
