@@ -45,11 +45,12 @@
 //!   to another, also when no server answers. Of a [broken](Clerk::break_lock) lock it learns only
 //!   afterwards.
 //! - A server that hung and wakes never answers from its old state.
+//! - A server that drops off the network and returns undoes nothing that the other one has done.
 //! - A lost server that is started again rejoins by itself while clients continue.
 //!
 //! # What a pair does not promise
 //!
-//! - **A network partition between the two servers is not tolerated.** Two servers cannot tell a
+//! - **A network partition with clients on both sides is not tolerated.** Two servers cannot tell a
 //!   partition from a crash, so both may continue and both may grant the same lock. Their tokens
 //!   differ: a resource that checks them refuses the holder of the lower one once the other has
 //!   written. When the partition heals, one state is kept, and a guard that is not in it is lost
