@@ -151,3 +151,18 @@ impl Peer {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_slow_probe_does_not_raise_the_round_trip_time_but_two_do() {
+        let round_trip = RoundTrip::default();
+        let estimates = [2, 700, 40].map(|millis| {
+            round_trip.record(Duration::from_millis(millis));
+            round_trip.estimate().as_millis()
+        });
+        assert_eq!(estimates, [2, 2, 40]);
+    }
+}

@@ -27,6 +27,19 @@ fn is_probe(envelope: &Envelope) -> bool {
     matches!(envelope.message, Message::Probe { .. })
 }
 
+fn is_probe_by_b(envelope: &Envelope) -> bool {
+    match envelope.message {
+        Message::Probe { .. } => envelope.from == B,
+        Message::ProbeResult { .. } => envelope.to == B,
+        _ => false,
+    }
+}
+
+fn has_taken_over(world: &World) -> bool {
+    let took_over = |it: &Event| matches!(it, Event::TookOver { .. });
+    world.events(B).iter().any(took_over)
+}
+
 fn read() -> Request {
     Request::IsHeld { name: name("x") }
 }
@@ -153,6 +166,22 @@ fn m13_the_pair_heals_if_only_the_winner_can_dial() {
     assert_eq!(world.reply_to(stale), Some(Err(Refusal::NotReady)));
     world.run_but(PEER_TIMEOUT * 4, is_from_b);
     world.assert_whole(A);
+}
+
+#[test]
+fn m13_the_loser_serves_again_if_the_winner_fails_before_it_has_won() {
+    for fail in [World::halt, World::stop] {
+        let mut world = World::new().whole();
+        let mut client = world.open_session(A, 1);
+        world.cut();
+        assert_eq!(world.answer(A, client.lock("x")), YES);
+        world.mend();
+        world.run_to_rest_but(|it| is_probe(it) && it.from == B || is_announcement(it));
+        world.take(is_announcement);
+        fail(&mut world, A);
+        world.run(PEER_TIMEOUT * 2);
+        assert_eq!(world.answer(B, client.lock("y")), YES);
+    }
 }
 
 #[test]
@@ -321,14 +350,23 @@ fn m14_a_request_just_before_the_failover_gets_a_probe_of_its_own() {
     world.ask(B, client.lock("x"));
     world.take(|_| true);
     // The network is back, but the dials of both probes are lost.
-    let is_of_b = |it: &Envelope| match it.message {
-        Message::Probe { .. } => it.from == B,
-        Message::ProbeResult { .. } => it.to == B,
-        _ => false,
-    };
-    world.run_but(LONG_CHECK, |it| !is_of_b(it));
-    let took_over = |it: &Event| matches!(it, Event::TookOver { .. });
-    assert!(!world.events(B).iter().any(took_over));
+    world.run_but(LONG_CHECK, |it| !is_probe_by_b(it));
+    assert!(!has_taken_over(&world));
+}
+
+#[test]
+fn m14_a_probe_from_the_peer_voids_the_check_of_earlier_requests() {
+    let mut world = World::new().whole();
+    let mut client = world.open_session(A, 1);
+    world.run_but(PEER_TIMEOUT / 2, |_| true);
+    world.ask(B, client.lock("x"));
+    world.run_but(PEER_TIMEOUT / 2, |_| true);
+    for probe in world.take(|it| is_probe(it) && it.from == A) {
+        world.deliver(probe);
+    }
+    world.take(|_| true);
+    world.run_but(LONG_CHECK, |it| !is_probe_by_b(it));
+    assert!(!has_taken_over(&world));
 }
 
 #[test]
