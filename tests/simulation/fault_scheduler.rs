@@ -1,9 +1,9 @@
 //! Decides at random what fails and when, within what the service promises to survive.
 //!
 //! One server fails at a time, and the next failure waits until the pair is whole. The servers are
-//! never partitioned while both run: their link may be reset at any time, and stalls for less than
-//! a `peer_timeout`. The network between clients and servers may fail in any way, as long as each
-//! client reaches one server.
+//! never partitioned while clients reach both: their link may be reset at any time, and stalls for
+//! less than a `peer_timeout`, unless a host is unplugged. The network between clients and servers
+//! may fail in any way, as long as each client reaches one server.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -25,6 +25,7 @@ use super::owner_faults;
 use super::owners::Owners;
 use super::pauses;
 use super::rng::Rng;
+use super::unplugged;
 
 /// How much goes wrong in a run.
 #[derive(Clone)]
@@ -46,6 +47,8 @@ pub(crate) struct FaultPlan {
 pub(crate) enum ServerFaults {
     /// One server of a pair, or the link between them. Then the pair becomes whole again.
     Repaired,
+    /// The same, but most failures unplug the host of a server.
+    Unplugged,
     /// The members of a cluster, also several at a time.
     Members(Rc<Members>),
 }
@@ -73,7 +76,10 @@ pub(crate) async fn schedule(context: Context, plan: FaultPlan, mut rng: Rng) ->
     for _ in 0..plan.failures {
         pass(rng.millis(0..600)).await;
         match &plan.servers {
-            ServerFaults::Repaired => fail(&context, &mut rng).await?,
+            ServerFaults::Unplugged if !rng.one_in(4) => {
+                unplugged::inject(&context, &mut rng).await?
+            }
+            ServerFaults::Repaired | ServerFaults::Unplugged => fail(&context, &mut rng).await?,
             ServerFaults::Members(members) => {
                 members.fail(&context, &mut rng).await?;
                 continue;
@@ -96,7 +102,7 @@ pub(crate) async fn schedule(context: Context, plan: FaultPlan, mut rng: Rng) ->
     }
     let term = match plan.servers {
         ServerFaults::Members(_) => Some(liveness::recovers(&context).await?),
-        ServerFaults::Repaired => None,
+        ServerFaults::Repaired | ServerFaults::Unplugged => None,
     };
     everybody_is_answered(&context).await?;
     context.close();
@@ -322,7 +328,7 @@ async fn inspect(context: &Context) -> turmoil::Result {
 }
 
 /// Returns the status of all servers, once they have reached the same op.
-async fn at_rest(context: &Context) -> turmoil::Result<Vec<ServerStatus>> {
+pub(crate) async fn at_rest(context: &Context) -> turmoil::Result<Vec<ServerStatus>> {
     for _ in 0..100 {
         context.wait_whole().await?;
         let reports = context.reports().await.into_iter();

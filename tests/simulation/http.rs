@@ -113,10 +113,13 @@ impl Client<'_> {
         let delay = self.rng.millis(0..delay);
         let hangs_up = self.rng.one_in(10).then(|| self.rng.millis(0..100));
         if let Some((process, gateway)) = self.context.gateways().connect(server) {
+            let faults = self.context.faults();
             let serve = async move {
                 pass(delay).await;
+                faults.deliver(server).await;
                 let request = request(client_of(&gateway)?);
                 let result = timeout(hangs_up.unwrap_or(Duration::from_hours(1)), request).await;
+                faults.deliver(server).await;
                 respond.send(result.ok()?).ok()
             };
             self.running.spawn_on(serve.map(drop), &process);

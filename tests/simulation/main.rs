@@ -29,6 +29,7 @@ mod silent_waiters;
 mod simulated_host;
 mod slowness;
 mod tokens;
+mod unplugged;
 
 use std::ops::Range;
 use std::sync::Mutex;

@@ -1,9 +1,11 @@
 //! The simulated network of the clerks, and its current faults.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::pending;
+use std::future::{pending, poll_fn};
 use std::io;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Poll;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -15,6 +17,11 @@ use super::context::pass;
 
 /// The hosts of servers.
 pub(crate) const HOSTS: [&str; 5] = ["a", "b", "c", "d", "e"];
+
+/// When TCP first sends a lost segment again, and a lost SYN. Linux waits five times as long, as
+/// the default `peer_timeout` is about five times that of a run.
+const SEGMENT_TIMEOUT: Duration = Duration::from_millis(40);
+const SYN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Returns the name of a server's host.
 pub(crate) const fn host(server: ServerId) -> &'static str {
@@ -37,6 +44,7 @@ pub(crate) struct Faults(Arc<Mutex<Inner>>);
 struct Inner {
     vanished: BTreeSet<&'static str>,
     cut: BTreeSet<(String, &'static str)>,
+    unplugged: Option<&'static str>,
     loses_dials: bool,
     loses_dials_of: Option<&'static str>,
     /// The round trips between servers, in both orders, without jitter.
@@ -79,6 +87,45 @@ impl Faults {
             inner.vanished.insert(host(server));
         } else {
             inner.vanished.remove(host(server));
+        }
+    }
+
+    /// Sets which host is off the network. Its server runs on, and its connections stay open.
+    pub(crate) fn set_unplugged(&self, server: Option<ServerId>) {
+        self.inner().unplugged = server.map(host);
+    }
+
+    fn is_unplugged(&self, hosts: &[&str]) -> bool {
+        self.inner().unplugged.is_some_and(|it| hosts.contains(&it))
+    }
+
+    /// Waits until a packet gets through, with the exponential backoff of TCP.
+    async fn retransmit(&self, hosts: &[&str], mut timeout: Duration) {
+        while self.is_unplugged(hosts) {
+            pass(timeout).await;
+            timeout *= 2;
+        }
+    }
+
+    /// Waits until a segment to or from `server` gets through.
+    pub(crate) async fn deliver(&self, server: ServerId) {
+        self.retransmit(&[host(server)], SEGMENT_TIMEOUT).await;
+    }
+
+    /// Runs `transfer`, which moves the bytes of a connection, only while `server` is plugged in.
+    pub(crate) async fn carry<F: Future>(&self, server: ServerId, transfer: F) -> F::Output {
+        let mut transfer = pin!(transfer);
+        loop {
+            let until_loss = poll_fn(|cx| {
+                if self.is_unplugged(&[host(server)]) {
+                    return Poll::Ready(None);
+                }
+                transfer.as_mut().poll(cx).map(Some)
+            });
+            match until_loss.await {
+                Some(output) => return output,
+                None => self.deliver(server).await,
+            }
         }
     }
 
@@ -130,6 +177,7 @@ pub(crate) async fn dial(
     if faults.loses_dial(me, host) {
         return pending().await;
     }
+    faults.retransmit(&[me, host], SYN_TIMEOUT).await;
     let firewall = faults.inner().firewalls.get(host).copied();
     let connected = match firewall {
         Some(Firewall::Drop) => pending().await,

@@ -52,7 +52,12 @@ impl SimulatedHost {
         connections: Connections,
     ) -> (Self, impl Future<Output = turmoil::Result> + 'static) {
         let (syscalls, asked) = mpsc::channel(1_024);
-        (Self { syscalls }, run(me, asked, faults, connections))
+        let interface = Interface {
+            me,
+            faults,
+            connections,
+        };
+        (Self { syscalls }, run(asked, interface))
     }
 }
 
@@ -110,28 +115,30 @@ impl Switch {
     }
 }
 
-async fn run(
+/// What the connections of a machine pass through.
+#[derive(Clone)]
+struct Interface {
     me: ServerId,
-    mut asked: mpsc::Receiver<Syscall>,
     faults: Faults,
     connections: Connections,
-) -> turmoil::Result {
+}
+
+async fn run(mut asked: mpsc::Receiver<Syscall>, interface: Interface) -> turmoil::Result {
     while let Some(syscall) = asked.recv().await {
         match syscall {
             Syscall::Connect { addr, mut to } => {
-                let faults = faults.clone();
-                let connections = connections.clone();
+                let interface = interface.clone();
                 spawn_local(async move {
                     let stream = tokio::select! {
                         biased;
                         () = to.closed() => return,
-                        stream = dial(host(me), &addr, &faults) => stream,
+                        stream = dial(host(interface.me), &addr, &interface.faults) => stream,
                     };
                     let peer = addr.split(':').next().unwrap_or_default().to_owned();
-                    let _ = to.send(stream.map(|stream| attach(stream, &peer, &connections)));
+                    let _ = to.send(stream.map(|stream| attach(stream, &peer, &interface)));
                 });
             }
-            Syscall::Listen { addr, to } => listen(&addr, to, connections.clone()).await,
+            Syscall::Listen { addr, to } => listen(&addr, to, interface.clone()).await,
         }
     }
     Ok(())
@@ -140,7 +147,7 @@ async fn run(
 async fn listen(
     addr: &str,
     to: oneshot::Sender<io::Result<mpsc::Receiver<(Socket, String)>>>,
-    connections: Connections,
+    interface: Interface,
 ) {
     let port = addr.split(':').next_back().unwrap_or_default();
     let listener = match TcpListener::bind(format!("0.0.0.0:{port}")).await {
@@ -149,7 +156,7 @@ async fn listen(
     };
     let (accepted, queue) = mpsc::channel(64);
     if to.send(Ok(queue)).is_ok() {
-        spawn_local(accept(listener, accepted, connections));
+        spawn_local(accept(listener, accepted, interface));
     }
 }
 
@@ -157,7 +164,7 @@ async fn listen(
 async fn accept(
     listener: TcpListener,
     accepted: mpsc::Sender<(Socket, String)>,
-    connections: Connections,
+    interface: Interface,
 ) {
     loop {
         let next = tokio::select! {
@@ -167,7 +174,7 @@ async fn accept(
         };
         let Ok((stream, from)) = next else { return };
         let peer = turmoil::reverse_lookup(from.ip()).unwrap_or_default();
-        let socket = attach(stream, &peer, &connections);
+        let socket = attach(stream, &peer, &interface);
         if accepted.send((socket, from.to_string())).await.is_err() {
             return;
         }
@@ -175,7 +182,12 @@ async fn accept(
 }
 
 /// Carries the bytes of a connection to and from its process.
-fn attach(mut stream: TcpStream, peer: &str, connections: &Connections) -> Socket {
+fn attach(mut stream: TcpStream, peer: &str, interface: &Interface) -> Socket {
+    let Interface {
+        me,
+        faults,
+        connections,
+    } = interface.clone();
     let (mut near, far) = duplex(BUFFER);
     let broken = Arc::<AtomicBool>::default();
     let socket = Socket {
@@ -185,7 +197,7 @@ fn attach(mut stream: TcpStream, peer: &str, connections: &Connections) -> Socke
     let reset = connections.with(peer);
     let ended = connections.process.current();
     spawn_local(async move {
-        let mut carrying = pin!(copy_bidirectional(&mut stream, &mut near));
+        let mut carrying = pin!(faults.carry(me, copy_bidirectional(&mut stream, &mut near)));
         let carried = tokio::select! {
             biased;
             () = reset.cancelled() => false,

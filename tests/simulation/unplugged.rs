@@ -1,0 +1,127 @@
+//! A pair whose servers both run, but do not reach each other.
+//!
+//! If one host is unplugged, clients reach only the other, and every promise holds. In a partition
+//! they change the state at both servers, and only one of the two states survives.
+
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use lockservice::clerk::Clerk;
+use lockservice::service::RoleName;
+use lockservice::testkit::invariants::replicas_agree;
+use lockservice::transport::Servers;
+use lockservice::types::ServerId;
+use turmoil::Result;
+
+use super::context::{Context, HostAction, pass};
+use super::fault_scheduler::{ServerFaults, at_rest, clerk};
+use super::fleet::{Engine, on_engine};
+use super::network::host;
+use super::rng::Rng;
+use super::run::RunSpec;
+use super::{real, seeds, simulate, with_http};
+
+/// The lease of a holder that must keep its lock, in milliseconds. It outlasts a failover.
+const LEASE: u64 = 2_000;
+
+/// Unplugs a host, once or repeatedly, beside a holder that no other fault cuts off.
+pub(crate) async fn inject(context: &Context, rng: &mut Rng) -> Result {
+    let lease = Duration::from_millis(LEASE);
+    let holder = context.clerk("scheduler").lease(lease).connect().await?;
+    let guard = holder.acquire("steady").await?;
+    let server = context.any_server(rng);
+    let timeout = context.peer_timeout_millis();
+    loop {
+        let longest = rng.pick(&[2 * timeout, 5 * timeout, 2 * LEASE]);
+        unplug(context, server, rng.millis(longest / 4..longest)).await;
+        if !rng.one_in(3) {
+            break;
+        }
+        pass(rng.millis(1..timeout)).await;
+    }
+    context.wait_whole().await?;
+    if let Some(reason) = guard.lost().now_or_never() {
+        return Err(format!("a holder has lost its lock: {reason}").into());
+    }
+    guard.release().await?;
+    holder.close().await;
+    Ok(())
+}
+
+async fn unplug(context: &Context, server: ServerId, outage: Duration) {
+    context.log(format_args!("{server} is unplugged"));
+    context.faults().set_unplugged(Some(server));
+    pass(outage).await;
+    context.faults().set_unplugged(None);
+    context.log(format_args!("{server} is plugged in"));
+}
+
+fn unplugged(seed: u64) -> RunSpec {
+    let mut spec = real(seed);
+    spec.plan.servers = ServerFaults::Unplugged;
+    spec
+}
+
+#[test]
+fn no_outage_breaks_a_promise_of_a_pair() {
+    simulate(seeds(0..1), unplugged);
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run exhaustive` runs it"]
+fn http_clients_of_a_pair_keep_their_grants() {
+    simulate(seeds(0..3), |seed| with_http(unplugged(seed), seed));
+}
+
+#[test]
+fn a_partitioned_pair_heals_with_the_state_of_one_server() {
+    for seed in seeds(0..2) {
+        on_engine(Engine::Pair, seed, async move |context, _| {
+            partition(context, Rng::new(seed)).await
+        });
+    }
+}
+
+async fn partition(context: &Context, mut rng: Rng) -> Result {
+    clerk(context).await?.lock("earlier").await?;
+    // The server that restarts becomes the backup.
+    context.act(HostAction::Start(context.any_server(&mut rng)));
+    pass(context.peer_timeout()).await;
+    context.wait_whole().await?;
+
+    turmoil::hold("a", "b");
+    let mut states = Vec::new();
+    for server in ServerId::BOTH {
+        states.push(lock_at(context, server, rng.within(1..4)).await?);
+    }
+    for report in context.reports().await {
+        assert_eq!(report.status?.role, RoleName::Standalone);
+    }
+    pass(rng.millis(0..5_000)).await;
+    turmoil::release("a", "b");
+
+    replicas_agree::check(&at_rest(context).await?)?;
+    let clerk = clerk(context).await?;
+    let locks = clerk.list("side/").await?;
+    let held: Vec<_> = locks.iter().map(|it| it.name.as_str().to_owned()).collect();
+    if !states.contains(&held) {
+        return Err(format!("expected one of {states:?}, found {held:?}").into());
+    }
+    if !clerk.unlock("earlier").await? {
+        return Err("a lock from before the partition is free".into());
+    }
+    Ok(())
+}
+
+/// Takes `count` locks at one server, and returns their names.
+async fn lock_at(context: &Context, server: ServerId, count: u64) -> Result<Vec<String>> {
+    let only = Servers::of([format!("{}:5100", host(server))])?;
+    let builder = Clerk::builder(only).network(context.network("scheduler"));
+    let clerk = builder.discovery(false).connect().await?;
+    let names: Vec<_> = (0..count).map(|it| format!("side/{server}/{it}")).collect();
+    for name in &names {
+        assert!(clerk.lock(name).await?);
+    }
+    clerk.close().await;
+    Ok(names)
+}
