@@ -34,7 +34,7 @@ pub(crate) fn one_direction() {
     assert_eq!(now, view, "nothing failed over");
 }
 
-/// This is not tolerated, and both continue. When the cut heals, there is one pair again.
+/// Both continue alone. When the cut heals, there is one pair again.
 pub(crate) fn between_the_servers() {
     let mut lan = Lan::new();
     lan.start_pair(&[]);

@@ -37,7 +37,8 @@ done
 "#;
 
 /// The required tools, each with an option that shows that it works.
-const TOOLS: [(&str, &str); 6] = [
+const TOOLS: [(&str, &str); 7] = [
+    ("curl", "-V"),
     ("unshare", "-V"),
     ("ip", "-V"),
     ("nft", "--version"),
@@ -266,6 +267,14 @@ impl Lan {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
+    /// Starts a program on `host`, with pipes for its input and output.
+    pub(crate) fn spawn(&self, host: Host, program: &str, args: &[&str]) -> Child {
+        let (ip, args) = self.command(host, program, args);
+        let mut command = Command::new(ip);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.args(args).spawn().expect("it runs")
+    }
+
     /// Starts a server; the two know each other by name.
     pub(crate) fn start(&mut self, host: Host, more: &[&str]) {
         let place = if host == Host::A { "primary" } else { "backup" };
@@ -302,6 +311,22 @@ impl Lan {
     pub(crate) fn unplug(&self, host: Host) {
         let ns = self.namespace(host.name());
         run("ip", &["-n", &ns, "link", "set", "eth0", "down"]);
+    }
+
+    /// Takes a host off the switch. Unlike after [`Self::unplug`], its kernel notices nothing.
+    pub(crate) fn detach(&self, host: Host) {
+        self.set_port(host, &["nomaster"]);
+    }
+
+    pub(crate) fn attach(&self, host: Host) {
+        self.set_port(host, &["master", "sw0"]);
+    }
+
+    fn set_port(&self, host: Host, setting: &[&str]) {
+        let switch = self.namespace("switch");
+        let port = format!("port-{}", host.name());
+        let set = ["-n", &switch, "link", "set", &port];
+        run("ip", &[&set, setting].concat());
     }
 
     /// Drops packets from `host` to `to`, by a route of type `how`, without a next hop.

@@ -1,13 +1,15 @@
 //! Pairs whose servers and clients are on separate hosts: network namespaces, with real links and
 //! real packet filters.
 //!
-//! Needs root, `ip`, `nft` and `ss`. Where one is missing, each test says so and counts as ignored.
+//! Needs root, `ip`, `nft`, `ss` and `curl`. Where one is missing, each test says so and counts as
+//! ignored.
 
 mod containers;
 mod cuts;
 mod lan;
 mod large;
 mod names;
+mod unplugged;
 mod vanished;
 
 use std::process::ExitCode;
@@ -17,7 +19,7 @@ use libtest_mimic::{Arguments, Completion, Trial};
 /// The name of a test, and its function.
 type Scenario = (&'static str, fn());
 
-const SCENARIOS: [Scenario; 16] = [
+const SCENARIOS: [Scenario; 22] = [
     (
         "a_server_that_is_the_first_process_of_a_container_exits_on_sigterm",
         containers::first_process,
@@ -81,6 +83,30 @@ const SCENARIOS: [Scenario; 16] = [
     (
         "the_connections_of_a_host_that_vanished_behind_a_proxy_are_closed",
         vanished::behind_a_proxy,
+    ),
+    (
+        "a_backup_that_was_unplugged_briefly_erases_nothing",
+        unplugged::backup_briefly,
+    ),
+    (
+        "a_backup_that_was_unplugged_for_a_lease_ends_no_lock",
+        unplugged::backup,
+    ),
+    (
+        "the_first_server_unplugged_as_primary_grants_no_held_lock",
+        unplugged::first_primary,
+    ),
+    (
+        "the_second_server_unplugged_as_primary_erases_nothing",
+        unplugged::second_primary,
+    ),
+    (
+        "an_http_waiter_at_an_unplugged_primary_is_not_granted_a_held_lock",
+        unplugged::waiter_at_the_primary,
+    ),
+    (
+        "an_http_waiter_at_an_unplugged_backup_is_not_granted_a_held_lock",
+        unplugged::waiter_at_the_backup,
     ),
 ];
 

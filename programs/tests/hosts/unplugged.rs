@@ -1,0 +1,160 @@
+//! A server whose host is off the network for a while, and runs on.
+//!
+//! Its connections outlast the outage, so TCP delivers afterwards what was sent meanwhile.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::Child;
+use std::time::{Duration, Instant};
+
+use lockservice::types::ServerId;
+
+use crate::lan::{Host, Lan, PEER_TIMEOUT, wait};
+
+const LOCKC: &str = env!("CARGO_BIN_EXE_lockc");
+
+/// The lease of a holder. It outlasts a failover on a busy machine.
+const LEASE: Duration = Duration::from_secs(6);
+
+/// An outage in which both servers go on alone.
+const SHORT_OUTAGE: Duration = PEER_TIMEOUT.saturating_mul(3);
+
+/// An outage in which every lease also ends at the unplugged server.
+const LONG_OUTAGE: Duration = SHORT_OUTAGE.saturating_add(LEASE);
+
+/// One round of a monitor, which reads with the `lockc` in `$0` from the host in `$1`.
+const MONITOR: &str = r#"
+"$0" --servers "$1:5100" --no-discovery --timeout 500ms ls
+curl --silent --max-time 0.5 "http://$1:5190/v1/locks"
+sleep 0.2
+"#;
+
+pub(crate) fn backup_briefly() {
+    loses_nothing(&pair(), Host::B, SHORT_OUTAGE);
+}
+
+pub(crate) fn backup() {
+    loses_nothing(&pair(), Host::B, LONG_OUTAGE);
+}
+
+pub(crate) fn first_primary() {
+    loses_nothing(&pair(), Host::A, LONG_OUTAGE);
+}
+
+pub(crate) fn second_primary() {
+    let mut lan = pair();
+    lan.kill(Host::A);
+    lan.wait_alone(ServerId::B);
+    start(&mut lan, Host::A);
+    lan.wait_whole();
+    loses_nothing(&lan, Host::B, LONG_OUTAGE);
+}
+
+fn loses_nothing(lan: &Lan, host: Host, outage: Duration) {
+    let holder = hold(lan);
+    let job = "run --once key job -- echo ran";
+    while_unplugged(lan, host, outage, || {
+        assert_eq!(printed(lockc(lan, "lock flag")), "true\n");
+        assert_eq!(printed(lockc(lan, job)), "ran\n");
+    });
+    let newcomer = printed(acquire(lan, host, "0s"));
+    assert!(matches!(&*newcomer, "409" | "503"), "held, but {newcomer}");
+    lan.wait_whole();
+    assert_eq!(printed(lockc(lan, "lock flag")), "false\n");
+    assert_eq!(printed(lockc(lan, job)), "");
+    release(holder);
+}
+
+pub(crate) fn waiter_at_the_primary() {
+    grants_only_at_the_survivor(Host::A, Host::B);
+}
+
+pub(crate) fn waiter_at_the_backup() {
+    grants_only_at_the_survivor(Host::B, Host::A);
+}
+
+fn grants_only_at_the_survivor(unplugged: Host, survivor: Host) {
+    let lan = pair();
+    let holder = hold(&lan);
+    let stranded = acquire(&lan, unplugged, "60s");
+    wait_for_waiters(&lan, 1);
+    let mut served = acquire(&lan, survivor, "60s");
+    wait_for_waiters(&lan, 2);
+    while_unplugged(&lan, unplugged, LONG_OUTAGE, || ());
+    lan.wait_whole();
+    let status = printed(stranded);
+    assert!(matches!(&*status, "410" | "503"), "held, but {status}");
+    let ended = served.try_wait().expect("it is our child");
+    assert!(ended.is_none(), "the wait ended with {}", printed(served));
+    release(holder);
+    assert_eq!(printed(served), "200");
+}
+
+fn pair() -> Lan {
+    let mut lan = Lan::new();
+    start(&mut lan, Host::A);
+    start(&mut lan, Host::B);
+    lan.wait_whole();
+    lan
+}
+
+fn start(lan: &mut Lan, host: Host) {
+    lan.start(host, &["--http", &format!("{}:5190", host.ip())]);
+}
+
+/// Does `work` during an outage of `host`, on which a monitor then reads until the outage ends.
+fn while_unplugged(lan: &Lan, host: Host, outage: Duration, work: impl FnOnce()) {
+    lan.detach(host);
+    let end = Instant::now() + outage;
+    work();
+    let mut has_read = false;
+    wait("a monitor has read, and the outage is over", || {
+        let read = lan.on(host, "sh", &["-c", MONITOR, LOCKC, host.ip()]);
+        has_read |= read.contains("contended");
+        has_read && Instant::now() >= end
+    });
+    lan.attach(host);
+}
+
+/// Starts `lockc` on the host of the clients.
+fn lockc(lan: &Lan, command: &str) -> Child {
+    let servers = ["--servers", "a:5100,b:5100"];
+    let args: Vec<_> = servers.into_iter().chain(command.split(' ')).collect();
+    lan.spawn(Host::C, LOCKC, &args)
+}
+
+/// Holds the contended lock until [`release`].
+fn hold(lan: &Lan) -> Child {
+    let lease = format!("--lease={}", LEASE.as_secs());
+    let run = ["--servers=a:5100,b:5100", "run", &lease, "contended"];
+    let args = [run, ["--", "sh", "-c", "echo; exec cat"]].concat();
+    let mut holder = lan.spawn(Host::C, LOCKC, &args);
+    let output = BufReader::new(holder.stdout.as_mut().expect("a pipe"));
+    assert!(output.lines().next().is_some(), "the lock is granted");
+    holder
+}
+
+fn release(holder: Child) {
+    let output = holder.wait_with_output().expect("it is our child");
+    assert!(output.status.success(), "the lock was lost: {output:?}");
+}
+
+/// Starts a `curl` that asks one server for the contended lock, and prints the response's status.
+fn acquire(lan: &Lan, server: Host, wait: &str) -> Child {
+    let form = format!("name=contended&lease={}s&wait={wait}", LEASE.as_secs());
+    let url = format!("http://{}:5190/v1/locks/acquire", server.ip());
+    let status_only = ["-so", "/dev/null", "-w", "%{http_code}"];
+    let args = [status_only, ["-m90", "-d", &form, &url]].concat();
+    lan.spawn(Host::C, "curl", &args)
+}
+
+fn wait_for_waiters(lan: &Lan, count: usize) {
+    wait("the waiter is queued", || {
+        let lock = lan.visit(Host::C, async || Lan::clerk().await.show("contended").await);
+        lock.expect("answered").entries.len() == 1 + count
+    });
+}
+
+fn printed(child: Child) -> String {
+    let output = child.wait_with_output().expect("it is our child");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
