@@ -5,6 +5,7 @@
 //! down or encrypt connections. Each connection is a [`Stream`].
 
 mod addr;
+pub(crate) mod connect_hook;
 mod memory;
 mod names;
 mod network;

@@ -174,6 +174,8 @@ fn settings(config: &PairConfig) -> Settings {
     let started_at = config.wall_clock.first_op().0;
     Settings {
         cluster_seed: Uuid::new_v4().as_u64_pair().0,
+        peer_is_remote: config.servers.address(config.me.peer()).may_be_remote(),
+        peer_is_proxied: config.peer_addr.is_some(),
         ..Settings::new(
             config.me,
             config.alone,

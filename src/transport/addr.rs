@@ -117,6 +117,21 @@ pub(super) enum Host<'a> {
     V6(Ipv6Addr, Option<&'a str>),
 }
 
+#[cfg(feature = "server")]
+impl Addr {
+    /// Whether the address may belong to another machine.
+    pub(crate) fn may_be_remote(&self) -> bool {
+        let Self::Tcp(text) = self else {
+            return false;
+        };
+        host_and_port(text).is_ok_and(|(host, _)| match host {
+            Host::Name(name) => name != "localhost",
+            Host::V4(ip) => !ip.is_loopback(),
+            Host::V6(ip, _) => !ip.is_loopback(),
+        })
+    }
+}
+
 /// Splits a TCP address into host and port.
 pub(super) fn host_and_port(text: &str) -> Result<(Host<'_>, u16), AddrError> {
     if text.contains("://") {

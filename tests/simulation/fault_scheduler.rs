@@ -77,7 +77,7 @@ pub(crate) async fn schedule(context: Context, plan: FaultPlan, mut rng: Rng) ->
         pass(rng.millis(0..600)).await;
         match &plan.servers {
             ServerFaults::Unplugged if !rng.one_in(4) => {
-                unplugged::inject(&context, &mut rng).await?
+                unplugged::inject(&context, &mut rng).await?;
             }
             ServerFaults::Repaired | ServerFaults::Unplugged => fail(&context, &mut rng).await?,
             ServerFaults::Members(members) => {

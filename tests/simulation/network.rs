@@ -45,6 +45,7 @@ struct Inner {
     vanished: BTreeSet<&'static str>,
     cut: BTreeSet<(String, &'static str)>,
     unplugged: Option<&'static str>,
+    has_stale_server: bool,
     loses_dials: bool,
     loses_dials_of: Option<&'static str>,
     /// The round trips between servers, in both orders, without jitter.
@@ -93,6 +94,15 @@ impl Faults {
     /// Sets which host is off the network. Its server runs on, and its connections stay open.
     pub(crate) fn set_unplugged(&self, server: Option<ServerId>) {
         self.inner().unplugged = server.map(host);
+    }
+
+    /// Sets whether a server may have an old state after an outage. It answers reads from that.
+    pub(crate) fn set_stale_server(&self, has_one: bool) {
+        self.inner().has_stale_server = has_one;
+    }
+
+    pub(crate) fn has_stale_server(&self) -> bool {
+        self.inner().has_stale_server
     }
 
     fn is_unplugged(&self, hosts: &[&str]) -> bool {

@@ -31,6 +31,7 @@ pub(crate) async fn inject(context: &Context, rng: &mut Rng) -> Result {
     let guard = holder.acquire("steady").await?;
     let server = context.any_server(rng);
     let timeout = context.peer_timeout_millis();
+    context.faults().set_stale_server(true);
     loop {
         let longest = rng.pick(&[2 * timeout, 5 * timeout, 2 * LEASE]);
         unplug(context, server, rng.millis(longest / 4..longest)).await;
@@ -40,6 +41,7 @@ pub(crate) async fn inject(context: &Context, rng: &mut Rng) -> Result {
         pass(rng.millis(1..timeout)).await;
     }
     context.wait_whole().await?;
+    context.faults().set_stale_server(false);
     if let Some(reason) = guard.lost().now_or_never() {
         return Err(format!("a holder has lost its lock: {reason}").into());
     }

@@ -322,6 +322,11 @@ impl Lan {
         self.set_port(host, &["master", "sw0"]);
     }
 
+    /// Pulls or connects a host's cable. Without a carrier, its kernel forgets its neighbours.
+    pub(crate) fn set_carrier(&self, host: Host, is_up: bool) {
+        self.set_port(host, &[if is_up { "up" } else { "down" }]);
+    }
+
     fn set_port(&self, host: Host, setting: &[&str]) {
         let switch = self.namespace("switch");
         let port = format!("port-{}", host.name());

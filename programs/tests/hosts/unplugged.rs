@@ -64,6 +64,26 @@ fn loses_nothing(lan: &Lan, host: Host, outage: Duration) {
     release(holder);
 }
 
+/// The server's request for its peer's hardware address is repeated only once a second.
+pub(crate) fn pulled_cable() {
+    let lan = pair();
+    lan.set_carrier(Host::A, false);
+    lan.wait_alone(ServerId::B);
+    assert_eq!(printed(lockc(&lan, "lock contended")), "true\n");
+    for host in [Host::A, Host::B] {
+        lan.on(host, "ip", &["neigh", "flush", "all"]);
+    }
+    for (host, peer) in [(Host::A, Host::B), (Host::B, Host::A)] {
+        wait("an ARP request is lost", || {
+            let neighbour = lan.on(host, "ip", &["neigh", "show", peer.ip()]);
+            neighbour.contains("INCOMPLETE")
+        });
+    }
+    lan.set_carrier(Host::A, true);
+    let newcomer = printed(acquire(&lan, Host::A, "1s"));
+    assert!(matches!(&*newcomer, "409" | "503"), "held, but {newcomer}");
+}
+
 pub(crate) fn waiter_at_the_primary() {
     grants_only_at_the_survivor(Host::A, Host::B);
 }

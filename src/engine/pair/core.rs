@@ -176,6 +176,7 @@ impl<T> Core<T> {
                 answer,
             } => self.frame_answered(now, stream, frame, answer, effects),
             Input::OutStreamClosed { stream } => self.out_stream_closed(now, stream, effects),
+            Input::ProbeConnected => self.note_peer_host(now),
             Input::Probed { probe, result } => self.probed(now, probe, result, effects),
             Input::Relayed { relay, result } => self.relayed(now, relay, result, effects),
             Input::ViewAnnounced { view } => self.view_announced(now, view, effects),

@@ -14,7 +14,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::{AbortHandle, yield_now};
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
@@ -37,6 +37,7 @@ use crate::engine::requests::{FromClient, ReplyTo};
 use crate::engine::{Now, WallClock};
 use crate::rpc::without_deadline;
 use crate::service::Request;
+use crate::transport::connect_hook::notifying;
 use crate::types::{ClusterId, OpNumber, View};
 use crate::watched::Watched;
 
@@ -247,6 +248,7 @@ impl Driver {
                 answer,
             },
             FromPeer::OutStreamClosed { stream } => Input::OutStreamClosed { stream },
+            FromPeer::ProbeConnected => Input::ProbeConnected,
             FromPeer::Probed { probe, result } => {
                 self.reporter.probed(Some(&result));
                 self.core.set_round_trip(self.peer.round_trip.estimate());
@@ -410,7 +412,16 @@ impl Driver {
         let inbox = self.inbox.clone();
         let task = tokio::spawn(async move {
             tokio::time::sleep(pause).await;
-            let result = probe::ask(&peer, request).await;
+            let connected = Arc::new(Notify::new());
+            let mut asking = pin!(notifying(connected.clone(), probe::ask(&peer, request)));
+            let result = tokio::select! {
+                biased;
+                result = &mut asking => result,
+                () = connected.notified() => {
+                    inbox.send(FromPeer::ProbeConnected).await;
+                    asking.await
+                }
+            };
             inbox.send(FromPeer::Probed { probe, result }).await;
         });
         self.probe = Some(task.abort_handle());

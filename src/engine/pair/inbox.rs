@@ -46,6 +46,7 @@ pub(super) enum FromPeer {
     OutStreamClosed {
         stream: OutStream,
     },
+    ProbeConnected,
     Probed {
         probe: ProbeId,
         result: ProbeResult,

@@ -70,6 +70,10 @@ pub struct Served {
     pub requests: u64,
     /// Whether a client is known to have heard from the server.
     pub is_heard: bool,
+    /// Whether a client has changed the state.
+    pub has_written: bool,
+    /// Whether holders or waiters have expired, whose clients may have renewed at the peer.
+    pub has_expired_locks: bool,
 }
 
 impl From<Limits> for StateLimits {

@@ -61,3 +61,14 @@ async fn a_request_that_waits_survives_the_loss_of_the_primary() {
     );
     assert!(first < second, "they get it in their order");
 }
+
+/// The hung server's host accepts the probe's connection, so the other server is not cut off.
+#[tokio::test]
+async fn a_request_in_flight_needs_no_retry_when_the_other_server_of_a_pair_hangs() {
+    for (hung, asked) in [(0, 1), (1, 0)] {
+        let api = Api::start(Group::pair()).await;
+        api.group.signal(hung, Signal::STOP);
+        let acquire = api.send(asked, "POST /v1/locks/acquire", "", "name=job&lease=30s");
+        assert_eq!(acquire.await.expect("it answers").status, 200);
+    }
+}

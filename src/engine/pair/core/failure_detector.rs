@@ -31,9 +31,18 @@ pub(super) struct FailureDetector {
     /// While this server is unconfirmed: the first frame that it sends after the pause.
     unconfirmed_since: Option<FrameNumber>,
     round_trip: Duration,
-    /// If a session's request has arrived while the peer was quiet: when a probe has had the time to
-    /// find the peer since (rule M14).
-    request_checked: Option<Now>,
+    /// The best contact since the peer fell silent, and when a probe has had the time to find the
+    /// peer after it (rule M14).
+    contact: Option<(Contact, Now)>,
+}
+
+/// A sign that this server's own network works.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Contact {
+    /// A session's request has arrived.
+    Incoming,
+    /// Its client has also heard from this server, or the peer's host has accepted a connection.
+    TwoWay,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -67,7 +76,7 @@ impl FailureDetector {
             pause: Duration::ZERO,
             unconfirmed_since: None,
             round_trip: Duration::ZERO,
-            request_checked: None,
+            contact: None,
         }
     }
 
@@ -112,29 +121,34 @@ impl FailureDetector {
         probe.is_some_and(|probe| now.since(probe.begun) < self.check_time())
     }
 
-    /// Notes that a session's request has arrived while the peer was quiet.
-    pub(super) fn note_request(&mut self, arrived: Now) {
-        let checked = arrived.after(self.check_time());
-        self.request_checked.get_or_insert(checked);
+    /// From when on the silence is more than the gap between two heartbeats of a distant peer.
+    pub(super) fn silent_since(&self) -> Now {
+        self.last_seen.after(self.quiet().max(self.round_trip * 2))
     }
 
-    /// Whether a session's request has arrived since the peer fell quiet.
-    pub(super) const fn was_reached(&self) -> bool {
-        self.request_checked.is_some()
-    }
-
-    /// Notes a probe from the peer. The network may be back, so earlier requests need a new check.
-    pub(super) fn note_probed(&mut self, now: Now) {
-        if self.request_checked.take().is_some() {
-            self.note_request(now);
+    /// Notes a contact `at` that time, if the peer was silent then.
+    pub(super) fn note_contact(&mut self, at: Now, contact: Contact) {
+        if at >= self.silent_since() && Some(contact) > self.contact() {
+            self.contact = Some((contact, at.after(self.check_time())));
         }
     }
 
-    /// Begins a short probe, if a request has arrived too late for the one that is over.
+    pub(super) fn contact(&self) -> Option<Contact> {
+        self.contact.map(|(contact, _)| contact)
+    }
+
+    /// Notes a probe from the peer. The network may be back, so a contact needs a new check.
+    pub(super) fn note_probed(&mut self, now: Now) {
+        if let Some((contact, _)) = self.contact.take() {
+            self.note_contact(now, contact);
+        }
+    }
+
+    /// Begins a short probe, if a contact has come too late for the one that is over.
     pub(super) fn begin_last_probe(&mut self, now: Now) -> Option<ProbeId> {
-        self.request_checked.take_if(|checked| *checked > now)?;
+        let (contact, _) = self.contact.filter(|(_, checked)| *checked > now)?;
         let ends = now.after(self.probe_time());
-        self.request_checked = Some(ends);
+        self.contact = Some((contact, ends));
         Some(self.begin_probe(Now(ends.0.saturating_sub(self.peer_timeout))))
     }
 
@@ -174,7 +188,7 @@ impl FailureDetector {
     pub(super) const fn note_seen_on_stream(&mut self, now: Now) {
         self.last_seen = now;
         self.last_seen_on_stream = now;
-        self.request_checked = None;
+        self.contact = None;
     }
 
     /// Whether nothing came on the stream for a whole `peer_timeout`.
@@ -253,7 +267,7 @@ impl FailureDetector {
         self.probe = None;
         self.unconfirmed_since = None;
         self.last_seen = now;
-        self.request_checked = None;
+        self.contact = None;
     }
 
     /// Whether it is time to probe a peer without a stream.
@@ -326,8 +340,8 @@ impl FailureDetector {
         names.past(&mut self.last_seen_on_stream, self.peer_timeout);
         names.due(&mut self.next_probe, self.peer_timeout / 16);
         names.forget(&mut self.pause);
-        let checked = self.request_checked.iter_mut();
-        checked.for_each(|checked| names.forget(checked));
+        let checked = self.contact.iter_mut();
+        checked.for_each(|(_, checked)| names.forget(checked));
         if let Some(probe) = &mut self.probe {
             names.past(&mut probe.begun, self.peer_timeout);
             names.probe(&mut probe.id);

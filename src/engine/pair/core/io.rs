@@ -36,6 +36,10 @@ pub(crate) struct Settings {
     pub(crate) me: ServerId,
     /// Whether this server may form a view alone when no peer answers (`--alone`).
     pub(crate) standalone: bool,
+    /// Whether the peer may be on another machine, so that a dial can have to wait for ARP.
+    pub(crate) peer_is_remote: bool,
+    /// Whether a proxy on this machine may accept the connections to the peer (`--peer-addr`).
+    pub(crate) peer_is_proxied: bool,
     /// See [`Timing::peer_timeout`].
     pub(crate) peer_timeout: Duration,
     /// See [`Timing::feed_timeout`].
@@ -68,6 +72,8 @@ impl Settings {
         Self {
             me,
             standalone: alone,
+            peer_is_remote: false,
+            peer_is_proxied: false,
             peer_timeout: timing.peer_timeout,
             feed_timeout: timing.feed_timeout,
             session_time_to_live: timing.session_time_to_live,
@@ -112,6 +118,8 @@ pub(crate) enum Input<T> {
     },
     /// A stream that this server dialed has ended, or did not open.
     OutStreamClosed { stream: OutStream },
+    /// The peer's host has accepted the connection of a probe.
+    ProbeConnected,
     /// A probe ended.
     Probed { probe: ProbeId, result: ProbeResult },
     /// A relayed request ended.

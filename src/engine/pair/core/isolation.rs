@@ -6,15 +6,20 @@
 //! - **Answers after its return**, before it has met its peer. So a session's request waits for a
 //!   *check*: a fresh probe, which finds the peer if the network is back.
 //! - **Answers during the outage**, which TCP delivers later. So a request that arrived before the
-//!   peer fell silent fails, unless a later request has passed a check.
+//!   peer fell silent fails, unless there is a later sign that this server's network works.
 //!
 //! A server that cannot send still gets requests. So the checks end only when a request shows that
 //! a client has heard from this server. Reads never wait, and prove nothing: a monitor may run on
 //! the isolated host.
 
+mod requests;
+
 use std::collections::BTreeMap;
 use std::mem;
+use std::time::Duration;
 
+use self::requests::{is_read, is_renewal, may_answer_late};
+use super::failure_detector::Contact;
 use super::pending_answers::PendingAnswer;
 use super::split_brain::SoloRecord;
 #[cfg(test)]
@@ -23,9 +28,12 @@ use super::{Core, Effect, FailureCause, Now, Role, Via};
 use crate::engine::Arrival;
 use crate::engine::leader::PendingRequest;
 use crate::engine::pair::protocol::SERVED_VERSION;
-use crate::machine::Machine;
 use crate::service::{Answer, CallId, Refusal, Request};
 use crate::types::{Seq, SessionId, View};
+
+/// How often Linux repeats an ARP request. When a cable is plugged in again, a client can get
+/// through that much sooner than a probe.
+const ARP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of a standalone primary that may be cut off from its clients too.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,16 +41,26 @@ pub(super) struct Isolation<T> {
     /// A request that arrived later was not merely in flight when the peer fell silent.
     silent_since: Now,
     failed_over: Now,
-    /// Whether a request had passed a check by the time of the failover.
-    was_busy: bool,
+    /// The contact that had passed a check by the time of the failover.
+    contact: Option<Contact>,
     /// When the last check ended.
     checked: Option<Now>,
-    /// When the check in progress ends.
-    check_ends: Option<Now>,
-    /// The requests that wait for that check. They count against the limit of calls.
-    held: Vec<(PendingRequest<T>, Arrival<Now>)>,
+    check: Option<Check>,
+    /// The requests that wait for that check. The limits on requests in flight bound them.
+    held: Vec<Held<T>>,
+    held_renewals: Vec<Held<T>>,
     /// The first call of each session that this server has answered alone.
     answered: BTreeMap<SessionId, Seq>,
+}
+
+type Held<T> = (PendingRequest<T>, Arrival<Now>);
+
+/// A check in progress.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Check {
+    /// A renewal grants nothing, and a short lease has no time for a long check.
+    ends_for_renewals: Now,
+    ends: Now,
 }
 
 /// What happens to a session's request.
@@ -57,8 +75,20 @@ enum Admission {
 }
 
 impl<T> Isolation<T> {
-    pub(super) const fn check_ends(&self) -> Option<Now> {
-        self.check_ends
+    /// When the check in progress ends for the next of its requests.
+    pub(super) fn check_ends(&self) -> Option<Now> {
+        let check = self.check?;
+        if self.held_renewals.is_empty() {
+            Some(check.ends)
+        } else {
+            Some(check.ends_for_renewals)
+        }
+    }
+
+    /// Whether a request has arrived since the last check, unlike a step of an older HTTP request.
+    fn is_fresh(&self, arrival: Arrival<Now>) -> bool {
+        let since = self.checked.unwrap_or(self.silent_since);
+        arrival.http_request.is_none_or(|arrived| arrived > since)
     }
 
     /// Whether the request says that its client has this server's answer to an earlier call.
@@ -85,46 +115,16 @@ impl<T> Isolation<T> {
     }
 
     #[cfg(test)]
-    pub(super) fn canonicalize(&mut self, longest: std::time::Duration, names: &mut impl Names) {
+    pub(super) fn canonicalize(&mut self, longest: Duration, names: &mut impl Names) {
         names.forget(&mut self.silent_since);
         names.forget(&mut self.failed_over);
-        names.forget(&mut self.was_busy);
+        names.forget(&mut self.contact);
         self.checked.iter_mut().for_each(|it| names.forget(it));
-        let check_ends = self.check_ends.iter_mut();
-        check_ends.for_each(|it| names.due(it, longest));
-    }
-}
-
-/// Whether the request may come from a client that only reads. Each clerk has a session without a
-/// lease, which holds nothing, and which it replaces if the servers do not know it.
-fn is_read(request: &mut Request, machine: &Machine) -> bool {
-    match request {
-        Request::OpenSession { terms, .. } => terms.is_none(),
-        Request::KeepAlive { client, session } | Request::CloseSession { client, session } => {
-            let info = machine.session(*session);
-            info.is_some_and(|it| it.client.is_same(*client) && it.lease.is_none())
+        if let Some(check) = &mut self.check {
+            names.due(&mut check.ends_for_renewals, longest);
+            names.due(&mut check.ends, longest);
         }
-        Request::RaiseTokens { .. } => false,
-        _ => request.client_mut().is_none(),
     }
-}
-
-/// Whether the request only keeps a session or its wait alive.
-const fn is_renewal(request: &Request) -> bool {
-    matches!(
-        request,
-        Request::KeepAlive { .. }
-            | Request::Poll { .. }
-            | Request::LongPoll { .. }
-            | Request::FindEntry { .. }
-    )
-}
-
-/// Whether an isolated server may answer a request that was in flight when its peer fell silent. A
-/// clerk's session that was closed here alone ends at the peer when it expires.
-fn may_answer_late(request: &mut Request, machine: &Machine) -> bool {
-    let closes = matches!(request, Request::CloseSession { client, .. } if !client.is_stateless());
-    closes || is_renewal(request) || is_read(request, machine)
 }
 
 // The failover, and the requests that are in flight then.
@@ -137,13 +137,28 @@ impl<T> Core<T> {
 
     /// Notes a request that arrives while the peer is silent. The probe in progress is its check.
     pub(super) fn note_arrival(&mut self, now: Now, request: &mut Request, arrival: Arrival<Now>) {
-        let arrived = arrival.http_request.unwrap_or(now);
-        if self.detector.is_quiet(arrived)
-            && self.has_partner()
-            && self.peer_compares_service()
-            && self.machine().is_some_and(|it| !is_read(request, it))
-        {
-            self.detector.note_request(arrived);
+        let silent_since = self.detector.silent_since();
+        if now < silent_since || self.machine().is_none_or(|it| is_read(request, it)) {
+            return;
+        }
+        let contact = if arrival.last_heard > Some(silent_since) {
+            Contact::TwoWay
+        } else {
+            Contact::Incoming
+        };
+        self.note_contact(arrival.http_request.unwrap_or(now), contact);
+    }
+
+    /// Notes that the peer's host has accepted a connection. So if the peer is silent, it hangs.
+    pub(super) fn note_peer_host(&mut self, now: Now) {
+        if !self.settings.peer_is_proxied {
+            self.note_contact(now, Contact::TwoWay);
+        }
+    }
+
+    fn note_contact(&mut self, at: Now, contact: Contact) {
+        if self.has_partner() && self.peer_compares_service() {
+            self.detector.note_contact(at, contact);
         }
     }
 
@@ -152,24 +167,21 @@ impl<T> Core<T> {
         if cause != FailureCause::Silent || !self.peer_compares_service() {
             return;
         }
-        let was_busy = self.detector.was_reached();
-        let mut solo = SoloRecord::new(view);
-        if was_busy {
-            solo.count(None);
-        }
-        self.solo = Some(solo);
+        let contact = self.detector.contact();
+        self.solo = Some(SoloRecord::new(view));
         self.isolation = Some(Isolation {
-            silent_since: self.detector.quiet_deadline(),
+            silent_since: self.detector.silent_since(),
             failed_over: now,
-            was_busy,
-            checked: was_busy.then_some(now),
-            check_ends: None,
+            contact,
+            checked: contact.map(|_| now),
+            check: None,
+            held_renewals: Vec::new(),
             held: Vec::new(),
             answered: BTreeMap::new(),
         });
     }
 
-    /// Whether no session's request has passed a check since the peer fell silent.
+    /// Whether no contact has passed a check since the peer fell silent.
     pub(super) fn is_unreached(&self) -> bool {
         let isolation = self.isolation.as_ref();
         isolation.is_some_and(|it| it.checked.is_none())
@@ -187,7 +199,7 @@ impl<T> Core<T> {
             if self.is_unreached() {
                 return Effect::refusal(pending.request.to, Refusal::Interrupted);
             }
-            self.note_answered(request.call_id(), true);
+            self.note_served(request.call_id(), Arrival::UNKNOWN, true);
         }
         Effect::Reply(pending.into_reply())
     }
@@ -241,24 +253,24 @@ impl<T> Core<T> {
             return Admission::Serve;
         };
         let is_recent = |moment| now.since(moment) < self.detector.check_time();
-        if isolation.was_busy && is_recent(isolation.failed_over) {
+        if isolation.contact.is_some() && is_recent(isolation.failed_over) {
             return Admission::Serve;
         }
-        let Some(arrived) = arrival.http_request else {
-            if isolation.follows_answer(request) {
-                return Admission::Serve;
-            }
-            return Admission::Hold;
-        };
-        if arrived > isolation.checked.unwrap_or(isolation.silent_since) {
+        if arrival.http_request.is_none() && isolation.follows_answer(request) {
+            return Admission::Serve;
+        }
+        if isolation.is_fresh(arrival) {
             return Admission::Hold;
         }
         // [M15] The gateway continues an older HTTP request, whose client may be out of reach.
-        if isolation.checked.is_some_and(is_recent) {
+        if isolation.contact == Some(Contact::TwoWay) || isolation.checked.is_some_and(is_recent) {
             Admission::Serve
-        } else if is_renewal(request) || matches!(request, Request::CloseSession { .. }) {
+        } else if self
+            .machine()
+            .is_some_and(|it| may_answer_late(request, it))
+        {
             Admission::Pass
-        } else if isolation.check_ends.is_some() {
+        } else if isolation.check.is_some() {
             Admission::Hold
         } else {
             Admission::Refuse
@@ -273,50 +285,80 @@ impl<T> Core<T> {
         arrival: Arrival<Now>,
         effects: &mut Vec<Effect<T>>,
     ) {
-        let Some(isolation) = &mut self.isolation else {
+        let (Some(isolation), Role::Primary(primary)) = (&mut self.isolation, &self.role) else {
             return;
         };
-        isolation.held.push((pending, arrival));
-        if isolation.check_ends.is_none() {
+        let is_new = isolation.check.is_none();
+        if isolation.is_fresh(arrival) && is_renewal(&pending.request, &primary.machine) {
+            isolation.held_renewals.push((pending, arrival));
+        } else {
+            isolation.held.push((pending, arrival));
+        }
+        if is_new {
             self.begin_check(now, effects);
         }
     }
 
-    /// Only the first request after a quiet failover waits long enough for a second dial. The
-    /// others belong to clients that have waited already.
+    /// Only the first request after a quiet failover waits for a long check. The others belong to
+    /// clients that have waited already.
     pub(super) fn begin_check(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
         let Some(isolation) = &mut self.isolation else {
             return;
         };
-        let long = self.detector.check_time();
-        let was_quiet = isolation.checked.is_none() && now.since(isolation.failed_over) >= long;
         let short = self.detector.probe_time();
-        isolation.check_ends = Some(now.after(if was_quiet { long } else { short }));
+        let mut long = self.detector.check_time();
+        let was_quiet = isolation.checked.is_none() && now.since(isolation.failed_over) >= long;
+        if self.settings.peer_is_remote {
+            long = long.max(ARP_INTERVAL.min(self.settings.peer_timeout) + short);
+        }
+        isolation.check = Some(Check {
+            ends_for_renewals: now.after(short),
+            ends: now.after(if was_quiet { long } else { short }),
+        });
         self.probe(now, effects);
     }
 
     /// Serves the requests whose check has found no peer with a better claim.
     pub(super) fn end_check_if_due(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
-        if let Some(isolation) = &mut self.isolation
-            && isolation.check_ends.take_if(|ends| *ends <= now).is_some()
-        {
-            isolation.checked = Some(now);
-            for (pending, arrival) in mem::take(&mut isolation.held) {
-                self.serve(now, pending, arrival, effects);
-            }
+        let Some(isolation) = &mut self.isolation else {
+            return;
+        };
+        if isolation.check_ends().is_none_or(|ends| ends > now) {
+            return;
         }
+        let mut due = mem::take(&mut isolation.held_renewals);
+        if isolation.check.take_if(|it| it.ends <= now).is_some() {
+            isolation.checked = Some(now);
+            due.append(&mut isolation.held);
+        }
+        for (pending, arrival) in due {
+            self.serve(now, pending, arrival, effects);
+        }
+        self.end_isolation_if_heard(now, effects);
+    }
+
+    /// A renewal that was let out of the first check does not end that check.
+    fn end_isolation_if_heard(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
+        if self.solo.as_ref().is_some_and(|it| it.served.is_heard) && !self.is_unreached() {
+            self.end_isolation(now, effects);
+        }
+    }
+
+    fn take_held(&mut self) -> impl Iterator<Item = Held<T>> + use<T> {
+        let isolation = self.isolation.take().into_iter();
+        isolation.flat_map(|it| it.held_renewals.into_iter().chain(it.held))
     }
 
     /// Ends the checks, and serves the requests that wait for one.
     pub(super) fn end_isolation(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
-        for (pending, arrival) in self.isolation.take().into_iter().flat_map(|it| it.held) {
+        for (pending, arrival) in self.take_held() {
             self.serve(now, pending, arrival, effects);
         }
     }
 
     /// Passes the requests that wait for a check on to the peer, as this server has no state now.
     pub(super) fn reroute_held(&mut self, effects: &mut Vec<Effect<T>>) {
-        for (pending, _) in self.isolation.take().into_iter().flat_map(|it| it.held) {
+        for (pending, _) in self.take_held() {
             let PendingRequest { to, via, request } = pending;
             if via == Via::Client && !self.retiring {
                 self.relays.relay(to, request, false, effects);
@@ -340,22 +382,20 @@ impl<T> Core<T> {
         if solo.yields {
             return effects.push(Effect::refusal(pending.to, Refusal::NotReady));
         }
-        solo.count(arrival.http_request);
         let request = &mut pending.request;
         let is_heard = |it: &Isolation<T>| it.is_heard(request, arrival, primary.view);
-        if self.isolation.as_ref().is_none_or(is_heard) {
-            solo.served.is_heard = true;
-            self.end_isolation(now, effects);
-        }
+        solo.served.is_heard |= self.isolation.as_ref().is_none_or(is_heard);
+        self.end_isolation_if_heard(now, effects);
         let call = pending.request.call_id();
         let before = self.progress();
         self.execute(now, pending, effects);
-        self.note_answered(call, self.progress() != before);
+        self.note_served(call, arrival, self.progress() != before);
     }
 
-    fn note_answered(&mut self, call: Option<CallId>, has_written: bool) {
+    fn note_served(&mut self, call: Option<CallId>, arrival: Arrival<Now>, has_written: bool) {
         if let Some(solo) = &mut self.solo {
-            solo.has_written |= has_written;
+            solo.count(arrival.http_request);
+            solo.served.has_written |= has_written;
         }
         // Only known sessions are remembered, so that the limit of sessions bounds the table.
         let is_known = |id| self.machine().is_some_and(|it| it.session(id).is_some());

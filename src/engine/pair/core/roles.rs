@@ -45,6 +45,9 @@ impl<T> Core<T> {
             Role::Primary(_) => self.go_standalone(now, cause, effects),
             Role::Backup(_) => self.take_over(now, cause, effects),
         }
+        if self.solo.is_some() {
+            self.probe(now, effects);
+        }
     }
 
     /// Forms a pair, as its primary. `theirs` is the highest op number or token of the peer.
@@ -158,7 +161,7 @@ impl<T> Core<T> {
         let (view, highest, waiting, leader) = match role {
             Role::Starting(_) | Role::Retired(_) => return,
             Role::Primary(primary) => {
-                let has_written = self.solo.take().is_none_or(|solo| solo.has_written);
+                let has_written = self.solo.take().is_none_or(|solo| solo.served.has_written);
                 self.dropped = primary.unreplicated().filter(|_| has_written);
                 let (queue, waiting) = match primary.mode {
                     ReplicationMode::Standalone { sync, .. } => (sync, None),

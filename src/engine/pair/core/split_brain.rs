@@ -17,8 +17,6 @@ use crate::types::{ServerId, View};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SoloRecord {
     pub(super) served: Served,
-    /// Whether a client has changed the state.
-    pub(super) has_written: bool,
     /// When the newest HTTP request arrived that was counted.
     last_http_request: Option<Now>,
     /// Whether this server has made a view above that of a peer which had served too. It does so
@@ -35,8 +33,9 @@ impl SoloRecord {
                 since,
                 requests: 0,
                 is_heard: false,
+                has_written: false,
+                has_expired_locks: false,
             },
-            has_written: false,
             last_http_request: None,
             has_overtaken: false,
             yields: false,
@@ -54,17 +53,25 @@ impl SoloRecord {
     #[cfg(test)]
     pub(super) fn canonicalize(&mut self, names: &mut impl Names) {
         self.served.requests = self.served.requests.min(1);
-        names.forget(&mut self.has_written);
+        names.forget(&mut self.served.has_written);
+        names.forget(&mut self.served.has_expired_locks);
         names.forget(&mut self.served.is_heard);
     }
 }
 
-/// Orders the claims of two servers that have left the same view. A server that can receive but not
-/// send gets requests too, so being heard comes first. In a tie, the former primary has every
-/// command that the former backup has.
-fn rank(served: Served, server: ServerId) -> impl Ord {
+/// Orders the claims of two servers that have left the same view.
+///
+/// A server that can receive but not send gets requests too, so being heard comes before the count.
+/// In a tie, the former primary has every command that the former backup has.
+fn rank(server: ServerId, served: Served, other: Served) -> impl Ord {
+    let has_everything = served.has_written && !other.has_written && !served.has_expired_locks;
     let was_primary = served.since.primary == server;
-    (served.is_heard, served.requests, was_primary)
+    (
+        has_everything,
+        served.is_heard,
+        served.requests,
+        was_primary,
+    )
 }
 
 /// The lowest view of `me` that is above the peer's view `theirs`.
@@ -120,7 +127,7 @@ impl<T> Core<T> {
         let ours = self.solo.as_ref()?.served;
         let theirs = self.peer_served.filter(|it| it.since == ours.since)?;
         let me = self.settings.me;
-        Some(rank(ours, me) > rank(theirs, me.peer()))
+        Some(rank(me, ours, theirs) > rank(me.peer(), theirs, ours))
     }
 
     /// Serves clients again, because the peer that had the better claim does not answer any more.

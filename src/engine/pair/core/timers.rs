@@ -72,7 +72,11 @@ impl<T> Core<T> {
             }
             Role::Primary(primary) => {
                 primary.clock = self.clock;
+                let entries = primary.machine.queue_entries();
                 primary.wake(now, &self.settings, self.next_frame, effects);
+                if let Some(solo) = &mut self.solo {
+                    solo.served.has_expired_locks |= primary.machine.queue_entries() < entries;
+                }
                 match &primary.mode {
                     ReplicationMode::Standalone {
                         sync: Some(queue), ..
@@ -93,14 +97,14 @@ impl<T> Core<T> {
         }
     }
 
-    /// Probes the peer of a standalone primary. A server that may be isolated does so without a
-    /// pause, because it answers reads from an old state until it finds the peer.
+    /// Probes the peer of a standalone primary. A silent peer is probed without a pause, because it
+    /// may be serving too.
     fn seek_peer(&mut self, now: Now, effects: &mut Vec<Effect<T>>) {
         self.end_check_if_due(now, effects);
         if self.detector.probe_is_over(now) {
             self.stop_yielding();
             self.detector.back_off(now);
-            if self.isolation.is_some() {
+            if self.solo.is_some() {
                 self.detector.reset_backoff(now);
             }
         }

@@ -118,5 +118,5 @@ rows! {
             ..PRIMARY_DOWN
         },
         Site::heal,
-        &[(Leader, "gone on without the other"), (Follower, "gone on without the other")];
+        &[(Leader, "keeps its state"), (Follower, "backup of view")];
 }

@@ -105,6 +105,26 @@ fn m13_the_server_that_served_keeps_its_state_beside_a_monitor_on_the_other() {
 }
 
 #[test]
+fn m13_the_only_server_that_wrote_wins_unless_it_has_expired_the_holders_of_a_busier_one() {
+    for (holds, renewals, winner) in [(true, 2, B), (false, 8, B), (true, 8, A)] {
+        let mut world = World::new().whole();
+        let mut local = TestSession::open(&mut world, A, 1);
+        let mut writer = world.open_session(A, 2);
+        if holds {
+            granted(world.answer(A, local.acquire("held")));
+        }
+        world.cut();
+        for _ in 0..renewals {
+            world.answer(A, local.keep_alive()).expect("alive");
+            world.run(LEASE / 4);
+        }
+        assert_eq!(world.answer(B, writer.lock("x")), YES);
+        world.heal();
+        world.assert_whole(winner);
+    }
+}
+
+#[test]
 fn m13_the_former_primary_wins_if_neither_served() {
     let mut world = World::new().whole();
     world.cut();
@@ -314,6 +334,23 @@ fn m14_a_check_allows_for_a_distant_peer_and_begins_again_after_a_pause() {
 }
 
 #[test]
+fn m14_the_first_check_outlasts_arp_but_lets_renewals_pass() {
+    let mut world = World::new().whole();
+    let [mut holder, waiter] = [1, 2].map(|id| TestSession::open(&mut world, A, id));
+    let waiting = http_request(&world);
+    world.core_mut(B).settings.peer_is_remote = true;
+    world.cut();
+    let renewal = world.ask_with(B, grants(&holder), http_request(&world));
+    let confirmation = world.ask_with(B, grants(&waiter), waiting);
+    assert_eq!(delay(&mut world, B, holder.keep_alive()), SHORT_CHECK);
+    assert_eq!(delay(&mut world, B, holder.poll(0)), Duration::ZERO);
+    assert!(matches!(world.reply_to(renewal), Some(Ok(_))));
+    assert_eq!(world.reply_to(confirmation), None);
+    assert_eq!(delay(&mut world, B, holder.acquire("x")), PEER_TIMEOUT);
+    assert!(matches!(world.reply_to(confirmation), Some(Ok(_))));
+}
+
+#[test]
 fn m14_nothing_waits_after_a_busy_failover_or_a_crash() {
     for survivor in [A, B] {
         let mut world = World::new().whole();
@@ -403,6 +440,33 @@ fn m15_a_call_in_flight_is_not_acknowledged_until_its_client_asks_again() {
             assert!(matches!(world.reply_to(request), Some(Ok(_))));
         }
         assert_eq!(delay(&mut world, server, call), SHORT_CHECK);
+    }
+}
+
+#[test]
+fn m15_nothing_is_refused_after_a_connection_to_the_peers_host_or_from_a_client() {
+    for sign in ["host", "client", "proxy", "distant heartbeat"] {
+        let mut world = World::new().whole();
+        let [mut holder, waiter] = [1, 2].map(|id| TestSession::open(&mut world, A, id));
+        let waiting = http_request(&world);
+        world.core_mut(B).settings.peer_is_proxied = sign == "proxy";
+        if sign == "distant heartbeat" {
+            world.core_mut(B).set_round_trip(PEER_TIMEOUT / 4);
+        }
+        world.stop(A);
+        let in_flight = world.ask(B, holder.acquire("x"));
+        world.run(PEER_TIMEOUT / 4);
+        if sign == "client" {
+            world.ask_with(B, grants(&holder), http_request(&world));
+        } else {
+            world.input(B, Input::ProbeConnected);
+        }
+        world.run(PEER_TIMEOUT * 3);
+        let confirmation = world.ask_with(B, grants(&waiter), waiting);
+        for request in [in_flight, confirmation] {
+            let is_served = world.reply_to(request).expect("an answer").is_ok();
+            assert_eq!(is_served, matches!(sign, "host" | "client"), "{sign}");
+        }
     }
 }
 

@@ -106,7 +106,7 @@ impl World {
         // A network that has brought a request stays for as long as a probe takes.
         let core = self.host(server).core.map(|core| cores.core(core));
         let is_checking =
-            core.is_some_and(|it| it.detector.was_reached() || it.check_ends().is_some());
+            core.is_some_and(|it| it.detector.contact().is_some() || it.check_ends().is_some());
         // A second outage is of interest while the first one has not been resolved.
         let is_first = self.budget.unplugs == scope.budget.unplugs;
         let mut both = self.hosts.iter().filter_map(|host| host.core);

@@ -327,7 +327,7 @@ pub(super) const SCOPES: &[Scope] = &[
     },
     Scope {
         name: "unplug-owned",
-        clients: HOLDER_AND_WAITER,
+        clients: &[&[Session, Acquire(0), Poll]],
         before: 2,
         asked: &[A],
         ..unplugged(B, 1)

@@ -1,0 +1,51 @@
+//! Sorts requests by the harm that an answer from an old state would do.
+
+use crate::machine::Machine;
+use crate::service::Request;
+
+/// Whether the request may come from a client that only reads. Each clerk has a session without a
+/// lease, which holds nothing, and which it replaces if the servers do not know it.
+pub(super) fn is_read(request: &mut Request, machine: &Machine) -> bool {
+    match request {
+        Request::OpenSession { terms, .. } => terms.is_none(),
+        Request::KeepAlive { client, session } | Request::CloseSession { client, session } => {
+            let info = machine.session(*session);
+            info.is_some_and(|it| it.client.is_same(*client) && it.lease.is_none())
+        }
+        Request::RaiseTokens { .. } => false,
+        _ => request.client_mut().is_none(),
+    }
+}
+
+/// Whether the request tells its client of no new lock, however late its answer arrives. A session
+/// that was closed here alone ends at the peer when it expires.
+pub(super) fn may_answer_late(request: &mut Request, machine: &Machine) -> bool {
+    match request {
+        Request::KeepAlive { .. }
+        | Request::Poll { .. }
+        | Request::LongPoll { .. }
+        | Request::FindEntry { .. }
+        | Request::CloseSession { .. } => true,
+        _ => is_read(request, machine),
+    }
+}
+
+/// Whether a request that has just arrived only renews a session that this server knows.
+pub(super) fn is_renewal(request: &Request, machine: &Machine) -> bool {
+    let (client, session) = match *request {
+        Request::KeepAlive { client, session }
+        | Request::Grants {
+            client, session, ..
+        } => (client, session),
+        // The clerks of the first releases renew by polls.
+        Request::Poll {
+            client,
+            session,
+            since,
+            ..
+        } if machine.notifications(session, since, 1).changes.is_empty() => (client, session),
+        _ => return false,
+    };
+    let info = machine.session(session);
+    info.is_some_and(|it| it.client.is_same(client))
+}
