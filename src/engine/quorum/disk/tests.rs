@@ -5,5 +5,6 @@ mod data_dir;
 mod history;
 mod log;
 mod properties;
+mod purge;
 mod snapshot;
 mod writer;

@@ -164,13 +164,33 @@ impl Wal {
     ///
     /// As [`write`](Self::write).
     pub(crate) fn tidy(&mut self) -> Result<(), DiskError> {
-        self.unless_failed(|wal| wal.current.mark(Mark::Synced, wal.id))?;
-        self.tidy_before_write()
+        self.mark_synced()?;
+        while self.has_obsolete_segment() {
+            self.remove_segment()?;
+        }
+        Ok(())
     }
 
-    /// As [`tidy`](Self::tidy), for when a write follows at once: its frame is as good as a mark.
-    pub(super) fn tidy_before_write(&mut self) -> Result<(), DiskError> {
-        self.unless_failed(Self::remove_segments)
+    /// Marks the last frame as durable. A write that follows at once is as good as a mark.
+    pub(super) fn mark_synced(&mut self) -> Result<(), DiskError> {
+        self.unless_failed(|wal| wal.current.mark(Mark::Synced, wal.id))
+    }
+
+    pub(super) fn has_obsolete_segment(&self) -> bool {
+        let first = self.closed.front();
+        first.is_some_and(|first| first.number < self.oldest)
+    }
+
+    /// Removes the oldest segment if it is obsolete. Each removal is synced, so that a crash never
+    /// leaves a gap.
+    pub(super) fn remove_segment(&mut self) -> Result<(), DiskError> {
+        self.unless_failed(|wal| {
+            if let Some(segment) = wal.closed.pop_front_if(|first| first.number < wal.oldest) {
+                wal.disk.remove(&segment_name(segment.number))?;
+                wal.disk.sync()?;
+            }
+            Ok(())
+        })
     }
 
     /// The bytes written to the segments that are still there. A purge of everything leaves those
@@ -247,15 +267,6 @@ impl Wal {
         let purged = purged.map(|purged| purged.index);
         let needed = self.closed.iter().find(|segment| segment.last > purged);
         needed.map_or(last, |segment| segment.number)
-    }
-
-    /// Removes the obsolete segments one at a time, so that a crash never leaves a gap.
-    fn remove_segments(&mut self) -> Result<(), DiskError> {
-        while let Some(segment) = self.closed.pop_front_if(|first| first.number < self.oldest) {
-            self.disk.remove(&segment_name(segment.number))?;
-            self.disk.sync()?;
-        }
-        Ok(())
     }
 }
 

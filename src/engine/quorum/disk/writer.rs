@@ -37,7 +37,7 @@ pub(crate) trait LogWriter: fmt::Debug + Send + Sync {
     /// How long recent writes took until they were durable; none before the first.
     fn latency(&self) -> Option<Duration>;
 
-    /// How long the write in progress has taken so far; zero without one.
+    /// How long the write or removal in progress has taken so far; zero without one.
     fn busy_for(&self) -> Duration;
 
     /// Waits until a write fails. The server must then exit: nothing is retried, and every later
@@ -207,6 +207,7 @@ fn run(wal: Wal, shared: &Shared, durations: &Histogram) {
     let _end = End(shared);
     let mut wal = wal; // Rebinding drops the log before `_end` announces that the thread ended.
     while let Some((changes, done)) = shared.next() {
+        let bytes_before = wal.bytes();
         let begun = Instant::now();
         let written = wal.write(&changes);
         let took = begun.elapsed();
@@ -216,16 +217,28 @@ fn run(wal: Wal, shared: &Shared, durations: &Histogram) {
         for done in done {
             done(written.clone());
         }
-        let is_idle = shared.queue().changes.is_empty();
-        let tidied = if is_idle {
-            wal.tidy()
-        } else {
-            wal.tidy_before_write()
-        };
+        let tidied = tidy(&mut wal, shared, bytes_before);
         // `judge` stores an error, so that later changes and `failed` report it.
         let _ = shared.judge(&tidied);
         shared.bytes.store(wal.bytes(), Ordering::Relaxed);
     }
+}
+
+/// Marks the last write as durable, and removes obsolete segments until a change waits.
+///
+/// A purge takes a sync for each segment, which together would look like a stalled disk. Under load,
+/// each write still frees what it has added, usually by one removal. So the log cannot grow while
+/// it has obsolete segments.
+fn tidy(wal: &mut Wal, shared: &Shared, bytes_before: u64) -> Result<(), DiskError> {
+    let is_idle = || shared.queue().changes.is_empty();
+    if is_idle() {
+        wal.mark_synced()?;
+    }
+    while wal.has_obsolete_segment() && (wal.bytes() > bytes_before || is_idle()) {
+        shared.queue().busy_since = Some(Instant::now());
+        wal.remove_segment()?;
+    }
+    Ok(())
 }
 
 /// Marks the queue as ended when the thread ends.

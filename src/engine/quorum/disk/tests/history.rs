@@ -5,12 +5,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::super::simulated::SimulatedDisk;
-use super::super::{Change, DiskError, DiskId, Identity, LogEntry, LogPosition, Recovered, Wal};
+use super::super::{
+    Change, Disk, DiskError, DiskId, Identity, LogEntry, LogPosition, Recovered, Wal,
+};
 
 /// The size of a segment: small, so that a short history fills several segments.
 pub(super) const SEGMENT_BYTES: u64 = 512;
 
 pub(super) fn open(disk: &SimulatedDisk) -> Result<(Wal, Recovered), DiskError> {
+    open_on(Arc::new(disk.clone()))
+}
+
+pub(super) fn open_on(disk: Arc<dyn Disk>) -> Result<(Wal, Recovered), DiskError> {
     let identity = Identity {
         disk: DiskId(7),
         cluster: None,
@@ -19,7 +25,6 @@ pub(super) fn open(disk: &SimulatedDisk) -> Result<(Wal, Recovered), DiskError> 
         term: u64::MAX,
         index: u64::MAX,
     };
-    let disk = Arc::new(disk.clone());
     Wal::open(disk, &identity, Some(snapshot), SEGMENT_BYTES)
 }
 
