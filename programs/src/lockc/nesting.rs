@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use crate::exit::complain;
 use lockservice::clerk::{Clerk, InspectError, Unavailable};
 use lockservice::service::{LockMode, QueueEntryInfo};
 use lockservice::types::SessionId;
@@ -21,6 +22,9 @@ pub(super) const SESSION: &str = "LOCK_SESSION";
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_FACTOR: u32 = 5;
 const LONGEST_PAUSE: Duration = Duration::from_mins(1);
+
+/// The pause from which a wait behind a blocked waiter is reported: at the third inspection.
+const PAUSE_AT_WARNING: Duration = FIRST_PAUSE.saturating_mul(PAUSE_FACTOR * PAUSE_FACTOR);
 
 /// The session that this program runs inside, if any.
 #[expect(
@@ -53,16 +57,16 @@ pub(super) async fn held_around(
     weight: u32,
 ) -> SessionId {
     let is_exclusive = weight >= mode.most_holders();
-    let fits_beside = |holder: &QueueEntryInfo| {
-        let permits = holder.mode.most_holders().min(mode.most_holders());
-        weight <= permits.saturating_sub(holder.weight)
-    };
+    let mut has_warned = false;
     let mut pause = FIRST_PAUSE;
     loop {
         match clerk.held_around(name).await {
             // Only a request that does not fit beside the ancestor is a certain deadlock. A request
             // that fits may be granted once the waiters ahead of it are gone.
-            Ok(Some(holder)) if !fits_beside(&holder) => return holder.session,
+            Ok(Some(holder)) if !fits_beside(&holder, mode, weight) => return holder.session,
+            Ok(Some(holder)) if !has_warned && pause >= PAUSE_AT_WARNING => {
+                has_warned = warn_of_blocked_waiter(clerk, name, &holder).await;
+            }
             // The access policy may let this client take the lock but not inspect it. Then the
             // environment variables tell whether an ancestor holds the lock.
             Err(InspectError::Unavailable(Unavailable::Denied(_)))
@@ -80,4 +84,27 @@ pub(super) async fn held_around(
         sleep(pause).await;
         pause = LONGEST_PAUSE.min(pause * PAUSE_FACTOR);
     }
+}
+
+fn fits_beside(holder: &QueueEntryInfo, mode: LockMode, weight: u32) -> bool {
+    let permits = holder.mode.most_holders().min(mode.most_holders());
+    weight <= permits.saturating_sub(holder.weight)
+}
+
+/// Warns if this program is queued behind a waiter that cannot get the lock beside the ancestor
+/// `holder`. Returns whether it has warned.
+async fn warn_of_blocked_waiter(clerk: &Clerk, name: &str, holder: &QueueEntryInfo) -> bool {
+    let Ok(lock) = clerk.show(name).await else {
+        return false;
+    };
+    let mut ahead = lock.queue().take_while(|it| it.client != clerk.client());
+    let is_blocked = ahead.any(|it| !fits_beside(holder, it.mode, it.weight));
+    if is_blocked {
+        let warning = format!(
+            "warning: {name} is held around this command, and an earlier waiter waits for that \
+             holder: this is a deadlock unless one of them gives up"
+        );
+        complain("lockc", &warning);
+    }
+    is_blocked
 }

@@ -68,6 +68,9 @@ pub(super) struct RequestOptions {
     /// nothing is printed.
     #[arg(short = 'E', long, value_name = "CODE", allow_negative_numbers = true)]
     conflict_exit_code: Option<u8>,
+    /// Print the holder on stderr after a short wait, and the time waited at the grant
+    #[arg(long)]
+    verbose: bool,
     /// The session that this program runs inside
     #[arg(long, env = "LOCK_SESSION", hide = true, default_value = "")]
     outer: Outer,
@@ -165,7 +168,7 @@ impl RequestOptions {
         tokio::select! {
             biased;
             acquired = attempts => Ok(acquired.map_err(Failure::from)?),
-            never = waiting::tell(clerk, names) => match never {},
+            never = waiting::tell(clerk, names, self.verbose) => match never {},
             holder = self.held_around(clerk, names) => Err(RequestError::WaitsForItself {
                 name: names[0].clone(),
                 holder,
@@ -245,6 +248,14 @@ impl RequestOptions {
         let weight = self.weight();
         let names = names.iter().map(LockName::as_str);
         join_all(names.map(|name| nesting::held_around(clerk, name, mode, weight))).await[0]
+    }
+
+    /// Reports the grant of the lock `name`, with `--verbose`.
+    pub(super) fn report_grant(&self, name: &LockName, begun: Instant) {
+        if self.verbose {
+            let waited = begun.elapsed().as_secs_f64();
+            complain("lockc", &format!("acquired {name} after {waited:.3}s"));
+        }
     }
 
     /// Reports that no lock was granted, unless the exit code for a conflict is 0. `outcome` states

@@ -177,6 +177,7 @@ async fn acquire_and_run(
     };
     match acquired {
         Ok(Some(Once::Due(hold))) => {
+            request.report_grant(hold.guard().name(), begun);
             let period = occurrence.and_then(|it| it.period);
             run_under(hold, period, signals, terms, options, timeout).await
         }

@@ -169,16 +169,18 @@ async fn acquire_and_print(
 ) -> Result<Exit, NotAcquired> {
     let request = &options.request;
     let names = options.names();
+    let begun = Instant::now();
     let attempt = async |time| attempt(clerk, options, time).await;
     let acquired = tokio::select! {
         biased;
-        acquired = request.acquire(clerk, names, Instant::now(), None, attempt) => acquired?,
+        acquired = request.acquire(clerk, names, begun, None, attempt) => acquired?,
         () = answer::reader_gone() => return Err(Unwritten::ReaderGone.into()),
     };
     let Some(grant) = acquired else {
         return Ok(request.refuse(clerk, names, "not acquired").await);
     };
     *untold = Some(grant.0);
+    request.report_grant(&grant.2, begun);
     print(&answer(&grant, options)).await?;
     *untold = None;
     Ok(Exit::Yes)

@@ -11,6 +11,7 @@ use rustix::termios::tcgetpgrp;
 use tokio::time::{sleep, timeout};
 
 use crate::escape::escaped;
+use crate::exit::complain;
 use crate::lockc::phrases::HolderName;
 use crate::lockc::progress::Line;
 use lockservice::clerk::{Clerk, InspectError, Unavailable};
@@ -23,30 +24,34 @@ const QUIET: Duration = Duration::from_millis(500);
 /// How often the message is updated. An inspection costs the servers about as much as a call.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// Shows on the terminal what the command waits for. Dropping the future clears the line.
+/// Shows on the terminal what the command waits for. Dropping the future clears the line. If
+/// `is_verbose`, also prints it once as a message, which stays in a log.
 ///
 /// # Cancel safety
 ///
 /// Safe.
-pub(super) async fn tell(clerk: &Clerk, names: &[LockName]) -> Infallible {
+pub(super) async fn tell(clerk: &Clerk, names: &[LockName], is_verbose: bool) -> Infallible {
+    sleep(QUIET).await;
+    if is_verbose {
+        complain("lockc", &waiting_now(clerk, names).await);
+    }
     if !io::stderr().is_terminal() {
         return pending().await;
     }
-    sleep(QUIET).await;
     let line = Line::new();
     loop {
         // A background process must not write into the line that the user is typing.
         if tcgetpgrp(io::stderr()) == Ok(getpgrp()) {
-            line.say(&match names {
-                [name] => waiting_now(clerk, name).await,
-                names => format!("waiting for any of {}", listed(names)),
-            });
+            line.say(&waiting_now(clerk, names).await);
         }
         sleep(EVERY).await;
     }
 }
 
-async fn waiting_now(clerk: &Clerk, name: &LockName) -> String {
+async fn waiting_now(clerk: &Clerk, names: &[LockName]) -> String {
+    let [name] = names else {
+        return format!("waiting for any of {}", listed(names));
+    };
     match timeout(EVERY, clerk.show(name.as_str())).await {
         // The access policy may let this client wait for the lock but not inspect it.
         Ok(Err(InspectError::Unavailable(Unavailable::Denied(_)))) => waiting_for(name),

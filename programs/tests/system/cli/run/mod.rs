@@ -10,6 +10,7 @@ mod nested;
 mod shutdown;
 mod stragglers;
 mod subgroups;
+mod verbose;
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;

@@ -6,7 +6,7 @@ use lockservice::testkit::wait_until;
 use rustix::process::Signal;
 
 use super::fixture::Fixture;
-use crate::support::program::{Program, TIMEOUT};
+use crate::support::program::{Program, TIMEOUT, next_line};
 
 const LOCKC: &str = env!("CARGO_BIN_EXE_lockc");
 
@@ -46,6 +46,22 @@ async fn a_run_inside_another_one_gets_what_it_does_not_wait_for() {
         let (_, err) = run.rest().await;
         assert_eq!(run.exited().await.code(), Some(code), "{inner}: {err}");
     }
+}
+
+#[tokio::test]
+async fn a_shared_run_inside_another_one_warns_if_a_writer_has_queued_between_them() {
+    let fixture = Fixture::new().await;
+    let script = format!("echo ready; read go; exec {LOCKC} run -s me -- true");
+    let mut readers = fixture.run("-s me", &script);
+    readers.says("ready").await;
+    let writer = fixture.run("me", "true");
+    let keeps_readers_out = async || fixture.code("-n -s me", "true").await == Some(1);
+    wait_until("the writer waits", TIMEOUT, keeps_readers_out).await;
+    readers.tell("go").await;
+    let warning = next_line(&mut readers.stderr).await;
+    assert!(warning.contains("deadlock unless"), "{warning}");
+    writer.send(Signal::TERM);
+    assert_eq!(readers.exited().await.code(), Some(0));
 }
 
 #[tokio::test]
