@@ -74,7 +74,8 @@ fn rank(server: ServerId, served: Served, other: Served) -> impl Ord {
     )
 }
 
-/// The lowest view of `me` that is above the peer's view `theirs`.
+/// The lowest view of `me` that is above the peer's view `theirs`. The peer's next view is still
+/// higher, so a late announcement cannot depose a pair that the peer has formed since.
 fn view_above(theirs: View, me: ServerId) -> View {
     let same_number = View {
         number: theirs.number,

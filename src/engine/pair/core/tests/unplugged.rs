@@ -8,9 +8,9 @@ use super::world::{Envelope, Message, PEER_TIMEOUT, World, name};
 use super::{A, B};
 use crate::engine::Arrival;
 use crate::engine::pair::core::{Event, Input, Now, OutStream};
-use crate::engine::pair::protocol::FrameAnswer;
+use crate::engine::pair::protocol::{FrameAnswer, PeerState};
 use crate::service::{Answer, Refusal, Request, RoleName};
-use crate::types::{Seq, ServerId};
+use crate::types::{Seq, ServerId, View};
 
 const LONG_CHECK: Duration = PEER_TIMEOUT.checked_div(4).expect("not by zero");
 const SHORT_CHECK: Duration = PEER_TIMEOUT.checked_div(32).expect("not by zero");
@@ -155,6 +155,24 @@ fn m13_a_late_announcement_does_not_erase_what_was_served_since() {
     world.heal();
     world.assert_whole(B);
     assert!(world.is_held(B, "x"));
+}
+
+#[test]
+fn m13_a_server_makes_the_lowest_winning_view_and_only_against_its_last_partner() {
+    let view = |number, primary| View { number, primary };
+    for (since, expected) in [(view(1, A), view(5, B)), (view(4, A), view(2, B))] {
+        let mut world = World::new().whole();
+        let mut client = world.open_session(A, 1);
+        world.cut();
+        assert_eq!(world.answer(B, client.lock("x")), YES);
+        let mut peer = world.core(A).peer_info();
+        peer.state = PeerState::Retired {
+            view: Some(view(5, A)),
+        };
+        peer.served.as_mut().expect("it is alone").since = since;
+        world.core_mut(B).compare_service(&peer, &mut Vec::new());
+        assert_eq!(world.view(B), Some(expected));
+    }
 }
 
 #[test]
@@ -409,10 +427,11 @@ fn m14_a_probe_from_the_peer_voids_the_check_of_earlier_requests() {
 #[test]
 fn a_server_that_may_be_isolated_always_probes_and_a_read_renews_the_probe() {
     let mut world = World::new().whole();
-    world.cut();
+    world.stop(A);
+    run_until_alone(&mut world, B);
     for _ in 0..40 {
-        world.run(LONG_CHECK);
         assert!(world.core(B).detector.is_probing());
+        world.run(LONG_CHECK);
     }
     let mut probes = 0;
     for _ in 0..8 {

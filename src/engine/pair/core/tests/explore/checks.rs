@@ -180,9 +180,11 @@ pub(super) fn answers(world: &World, server: ServerId, cores: &Cores) -> Outcome
 pub(super) fn check(world: &World, scope: &Scope, cores: &Cores) -> Outcome {
     let core_of = |server: ServerId| Some(cores.core(world.host(server).core?));
     let role = |server| Some(cores.status(world.host(server).core?).role);
-    // After an outage both may be standalone, but one that no client has reached does not answer.
-    let is_idle =
-        |server| scope.unplugging.is_some() && core_of(server).is_some_and(Servant::is_unreached);
+    // After an outage both may be standalone, but only one may serve.
+    let is_idle = |server| {
+        let served = core_of(server).and_then(|core| core.peer_info().served);
+        scope.unplugging.is_some() && served.is_some_and(|it| it.requests == 0)
+    };
     let answers = |server| role(server) == Some(RoleName::Standalone) && !is_idle(server);
     if answers(A) && answers(B) {
         return violation("both servers answer, apart from each other");
