@@ -12,7 +12,7 @@ from typing import Any
 
 from . import _native, _process, _settings
 from ._errors import ClientClosed, InvalidArgument
-from ._holds import Holds
+from ._holds import Hold, Holds
 from ._own import OwnLocks
 
 # The arguments of a client, by the variable that each overrides.
@@ -29,6 +29,10 @@ _ARGUMENTS = {
 
 # A bucket for each name would have to be removed when it is empty, which would need a mutex.
 _REENTRANT_BUCKETS = 256
+
+# What `acquire` has acquired. Otherwise the collector would release a lock whose object is gone,
+# while the work under it goes on. A `with` statement keeps its own.
+_pinned: set[Hold[Any]] = set()
 
 
 class Connection:
@@ -54,6 +58,18 @@ class Connection:
     def _hold_nothing(self) -> None:
         self.own = OwnLocks()
         self._reentrant_holds: dict[int, Holds[Any]] = {}
+        self.pins: set[Hold[Any]] = set()
+
+    def pin(self, hold: Hold[Any]) -> None:
+        """Keeps `hold` alive until `unpin` or `close`, even if this object is collected."""
+        _pinned.add(hold)
+        self.pins.add(hold)
+        if self._is_closed:  # by another thread or task, since the grant
+            self.unpin(hold)
+
+    def unpin(self, hold: Hold[Any]) -> None:
+        _pinned.discard(hold)
+        self.pins.discard(hold)
 
     def reentrant_holds(self, name: str) -> Holds[Any]:
         """The holds that all reentrant locks of this name share, with those of some other names."""
@@ -106,6 +122,8 @@ class Connection:
 
     def close(self) -> _native.Call[object] | None:
         self._is_closed = True
+        # `pins` keeps them for as long as the client lives, so none is released on its own first.
+        _pinned.difference_update(self.pins.copy())
         return None if self._clerk is None or self._clerk.is_inherited else self._clerk.close()
 
 

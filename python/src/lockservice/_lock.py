@@ -8,7 +8,7 @@ import sys
 import time
 from collections import deque
 from collections.abc import Iterator
-from typing import Any, ClassVar, Generic, Protocol
+from typing import ClassVar, Generic, Protocol
 
 from . import _native
 from ._connection import Connection
@@ -26,11 +26,6 @@ _MOST_EMPTY_BLOCKS = 256
 
 class Connected(Protocol):
     _connection: Connection
-
-
-# What `acquire` has acquired. Otherwise the collector would release a lock whose object is gone,
-# while the work under it goes on. A `with` statement keeps its own.
-_pinned: set[Hold[Any]] = set()
 
 
 class BaseLock(Generic[H]):
@@ -155,7 +150,7 @@ class BaseLock(Generic[H]):
     def _add(self, held: H, owner: object, entry: Site | None = None) -> Hold[H]:
         hold = Hold(self._name, owner, held, entry)
         if entry is None:
-            _pinned.add(hold)
+            self._connection.pin(hold)
             self._refill_block(hold)
         self._holds.add(hold)
         self._connection.own.note(owner, held)
@@ -209,7 +204,7 @@ class BaseLock(Generic[H]):
 
     def _discard(self, hold: Hold[H]) -> bool:
         """Returns False if the hold has ended before."""
-        _pinned.discard(hold)
+        self._connection.unpin(hold)
         return self._holds.remove(hold)
 
     def _is_needed(self, held: H) -> bool:

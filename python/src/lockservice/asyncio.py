@@ -399,6 +399,10 @@ class Client(BaseClient[Lock, RLock, Once]):
         """Frees all locks of this client at once, so finish the work under them first."""
         if call := self._connection.close():
             await complete(call)
+        # A task that goes on would keep its holds alive. A block still needs to learn of its loss.
+        for hold in self._connection.pins.copy():
+            if not hold.entry:
+                _unwatch(hold, None)
 
     async def __aenter__(self: C) -> C:
         return self
