@@ -20,6 +20,8 @@ pub(super) mod once;
 pub(super) mod ticket;
 
 mod acquire;
+pub(super) mod caller;
 pub(super) mod guard;
 #[cfg(doctest)]
 mod must_use;
+mod span;

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::task;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tracing::Instrument as _;
 use tracing::field::Empty;
 
+use super::caller::Caller;
 use super::guard::{LockGuard, TryAcquired};
+use super::span::OutcomeRecorder;
 use crate::clerk::Clerk;
 use crate::clerk::call::driven::Driven;
 use crate::clerk::call::{Place, TimeLimit};
@@ -97,7 +98,7 @@ impl AcquireTerms {
             limit: timeout.map(TimeLimit::new),
             is_try,
             limits_reply: self.limits_reply,
-            caller: task::try_id(),
+            caller: Caller::current(),
             ticket: None,
             alternatives: None,
             at_most: self.at_most,
@@ -117,8 +118,8 @@ pub(super) struct TimedRequest {
     /// Whether its time limit is zero. It then joins no queue, and `limit` is for the replies.
     pub(super) is_try: bool,
     limits_reply: bool,
-    /// The task that has made the request. Another task may drive the request.
-    caller: Option<task::Id>,
+    /// Who has made the request. Another task may drive the request.
+    caller: Caller,
     /// The lease of a ticket, which gets a session of its own; none for a guard.
     ticket: Option<Lease>,
     /// Set if only one of its locks is wanted.
@@ -171,22 +172,30 @@ impl TimedRequest {
         name: &LockName,
         waits: bool,
     ) -> Result<Option<LockGuard>, AcquireError> {
-        let span = tracing::info_span!("acquire", ?name, token = Empty, wait = Empty);
-        let begun = (!span.is_disabled()).then(Instant::now);
+        let span = tracing::info_span!(
+            "acquire",
+            ?name,
+            token = Empty,
+            wait = Empty,
+            outcome = Empty
+        );
+        let recorder = OutcomeRecorder::start(&span);
         // The future is pinned before it is instrumented, so that the large future is not copied.
         let granted = pin!(self.granted(name, waits && !self.is_try));
-        let granted = granted.instrument(span.clone()).await;
-        let granted = granted.map_err(|error| self.true_cause(error))?;
-        if waits && granted.is_none() {
-            return Err(self.timed_out(name));
-        }
-        Ok(granted.map(|(pending, token)| {
-            if let Some(begun) = begun {
-                tracing::record_all!(span, token = token.0, wait = ?begun.elapsed());
+        let result = match granted.instrument(span.clone()).await {
+            Ok(Some((pending, token))) => {
+                let weight = self.attributes.weight.get();
+                let guard = LockGuard::new(pending, token, self.mode, weight, self.caller);
+                Ok(Some(guard))
             }
-            let weight = self.attributes.weight.get();
-            LockGuard::new(pending, token, self.mode, weight, self.caller)
-        }))
+            Ok(None) if waits => Err(self.timed_out(name)),
+            Ok(None) => Ok(None),
+            Err(error) => Err(self.true_cause(error)),
+        };
+        if let Some(recorder) = recorder {
+            recorder.finish(&result);
+        }
+        result
     }
 
     /// Requests the lock, and does so again if the session or the queue entry is lost.
@@ -290,8 +299,14 @@ impl TimedRequest {
             Some(AcquireAnswer::Queued(_) | AcquireAnswer::Held) => return Ok(Round::Held),
             None => return Ok(Round::Unanswered),
         };
-        (self.clerk.shared.own).warn_if_excluded(name, mode, weight, self.caller);
-        let (pending, granted) = Box::pin(self.wait_in_queue(name, pending, limit.now)).await?;
+        let own = &self.clerk.shared.own;
+        own.warn_if_excluded(name, mode, weight, self.caller.task());
+        let wait = Box::pin(self.wait_in_queue(name, pending, limit.now));
+        let (pending, granted) = if mode == LockMode::Shared {
+            Box::pin(own.wait_as_reader(name, self.caller, wait)).await?
+        } else {
+            wait.await?
+        };
         match granted {
             Ok(token) => Ok(Round::Granted((pending, token))),
             // After a partition, the servers kept a state that lacks the queue entry.

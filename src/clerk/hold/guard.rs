@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
+use super::caller::Caller;
 use crate::clerk::call::driven::Driven;
 use crate::clerk::error::{AcquireError, LossReason, ReleaseError};
 use crate::clerk::session::{GuardState, GuardView, PendingAcquisition};
@@ -56,9 +57,13 @@ impl LockGuard {
         token: Token,
         mode: LockMode,
         weight: u32,
-        holder: Option<tokio::task::Id>,
+        holder: Caller,
     ) -> Self {
-        acquisition.attach_guard(token, mode, weight, holder);
+        acquisition.attach_guard(token, mode, weight, holder.task());
+        if mode == LockMode::Shared {
+            let own = &acquisition.shared().own;
+            own.add_reader(holder, acquisition.view());
+        }
         Self { acquisition, token }
     }
 
@@ -120,8 +125,9 @@ impl LockGuard {
 
     /// Notes that the work begins on a blocking thread. Errors if the lock was lost while the work
     /// waited for that thread.
-    pub(super) fn begin_on_thread(&self) -> Result<(), AcquireError> {
-        self.acquisition.shared().own.moved_here(self.name());
+    pub(in crate::clerk) fn begin_on_thread(&self) -> Result<(), AcquireError> {
+        let own = &self.acquisition.shared().own;
+        own.moved_here(self.acquisition.view());
         self.loss().map_or(Ok(()), |reason| Err(reason.into()))
     }
 

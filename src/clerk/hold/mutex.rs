@@ -12,9 +12,8 @@
 
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex};
-use std::thread::{self, ThreadId};
 use std::time::Duration;
-use std::{fmt, mem};
+use std::{fmt, mem, thread};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -25,6 +24,7 @@ use tracing::Instrument as _;
 use tracing::instrument::WithSubscriber as _;
 
 use super::acquire::AcquireTerms;
+use super::caller::Caller;
 use super::with_lock::unless;
 use crate::clerk::call::driven::{Driven, expect_runtime};
 use crate::clerk::call::single_flight::locked;
@@ -130,19 +130,6 @@ impl SharedRequest {
             _task: Driven::on(&runtime, work.in_current_span().with_current_subscriber()),
             result,
         })
-    }
-}
-
-/// A task, or a thread in `block_on`.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Caller {
-    Task(task::Id),
-    Thread(ThreadId),
-}
-
-impl Caller {
-    fn current() -> Self {
-        task::try_id().map_or_else(|| Self::Thread(thread::current().id()), Self::Task)
     }
 }
 

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 pub use self::guard::TicketGuard;
 
+use super::caller::Caller;
 use super::guard::{LockGuard, TryAcquired};
 use super::request::LockRequest;
 use crate::clerk::call::driven::expect_runtime;
@@ -164,7 +165,7 @@ impl Clerk {
         let logged = name.clone().unwrap_or_else(|| stand_in_name(ticket));
         let entry =
             PendingAcquisition::resume(handle.ok_or(TicketError::Closed)?, acquired, logged, token);
-        let lock = LockGuard::new(entry, token, LockMode::Exclusive, 1, tokio::task::try_id());
+        let lock = LockGuard::new(entry, token, LockMode::Exclusive, 1, Caller::current());
         Ok(TicketGuard::new(lock, name))
     }
 

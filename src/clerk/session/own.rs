@@ -2,16 +2,27 @@
 //!
 //! A request that waits for a lock of its own clerk is not an error, as another task can release or
 //! unlock that lock. But nearly always the waiting task is the holder, and waits for ever.
+//!
+//! A shared request under a shared guard waits only if a writer has queued between them. A task
+//! that hands its guards to other tasks does that routinely, so that warning comes after a delay.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use foldhash::fast::RandomState;
 use tokio::task;
+use tokio::time::timeout;
 
+use super::{GuardState, GuardView};
+use crate::clerk::hold::caller::Caller;
 use crate::config::MAX_REMEMBERED_LOCKS;
 use crate::service::LockMode;
 use crate::types::LockName;
+
+/// How long a shared request waits under a shared guard of its caller before the warning. 5 s, as
+/// in the Node client: longer than most holds, and than a failover.
+const NESTED_READER_DELAY: Duration = Duration::from_secs(5);
 
 /// The locks that the clones of a clerk hold, as far as they know.
 #[derive(Debug, Default)]
@@ -20,7 +31,7 @@ pub(in crate::clerk) struct OwnLocks {
 }
 
 /// How the clerk holds a lock.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Default)]
 struct OwnLock {
     /// As an unowned lock, by `lock`.
     is_locked: bool,
@@ -32,6 +43,8 @@ struct OwnLock {
     task: Option<task::Id>,
     /// Whether a warning was logged since the last grant.
     has_warned: bool,
+    /// The shared guards that no warning was about, with their holders. Some may have ended.
+    readers: Vec<(Caller, GuardView)>,
 }
 
 impl OwnLocks {
@@ -61,9 +74,21 @@ impl OwnLocks {
         own.has_warned = false;
     }
 
-    /// Notes that the current task has taken over the guard of `name`.
-    pub(in crate::clerk) fn moved_here(&self, name: &LockName) {
-        self.change(name, |own| own.task = task::try_id());
+    /// Notes who holds a shared guard, after [`acquired`](Self::acquired).
+    pub(in crate::clerk) fn add_reader(&self, holder: Caller, guard: GuardView) {
+        if let Some(own) = self.table().get_mut(guard.name()) {
+            own.add_reader(holder, guard);
+        }
+    }
+
+    /// Notes that the current task has taken over `guard`.
+    pub(in crate::clerk) fn moved_here(&self, guard: GuardView) {
+        if let Some(own) = self.table().get_mut(guard.name()) {
+            own.task = task::try_id();
+            if own.mode == LockMode::Shared {
+                own.add_reader(Caller::current(), guard);
+            }
+        }
     }
 
     pub(in crate::clerk) fn released(&self, name: &LockName, weight: u32) {
@@ -109,6 +134,44 @@ impl OwnLocks {
         }
     }
 
+    /// Runs the `wait` of a queued shared request. Logs a warning, once for each grant, if its
+    /// `caller` holds the lock shared both now and after [`NESTED_READER_DELAY`].
+    pub(in crate::clerk) async fn wait_as_reader<T>(
+        &self,
+        name: &LockName,
+        caller: Caller,
+        mut wait: impl Future<Output = T> + Unpin,
+    ) -> T {
+        if !self.is_reader(name, caller) {
+            return wait.await;
+        }
+        if let Ok(output) = timeout(NESTED_READER_DELAY, &mut wait).await {
+            return output;
+        }
+        if self.is_reader(name, caller) {
+            self.change(name, |own| {
+                own.readers.retain(|(holder, _)| *holder != caller)
+            });
+            tracing::warn!(
+                "acquiring {name:?} waits for its own task, which holds it shared while a writer \
+                 is queued: until another task releases it, or the writer gives up"
+            );
+        }
+        wait.await
+    }
+
+    fn is_reader(&self, name: &LockName, caller: Caller) -> bool {
+        self.table().get(name).is_some_and(|own| {
+            let mut readers = own.readers.iter();
+            readers.any(|(holder, guard)| *holder == caller && guard.state() != GuardState::Lost)
+        })
+    }
+
+    #[cfg(test)]
+    pub(in crate::clerk) fn remembered_readers(&self) -> usize {
+        self.table().values().map(|own| own.readers.len()).sum()
+    }
+
     fn change(&self, name: &LockName, change: impl FnOnce(&mut OwnLock)) {
         let mut table = self.table();
         if let Some(own) = table.get_mut(name) {
@@ -126,6 +189,16 @@ impl OwnLocks {
 }
 
 impl OwnLock {
+    /// Drops ended guards only when the list is full, which takes amortized constant time.
+    fn add_reader(&mut self, holder: Caller, guard: GuardView) {
+        let readers = &mut self.readers;
+        if readers.len() == readers.capacity() {
+            readers.retain(|(_, it)| it.state() != GuardState::Lost);
+            readers.reserve(readers.len());
+        }
+        readers.push((holder, guard));
+    }
+
     fn excludes(&self, mode: LockMode, weight: u32) -> bool {
         let permits = self.mode.most_holders().min(mode.most_holders());
         self.is_locked || self.weight + u64::from(weight) > u64::from(permits)

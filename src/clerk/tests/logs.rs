@@ -77,10 +77,62 @@ async fn an_acquisition_has_a_span_with_its_name_token_and_wait() {
     let grant = sleep(Duration::from_secs(1)).map(|()| pair.a.tell(0, 7, false));
     let (guard, ()) = tokio::join!(clerk.acquire("two\nlines"), grant);
     guard.expect("granted").release().await.expect("held");
-    let expected = [r#"acquire name="two\nlines""#, "... token=7 wait=1s"];
+    let expected = [
+        r#"acquire name="two\nlines""#,
+        r#"... token=7 wait=1s outcome="granted""#,
+    ];
     assert_eq!(log.take(), expected);
     let _tried = clerk.try_acquire("x").await.expect("granted");
-    assert_eq!(log.take(), [r#"acquire name="x""#, "... token=3 wait=0ns"]);
+    assert_eq!(
+        log.take(),
+        [
+            r#"acquire name="x""#,
+            r#"... token=3 wait=0ns outcome="granted""#
+        ]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_without_a_grant_has_its_wait_and_outcome_and_logs_nothing_else() {
+    use Acquired::{Ended, Held, Queued};
+    const LIMIT: Duration = Duration::from_secs(1);
+    const TIMED_OUT: &str = r#"... wait=1s outcome="timed_out""#;
+    const CANCELLED: &str = r#"... wait=1s outcome="cancelled""#;
+    const HELD: &str = r#"... wait=0ns outcome="held""#;
+    let ways: [(&str, &[Acquired], &[&str]); 11] = [
+        ("one", &[Queued], &[TIMED_OUT]),
+        ("one", &[Ended], &[r#"... wait=0ns outcome="failed""#]),
+        ("zero", &[Held], &[r#"... wait=0ns outcome="timed_out""#]),
+        ("try", &[Held], &[HELD]),
+        ("campaign", &[Queued], &[TIMED_OUT]),
+        ("ticket", &[Queued], &[TIMED_OUT]),
+        ("all", &[Queued], &[TIMED_OUT]),
+        ("any", &[Held, Queued], &[HELD, TIMED_OUT]),
+        ("job", &[Queued], &[TIMED_OUT]),
+        ("mutex", &[Queued], &[CANCELLED]),
+        ("dropped", &[Queued], &[CANCELLED]),
+    ];
+    for (way, answers, expected) in ways {
+        let pair = Pair::up().await;
+        let clerk = pair.clerk().await;
+        let (log, _keeps) = Log::keep(Level::INFO);
+        pair.a.on_acquires(answers.iter().copied());
+        let request = clerk.request("x").timeout(LIMIT);
+        match way {
+            "one" => drop(request.acquire().await),
+            "zero" => drop(request.timeout(Duration::ZERO).acquire().await),
+            "try" => drop(request.try_acquire().await),
+            "campaign" => drop(request.campaign().await),
+            "ticket" => drop(request.acquire_ticket(LEASE).await),
+            "all" => drop(clerk.request_all(["x"]).timeout(LIMIT).acquire().await),
+            "any" => drop(clerk.request_any(["x"]).timeout(LIMIT).acquire().await),
+            "job" => drop(clerk.once("x", "key").timeout(LIMIT).begin().await),
+            "mutex" => drop(timeout(LIMIT, clerk.mutex("x").expect("valid").lock()).await),
+            _ => drop(timeout(LIMIT, clerk.acquire("x")).await),
+        }
+        let spans = expected.iter().flat_map(|it| [r#"acquire name="x""#, it]);
+        assert_eq!(log.take(), spans.collect::<Vec<_>>(), "{way}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -88,3 +88,70 @@ async fn what_a_clerk_holds_and_shares_is_not_in_its_way() {
         drop(guard);
     }
 }
+
+/// Waits in vain for a shared lock, as behind a writer.
+async fn read_behind_a_writer(pair: &Pair, clerk: &Clerk, millis: u64) {
+    pair.a.on_acquires([Queued]);
+    let read = clerk.request("x").shared().acquire();
+    assert!(timeout(Duration::from_millis(millis), read).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_that_waits_under_its_own_shared_guard_is_told_once_after_five_seconds() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    let (warnings, _keeps) = Log::keep(Level::WARN);
+    let read = || clerk.request("x").shared().acquire();
+    let _outer = read().await.expect("granted");
+    for _ in 0..20 {
+        drop(read().await.expect("granted"));
+    }
+    assert!(clerk.shared.own.remembered_readers() <= 4);
+    let _other = tokio::spawn(read()).await.expect("it ends");
+    read_behind_a_writer(&pair, &clerk, 4_900).await;
+    assert_eq!(warnings.take(), [""; 0]);
+    read_behind_a_writer(&pair, &clerk, 5_100).await;
+    let told = warnings.take();
+    assert!(
+        told.len() == 1 && told[0].contains("its own task"),
+        "{told:?}"
+    );
+    read_behind_a_writer(&pair, &clerk, 5_100).await;
+    assert_eq!(warnings.take(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_is_not_warned_of_other_readers_or_of_a_guard_that_it_held_for_part_of_its_wait() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    let (warnings, _keeps) = Log::keep(Level::WARN);
+    let read = || clerk.request("x").shared().acquire();
+    let _other = tokio::spawn(read()).await.expect("it ends");
+    let handed_on = read().await.expect("granted");
+    tokio::spawn(sleep(LIMIT / 2).map(|()| drop(handed_on)));
+    read_behind_a_writer(&pair, &clerk, 60_000).await;
+    let later = sleep(LIMIT / 2).then(|()| read());
+    let ((), later) = tokio::join!(read_behind_a_writer(&pair, &clerk, 60_000), later);
+    assert!(later.is_ok());
+    assert_eq!(warnings.take(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_is_warned_of_a_guard_that_has_moved_to_its_thread_but_not_to_another() {
+    let pair = Pair::up().await;
+    let clerk = pair.clerk().await;
+    let (warnings, _keeps) = Log::keep(Level::WARN);
+    let read = tokio::spawn(clerk.request("x").shared().acquire());
+    let guard = read.await.expect("it ends").expect("granted");
+    let runtime = Handle::current();
+    let take_over = || {
+        let _context = runtime.enter();
+        guard.begin_on_thread().expect("held");
+    };
+    std::thread::scope(|scope| scope.spawn(take_over).join()).expect("it ends");
+    read_behind_a_writer(&pair, &clerk, 60_000).await;
+    assert_eq!(warnings.take(), [""; 0]);
+    take_over();
+    read_behind_a_writer(&pair, &clerk, 60_000).await;
+    assert_eq!(warnings.take().len(), 1);
+}
