@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
 use crate::failure::Failure;
@@ -160,6 +160,19 @@ impl Call {
             }
         });
         *locked(self.stage.get()?) = Stage::Started(task, output);
+        Ok(())
+    }
+
+    /// Runs `companions` too, for no longer than this call, and ignores their results. None of the
+    /// calls may have started.
+    fn attach(&self, companions: Vec<Py<Self>>) -> PyResult<()> {
+        let work = self.take_work()?;
+        let companions = companions.into_iter().map(|it| it.get().take_work());
+        let companions = companions.collect::<Result<Vec<_>, _>>()?;
+        *locked(self.stage.get()?) = Stage::Ready(Box::pin(async move {
+            let _running: JoinSet<_> = companions.into_iter().collect();
+            work.await
+        }));
         Ok(())
     }
 

@@ -11,7 +11,7 @@ use lockservice::{Clerk, GuardState, LockGuard, LockGuards, LockName, LossReason
 use pyo3::prelude::*;
 use tokio::sync::watch;
 use tokio::task::yield_now;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::call::Call;
 use crate::cleanup::{locks_released, tickets_released};
@@ -198,6 +198,22 @@ impl Guard {
         self.borrowing(move |kind| async move {
             let loss = timeout(limit, kind.lost()).await;
             loss.map_or(Ok(()), |reason| Err(reason.into()))
+        })
+    }
+
+    /// The call logs `warning` if the lock `name` is still held and contended `seconds` after it
+    /// became contended. So a request that waits for a server or another lock causes no warning.
+    fn warn_if_contended(&self, name: String, seconds: f64, warning: String) -> PyResult<Call> {
+        self.borrowing(move |kind| async move {
+            let guards = kind.locks().unwrap_or_default();
+            if let Some(guard) = guards.iter().find(|it| it.name().as_str() == name) {
+                guard.contended().await;
+                sleep(duration(seconds)).await;
+                if timeout(Duration::ZERO, guard.contended()).await.is_ok() && !kind.is_lost() {
+                    tracing::warn!(target: "lockservice", "{warning}");
+                }
+            }
+            Ok(())
         })
     }
 

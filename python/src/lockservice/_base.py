@@ -63,7 +63,7 @@ class BaseOnce:
 
     def _begin(self, owner: object) -> _native.Call[_native.Guard | None]:
         if self._timeout != 0:
-            self._connection.own.warn(owner, [self._name])
+            self._connection.own.warn(owner, [self._name], "exclusive")
         clerk = self._connection.clerk()
         at, remember = self._schedule
         if self._offset is not None:
@@ -302,9 +302,12 @@ class BaseClient(Generic[L, R, J]):
     ) -> _native.Call[tuple[str, int, str]]:
         clerk = self._connection.clerk()
         limit = wait_limit(timeout)
-        if terms.checked().is_exclusive and limit != 0:
-            self._connection.own.warn(owner, [terms.name])
-        return clerk.acquire_ticket(terms, limit, seconds("lease", lease))
+        request = clerk.acquire_ticket(terms.checked(), limit, seconds("lease", lease))
+        if limit != 0:
+            self._connection.own.warn(owner, [terms.name], terms.mode)
+            if terms.shared:
+                self._connection.own.watch_reader(owner, [terms.name], request)
+        return request
 
     def _any_ticket(
         self,
@@ -319,7 +322,7 @@ class BaseClient(Generic[L, R, J]):
         limit = wait_limit(timeout)
         each = _strings("names", names)
         if limit != 0:
-            self._connection.own.warn(owner, each, all)
+            self._connection.own.warn(owner, each, "exclusive", all)
         return clerk.acquire_any_ticket(each, value, limit, seconds("lease", lease))
 
 

@@ -168,7 +168,7 @@ class Once(BaseOnce):
     def _run(self) -> Iterator[Held | None]:
         if guard := block(self._begin(threading.get_ident())):
             with _holding(held := Held(guard)):
-                self._connection.own.note(threading.get_ident(), held)
+                self._connection.own.note(threading.get_ident(), held, "exclusive")
                 yield held
         else:
             yield None
@@ -274,7 +274,7 @@ class Client(BaseClient[Lock, RLock, Once]):
         """Holds and renews the lock of a ticket during a block, and then releases it."""
         held = Held(block(self._connection.clerk().resume_ticket(secret_of(ticket))))
         with _holding(held):
-            self._connection.own.note(threading.get_ident(), held)
+            self._connection.own.note(threading.get_ident(), held, None)
             yield held
 
     def close(self) -> None:

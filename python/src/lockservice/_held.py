@@ -9,6 +9,7 @@ from . import _native
 from ._errors import LockError, LockLost
 from ._info import utc
 from ._process import logger
+from ._settings import Mode
 
 
 class BaseHeld:
@@ -16,6 +17,7 @@ class BaseHeld:
 
     def __init__(self, guard: _native.Guard) -> None:
         self._guard = guard
+        self._mode: Mode | None = None
         self._was_lost: bool | None = None  # known at the release
         self._revocation: str | None = None
         # A grant waits for a blocked event loop or the GIL, and others may have the lock by now.

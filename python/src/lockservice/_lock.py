@@ -128,12 +128,16 @@ class BaseLock(Generic[H]):
         self, limit: float | None, owner: object, blocking: bool
     ) -> Iterator[_native.Call[_native.Guard]]:
         """Yields a request, and on demand further ones for the time that is left."""
-        if limit != 0 and self._ask.is_exclusive:
-            self._connection.own.warn(owner, self._names, type(self._ask).waits_if)
+        mode = self._ask.mode
+        if limit != 0:
+            self._connection.own.warn(owner, self._names, mode, type(self._ask).waits_if)
         begun = time.monotonic()
         left = limit
         while left is None or left >= 0:
-            yield self._ask.call(self._connection.clerk(), blocking, left)
+            request = self._ask.call(self._connection.clerk(), blocking, left)
+            if limit != 0 and mode == "shared":
+                self._connection.own.watch_reader(owner, self._names, request)
+            yield request
             if limit is not None:
                 left = limit - (time.monotonic() - begun)
         raise LockTimeout(f"{self._name!r}: a grant was lost, and no time is left for another")
@@ -153,7 +157,7 @@ class BaseLock(Generic[H]):
             self._connection.pin(hold)
             self._refill_block(hold)
         self._holds.add(hold)
-        self._connection.own.note(owner, held)
+        self._connection.own.note(owner, held, self._ask.mode)
         return hold
 
     def _refill_block(self, hold: Hold[H]) -> None:

@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from . import _native
 from ._own import Quantifier
-from ._settings import Terms
+from ._settings import Mode, Terms
 
 
 class Ask:
@@ -18,8 +18,8 @@ class Ask:
     campaigns = False
 
     @property
-    def is_exclusive(self) -> bool:
-        return True
+    def mode(self) -> Mode:
+        return "exclusive"
 
     def call(
         self, clerk: _native.Clerk, blocking: bool, wait: float | None
@@ -35,8 +35,8 @@ class AskOne(Ask):
     at_most: float | None = None
 
     @property
-    def is_exclusive(self) -> bool:
-        return self.terms.is_exclusive
+    def mode(self) -> Mode:
+        return self.terms.mode
 
     def call(
         self, clerk: _native.Clerk, blocking: bool, wait: float | None
@@ -64,8 +64,8 @@ class AskAll(Ask):
     at_most: float | None = None
 
     @property
-    def is_exclusive(self) -> bool:
-        return self.terms.is_exclusive
+    def mode(self) -> Mode:
+        return self.terms.mode
 
     def call(
         self, clerk: _native.Clerk, blocking: bool, wait: float | None

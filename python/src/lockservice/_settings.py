@@ -13,6 +13,7 @@ from ._errors import InvalidArgument
 
 Duration = Union[float, timedelta]
 Remember = Union[float, timedelta, Literal["forever"]]
+Mode = Literal["exclusive", "shared", "permits"]
 File = Union[str, "os.PathLike[str]"]
 
 _MOST_PERMITS = 2**32 - 1
@@ -74,8 +75,10 @@ class Terms(NamedTuple):
     weight: int = 1
 
     @property
-    def is_exclusive(self) -> bool:
-        return not self.shared and self.permits in (None, 1)
+    def mode(self) -> Mode:
+        if self.shared:
+            return "shared"
+        return "exclusive" if self.permits in (None, 1) else "permits"
 
     def checked(self) -> Terms:
         """Refuses what the clerk cannot be told. It checks the rest itself."""

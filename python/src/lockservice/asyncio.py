@@ -295,7 +295,7 @@ class Once(BaseOnce):
     async def _run(self) -> AsyncIterator[Held | None]:
         if guard := await complete(self._begin(_current_owner())):
             async with _holding(held := Held(guard), self._connection.lease):
-                self._connection.own.note(_current_owner(), held)
+                self._connection.own.note(_current_owner(), held, "exclusive")
                 yield held
         else:
             yield None
@@ -392,7 +392,7 @@ class Client(BaseClient[Lock, RLock, Once]):
         """Holds and renews the lock of a ticket during a block, and then releases it."""
         held = Held(await complete(self._connection.clerk().resume_ticket(secret_of(ticket))))
         async with _holding(held, self._connection.lease):
-            self._connection.own.note(_current_owner(), held)
+            self._connection.own.note(_current_owner(), held, None)
             yield held
 
     async def close(self) -> None:
