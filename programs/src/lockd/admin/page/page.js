@@ -66,6 +66,52 @@ const row = (cells, state) => {
   return made;
 };
 
+// Gives a row the key by which `reconcile` knows it when its cells change.
+const keyed = (key, made) => Object.assign(made, { key });
+const keyOf = (element) => element.key ?? element.textContent;
+
+// Updates the cells of `old` that differ from those of `made`. Returns the element to show.
+const patched = (old, made) => {
+  if (old?.isEqualNode(made)) return old;
+  if (!old?.cells) return made;
+  if (made.dataset.state) old.dataset.state = made.dataset.state;
+  else delete old.dataset.state;
+  for (const [index, fresh] of [...made.cells].entries()) {
+    if (!old.cells[index].isEqualNode(fresh)) old.cells[index].replaceWith(fresh);
+  }
+  return old;
+};
+
+// Makes `parent` show `children`. Replacing or moving a node ends a selection in it, so unchanged
+// cells stay, and the other rows move around a selected one.
+const reconcile = (parent, children) => {
+  const selection = getSelection();
+  const selected = new Set([...parent.children].filter((it) => selection.containsNode(it, true)));
+  const unused = new Map([...parent.children].map((it) => [keyOf(it), it]));
+  const wanted = new Set(children.map((made) => {
+    const old = unused.get(keyOf(made));
+    unused.delete(keyOf(made));
+    return patched(old, made);
+  }));
+  for (const old of [...parent.children]) if (!wanted.has(old)) old.remove();
+  let next = parent.firstChild;
+  for (const child of wanted) {
+    while (selected.has(child) && child.isConnected && next !== child) {
+      next = next.nextSibling;
+      next.previousSibling.remove();
+    }
+    if (child === next) next = next.nextSibling;
+    else parent.insertBefore(child, next);
+  }
+};
+
+const showRows = (id, rows) => reconcile(byId(id).querySelector("tbody"), rows);
+
+// Setting the same text again would end a selection in it.
+const showText = (id, text) => {
+  if (byId(id).textContent !== text) byId(id).textContent = text;
+};
+
 const items = (texts) => texts.map((text) => {
   const made = document.createElement("li");
   made.append(prose(text));
@@ -134,7 +180,7 @@ const showBanner = (state, verdict, messages) => {
   announce("alarm", count ? `${count} possible deadlock${count > 1 ? "s" : ""}.` : "");
   announce("verdict", verdict);
   const incomplete = "The search for deadlocks was incomplete: too many locks or waiters.";
-  byId("messages").replaceChildren(...items(messages.concat(search.truncated ? incomplete : [])));
+  reconcile(byId("messages"), items(messages.concat(search.truncated ? incomplete : [])));
   const health = { whole: "whole", degraded: "NOT whole", broken: "NOT serving" }[state];
   document.title = `${count ? "possible deadlock - " : ""}${health} - lockd`;
 };
@@ -149,22 +195,22 @@ const showStatus = (status) => {
   byId("view-title").textContent = isCluster ? "Term" : "View";
   const lastOp = Math.max(...status.servers.map((it) => it.op ?? 0));
   const columns = byId("servers").tHead.rows[0].cells.length;
-  byId("servers").tBodies[0].replaceChildren(...status.servers.map((it) => {
+  showRows("servers", status.servers.map((it) => {
     const name = isCluster ? it.member?.id ?? it.member_id : it.server;
     if (!it.reachable) {
       const unknown = Array(columns - 3).fill("-");
-      return row([name, it.address, "unreachable", ...unknown], "broken");
+      return keyed(it.address, row([name, it.address, "unreachable", ...unknown], "broken"));
     }
     const left = it.certificate_seconds;
     const days = left === 0 ? "not valid" : left && `${span(left)} left`;
     const view = it.view == null ? it.member?.term : `${it.view}${it.view_primary}`;
     const role = it.member?.state ?? it.role + (it.alone ? " (alone)" : "");
     const isInSync = it.member?.up_to_date ?? it.in_sync;
-    return row([
+    return keyed(it.address, row([
       name, it.address, role, isInSync ? "yes" : "no",
       view, lastOp - it.op, it.clients, it.locks, it.waiters,
       `${(it.state_bytes / 1048576).toFixed(1)} MiB`, span(it.uptime_seconds), it.version, days,
-    ], isInSync ? "" : "degraded");
+    ], isInSync ? "" : "degraded"));
   }));
 };
 
@@ -183,16 +229,16 @@ const showLocks = ({ locks, truncated }) => {
   byId("count").textContent = truncated
     ? `The ${locks.length} most contended of those searched. Enter a name prefix to see others.`
     : `${locks.length} held`;
-  byId("locks").tBodies[0].replaceChildren(...locks.map((lock) => {
+  showRows("locks", locks.map((lock) => {
     const [first, ...others] = lock.holders;
     const isPartial = lock.holders.length >= LISTED_HOLDERS;
     const count = isPartial ? `at least ${others.length}` : others.length;
     const more = others.length ? ` and ${count} more` : "";
     const holder = first ? who(first) + more : prose("nobody, by `lock`");
-    return lockRow([
+    return keyed(lock.name, lockRow([
       opener(lock.name), lock.waiters, holder, first?.value && abridged(first.value),
       usage(lock.holders, isPartial) ?? first?.mode, since(first?.since), first?.token,
-    ], isDeadlocked(lock), first);
+    ], isDeadlocked(lock), first));
   }));
 };
 
@@ -216,7 +262,7 @@ const showJobs = ({ jobs, truncated }, note = "") => {
     "run `lockc jobs`.";
   byId("jobs").hidden = !jobs.length && !truncated && !note;
   announce("jobs-note", truncated ? partial : note);
-  byId("jobs").querySelector("tbody").replaceChildren(...jobs.map((job) => {
+  showRows("jobs", jobs.map((job) => {
     const success = job.last_success;
     const made = row([
       opener(job.name), `${since(success.at)} ago`, success.session_name ?? success.address,
@@ -224,7 +270,7 @@ const showJobs = ({ jobs, truncated }, note = "") => {
       sessions(job.queue, job.waiters),
     ]);
     made.cells[1].title = date(success.at);
-    return made;
+    return keyed(job.name, made);
   }));
 };
 
@@ -234,14 +280,15 @@ const showLock = (lock) => {
   const used = usage(lock.holders, lock.truncated && !lock.queue.length);
   const held = ["held", used, `${lock.waiters} waiting`].filter(Boolean).join(", ");
   const state = lock.state === "free" ? "free" : held;
-  byId("lock-title").textContent = `${escaped(lock.name)} is ${state}`;
+  showText("lock-title", `${escaped(lock.name)} is ${state}`);
   const edges = edgesAt(lock.name);
-  const entry = (place) => (it, index) => lockRow([
+  const key = (it) => it.token ?? `${it.client}/${it.session}/${it.since}`;
+  const entry = (place) => (it, index) => keyed(key(it), lockRow([
     place ?? `waits, ${index + 1}`, who(it), it.address, it.value, mode(it), since(it.since),
     it.token,
-  ], edges.some((edge) => (place ? edge.token === it.token : edge.session === it.session)), it);
+  ], edges.some((edge) => (place ? edge.token === it.token : edge.session === it.session)), it));
   const rows = [...lock.holders.map(entry("holds")), ...lock.queue.map(entry())];
-  byId("lock").querySelector("tbody").replaceChildren(...rows);
+  showRows("lock", rows);
 };
 
 // A dotted line for the wait, and a bar for the grant, on an axis from `start` to `end`.
@@ -262,16 +309,16 @@ const showHistory = ({ grants, complete_since: complete }, note) => {
   const start = Math.min(...grants.map(askedAt));
   const end = Math.max(...grants.map((it) => it.until));
   const title = chosen == null ? "Recent holders" : `Recent holders of ${escaped(chosen)}`;
-  byId("history-title").textContent = title;
+  showText("history-title", title);
   announce("history-note", note ?? (grants.length
     ? `The newest first, complete since ${date(complete)}. Dotted line: waiting. Bar: holding.`
     : `No grant has ended since ${date(complete)}.`));
   byId("history").hidden = !grants.length;
   byId("history-range").textContent = grants.length ? span(end - start) : "";
-  byId("history").tBodies[0].replaceChildren(...grants.toReversed().map((it) => row([
+  showRows("history", grants.toReversed().map((it) => keyed(`${it.token} ${it.name}`, row([
     opener(it.name), who(it), track(it, start, end), span(it.waited_seconds), span(it.held_seconds),
     date(it.until), it.end.replace("_", " ") + (it.reason ? `: ${abridged(it.reason)}` : ""),
-  ], ["expired", "broken"].includes(it.end) && "degraded")));
+  ], ["expired", "broken"].includes(it.end) && "degraded"))));
 };
 
 // Names the holders, as the table of locks does: a waiter may be a process inside the holder.
@@ -282,7 +329,7 @@ const showDeadlocks = () => {
     const holder = held.held_by_name ?? `${held.held_by_client}/${held.held_by}`;
     return row([number + 1, held.waits_for, holder, edge.waits_for], "degraded");
   }));
-  byId("deadlocks").querySelector("tbody").replaceChildren(...rows);
+  showRows("deadlocks", rows);
 };
 
 const showLatency = (periods) => {
@@ -294,10 +341,12 @@ const showLatency = (periods) => {
     return;
   }
   const top = Math.max(...busy.map((it) => it.p99_us));
-  const last = busy.at(-1);
+  const latest = busy.at(-1);
+  const isCurrent = latest === periods.at(-1) && last?.serves;
+  const ending = isCurrent ? `${(latest.calls / 10).toFixed(1)} calls/s` : `at ${date(latest.at)}`;
   const legend = ` Solid line: median. Dashed line: 99th percentile, at most ${micros(top)}.`;
-  byId("latency").textContent = `Median ${micros(last.median_us)}, 99 % within ` +
-    `${micros(last.p99_us)}, ${(last.calls / 10).toFixed(1)} calls/s.${hasChart ? legend : ""}`;
+  showText("latency", `Median ${micros(latest.median_us)}, 99 % within ` +
+    `${micros(latest.p99_us)}, ${ending}.${hasChart ? legend : ""}`);
   const point = (value) => (it) => {
     const x = 900 - 10 * (periods.length - 1 - periods.indexOf(it));
     return `${x},${118 - (115 * it[value]) / top}`;
@@ -315,15 +364,15 @@ const showEvents = (events) => {
     text.append(escaped(["", ...details].join(" ")));
     return row([time, level.toLowerCase(), text]);
   });
-  byId("events").tBodies[0].replaceChildren(...rows);
+  showRows("events", rows);
 };
 
-// Replacing a row takes the focus away, so it is put back.
+// Replacing a cell or moving a row takes the focus away, so it is put back.
 const keepFocus = async (show) => {
   const name = document.activeElement?.dataset?.name;
   const table = document.activeElement?.closest("table");
   show();
-  if (name == null) return;
+  if (name == null || table.contains(document.activeElement)) return;
   const same = [...table.querySelectorAll("button")].find((it) => it.dataset.name === name);
   same?.focus({ preventScroll: true });
 };
@@ -355,7 +404,7 @@ const hideLocks = (why) => {
   showLock(null);
   showJobs({ jobs: [] });
   announce("count", `The locks are not shown: ${why}`);
-  byId("locks").tBodies[0].replaceChildren();
+  showRows("locks", []);
 };
 
 const refreshStatus = async () => {
