@@ -96,7 +96,7 @@ impl GatewaySession<'_> {
     /// Otherwise returns `None` once it may have been granted, or after `wait` or a few seconds.
     ///
     /// The session keeps its place, and the wait renews nothing. So only a client that lives to
-    /// repeat the request keeps a grant from the queue.
+    /// repeat the request keeps a grant from the queue. [`Self::preferring_grant`] changes that.
     ///
     /// # Errors
     ///
@@ -171,15 +171,22 @@ impl<'a> Acquisition<'a> {
             Acquired::Queued => true,
             Acquired::Ended => false,
         };
-        match self.read(session).await? {
+        let granted = match self.read(session).await? {
             EntryState::Granted(token) => return Ok(Some(self.grant(token, is_new))),
-            EntryState::Queued { found, .. } if Instant::now() < self.deadline => {
-                session.wait(&found, self.next_read(session)).await?;
+            EntryState::Queued { found, acquired } if Instant::now() < self.deadline => {
+                let changes = session.wait(&found, self.next_read(session)).await?;
+                changes.into_iter().find(|it| it.acquired == acquired)
             }
-            EntryState::Queued { .. } => {}
+            EntryState::Queued { .. } => None,
             EntryState::Gone => return Err(GatewayError::Withdrawn),
-        }
+        };
         self.client.check_due(session.job).await?;
+        if session.poll_takes_grant
+            && let Some(change) = granted
+            && session.confirm(change.acquired, change.token).await?
+        {
+            return Ok(Some(self.grant(change.token, is_new)));
+        }
         Ok(None)
     }
 

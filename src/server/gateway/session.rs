@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::{GatewayClient, Secret};
 use crate::config::WAITER_LEASE;
 use crate::service::{
-    Answer, CallId, EndedGrant, EntryChange, FoundEntry, GrantEnd, Holding, HoldingState, Holdings,
-    InView, LockInfo, Notifications, Opened, Refusal, Request, Scope, SessionEntry, SessionTerms,
-    read_own_history,
+    Answer, CallId, Change, EndedGrant, EntryChange, FoundEntry, GrantEnd, Holding, HoldingState,
+    Holdings, InView, LockInfo, Notifications, Opened, Refusal, Request, Scope, SessionEntry,
+    SessionTerms, read_own_history,
 };
 use crate::types::{ClientId, LockName, LockValue, Record, Seq, Token};
 
@@ -33,6 +33,7 @@ pub struct GatewaySession<'a> {
     pub(super) secret: Secret,
     /// The record of the job for which the request acquires.
     pub(super) job: Option<&'a Record>,
+    pub(super) poll_takes_grant: bool,
 }
 
 /// Why a lock was not acquired or released.
@@ -81,6 +82,7 @@ impl<'a> GatewaySession<'a> {
             client,
             secret,
             job: None,
+            poll_takes_grant: false,
         }
     }
 
@@ -88,6 +90,17 @@ impl<'a> GatewaySession<'a> {
     #[must_use]
     pub const fn for_job(self, job: Option<&'a Record>) -> Self {
         Self { job, ..self }
+    }
+
+    /// If `is_preferred`, makes a poll return a grant that ends its wait, which renews the session.
+    /// The client may have died meanwhile, so this applies only if the lease is no longer than a
+    /// dead waiter may delay the queue.
+    #[must_use]
+    pub fn preferring_grant(self, is_preferred: bool) -> Self {
+        Self {
+            poll_takes_grant: is_preferred && !self.has_long_lease(),
+            ..self
+        }
     }
 
     /// Opens a session, and returns its secret.
@@ -284,11 +297,12 @@ impl<'a> GatewaySession<'a> {
     }
 
     /// Waits until the session may have got a lock since the read, but not beyond `deadline`.
+    /// Returns the grants that have changed, which are not [confirmed](Self::confirm).
     pub(super) async fn wait(
         &self,
         found: &InView<FoundEntry>,
         deadline: Instant,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Vec<Change>, Refusal> {
         let poll = Request::Poll {
             client: self.secret.client,
             session: self.secret.session,
@@ -299,13 +313,13 @@ impl<'a> GatewaySession<'a> {
         // wait ends sooner, because the session would look silent for that long.
         let ends = min(deadline, Instant::now() + WAITER_LEASE / 3);
         let Ok(answer) = timeout_at(ends, self.client.step(poll)).await else {
-            return Ok(());
+            return Ok(Vec::new());
         };
         let notifications = Box::<InView<Notifications>>::try_from(answer?)?;
         if notifications.answer.changes.is_empty() {
             sleep_until(min(deadline, Instant::now() + PAUSE)).await;
         }
-        Ok(())
+        Ok(notifications.answer.changes)
     }
 }
 

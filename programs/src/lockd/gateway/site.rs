@@ -22,6 +22,7 @@ use lockservice::transport::{Addr, Stream};
 use lockservice::types::{Lease, LockValue, Record, SessionName, Token};
 
 const SESSION: HeaderName = HeaderName::from_static("lock-session");
+const PREFER: HeaderName = HeaderName::from_static("prefer");
 
 /// The lease of a session that asks for none. 30 s: a shell script renews it in time, even on a
 /// busy machine, and a lock whose holder has crashed is soon free.
@@ -166,6 +167,7 @@ impl Locks {
             client,
             secret: secret(&head.headers),
             has_session: head.headers.get(SESSION).is_some_and(|it| !it.is_empty()),
+            prefers_grant: prefers_grant(&head.headers),
         };
         let parameters = Parameters::read(&head, body)?;
         let answer = request.answer(&head.method, head.uri.path(), parameters);
@@ -184,6 +186,7 @@ struct LockRequest {
     secret: Option<Secret>,
     /// Whether the request has a session header, even if its value is not a valid secret.
     has_session: bool,
+    prefers_grant: bool,
 }
 
 impl LockRequest {
@@ -267,6 +270,7 @@ impl LockRequest {
             parameters.end()?;
             let session = self.session()?.for_job(job);
             let grant = if is_poll {
+                let session = session.preferring_grant(self.prefers_grant);
                 session.poll(&name, mode, &attributes, wait).await?
             } else {
                 Some(session.acquire(&name, mode, &attributes, wait).await?)
@@ -399,6 +403,15 @@ const fn terms(lease: Lease, name: Option<SessionName>) -> SessionTerms {
 
 fn secret(headers: &HeaderMap) -> Option<Secret> {
     headers.get(SESSION)?.to_str().ok()?.parse().ok()
+}
+
+/// Whether a poll should return a grant that ends its wait. That is a preference (RFC 7240) and no
+/// parameter, because older servers ignore an unknown header but reject an unknown parameter.
+fn prefers_grant(headers: &HeaderMap) -> bool {
+    let lists = headers.get_all(PREFER).iter();
+    lists
+        .flat_map(|list| list.to_str().unwrap_or_default().split(','))
+        .any(|it| it.trim().eq_ignore_ascii_case("grant"))
 }
 
 /// The access token that a client shows instead of a certificate, or that a proxy passes on.

@@ -9,6 +9,7 @@ mod jobs;
 mod nginx;
 mod observe;
 mod openapi;
+mod prefer;
 mod queue;
 mod requests;
 mod single_lock;
