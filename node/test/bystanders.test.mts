@@ -291,3 +291,18 @@ const CASES: Record<string, (t: TestContext) => Promise<void>> = {
 test("bystanders", { ...PATIENCE, concurrency: true }, async (t) => {
   await Promise.all(Object.entries(CASES).map(([fact, body]) => t.test(fact, body)));
 });
+
+test("the next waiter polls as soon as the release is sent", PATIENCE, async (t) => {
+  const server: Awaited<ReturnType<typeof mock>> = await mock(t, {
+    try: (count) => (count === 1 ? GRANTED : QUEUED),
+    wait: () => undefined,
+    release: () => until(() => server.count("wait")).then(() => DONE),
+  });
+  const { start } = worker(t, server.url);
+  const holder = start("a");
+  await holder.is("held");
+  await start("a").is("queued");
+  assert.equal(server.count("wait"), 0);
+  holder.hold.command("release");
+  assert.deepEqual(await holder.outcome(), { type: "released" });
+});

@@ -9,6 +9,7 @@
 import type { Terms } from "../messages";
 import { capacityOf, isAlike } from "../terms";
 import type { Signal } from "./aborter";
+import { Grants } from "./grants";
 import { Semaphore } from "./semaphore";
 
 export interface Contender {
@@ -16,6 +17,7 @@ export interface Contender {
   readonly isWaiting: boolean;
   readonly holdsExclusively: boolean;
   wake(): void;
+  dropPoll(): void;
 }
 
 /** The earliest and the latest position in which a request can have reached the servers. */
@@ -27,6 +29,7 @@ interface Position {
 export class Contenders {
   /** The requests that lack a session at a limit take turns, and so cannot fill the lane. */
   readonly atLimit = new Semaphore(1);
+  readonly grants = new Grants();
   /** How many there are, with those that have not joined yet. */
   requests = 0;
   /** How many have ever joined. */
@@ -87,6 +90,10 @@ export class Contenders {
       admitsReaders &&= contender.terms.mode === "shared";
       if (admitsReaders || earliest <= front) contender.wake();
     }
+  }
+
+  dropPolls(): void {
+    for (const contender of this.#joined.keys()) contender.dropPoll();
   }
 
   /** The latest position of the first waiter, unless a holder of this process keeps that out. */

@@ -26,7 +26,7 @@ export interface Call extends Request {
   /** Says whether to reject with the `LimitError` of a server, rather than to ask again. */
   yieldsToLimit?: () => boolean;
   /** Gets what each server did, at each hedge. */
-  onStall?: (message: string) => void;
+  onStall?: ((message: string) => void) | undefined;
   /** Gets the replies that come after the call has ended. */
   onLate?: (reply: Reply) => void;
 }

@@ -8,6 +8,7 @@ import { Aborter } from "./aborter";
 import { DONE, join, WITHDRAWN } from "./acquire";
 import type { Contender, Contenders } from "./contenders";
 import { unavailable } from "./failover";
+import type { Grantee } from "./grants";
 import type { SessionPool } from "./pool";
 import { record } from "./record";
 import { LimitError, OutdatedError } from "./server";
@@ -29,7 +30,7 @@ export function failure(error: unknown): Failure {
   return { type: "failed", code, message: messageOf(error), isTransient };
 }
 
-export class Hold implements Entry, Contender {
+export class Hold implements Entry, Contender, Grantee {
   readonly terms: Terms;
   token: bigint | undefined;
   readonly #pool: SessionPool;
@@ -47,6 +48,8 @@ export class Hold implements Entry, Contender {
   #isCancelled = false;
   /** Whether the wait has reached its limit. */
   #isConcluding = false;
+  #isReleasing = false;
+  #onPong: (() => void) | undefined;
   #cancelStepLimit: (() => void) | undefined;
   /** What the holder was last told of a late renewal. */
   #stall: string | undefined;
@@ -72,12 +75,16 @@ export class Hold implements Entry, Contender {
     return this.#state === "waiting";
   }
 
+  get isLeaving(): boolean {
+    return this.#state === "leaving";
+  }
+
   get isNext(): boolean {
-    return this.#contenders.isNext(this);
+    return !this.#contenders.grants.has(this) && this.#contenders.isNext(this);
   }
 
   get holdsExclusively(): boolean {
-    return this.token !== undefined && this.terms.mode === "exclusive";
+    return this.token !== undefined && this.terms.mode === "exclusive" && !this.#isReleasing;
   }
 
   get needsLease(): boolean {
@@ -110,12 +117,17 @@ export class Hold implements Entry, Contender {
     if (command === "expire") this.#lose("its lease was not renewed in time");
     else if (command === "conclude") this.#conclude();
     else if (command === "probe") this.#session?.renewNow();
+    else if (command === "pong") this.#onPong?.();
     else if (this.#leave !== undefined) this.#leave(command);
     else this.#cancel();
   }
 
   wake(): void {
     this.#waiter?.wake();
+  }
+
+  dropPoll(): void {
+    this.#waiter?.dropPoll();
   }
 
   onRenewed(safeUntil: number): void {
@@ -138,6 +150,8 @@ export class Hold implements Entry, Contender {
   /** Has no token if a try has failed, or a wait has reached its limit. */
   async #acquire(waited: number): Promise<Joined> {
     const { timeout, waiterTimeout } = this.#pool.servers.timing;
+    const { grants } = this.#contenders;
+    const endedBefore = grants.ended;
     // Behind a waiter, it is one too, and may have waited in the local queue for hours.
     const isWaiter = this.terms.waits && this.#contenders.hasWaiter;
     for (let deadline = now() - waited + (isWaiter ? waiterTimeout : timeout); ;) {
@@ -145,7 +159,10 @@ export class Hold implements Entry, Contender {
         const { session, token: immediate } = await this.#join(deadline);
         if (immediate === undefined && !this.terms.waits) return { session, token: undefined };
         const token = immediate ?? (await this.#wait(session));
-        if (token !== undefined) await this.#confirmIfOld(session, token);
+        if (token === undefined) return { session, token };
+        grants.add(this);
+        if (immediate === undefined) await this.#awaitPredecessors(endedBefore);
+        await this.#confirmIfOld(session, token);
         return { session, token };
       } catch (error) {
         if (this.#isCancelled || !hasCode(error, "lost")) throw error;
@@ -266,6 +283,24 @@ export class Hold implements Entry, Contender {
     return now() - this.#pool.servers.releasedAt < CLEANUP_MS / 2;
   }
 
+  /**
+   * Holds a grant back until the application has seen the requests settle that made room for it. A
+   * release that gets no response delays the grant by one renewal interval at most.
+   */
+  async #awaitPredecessors(endedBefore: number): Promise<void> {
+    if (this.#aborter.aborted) return;
+    const { grants } = this.#contenders;
+    const settled = new Promise<void>((resolve) => {
+      this.#onPong = resolve;
+      this.#aborter.addEventListener("abort", resolve);
+      grants.whenUnblocked(this, () => {
+        if (grants.ended === endedBefore) resolve();
+        else this.#report({ type: "ping" });
+      });
+    });
+    await within(this.#pool.servers.timing.renewalInterval, settled);
+  }
+
   /** After a pause or an outage, little may be left of the lease of a grant. */
   async #confirmIfOld(session: Session, token: bigint): Promise<void> {
     const { lanes, timing } = session.servers;
@@ -375,11 +410,16 @@ export class Hold implements Entry, Contender {
   async #release(session: Session, token: bigint): Promise<void> {
     this.#state = "leaving";
     const isFollower = this.#contenders.releases++ > 0;
+    let isHedged = false as boolean;
     const released = session
-      .release(this.#name, token, isFollower)
+      .release(this.#name, token, isFollower, () => (isHedged = true))
       .finally(() => this.#contenders.releases--)
       .then((): Outcome => ({ type: "released" }), failure);
     const { servers } = session;
+    // The next waiter's poll travels with the release, which saves a round trip.
+    const wakesNext = this.holdsExclusively;
+    this.#isReleasing = true;
+    if (wakesNext) this.#contenders.wakeNext();
     let outcome: Outcome | undefined;
     for (let timeLeft = servers.timing.timeout; outcome === undefined && timeLeft > 0;) {
       outcome = await within(timeLeft, released);
@@ -387,6 +427,8 @@ export class Hold implements Entry, Contender {
       timeLeft = servers.releasedAt + servers.timing.timeout - now();
     }
     if (outcome?.type === "released") servers.releasedAt = now();
+    // That poll may be at a server that hangs, and is hedged only after its wait.
+    if (wakesNext && isHedged) this.#contenders.dropPolls();
     this.#end(outcome ?? SILENT);
     if ((await released).type === "failed") await this.#free();
   }
@@ -428,10 +470,12 @@ export class Hold implements Entry, Contender {
   #detach(): void {
     this.#session?.remove(this.#name);
     this.#session = undefined;
+    this.#contenders.grants.remove(this);
     this.#contenders.remove(this);
   }
 
   #end(outcome: Outcome): void {
     this.#report({ type: "ended", outcome });
+    this.#contenders.grants.remove(this);
   }
 }

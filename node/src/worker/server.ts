@@ -128,6 +128,8 @@ export class Server {
     let head = `${method} ${prefix}${path}${query} HTTP/1.1\r\nhost: ${this.#base.host}\r\n`;
     if (session !== undefined) head += `lock-session: ${session}\r\n`;
     if (token !== undefined) head += `authorization: Bearer ${token}\r\n`;
+    // Saves the request that would fetch the token. Older servers ignore the header.
+    if (wait && parameters?.poll) head += "prefer: grant\r\n";
     if (method !== "POST") return `${head}\r\n`;
     head += "content-type: application/x-www-form-urlencoded\r\n";
     return `${head}content-length: ${form.length}\r\n\r\n${form}`;

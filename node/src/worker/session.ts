@@ -171,15 +171,21 @@ export class Session {
     return new Set(body.tokens?.map(BigInt));
   }
 
-  /** Releases a grant. Throws `lost` unless it was held to the end. */
-  async release(name: string, token: bigint, isFollower: boolean): Promise<void> {
+  /** Releases a grant. Throws `lost` unless it was held to the end. Calls `onStall` at a hedge. */
+  async release(
+    name: string,
+    token: bigint,
+    isFollower: boolean,
+    onStall?: () => void,
+  ): Promise<void> {
     // A server of 0.4.0 answers a repeated release as it does that of a broken lock.
     const checksFirst = this.servers.areLegacy;
     if (checksFirst) {
       const confirm = () => this.confirm(token, { deadline: this.safeUntil });
       await this.servers.lanes.release.run(confirm, undefined, isFollower);
     }
-    const { body, isRepeated } = await this.#release({ name, token: String(token) }, isFollower);
+    const grant = { name, token: String(token) };
+    const { body, isRepeated } = await this.#release(grant, isFollower, onStall);
     if (body.error === undefined || checksFirst) return;
     // A proxy may have repeated the request, so the response counts for more than `isRepeated`.
     if (body.broken === false) return;
@@ -208,12 +214,12 @@ export class Session {
   }
 
   /** Tries for a lease from its turn, unless the session has ended by then. */
-  #release(parameters: Parameters, isFollower = false): Promise<Reply> {
+  #release(parameters: Parameters, isFollower = false, onStall?: () => void): Promise<Reply> {
     const request = { method: "POST", path: "/v1/locks/release", parameters } as const;
     const send = () => {
       this.checkAlive();
       const deadline = now() + this.servers.timing.lease;
-      return this.call({ deadline, retriesDenied: true, ...request });
+      return this.call({ deadline, retriesDenied: true, onStall, ...request });
     };
     return this.servers.lanes.release.run(send, undefined, isFollower);
   }

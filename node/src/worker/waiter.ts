@@ -30,10 +30,14 @@ const WAITER_LEASE_MS = 10_000;
 
 export const CONCLUDED = new Error("the wait has reached its limit");
 
+const DROPPED = new Error("the poll was dropped");
+
 export class Waiter {
   readonly #session: Session;
   readonly #terms: Terms;
   readonly #aborter = new Aborter();
+  /** Ends only the request in flight. */
+  #request: Aborter | undefined;
   #mustAsk = false;
   #isConcluding = false;
   #pollEndsAt = -Infinity;
@@ -91,8 +95,14 @@ export class Waiter {
     this.#resume?.();
   }
 
+  /** Gives up the request in flight, so that the next one goes to the server that now responds. */
+  dropPoll(): void {
+    this.#request?.abort(DROPPED);
+  }
+
   abort(error: Error): void {
     this.#aborter.abort(error);
+    this.#request?.abort(error);
     this.#resume?.();
   }
 
@@ -116,7 +126,7 @@ export class Waiter {
     return Math.max(isWatched ? waited : waited * UNWATCHED_DELAY, SHORTEST_INTERVAL_MS);
   }
 
-  /** A poll ends without the token when the lock is granted. The next one confirms the grant. */
+  /** With a long lease or an older server, a grant only ends a poll. The next one has the token. */
   async #poll(): Promise<bigint | undefined> {
     this.#session.isPolling = true;
     try {
@@ -154,8 +164,8 @@ export class Waiter {
   }
 
   #ask(wait: number, send = poll): Promise<bigint | undefined> {
-    const signal = this.#aborter;
     this.#throwIfEnded();
+    const signal = (this.#request = new Aborter());
     this.#pollEndsAt = now() + wait;
     const deadline = now() + wait + this.#session.servers.timing.timeout;
     this.#mustAsk = false;

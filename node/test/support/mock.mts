@@ -1,7 +1,7 @@
 /** A stand-in for a server, for the responses that a real one cannot be made to give. */
 
 import { once } from "node:events";
-import { createServer, type IncomingMessage } from "node:http";
+import { createServer, type IncomingHttpHeaders, type IncomingMessage } from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import type { TestContext } from "node:test";
@@ -39,8 +39,12 @@ const DEFAULTS: Record<Exclude<Step, "open">, Response> = {
   observe: undefined,
 };
 
-/** Each handler gets the number of its request, from 1, and its parameters. */
-type Handler = (count: number, parameters: URLSearchParams) => Response | Promise<Response>;
+/** Each handler gets the number of its request, from 1, its parameters and its headers. */
+type Handler = (
+  count: number,
+  parameters: URLSearchParams,
+  headers: IncomingHttpHeaders,
+) => Response | Promise<Response>;
 type Handlers = Partial<Record<Step, Handler>>;
 
 export async function mock(t: TestContext, handlers: Handlers = {}) {
@@ -68,6 +72,7 @@ export async function mock(t: TestContext, handlers: Handlers = {}) {
       const answer = await (handlers[step] ?? (() => defaultOf(step)))(
         count(step),
         new URLSearchParams(body),
+        request.headers,
       );
       if (answer !== undefined) response.writeHead(answer[0]).end(answer[1]);
     });
