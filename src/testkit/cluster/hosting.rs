@@ -53,6 +53,22 @@ impl Hosting {
 }
 
 impl Cluster {
+    /// Makes each sync of the running members take this `time`.
+    ///
+    /// # Panics
+    ///
+    /// Unless the cluster is [in memory](ClusterOptions::memory).
+    #[cfg(feature = "internals")]
+    #[doc(hidden)]
+    pub fn set_sync_time(&self, time: std::time::Duration) {
+        let Hosting::Memory(disks) = &self.hosting else {
+            panic!("the cluster must be in memory");
+        };
+        for disk in disks {
+            disk.set_sync_time(time);
+        }
+    }
+
     pub(super) fn spawn(&mut self, server: ServerId) -> Host {
         let mut options = self.member_options(server);
         match &mut self.hosting {

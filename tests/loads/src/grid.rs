@@ -9,6 +9,27 @@ pub(crate) enum Callers {
     /// They share one clerk.
     Tasks(u32),
     Clerks(u32),
+    /// Each of the clerks has as many tasks.
+    Groups {
+        clerks: u32,
+        tasks: u32,
+    },
+}
+
+impl Callers {
+    pub(crate) const fn count(self) -> u32 {
+        match self {
+            Self::Tasks(count) | Self::Clerks(count) => count,
+            Self::Groups { clerks, tasks } => clerks * tasks,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Patience {
+    Unlimited,
+    RoundTrips(u32, Ending),
+    Seconds(u64),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +71,8 @@ pub(crate) enum Addresses {
     BlackHole,
     /// One that leads to each server in turn, without discovery.
     Balancer,
+    /// Only a name of the first primary that the servers do not advertise.
+    Alias,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,8 +85,16 @@ pub(crate) enum Event {
     Drain,
 }
 
-const ROUND_TRIPS: [(&str, u64); 3] = [("1ms", 1), ("40ms", 40), ("150ms", 150)];
-const CALLERS: [(&str, Callers); 7] = [
+/// The round trip, and the sync time of a cluster, in milliseconds.
+const LATENCIES: [(&str, u64, Option<u64>); 6] = [
+    ("1ms", 1, None),
+    ("40ms", 40, None),
+    ("150ms", 150, None),
+    ("sync-100ms", 1, Some(100)),
+    ("sync-200ms", 1, Some(200)),
+    ("sync-300ms", 1, Some(300)),
+];
+const CALLERS: [(&str, Callers); 9] = [
     ("1-task", Callers::Tasks(1)),
     ("16-tasks", Callers::Tasks(16)),
     ("300-tasks", Callers::Tasks(300)),
@@ -71,6 +102,14 @@ const CALLERS: [(&str, Callers); 7] = [
     ("16-clerks", Callers::Clerks(16)),
     ("50-clerks", Callers::Clerks(50)),
     ("200-clerks", Callers::Clerks(200)),
+    ("100-tasks", Callers::Tasks(100)),
+    (
+        "8x12-tasks",
+        Callers::Groups {
+            clerks: 8,
+            tasks: 12,
+        },
+    ),
 ];
 const NAMES: [(&str, Names); 4] = [
     ("1-name", Names::One),
@@ -85,21 +124,22 @@ const REQUESTS: [(&str, Requests); 5] = [
     ("hold-3s", Requests::Holders(Duration::from_secs(3))),
     ("hold-10s", Requests::Holders(Duration::from_secs(10))),
 ];
-/// In round trips.
-const PATIENCE: [(&str, Option<(u32, Ending)>); 7] = [
-    ("patient", None),
-    ("3-trips", Some((3, Ending::Limit))),
-    ("7-trips", Some((7, Ending::Limit))),
-    ("12-trips", Some((12, Ending::Limit))),
-    ("3-drop", Some((3, Ending::Drop))),
-    ("7-drop", Some((7, Ending::Drop))),
-    ("7-mixed", Some((7, Ending::Mixed))),
+const PATIENCE: [(&str, Patience); 8] = [
+    ("patient", Patience::Unlimited),
+    ("3-trips", Patience::RoundTrips(3, Ending::Limit)),
+    ("7-trips", Patience::RoundTrips(7, Ending::Limit)),
+    ("12-trips", Patience::RoundTrips(12, Ending::Limit)),
+    ("3-drop", Patience::RoundTrips(3, Ending::Drop)),
+    ("7-drop", Patience::RoundTrips(7, Ending::Drop)),
+    ("7-mixed", Patience::RoundTrips(7, Ending::Mixed)),
+    ("2s", Patience::Seconds(2)),
 ];
-const ADDRESSES: [(&str, Addresses); 4] = [
+const ADDRESSES: [(&str, Addresses); 5] = [
     ("all", Addresses::All),
     ("one", Addresses::One),
     ("black-hole", Addresses::BlackHole),
     ("balancer", Addresses::Balancer),
+    ("alias", Addresses::Alias),
 ];
 const EVENTS: [(&str, Event); 5] = [
     ("none", Event::None),
@@ -134,6 +174,29 @@ const COVERED_FULLY: [&[&str]; 6] = [
     ],
 ];
 
+/// Further sets, which are the only ones with [`RARE`] values.
+const EXTRAS: [&[&str]; 2] = [
+    &[
+        "sync-100ms|sync-200ms|sync-300ms",
+        "100-tasks|8x12-tasks|50-clerks",
+        "1-name",
+        "writers",
+        "2s",
+        "all",
+        "none",
+    ],
+    &[
+        "40ms|150ms",
+        "50-clerks",
+        "own-names",
+        "hold-3s|hold-10s",
+        "patient",
+        "alias",
+        "hang",
+    ],
+];
+const RARE: &str = "sync-100ms|sync-200ms|sync-300ms|100-tasks|8x12-tasks|2s|alias";
+
 /// The values that meet all others. The rest were made for one set of [`COVERED_FULLY`].
 const USUAL_NAMES: &str = "1-name|100-names|own-names";
 const USUAL_PATIENCE: &str = "patient|3-trips|7-trips|3-drop|7-drop";
@@ -146,6 +209,8 @@ const PATIENCE_LABEL: usize = 4;
 pub(crate) struct Cell {
     labels: [&'static str; 7],
     pub(crate) round_trip: Duration,
+    /// With a sync time, the servers are a cluster of three. Otherwise they are a pair.
+    pub(crate) sync_time: Option<Duration>,
     pub(crate) callers: Callers,
     pub(crate) names: Names,
     pub(crate) requests: Requests,
@@ -158,8 +223,9 @@ impl Cell {
     /// Returns the cells of the table. Beyond [`COVERED_FULLY`], every two values meet in one.
     pub(crate) fn grid() -> Vec<Self> {
         let is_covered = |cell: &Self| COVERED_FULLY.iter().any(|labels| cell.has(labels));
-        let (mut grid, mut others): (Vec<_>, Vec<_>) =
-            (0..).map_while(Self::nth).partition(is_covered);
+        let all = (0..).map_while(Self::nth);
+        let common = all.clone().filter(|cell| !cell.has(&[RARE]));
+        let (mut grid, mut others): (Vec<_>, Vec<_>) = common.partition(is_covered);
         others.retain(|cell| cell.has(&[USUAL_NAMES, USUAL_PATIENCE]));
         let mut met: BTreeSet<_> = grid.iter().flat_map(Self::pairs).collect();
         let new_pairs =
@@ -174,6 +240,7 @@ impl Cell {
                 }
             }
         }
+        grid.extend(all.filter(|cell| EXTRAS.iter().any(|labels| cell.has(labels))));
         let twins: Vec<_> = grid.iter().filter_map(Self::patient_twin).collect();
         grid.extend(twins);
         let mut seen = BTreeSet::new();
@@ -197,7 +264,7 @@ impl Cell {
         let requests = digit(&mut number, &REQUESTS);
         let names = digit(&mut number, &NAMES);
         let callers = digit(&mut number, &CALLERS);
-        let distance = ROUND_TRIPS.get(number)?;
+        let distance = LATENCIES.get(number)?;
         let round_trip = Duration::from_millis(distance.1);
         Some(Self {
             labels: [
@@ -210,13 +277,18 @@ impl Cell {
                 event.0,
             ],
             round_trip,
+            sync_time: distance.2.map(Duration::from_millis),
             callers: callers.1,
             names: names.1,
             requests: requests.1,
-            // The extra third keeps a deadline from coinciding with a reply.
-            patience: patience
-                .1
-                .map(|(trips, ending)| (round_trip * trips + round_trip / 3, ending)),
+            patience: match patience.1 {
+                Patience::Unlimited => None,
+                // The extra third keeps a deadline from coinciding with a reply.
+                Patience::RoundTrips(trips, ending) => {
+                    Some((round_trip * trips + round_trip / 3, ending))
+                }
+                Patience::Seconds(limit) => Some((Duration::from_secs(limit), Ending::Limit)),
+            },
             addresses: addresses.1,
             event: event.1,
         })

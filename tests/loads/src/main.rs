@@ -15,7 +15,7 @@ use std::{env, fs, thread};
 // The script `run` replaces this line to measure the clerk of a release.
 use lockservice as client;
 
-use self::grid::{Callers, Cell};
+use self::grid::Cell;
 use self::outcome::{DONE, Outcome};
 
 type Table<'a> = BTreeMap<&'a str, Outcome>;
@@ -91,10 +91,9 @@ fn print_bad(path: &str) -> Result<(), Box<dyn Error>> {
         found.ok_or_else(|| format!("{path} lacks `{cell}`"))
     };
     for cell in Cell::grid() {
-        let (Callers::Tasks(callers) | Callers::Clerks(callers)) = cell.callers;
         let patient = match cell.patient_twin() {
             Some(twin) => outcome(twin)?.count(DONE),
-            None => callers,
+            None => cell.callers.count(),
         };
         if outcome(cell)?.is_bad(patient) {
             println!("{cell}");

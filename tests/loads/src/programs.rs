@@ -14,6 +14,10 @@ use crate::outcome::{BATCH, DONE, LOST, Outcome};
 /// Enough for a failover at the longest distance.
 const BYSTANDER_PATIENCE: Duration = Duration::from_secs(3);
 
+/// How long a caller holds its lock on a cluster. Without it, patient callers may or may not fall
+/// into step with the syncs, which changes their figure by a factor of two.
+const WORK: Duration = Duration::from_millis(5);
+
 /// How many callers share the hot lock beside a batch.
 const HOT_CALLERS: u32 = 32;
 
@@ -38,7 +42,12 @@ impl Programs {
                     return self.count(if is_lost { LOST } else { DONE });
                 }
                 Ok(guard) if self.is_batch(caller) => self.release(guard, BATCH).await,
-                Ok(guard) => self.release(guard, DONE).await,
+                Ok(guard) => {
+                    if self.cell.sync_time.is_some() {
+                        sleep(WORK).await;
+                    }
+                    self.release(guard, DONE).await;
+                }
                 Err(cause) => self.count(&cause),
             }
             sleep(self.think_time).await;

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
 
 use futures::future::BoxFuture;
-use lockservice::Network as KitNetwork;
-use lockservice::testkit::Pair;
+use lockservice::{Network as KitNetwork, Servers};
 
 use crate::client::transport::{Addr, Listener, Network, Stream};
 use crate::client::{Clerk, ClerkBuilder};
@@ -15,6 +14,7 @@ use crate::grid::Addresses;
 
 const BLACK_HOLE: &str = "memory:black-hole";
 const BALANCER: &str = "memory:balancer";
+const ALIAS: &str = "memory:alias";
 
 /// Addresses pass through it as text, because the clerk may be of another release than the servers.
 #[derive(Debug)]
@@ -26,11 +26,10 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    pub(crate) fn to(pair: &Pair) -> Arc<Self> {
+    pub(crate) fn to(servers: &Servers, network: Arc<dyn KitNetwork>) -> Arc<Self> {
         Arc::new(Self {
-            network: pair.network(),
-            servers: pair
-                .servers()
+            network,
+            servers: servers
                 .addresses()
                 .iter()
                 .map(ToString::to_string)
@@ -46,6 +45,7 @@ impl Route {
             Addresses::One => self.servers[0].clone(),
             Addresses::BlackHole => format!("{BLACK_HOLE},{}", self.servers.join(",")),
             Addresses::Balancer => BALANCER.to_owned(),
+            Addresses::Alias => ALIAS.to_owned(),
         };
         Clerk::builder(list.parse().expect("addresses"))
             .network(self.clone())
@@ -74,6 +74,7 @@ impl Network for Route {
             match addr.to_string().as_str() {
                 BLACK_HOLE => pending().await,
                 BALANCER => self.balance().await,
+                ALIAS => self.dial(&self.servers[0]).await,
                 server => self.dial(server).await,
             }
         })

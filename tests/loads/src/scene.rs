@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::join_all;
-use lockservice::testkit::{Pair, PairOptions};
+use lockservice::testkit::{Cluster, ClusterOptions, Pair, PairOptions};
 use lockservice::{ServerId, Timing};
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
@@ -23,6 +23,9 @@ const SECOND: Duration = Duration::from_secs(1);
 /// How long a cell without holders or an event lasts, in round trips.
 const ROUND_TRIPS: u32 = 45;
 
+/// The same on a cluster, in syncs. A call takes several of them.
+const SYNCS: u32 = 120;
+
 /// The lease of callers that are no holders.
 const LEASE: Duration = Duration::from_secs(10);
 
@@ -33,22 +36,49 @@ pub(crate) fn run(cell: Cell) -> Outcome {
         .enable_time()
         .start_paused(true)
         .build();
-    runtime.expect("a runtime").block_on(play(cell))
+    let runtime = runtime.expect("a runtime");
+    match cell.sync_time {
+        None => runtime.block_on(play_on_pair(cell)),
+        Some(sync_time) => runtime.block_on(play_on_cluster(cell, sync_time)),
+    }
 }
 
-async fn play(cell: Cell) -> Outcome {
-    let mut pair = start_servers(cell).await;
-    let route = Route::to(&pair);
-    let clerks = start_clerks(cell, &route).await;
+async fn play_on_pair(cell: Cell) -> Outcome {
+    let mut timing = Timing::default();
+    timing.drain_timeout = 4 * SECOND;
+    let mut pair = Pair::start(PairOptions::memory().timing(timing)).await;
+    for server in ServerId::BOTH {
+        pair.front(server).set_round_trip(cell.round_trip);
+    }
+    let route = Route::to(pair.servers(), pair.network());
+    let event = async {
+        match cell.event {
+            Event::None | Event::ColdStart => {}
+            Event::Kill => pair.kill(ServerId::A),
+            Event::Hang => pair.stop(ServerId::A),
+            Event::Drain => pair.terminate(ServerId::A).await,
+        }
+    };
+    play(cell, &route, event).await
+}
+
+async fn play_on_cluster(cell: Cell, sync_time: Duration) -> Outcome {
+    assert_eq!(cell.event, Event::None, "only a pair has events");
+    let cluster = Cluster::start_with(ClusterOptions::memory(3)).await;
+    cluster.set_sync_time(sync_time);
+    for server in cluster.servers().ids() {
+        cluster.front(server).set_round_trip(cell.round_trip);
+    }
+    let route = Route::to(cluster.servers(), cluster.network());
+    play(cell, &route, async {}).await
+}
+
+async fn play(cell: Cell, route: &Arc<Route>, event: impl Future<Output = ()>) -> Outcome {
+    let clerks = start_clerks(cell, route).await;
     let programs = Arc::new(schedule(cell));
     let mut tasks = start_programs(&programs, &clerks);
     sleep_until(programs.counts_from).await;
-    match cell.event {
-        Event::None | Event::ColdStart => {}
-        Event::Kill => pair.kill(ServerId::A),
-        Event::Hang => pair.stop(ServerId::A),
-        Event::Drain => pair.terminate(ServerId::A).await,
-    }
+    event.await;
     // The holders report at the end itself.
     sleep_until(programs.end + Duration::from_millis(1)).await;
     while let Some(ended) = tasks.try_join_next() {
@@ -59,22 +89,12 @@ async fn play(cell: Cell) -> Outcome {
     outcome
 }
 
-async fn start_servers(cell: Cell) -> Pair {
-    let mut timing = Timing::default();
-    timing.drain_timeout = 4 * SECOND;
-    let pair = Pair::start(PairOptions::memory().timing(timing)).await;
-    for server in ServerId::BOTH {
-        pair.front(server).set_round_trip(cell.round_trip);
-    }
-    pair
-}
-
 /// Unless the start is cold, each clerk has its session. They open them over one lease, so that the
 /// event meets every phase of a renewal.
 async fn start_clerks(cell: Cell, route: &Arc<Route>) -> Vec<Clerk> {
     let count = match cell.callers {
         Callers::Tasks(_) => 1,
-        Callers::Clerks(count) => count,
+        Callers::Clerks(clerks) | Callers::Groups { clerks, .. } => clerks,
     };
     let start = async |number: u32| {
         let clerk = route
@@ -106,7 +126,9 @@ const fn lease(cell: Cell) -> Duration {
 fn schedule(cell: Cell) -> Programs {
     let is_short = cell.event == Event::None && !matches!(cell.requests, Requests::Holders(_));
     let (warm_up, length, think_time) = if is_short {
-        let length = cell.round_trip * ROUND_TRIPS;
+        let length = cell
+            .sync_time
+            .map_or(cell.round_trip * ROUND_TRIPS, |sync| sync * SYNCS);
         (length / 3, length, Duration::ZERO)
     } else {
         (SECOND, lease(cell) + 3 * SECOND, lease(cell) / 10)
@@ -122,7 +144,7 @@ fn schedule(cell: Cell) -> Programs {
 
 fn start_programs(programs: &Arc<Programs>, clerks: &[Clerk]) -> JoinSet<()> {
     let cell = programs.cell;
-    let (Callers::Tasks(callers) | Callers::Clerks(callers)) = cell.callers;
+    let callers = cell.callers.count();
     // Callers that began together would also give up together, which hides a collapse.
     let spread = match cell.event {
         Event::ColdStart => Duration::ZERO,
