@@ -20,5 +20,6 @@ mod tarpc_facts;
 mod threads;
 mod time_limits;
 mod transports;
+mod unadvertised;
 mod unplug;
 mod withdrawal;

@@ -295,6 +295,9 @@ impl ServerList {
             given.note_advertised();
         }
         addresses.retain(|addr| self.given.iter().all(|given| given.addr != *addr));
+        // If the server at `from` falls silent, its other name is the least likely to help.
+        let own = status.address.parse().ok().filter(|own| own != from);
+        addresses.sort_by_key(|addr| Some(addr) == own.as_ref());
         let connect = |addr: Addr| {
             let known = state.learned.iter().find(|it| it.addr == addr).cloned();
             known.unwrap_or_else(|| {
