@@ -9,6 +9,7 @@
 
 mod acquisition;
 mod acquisitions;
+mod commit_latency;
 mod current;
 pub(super) mod exit;
 mod guard_view;
@@ -23,7 +24,7 @@ mod task;
 mod waiters;
 mod withdrawal;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -41,6 +42,7 @@ pub(super) use self::standby::runtime_for as standby_runtime;
 pub(super) use self::waiters::{EntryTerms, Waiter};
 
 use self::acquisitions::Acquisitions;
+use self::commit_latency::CommitLatency;
 use self::lease::LeaseState;
 use self::waiters::Waiters;
 use super::call::server_list::ServerList;
@@ -76,6 +78,7 @@ struct LeasedSession {
     lease: LeaseState,
     acquisitions: Acquisitions,
     waiters: Waiters,
+    commit_latency: Mutex<CommitLatency>,
     /// The sessions that it runs inside, the nearest first.
     inside: Vec<SessionId>,
     /// The runtime of its task.

@@ -349,11 +349,11 @@ impl TimedRequest {
                 .granted(is_urgent)
                 .await);
         };
-        let withdrawal = pending.withdrawal_time(sent.elapsed(), self.later_locks.into(), deadline);
+        let withdrawal = pending.plan_withdrawal(sent, self.later_locks.into(), deadline);
         let waiter = Waiter::new(pending, self.entry_terms());
         let granted = async {
             match withdrawal {
-                Some(at) => waiter.granted_or_withdrawn(is_urgent, at, deadline).await,
+                Some(schedule) => waiter.granted_or_withdrawn(is_urgent, schedule).await,
                 None => Some(waiter.granted(is_urgent).await),
             }
         };

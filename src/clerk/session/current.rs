@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::acquisitions::Acquisitions;
+use super::commit_latency::CommitLatency;
 use super::lease::{LeaseState, Sent};
 use super::waiters::Waiters;
 use super::{Kind, LeasedSession, standby};
@@ -191,6 +192,7 @@ impl SessionHandle {
             lease: LeaseState::new(opened.time_to_live, renewed),
             acquisitions: Acquisitions::new(opened.view, shared.exit.releases.clone()),
             waiters: Waiters::default(),
+            commit_latency: CommitLatency::new(renewed.at, Instant::now()).into(),
             inside: opened.inside,
             urgent: watch::Sender::default(),
             recordings: watch::Sender::default(),

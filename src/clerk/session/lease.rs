@@ -62,6 +62,7 @@ impl Sent {
 #[derive(Debug)]
 pub(super) struct LeaseState {
     pub(super) duration: Duration,
+    opened_at: Instant,
     state: Watched<State>,
 }
 
@@ -122,6 +123,7 @@ impl LeaseState {
         };
         Self {
             duration: lease,
+            opened_at: opened.at,
             state: Watched::new(state),
         }
     }
@@ -183,6 +185,10 @@ impl LeaseState {
     /// When the last confirmed renewal was sent.
     pub(super) fn renewed_at(&self) -> Instant {
         self.state.borrow().renewed.at
+    }
+
+    pub(super) fn was_renewed(&self) -> bool {
+        self.renewed_at() > self.opened_at
     }
 
     /// The time since the last confirmed renewal was sent, including any suspension of the machine.

@@ -35,8 +35,6 @@ pub(in crate::clerk) struct EntryTerms {
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
     queues: Mutex<HashMap<LockName, Queue, RandomState>>,
-    /// How long the last request with a time limit took to join its queue.
-    pub(super) last_round_trip: Mutex<Option<Duration>>,
 }
 
 /// The session's waiters for one lock. It exists while there are any.

@@ -1,4 +1,4 @@
-//! Takes a waiter out of its queue about a round trip before its time limit.
+//! Takes a waiter out of its queue about one commit before its time limit.
 //!
 //! A release at the limit would cross a grant on the wire. The oldest waiter is always the next one
 //! to give up, so in a long queue that happens to every grant, and no caller gets the lock.
@@ -13,8 +13,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use super::acquisitions::Known;
-use super::lease::RoundTrips;
-use super::{PendingAcquisition, Waiter};
+use super::{LeasedSession, PendingAcquisition, Waiter};
 use crate::clerk::call::single_flight::locked;
 use crate::clerk::error::{AttemptError, LossReason};
 use crate::service::{Acquired, Answer, Refusal, Request};
@@ -23,16 +22,38 @@ use crate::types::Token;
 /// The protocol version that added [`Request::Withdraw`].
 const WITHDRAW_VERSION: u16 = 18;
 
-/// How much slower than the session's minimum a round trip is expected to be, for disks and queues.
-/// Slower replies have met a failover or a burst, and say nothing about the next one.
-const MAX_QUEUEING: Duration = Duration::from_millis(100);
-
-/// One slow reply at most doubles the estimate. An early withdrawal could miss a lock.
-const MAX_RISE: u32 = 2;
-
-/// The margin for jitter is this fraction of a round trip, and one tick of the timers.
-const MARGINS_IN_ROUND_TRIP: u32 = 4;
+/// The margin for jitter is this fraction of a commit, and one tick of the timers.
+const MARGINS_IN_COMMIT: u32 = 4;
 const TIMER_TICK: Duration = Duration::from_millis(1);
+
+/// What decides when a waiter withdraws.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::clerk) struct Schedule {
+    deadline: Instant,
+    /// How many calls the request needs between its grant and its deadline.
+    further_trips: u32,
+    /// The time that was left when the request had joined the queue.
+    left: Duration,
+}
+
+impl Schedule {
+    /// When to withdraw by the session's current estimates. None if that time has come.
+    fn pending(self, session: &LeasedSession) -> Option<Instant> {
+        let commit = locked(&session.commit_latency).estimate();
+        // Each remaining call needs a commit, so more than an equal share cannot help.
+        let share = self.left / (self.further_trips + 1);
+        let withdrawal = (commit + commit / MARGINS_IN_COMMIT).min(share) + TIMER_TICK;
+        // The further trips count at their minimum, or they would multiply an error.
+        let mut further = session.lease.round_trips().min_rtt.min(commit) * self.further_trips;
+        if !session.lease.was_renewed() {
+            // The only round trip so far included a sync, so the waiter stays for a renewal.
+            further = further.min(self.left / 2);
+        }
+        self.deadline
+            .checked_sub(withdrawal + further)
+            .filter(|at| *at > Instant::now())
+    }
+}
 
 /// How the leader has ended a wait.
 enum Decision {
@@ -43,16 +64,18 @@ enum Decision {
 }
 
 impl Waiter {
-    /// Waits as [`granted`](Self::granted) does, but withdraws `at` that time. Returns none if the
-    /// entry is gone. The caller ends the wait at the `deadline`.
+    /// Waits as [`granted`](Self::granted) does, but withdraws on `schedule`. Returns none if the
+    /// entry is gone. The caller ends the wait at the deadline.
     pub(in crate::clerk) async fn granted_or_withdrawn(
         mut self,
         is_urgent: bool,
-        at: Instant,
-        deadline: Instant,
+        schedule: Schedule,
     ) -> Option<(PendingAcquisition, Result<Token, LossReason>)> {
-        if let Ok(granted) = timeout_at(at, self.wait(is_urgent)).await {
-            return Some((self.into_entry(), granted));
+        // The estimates may fall during the wait, which postpones the withdrawal.
+        while let Some(at) = schedule.pending(&self.session) {
+            if let Ok(granted) = timeout_at(at, self.wait(is_urgent)).await {
+                return Some((self.into_entry(), granted));
+            }
         }
         let route = self.session.shared.servers.route();
         if route.is_none_or(|route| !route.live.speaks(WITHDRAW_VERSION)) {
@@ -75,7 +98,7 @@ impl Waiter {
                 // A reconciliation may miss the withdrawn entry, and no time is left for another.
                 (granted != Err(LossReason::Diverged)).then_some((entry, granted))
             }
-            Some(decision) = entry.withdraw(deadline) => match decision {
+            Some(decision) = entry.withdraw(schedule.deadline) => match decision {
                 Decision::Granted(token) => Some((entry, Ok(token))),
                 Decision::Withdrawn => {
                     entry.released_in = Some(asked_in);
@@ -89,23 +112,25 @@ impl Waiter {
 }
 
 impl PendingAcquisition {
-    /// When to withdraw a request whose last `round_trip` has just queued it, and which needs
-    /// `further_trips` between its grant and its `deadline`. None if it is too late for that.
-    pub(in crate::clerk) fn withdrawal_time(
+    /// Plans the withdrawal of a request that was `sent` then and has just been queued, and which
+    /// needs `further_trips` between its grant and its `deadline`. None if it is too late for that.
+    pub(in crate::clerk) fn plan_withdrawal(
         &self,
-        round_trip: Duration,
+        sent: Instant,
         further_trips: u32,
         deadline: Instant,
-    ) -> Option<Instant> {
+    ) -> Option<Schedule> {
         let session = self.session();
-        let RoundTrips { last, min_rtt } = session.lease.round_trips();
-        let previous = locked(&session.waiters.last_round_trip).replace(round_trip);
-        let expected = (MAX_RISE * previous.unwrap_or(last)).min(min_rtt + MAX_QUEUEING);
-        let round_trip = round_trip.min(expected);
-        // The further trips count at their minimum, or they would multiply an error.
-        let latest = deadline.checked_sub(round_trip + min_rtt.min(round_trip) * further_trips)?;
-        let margin = round_trip / MARGINS_IN_ROUND_TRIP + TIMER_TICK;
-        (latest >= Instant::now()).then(|| latest - margin)
+        let now = Instant::now();
+        locked(&session.commit_latency).record(sent, now);
+        let left = deadline - now;
+        // A withdrawal protects the next grant as soon as it reaches the leader, before any sync.
+        let round_trip = session.lease.round_trips().min_rtt.min(now - sent);
+        (round_trip * (further_trips + 1) <= left).then_some(Schedule {
+            deadline,
+            further_trips,
+            left,
+        })
     }
 
     /// Asks the current server, once, to withdraw the entry. Returns none if the wait goes on.

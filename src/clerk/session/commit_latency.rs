@@ -1,0 +1,96 @@
+//! Estimates how long the servers take to commit a call and to answer it.
+//!
+//! Renewals cannot tell, because they need no sync. So the samples come from requests that join a
+//! queue. The estimate is their decaying maximum, because a commit takes longest when it has just
+//! missed a sync, and the release of a hot lock usually has.
+//!
+//! A stall says nothing about the next call, however many calls it delays. So samples count in
+//! rounds, as in TCP: a round begins with the reply to a call that was sent during the last round.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// A sample counts as at most this multiple of the previous round's, so one stall only doubles the
+/// estimate. An early withdrawal could miss a lock.
+const MAX_RISE: u32 = 2;
+
+/// A commit waits for up to this many syncs, its own included. So a sample that is shorter than
+/// the estimate by a larger factor shows that the servers have recovered.
+const MAX_SPREAD: u32 = 3;
+
+/// Each round closes this fraction of the gap between the estimate and a shorter sample.
+const DECAY: u32 = 8;
+
+/// A session's estimator.
+#[derive(Debug)]
+pub(super) struct CommitLatency {
+    estimate: Duration,
+    round_began: Instant,
+    /// The first samples of this round and of the previous one.
+    current: Duration,
+    previous: Duration,
+}
+
+impl CommitLatency {
+    /// Begins with the call that has opened the session. Its time may include a dial, so it only
+    /// bounds the estimate.
+    pub(super) fn new(sent: Instant, now: Instant) -> Self {
+        Self {
+            estimate: Duration::ZERO,
+            round_began: sent,
+            current: now - sent,
+            previous: now - sent,
+        }
+    }
+
+    /// Notes that a call which was `sent` then is answered `now`.
+    pub(super) fn record(&mut self, sent: Instant, now: Instant) {
+        let sample = now - sent;
+        if sent >= self.round_began {
+            self.round_began = now;
+            self.previous = self.current;
+            self.current = sample;
+            self.estimate -= self.estimate.saturating_sub(sample) / DECAY;
+        }
+        let confirmed = sample.min(MAX_RISE * self.previous);
+        self.estimate = self.estimate.clamp(confirmed, MAX_SPREAD * sample);
+    }
+
+    pub(super) const fn estimate(&self) -> Duration {
+        self.estimate
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the estimate after calls that were sent and answered at these times, in a session
+    /// that took from 0 to 80 to open. All times are in milliseconds.
+    fn estimate(calls: &[(u64, u64)]) -> u128 {
+        let start = Instant::now();
+        let at = |millis| start + Duration::from_millis(millis);
+        let mut latency = CommitLatency::new(at(0), at(80));
+        for (sent, answered) in calls {
+            latency.record(at(*sent), at(*answered));
+        }
+        latency.estimate().as_millis()
+    }
+
+    #[test]
+    fn one_stall_only_doubles_the_estimate_however_many_calls_it_delays() {
+        assert_eq!(estimate(&[(100, 900), (200, 900), (300, 900)]), 160);
+    }
+
+    #[test]
+    fn two_slow_rounds_raise_the_estimate_until_a_call_is_fast() {
+        assert_eq!(estimate(&[(100, 900), (900, 1_700)]), 800);
+        assert_eq!(estimate(&[(100, 900), (900, 1_700), (1_700, 1_710)]), 30);
+    }
+
+    #[test]
+    fn the_maximum_decays_once_in_a_round() {
+        assert_eq!(estimate(&[(100, 260), (300, 380), (310, 390)]), 150);
+    }
+}
