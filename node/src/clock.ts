@@ -10,7 +10,7 @@ import { uptime as systemUptime } from "node:os";
 import timers from "node:timers";
 
 /** The real timers, also if a test installs fake ones later. */
-export const { setTimeout, clearTimeout, setImmediate } = timers;
+export const { setTimeout, clearTimeout } = timers;
 
 /** A smaller difference between two clocks is noise: `os.uptime()` has steps of 10 ms. */
 const SMALLEST_JUMP_MS = 50;

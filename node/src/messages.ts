@@ -51,9 +51,8 @@ export type Order =
  * - `conclude`: ends a wait at its limit. The request takes its grant if it has one by then.
  * - `expire`: the holder was told that its lease has ended, and may still be stopping its work.
  * - `probe`: makes a waiter report `queued` again, as soon as a server responds.
- * - `pong`: answers `ping`.
  */
-export type Command = Ending | "conclude" | "expire" | "probe" | "pong";
+export type Command = Ending | "conclude" | "expire" | "probe";
 
 export type Ending = "release" | "succeed" | "cancel";
 
@@ -79,8 +78,6 @@ export type Progress =
   | { type: "queued" }
   /** A limit of the servers has refused the request a session. It keeps asking. */
   | { type: "limited" }
-  /** Asks for `pong` once the application has reacted to all earlier reports, of any task. */
-  | { type: "ping" }
   | Grant
   | { type: "renewed"; safeUntil: number }
   /** A renewal is late, and the message says what each server did. */

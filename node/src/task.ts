@@ -1,6 +1,5 @@
 /** The application's end of what the worker runs: a request for a lock, or a blocking read. */
 
-import { setImmediate } from "./clock";
 import type { Command, Ending, Order, Outcome, Report } from "./messages";
 import { Thread } from "./thread";
 
@@ -16,8 +15,7 @@ export class Task {
     this.outcome = new Promise((resolve) => (settle = resolve));
     this.#number = this.#thread.start(order, (report) => {
       if (report.type === "ended") settle(report.outcome);
-      if (report.type === "ping") setImmediate(this.send.bind(this), "pong");
-      else this.listener?.(report);
+      this.listener?.(report);
     });
   }
 

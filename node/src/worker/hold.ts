@@ -49,7 +49,6 @@ export class Hold implements Entry, Contender, Grantee {
   /** Whether the wait has reached its limit. */
   #isConcluding = false;
   #isReleasing = false;
-  #onPong: (() => void) | undefined;
   #cancelStepLimit: (() => void) | undefined;
   /** What the holder was last told of a late renewal. */
   #stall: string | undefined;
@@ -117,7 +116,6 @@ export class Hold implements Entry, Contender, Grantee {
     if (command === "expire") this.#lose("its lease was not renewed in time");
     else if (command === "conclude") this.#conclude();
     else if (command === "probe") this.#session?.renewNow();
-    else if (command === "pong") this.#onPong?.();
     else if (this.#leave !== undefined) this.#leave(command);
     else this.#cancel();
   }
@@ -291,11 +289,11 @@ export class Hold implements Entry, Contender, Grantee {
     if (this.#aborter.aborted) return;
     const { grants } = this.#contenders;
     const settled = new Promise<void>((resolve) => {
-      this.#onPong = resolve;
       this.#aborter.addEventListener("abort", resolve);
       grants.whenUnblocked(this, () => {
+        // The next turn sends a message of its own, before which the application's microtasks run.
         if (grants.ended === endedBefore) resolve();
-        else this.#report({ type: "ping" });
+        else setImmediate(resolve);
       });
     });
     await within(this.#pool.servers.timing.renewalInterval, settled);
