@@ -351,6 +351,11 @@ impl<T> Leader<T> {
         self.waits.extend_all(pause);
     }
 
+    /// Counts every lease as renewed, because another server has confirmed renewals until now.
+    pub(crate) fn renew_all(&mut self, now: Now) {
+        self.leases.renew_all(now);
+    }
+
     /// Returns the event to report about limits after a command was applied, or refused for lack of
     /// a resource.
     pub(crate) fn note_usage(

@@ -108,8 +108,8 @@ impl<K: Faults> Scene<K> {
 
         // Within a lease, each holder learns whether the servers still know its session.
         sleep(LEASE).await;
-        let held = guards.iter().filter(|it| it.state() == GuardState::Held);
-        assert_eq!(held.count(), HOLDERS, "holders lost their locks");
+        let kept = guards.iter().filter(|it| it.state() == GuardState::Held);
+        assert_eq!(kept.count(), HOLDERS, "holders lost their locks");
         for guard in guards {
             assert_eq!(guard.release().await, Ok(()));
         }

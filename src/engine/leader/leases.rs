@@ -78,6 +78,12 @@ impl Leases {
         true
     }
 
+    pub(super) fn renew_all(&mut self, now: Now) {
+        for session in self.sessions.values_mut() {
+            session.renewed = now;
+        }
+    }
+
     pub(super) fn extend_all(&mut self, pause: Duration) {
         for session in self.sessions.values_mut() {
             session.renewed = session.renewed.after(pause);

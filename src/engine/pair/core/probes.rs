@@ -61,7 +61,7 @@ impl<T> Core<T> {
         self.note_limits(prober.limits, effects);
         let fits = self.check_peer(&prober, effects);
         self.detector.note_probed(now);
-        self.compare_service(&prober, effects);
+        self.compare_service(now, &prober, effects);
         let prober = prober.state;
         if !fits && prober == PeerState::Starting {
             // An incompatible peer that is starting sends no frames and has no state to give up.
@@ -168,7 +168,7 @@ impl<T> Core<T> {
     fn probe_answered(&mut self, now: Now, peer: PeerInfo, effects: &mut Vec<Effect<T>>) {
         self.note_limits(peer.limits, effects);
         let fits = self.check_peer(&peer, effects);
-        self.compare_service(&peer, effects);
+        self.compare_service(now, &peer, effects);
         if peer.state == PeerState::Starting {
             self.end_isolation(now, effects);
         }

@@ -63,9 +63,9 @@ impl SoloRecord {
 ///
 /// A server that can receive but not send gets requests too, so being heard comes before the count.
 /// In a tie, the former primary has every command that the former backup has.
-fn rank(server: ServerId, served: Served, other: Served) -> impl Ord {
+fn rank(id: ServerId, served: Served, other: Served) -> impl Ord {
     let has_everything = served.has_written && !other.has_written && !served.has_expired_locks;
-    let was_primary = served.since.primary == server;
+    let was_primary = served.since.primary == id;
     (
         has_everything,
         served.is_heard,
@@ -90,11 +90,17 @@ fn view_above(theirs: View, me: ServerId) -> View {
 
 impl<T> Core<T> {
     /// [M13] Compares what both servers have served, and makes a higher view if this one wins.
-    pub(super) fn compare_service(&mut self, peer: &PeerInfo, effects: &mut Vec<Effect<T>>) {
+    pub(super) fn compare_service(
+        &mut self,
+        now: Now,
+        peer: &PeerInfo,
+        effects: &mut Vec<Effect<T>>,
+    ) {
         let (Some(theirs), Some(their_view)) = (peer.served, peer.state.view()) else {
             return;
         };
-        self.peer_served = Some(theirs);
+        let before = self.peer_served.replace(theirs);
+        let has_served_more = theirs.requests > before.map_or(0, |it| it.requests);
         let may_overtake = self.may_overtake();
         let is_outranked = self.outranks_peer() == Some(false);
         let (Some(solo), Role::Primary(primary)) = (&mut self.solo, &mut self.role) else {
@@ -103,6 +109,10 @@ impl<T> Core<T> {
         // A peer that is being synced has no state, so this report is a late one.
         if primary.queue().is_some() {
             return;
+        }
+        // Holders rely on the renewals that the peer has confirmed.
+        if has_served_more {
+            primary.leader.renew_all(now);
         }
         solo.yields = is_outranked && theirs.requests > 0;
         if may_overtake && their_view > primary.view {

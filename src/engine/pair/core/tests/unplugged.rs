@@ -125,6 +125,21 @@ fn m13_the_only_server_that_wrote_wins_unless_it_has_expired_the_holders_of_a_bu
 }
 
 #[test]
+fn m13_the_winner_honours_the_renewals_that_the_loser_has_confirmed() {
+    let mut world = World::new().whole();
+    let mut holder = TestSession::open(&mut world, A, 1);
+    let mut writer = world.open_session(A, 2);
+    granted(world.answer(A, holder.acquire("held")));
+    world.cut();
+    assert_eq!(world.answer(A, writer.lock("x")), YES);
+    world.answer(B, holder.keep_alive()).expect("alive");
+    world.mend();
+    world.run(LEASE.saturating_sub(SHORT_CHECK));
+    world.assert_whole(A);
+    assert!(world.is_held(A, "held"));
+}
+
+#[test]
 fn m13_the_former_primary_wins_if_neither_served() {
     let mut world = World::new().whole();
     world.cut();
@@ -151,7 +166,9 @@ fn m13_a_late_announcement_does_not_erase_what_was_served_since() {
     assert_eq!(late.len(), 1, "A has won the tie");
     world.cut();
     assert_eq!(world.answer(B, client.lock("x")), YES);
-    late.into_iter().for_each(|it| world.deliver(it));
+    for announcement in late {
+        world.deliver(announcement);
+    }
     world.heal();
     world.assert_whole(B);
     assert!(world.is_held(B, "x"));
@@ -170,7 +187,10 @@ fn m13_a_server_makes_the_lowest_winning_view_and_only_against_its_last_partner(
             view: Some(view(5, A)),
         };
         peer.served.as_mut().expect("it is alone").since = since;
-        world.core_mut(B).compare_service(&peer, &mut Vec::new());
+        let now = Now(world.now);
+        world
+            .core_mut(B)
+            .compare_service(now, &peer, &mut Vec::new());
         assert_eq!(world.view(B), Some(expected));
     }
 }
@@ -265,8 +285,9 @@ fn m13_two_servers_under_equal_loads_do_not_overtake_each_other_for_ever() {
         for (server, client) in [A, B].into_iter().zip(&mut clients) {
             world.ask(server, client.lock("x"));
         }
-        let sent = world.take(|_| true);
-        sent.into_iter().for_each(|it| world.deliver(it));
+        for message in world.take(|_| true) {
+            world.deliver(message);
+        }
         world.run_but(SHORT_CHECK, |_| true);
     }
     assert!([A, B].map(|it| world.role(it)).contains(&RoleName::Backup));

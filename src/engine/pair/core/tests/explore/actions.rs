@@ -215,8 +215,8 @@ impl World {
             }
             if self.unplugged == Some(server) {
                 let peer = self.host(server.peer()).core;
-                let served = peer.and_then(|peer| cores.core(peer).peer_info().served);
-                if served.is_some_and(|it| it.requests > 0) {
+                let report = peer.and_then(|peer| cores.core(peer).peer_info().served);
+                if report.is_some_and(|it| it.requests > 0) {
                     actions.push(Action::Lapse(client, server));
                 }
                 continue;
