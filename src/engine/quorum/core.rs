@@ -18,6 +18,7 @@
 mod digests;
 mod election;
 mod leadership;
+mod linger;
 mod read_index;
 mod retries;
 #[cfg(test)]

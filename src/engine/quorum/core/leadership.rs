@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::linger::{Linger, only_changes_queue};
 use super::read_index::ReadIndexQueue;
 use super::retries::{CallKey, Retries};
 use super::{Effect, ISSUER, Reply, Settings, VIEW, set_clock};
@@ -44,6 +45,7 @@ pub(super) struct Leadership<T> {
     /// The withdrawals that wait for the next batch, because it may grant their locks.
     withdrawals: Vec<(T, Request)>,
     retries: Retries<T>,
+    linger: Linger,
     /// How many commands must still be applied or rejected before leadership may be transferred.
     before_handover: usize,
 }
@@ -71,11 +73,14 @@ struct Caller<T> {
     call: Option<CallKey>,
     /// What to report if the command breaks a lock.
     breaks: Option<LeaderEvent>,
+    /// Whether the command may wait for a release: see `linger.rs`.
+    may_linger: bool,
 }
 
 /// A batch that was proposed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Proposed<T> {
+    at: Now,
     round: Round,
     /// One caller for each command.
     callers: Vec<Caller<T>>,
@@ -96,6 +101,7 @@ impl<T> Leadership<T> {
             departures: None,
             withdrawals: Vec::new(),
             retries: Retries::new(),
+            linger: Linger::default(),
             before_handover: 0,
         }
     }
@@ -105,13 +111,15 @@ impl<T> Leadership<T> {
     }
 
     pub(super) fn next_wake(&self) -> Now {
-        self.leader.next_wake().min(self.checked_at.after(TICK))
+        let due = self.leader.next_wake().min(self.checked_at.after(TICK));
+        self.linger.until().map_or(due, |until| until.min(due))
     }
 
     /// Notices a pause. Call this before processing any input.
     pub(super) fn check_clock(&mut self, now: Now) {
         let since = now.since(self.checked_at);
         self.checked_at = self.checked_at.max(now);
+        self.linger.advance(now);
         if since > PAUSE {
             self.leader.discount_pause(since);
         }
@@ -152,6 +160,7 @@ impl<T> Leadership<T> {
                     to: Some(to),
                     call,
                     breaks: LeaderEvent::of_break(&request, machine),
+                    may_linger: only_changes_queue(&request, &command, machine),
                 };
                 if let Some(call) = call {
                     self.retries.begin(call);
@@ -266,6 +275,7 @@ impl<T> Leadership<T> {
                 to: None,
                 call: None,
                 breaks: None,
+                may_linger: false,
             };
             self.push_planned(command, caller);
         }
@@ -305,9 +315,11 @@ impl<T> Leadership<T> {
         machine: &Machine,
         effects: &mut Vec<Effect<T>>,
     ) {
+        let lingers = self.linger.holds_back(!self.proposed.is_empty())
+            && self.planned.iter().all(|it| it.caller.may_linger);
         // Each batch costs every member a disk sync. So the planned commands wait for more to
         // arrive while they are fewer than the commands in flight (group commit).
-        if !self.planned.is_empty() && self.planned.len() >= self.in_flight() {
+        if !self.planned.is_empty() && self.planned.len() >= self.in_flight() && !lingers {
             if time < machine.clock() {
                 self.set_clock_back(time);
             }
@@ -354,6 +366,7 @@ impl<T> Leadership<T> {
             let entry = entry.encode();
             effects.push(Effect::Propose { term, round, entry });
             self.proposed.push_back(Proposed {
+                at: self.checked_at,
                 round,
                 callers,
                 commands,
@@ -372,6 +385,9 @@ impl<T> Leadership<T> {
         effects: &mut Vec<Effect<T>>,
     ) {
         let own = self.proposed.pop_front_if(|own| own.round == batch.round);
+        if let Some(own) = &own {
+            self.linger.committed(own.at, now);
+        }
         self.departures = None;
         debug_assert!(own.is_some(), "only this member proposes in its term");
         self.before_handover = self.before_handover.saturating_sub(batch.commands.len());
@@ -388,7 +404,10 @@ impl<T> Leadership<T> {
             let result = self
                 .leader
                 .applied(now, machine, self.view, command, outcome);
-            let Some(Caller { to, call, breaks }) = callers.next() else {
+            let Some(Caller {
+                to, call, breaks, ..
+            }) = callers.next()
+            else {
                 continue;
             };
             let breaks = breaks.filter(|_| result == Ok(Answer::Call(true)));

@@ -4,6 +4,7 @@ mod driver;
 mod election;
 mod expiry;
 mod explore;
+mod linger;
 mod withdrawal;
 mod world;
 
