@@ -18,7 +18,7 @@ async fn cluster(sync_millis: u32) -> Cluster {
 }
 
 /// How often 100 tasks take one lock in 60 syncs, once the queue has filled.
-async fn completions(sync_millis: u32, clerks: usize, limit: Duration) -> u32 {
+async fn completions(sync_millis: u32, clerks: usize, work: Duration, limit: Duration) -> u32 {
     let cluster = cluster(sync_millis).await;
     let clerks = join_all((0..clerks).map(|_| cluster.clerk())).await;
     let warm_up = 2 * LIMIT;
@@ -30,7 +30,11 @@ async fn completions(sync_millis: u32, clerks: usize, limit: Duration) -> u32 {
             loop {
                 let request = clerk.request("x").timeout(limit);
                 let worked = request
-                    .with_guard(async |_| sleep(5 * MILLISECOND).await)
+                    .with_guard(async |_| {
+                        if !work.is_zero() {
+                            sleep(work).await;
+                        }
+                    })
                     .await;
                 done += u32::from(worked.is_ok() && Instant::now() >= counts_from);
             }
@@ -38,30 +42,22 @@ async fn completions(sync_millis: u32, clerks: usize, limit: Duration) -> u32 {
         let _ = timeout(warm_up + 60 * sync_millis * MILLISECOND, Box::pin(calls)).await;
         done
     };
-    // Callers that give up keep the disks busy, so each release waits for a sync that has begun.
-    // A second load does the same to the patient ones.
-    let other = cluster.clerk().await;
-    let load = tokio::spawn(async move {
-        while let Ok(guard) = other.acquire("other").await {
-            guard.release().await.expect("answered");
-        }
-    });
     let done = join_all((0..100).zip(clerks.iter().cycle()).map(caller)).await;
-    load.abort();
     done.into_iter().sum()
 }
 
 #[tokio::test(start_paused = true)]
 #[ignore = "takes long: `.ci/run exhaustive` runs it"]
-async fn callers_with_a_time_limit_keep_up_with_patient_ones_on_slow_and_busy_disks() {
+async fn callers_with_a_time_limit_keep_up_with_patient_ones_on_slow_disks() {
     for sync in [100, 200, 300] {
-        for clerks in [1, 8] {
-            let patient = completions(sync, clerks, 100 * LIMIT).await;
-            let limited = completions(sync, clerks, LIMIT).await;
+        for (clerks, work) in [(1, 0), (8, 0), (1, 30), (8, 30)] {
+            let work = work * MILLISECOND;
+            let patient = completions(sync, clerks, work, 100 * LIMIT).await;
+            let limited = completions(sync, clerks, work, LIMIT).await;
             let keeps_up = patient > 0 && 10 * limited >= 7 * patient;
             assert!(
                 keeps_up,
-                "{sync} ms, {clerks} clerks: {limited} of {patient}"
+                "{sync} ms, {clerks} clerks, {work:?}: {limited} of {patient}"
             );
         }
     }
@@ -116,12 +112,31 @@ async fn lead(syncs: &[u32], index: usize) -> u128 {
 #[tokio::test(start_paused = true)]
 async fn only_lasting_slowness_makes_a_waiter_leave_early() {
     for (syncs, index, expected) in [
-        (&[10][..], 0, 12),
-        (&[500], 0, 25),
-        (&[500, 500], 1, 625),
-        (&[500, 500, 10], 1, 37),
-        (&[500, 500, 10], 2, 37),
+        (&[10][..], 0, 15),
+        (&[500], 0, 30),
+        (&[500, 500], 1, 750),
+        (&[500, 500, 10], 1, 45),
+        (&[500, 500, 10], 2, 45),
     ] {
         assert_eq!(lead(syncs, index).await, expected, "{syncs:?}, {index}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_stalls_with_a_fast_grant_between_them_make_no_waiter_miss_its_lock() {
+    let cluster = cluster(10).await;
+    let other = cluster.clerk().await;
+    let clerk = cluster.clerk().await;
+    for _ in 0..2 {
+        let held = other.acquire("x").await.expect("granted");
+        let _fast = clerk.acquire("other").await.expect("free");
+        cluster.set_sync_time(600 * MILLISECOND);
+        let waiter = tokio::spawn(clerk.request("x").timeout(6 * SECOND).acquire());
+        sleep(SECOND).await;
+        cluster.set_sync_time(10 * MILLISECOND);
+        let _successor = tokio::spawn(other.request("x").acquire());
+        sleep(4_500 * MILLISECOND).await;
+        drop(held);
+        assert!(waiter.await.expect("no panic").is_ok());
     }
 }

@@ -30,6 +30,7 @@ const OUTAGE_PAUSE: Duration = Duration::from_millis(250);
 
 /// The mode of a request, and how long it waits.
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is an option")]
 pub(super) struct RequestOptions {
     /// Fail immediately if others hold the lock
     #[arg(short, long, conflicts_with = "wait")]

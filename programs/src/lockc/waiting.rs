@@ -15,6 +15,7 @@ use crate::exit::complain;
 use crate::lockc::phrases::HolderName;
 use crate::lockc::progress::Line;
 use lockservice::clerk::{Clerk, InspectError, Unavailable};
+use lockservice::config::CALL_TIMEOUT;
 use lockservice::service::LockInfo;
 use lockservice::types::{ClientPrefix, LockName};
 
@@ -33,7 +34,8 @@ const EVERY: Duration = Duration::from_secs(1);
 pub(super) async fn tell(clerk: &Clerk, names: &[LockName], is_verbose: bool) -> Infallible {
     sleep(QUIET).await;
     if is_verbose {
-        complain("lockc", &waiting_now(clerk, names).await);
+        // This line is never updated, so it waits through a failover for the holder's name.
+        complain("lockc", &waiting_now(clerk, names, CALL_TIMEOUT).await);
     }
     if !io::stderr().is_terminal() {
         return pending().await;
@@ -42,17 +44,17 @@ pub(super) async fn tell(clerk: &Clerk, names: &[LockName], is_verbose: bool) ->
     loop {
         // A background process must not write into the line that the user is typing.
         if tcgetpgrp(io::stderr()) == Ok(getpgrp()) {
-            line.say(&waiting_now(clerk, names).await);
+            line.say(&waiting_now(clerk, names, EVERY).await);
         }
         sleep(EVERY).await;
     }
 }
 
-async fn waiting_now(clerk: &Clerk, names: &[LockName]) -> String {
+async fn waiting_now(clerk: &Clerk, names: &[LockName], limit: Duration) -> String {
     let [name] = names else {
         return format!("waiting for any of {}", listed(names));
     };
-    match timeout(EVERY, clerk.show(name.as_str())).await {
+    match timeout(limit, clerk.show(name.as_str())).await {
         // The access policy may let this client wait for the lock but not inspect it.
         Ok(Err(InspectError::Unavailable(Unavailable::Denied(_)))) => waiting_for(name),
         shown => {

@@ -293,6 +293,7 @@ impl TimedRequest {
         );
         let pending = match asked.await? {
             Some(AcquireAnswer::Granted(pending, token)) => {
+                pending.note_commit(limit.now);
                 return Ok(Round::Granted((pending, token)));
             }
             Some(AcquireAnswer::Queued(pending)) if waits => pending,
@@ -345,6 +346,7 @@ impl TimedRequest {
     ) -> Result<(PendingAcquisition, Result<Token, LossReason>), AcquireError> {
         let is_urgent = self.alternatives.is_some();
         let Some(TimeLimit { deadline, .. }) = self.limit else {
+            pending.note_commit(sent);
             return Ok(Waiter::new(pending, self.entry_terms())
                 .granted(is_urgent)
                 .await);

@@ -57,6 +57,12 @@ impl CommitLatency {
         self.estimate = self.estimate.clamp(confirmed, MAX_SPREAD * sample);
     }
 
+    /// Notes the time of another call. It can only show that an earlier stall is over.
+    pub(super) fn limit_by(&mut self, sample: Duration) {
+        self.current = self.current.min(MAX_SPREAD * sample);
+        self.estimate = self.estimate.min(MAX_SPREAD * sample);
+    }
+
     pub(super) const fn estimate(&self) -> Duration {
         self.estimate
     }

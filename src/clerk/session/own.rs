@@ -150,7 +150,7 @@ impl OwnLocks {
         }
         if self.is_reader(name, caller) {
             self.change(name, |own| {
-                own.readers.retain(|(holder, _)| *holder != caller)
+                own.readers.retain(|(holder, _)| *holder != caller);
             });
             tracing::warn!(
                 "acquiring {name:?} waits for its own task, which holds it shared while a writer \

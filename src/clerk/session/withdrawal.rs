@@ -42,9 +42,12 @@ impl Schedule {
         let commit = locked(&session.commit_latency).estimate();
         // Each remaining call needs a commit, so more than an equal share cannot help.
         let share = self.left / (self.further_trips + 1);
-        let withdrawal = (commit + commit / MARGINS_IN_COMMIT).min(share) + TIMER_TICK;
+        let round_trip = session.lease.round_trips().min_rtt.min(commit);
+        // The syncs get twice the margin, as a release may wait for one more than any sample did.
+        let margin = (commit + commit.saturating_sub(round_trip)) / MARGINS_IN_COMMIT;
+        let withdrawal = (commit + margin).min(share) + TIMER_TICK;
         // The further trips count at their minimum, or they would multiply an error.
-        let mut further = session.lease.round_trips().min_rtt.min(commit) * self.further_trips;
+        let mut further = round_trip * self.further_trips;
         if !session.lease.was_renewed() {
             // The only round trip so far included a sync, so the waiter stays for a renewal.
             further = further.min(self.left / 2);
@@ -112,6 +115,11 @@ impl Waiter {
 }
 
 impl PendingAcquisition {
+    /// Notes the reply to a request that was `sent` then, and that needs no withdrawal.
+    pub(in crate::clerk) fn note_commit(&self, sent: Instant) {
+        locked(&self.session().commit_latency).limit_by(sent.elapsed());
+    }
+
     /// Plans the withdrawal of a request that was `sent` then and has just been queued, and which
     /// needs `further_trips` between its grant and its `deadline`. None if it is too late for that.
     pub(in crate::clerk) fn plan_withdrawal(
