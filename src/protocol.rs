@@ -29,9 +29,10 @@
 //! # Handshake and framing
 //!
 //! A connection begins with a handshake, in which the two sides agree on a protocol version. After
-//! that, each tarpc message is one frame of at most 64 KiB: four bytes of length, big-endian, and
-//! the message in [postcard](https://docs.rs/postcard). [`connect`] sets up both. tarpc's own TCP
-//! transport skips the handshake, so a server rejects it.
+//! that, each tarpc message is one frame: four bytes of length, big-endian, and the message in
+//! [postcard](https://docs.rs/postcard). A frame has at most 4 KiB from a client, and 64 KiB from a
+//! server. [`connect`] does the handshake and sets up the framing. tarpc's own TCP transport skips
+//! the handshake, so a server rejects it.
 //!
 //! # Sessions and sequence numbers
 //!

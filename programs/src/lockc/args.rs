@@ -38,8 +38,8 @@ const MORE_HELP: &str = "
   lockc run -n jobs/nightly -- ./nightly    only if nobody else runs it
   lockc run --once-per 1h a -- ./report     once an hour, on any one machine
   lockc jobs                                when each such job last succeeded
-  export LOCK_TICKET=$(lockc acquire a)     hold it across processes, until
-  lockc release                             this, or the end of its lease
+  LOCK_TICKET=$(lockc acquire a) || exit    hold it across processes, until
+  export LOCK_TICKET; lockc release         this, or the end of its lease
   lockc elect leaders/mail                  be the leader until interrupted
   lockc observe leaders/mail                print each new leader and its value
   lockc lock flags/frozen                   an unowned lock: it stays held until
@@ -217,7 +217,8 @@ pub(super) enum Command {
     ///
     /// A cycle is only a possible deadlock. The servers know sessions, not the tasks in them: a
     /// session that holds a lock in one task and waits in another may still continue. A session
-    /// that waits for a lock of its own is shown, but does not count as a cycle.
+    /// that waits for a lock of its own is shown. That counts as a cycle only if the session shares
+    /// the lock, and waits for exclusive access to it.
     ///
     /// It ends with the last grants of the lock, and the last success of a job with that name.
     Why(WhyOptions),

@@ -17,7 +17,7 @@ Examples:
   lockc jobs --prefix reports/
   lockc jobs check reports/daily --once-per '0 3 * * *' --time-zone Europe/Berlin --grace 1h
   lockc jobs check reports/hourly --within 90m
-  lockc jobs export > records.json
+  lockc jobs export > records.new && mv records.new records.json
   lockc jobs import records.json";
 
 const JSON: &str = "\
