@@ -91,6 +91,8 @@ async fn lead(syncs: &[u32], index: usize) -> u128 {
     let (other, clerk) = (cluster.clerk().await, cluster.clerk().await);
     let _held = other.acquire("x").await.expect("free");
     let _session = clerk.acquire("other").await.expect("free");
+    // The first renewal measures the round trip without a sync.
+    sleep(3 * SECOND).await;
     let deadline = Instant::now() + 5 * LIMIT;
     for (number, sync) in syncs.iter().enumerate() {
         cluster.set_sync_time(*sync * MILLISECOND);

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 /// A sample counts as at most this multiple of the previous round's, so one stall only doubles the
 /// estimate. An early withdrawal could miss a lock.
-const MAX_RISE: u32 = 2;
+pub(super) const MAX_RISE: u32 = 2;
 
 /// A commit waits for up to this many syncs, its own included. So a sample that is shorter than
 /// the estimate by a larger factor shows that the servers have recovered.

@@ -13,6 +13,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use super::acquisitions::Known;
+use super::commit_latency::MAX_RISE;
 use super::{LeasedSession, PendingAcquisition, Waiter};
 use crate::clerk::call::single_flight::locked;
 use crate::clerk::error::{AttemptError, LossReason};
@@ -44,7 +45,9 @@ impl Schedule {
         let share = self.left / (self.further_trips + 1);
         let round_trip = session.lease.round_trips().min_rtt.min(commit);
         // The syncs get twice the margin, as a release may wait for one more than any sample did.
-        let margin = (commit + commit.saturating_sub(round_trip)) / MARGINS_IN_COMMIT;
+        // What a single stall can add to the estimate does not count as syncs.
+        let syncs = commit.saturating_sub(MAX_RISE * round_trip);
+        let margin = (commit + syncs) / MARGINS_IN_COMMIT;
         let withdrawal = (commit + margin).min(share) + TIMER_TICK;
         // The further trips count at their minimum, or they would multiply an error.
         let mut further = round_trip * self.further_trips;

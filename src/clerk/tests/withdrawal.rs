@@ -14,6 +14,7 @@ async fn an_entry_is_inherited(make_old: impl FnOnce(&Fake)) {
     let pair = Pair::up().await;
     make_old(&pair.a);
     pair.a.on_acquires([Queued; 4]);
+    pair.a.on(Kind::Open, Reply::Late(ROUND_TRIP));
     pair.a.on(Kind::Acquire, Reply::Late(ROUND_TRIP));
     pair.a.on(Kind::Release, Reply::Late(ROUND_TRIP));
     let clerk = pair.clerk().await;

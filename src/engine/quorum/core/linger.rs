@@ -1,6 +1,6 @@
 //! Lets the changes of a lock's queue share a slow commit with the next release.
 //!
-//! Waiters with a time limit join and leave a queue all the time. If each such command began a sync,
+//! Waiters with a time limit join and leave a queue all the time. If each of them began a sync,
 //! every release would just miss one, and a handover would take two or three syncs instead of one.
 //! So while commits are slow, these commands alone begin no batch as long as another one is in
 //! flight, nor just after it, when the new holder's release may be on its way.

@@ -226,7 +226,7 @@ fn run(wal: Wal, shared: &Shared, durations: &Histogram) {
 
 /// Marks the last write as durable, and removes obsolete segments until a change waits.
 ///
-/// A purge takes a sync for each segment, which together would look like a stalled disk. Under load,
+/// A purge takes a sync for each segment, which together look like a stalled disk. Under load,
 /// each write still frees what it has added, usually by one removal. So the log cannot grow while
 /// it has obsolete segments.
 fn tidy(wal: &mut Wal, shared: &Shared, bytes_before: u64) -> Result<(), DiskError> {
