@@ -120,7 +120,12 @@ async fn only_lasting_slowness_makes_a_waiter_leave_early() {
         (&[500, 500, 10], 1, 45),
         (&[500, 500, 10], 2, 45),
     ] {
-        assert_eq!(lead(syncs, index).await, expected, "{syncs:?}, {index}");
+        // The leader may hold a waiter's request for 1 ms, which the estimate multiplies.
+        let lead = lead(syncs, index).await;
+        assert!(
+            (expected..=expected + 4).contains(&lead),
+            "{syncs:?}, {index}: {lead}"
+        );
     }
 }
 
