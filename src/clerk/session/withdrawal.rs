@@ -44,11 +44,12 @@ impl Schedule {
         // Each remaining call needs a commit, so more than an equal share cannot help.
         let share = self.left / (self.further_trips + 1);
         let round_trip = session.lease.round_trips().min_rtt.min(commit);
-        // The syncs get twice the margin, as a release may wait for one more than any sample did.
-        // What a single stall can add to the estimate does not count as syncs.
+        let usual = commit + commit / MARGINS_IN_COMMIT;
+        // A release may wait for one more sync than any sample did, so syncs get a second margin
+        // if that leaves a third of the wait. What one stall can add does not count as syncs.
         let syncs = commit.saturating_sub(MAX_RISE * round_trip);
-        let margin = (commit + syncs) / MARGINS_IN_COMMIT;
-        let withdrawal = (commit + margin).min(share) + TIMER_TICK;
+        let cautious = (usual + syncs / MARGINS_IN_COMMIT).min(share * 2 / 3);
+        let withdrawal = usual.max(cautious).min(share) + TIMER_TICK;
         // The further trips count at their minimum, or they would multiply an error.
         let mut further = round_trip * self.further_trips;
         if !session.lease.was_renewed() {
