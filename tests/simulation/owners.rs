@@ -387,19 +387,29 @@ impl Owner {
         }
     }
 
-    /// Checks that the holder of a broken lock learns of it within a lease.
+    /// Checks that the holder of a broken lock learns of it within a lease after its last cut.
+    /// During a cut, its other server may confirm a renewal, and fail before the next poll.
     async fn hear_of_break(&self, held: &Held) -> Result<(), String> {
         let Some(since) = self.context.model().broken_since(held) else {
             return Ok(());
         };
         let name = held.guard().name();
         let lease = self.owners.lease;
-        match timeout(lease, held.guard().lost()).await {
-            Ok(reason) => self.context.model().has_lost(held, reason),
-            Err(_) => Err(format!(
-                "{name}: broken by {since:?}, and its holder is not told"
-            )),
+        let me = owner_host(self.number);
+        let faults = self.context.faults();
+        let mut deadline = now() + lease;
+        while now() < deadline {
+            if let Ok(reason) = timeout(Duration::from_millis(5), held.guard().lost()).await {
+                return self.context.model().has_lost(held, reason);
+            }
+            let mut servers = self.context.servers().ids();
+            if servers.any(|server| faults.is_silent(&me, host(server))) {
+                deadline = now() + lease;
+            }
         }
+        Err(format!(
+            "{name}: broken by {since:?}, and its holder is not told"
+        ))
     }
 
     async fn give_up(&mut self, held: Rc<Held>) -> Result<(), String> {
