@@ -31,7 +31,6 @@ const FOLLOWER_DOWN: Told = Told {
     ],
 };
 
-/// A member logs a return only if it has warned of the absence, so a row must wait for that first.
 const FOLLOWER_BACK: &[(Who, &str)] = &[(Leader, "at {F} is back"), (Third, "at {F} is back")];
 
 /// The follower runs, and takes no part.
@@ -166,7 +165,11 @@ rows! {
     the_leader_is_asked_to_stop: "a server is asked to stop", Cluster,
         async |site| site.terminate(Leader).await,
         Told {
-            logs: &[(Leader, "handing over"), (Third, "WARN* at {L} is unreachable")],
+            logs: &[
+                (Leader, "handing over"),
+                (Follower, "WARN* at {L} is unreachable"),
+                (Third, "WARN* at {L} is unreachable"),
+            ],
             ..LEADER_DOWN
         },
         Site::heal, LEADER_BACK;
@@ -275,7 +278,7 @@ rows! {
         async |site| site.replace(Follower).await, MEMBERS_LOGGED;
 
     a_data_directory_is_open_to_others:
-        "a data directory belongs to another server, is of another version, or is open to others",
+        "a data directory belongs to another server, is of another version, or is world-writable",
         Cluster,
         async |site| harm_data(site, |site| set_mode(site, 0o777)).await,
         Told {

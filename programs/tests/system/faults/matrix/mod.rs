@@ -49,6 +49,7 @@ async fn play(
     end: impl AsyncFnOnce(&mut Site),
     logs: &'static [(Who, &'static str)],
 ) {
+    assert_waits_for_warnings(&told, logs);
     let mut site = Site::start(setup).await;
     let mut operator = Operator::watch(&site).await;
     operator.mark_logs(&site);
@@ -65,6 +66,21 @@ async fn play(
     operator.mark_logs(&site);
     end(&mut site).await;
     operator.expect(&site, &Told { logs, ..WHOLE }).await;
+}
+
+/// A server logs a return only if it has warned of the absence, and each server warns at its own
+/// time. So a row that ended its failure without waiting for that warning would pass by chance.
+fn assert_waits_for_warnings(told: &Told, logs: &[(Who, &str)]) {
+    for &(server, line) in logs {
+        let Some(absent) = line.strip_suffix(" is back") else {
+            continue;
+        };
+        let is_warning = |&(who, it): &(Who, &str)| who == server && it.contains(absent);
+        assert!(
+            told.logs.iter().any(is_warning),
+            "the row must wait for the warning of the {server:?} before `{line}`"
+        );
+    }
 }
 
 #[test]
