@@ -14,6 +14,9 @@ pub(crate) use self::server::FEW_REQUESTS;
 #[cfg(feature = "server")]
 pub use self::server::{Limits, MAX_VISIBLE_BYTES, MIN_MEMORY, Quotas, Timing};
 
+/// The longest election timeout that a member of a cluster accepts.
+pub(crate) const MAX_ELECTION_TIMEOUT: Duration = Duration::from_mins(1);
+
 /// The maximum number of servers in a list. 10: twice a large cluster of five, so that a cluster
 /// can move to other machines. If no server answers, a clerk asks the last of ten after nine times
 /// [`HEDGE_DELAY`], before it gives up on the first ([`ATTEMPT_TIMEOUT`]).

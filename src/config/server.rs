@@ -89,7 +89,7 @@ pub struct Timing {
 impl Timing {
     /// The range of [`Self::election_timeout`].
     pub const ELECTION_TIMEOUTS: RangeInclusive<Duration> =
-        Duration::from_millis(100)..=Duration::from_mins(1);
+        Duration::from_millis(100)..=super::MAX_ELECTION_TIMEOUT;
 }
 
 impl Default for Timing {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::MAX_ELECTION_TIMEOUT;
 use crate::types::MemberId;
 
 /// The latencies of a member's disk and connections: each the median of the last five.
@@ -48,11 +49,48 @@ impl MemberTiming {
             |peer| format!("a round trip to member {peer}"),
         );
         Some(format!(
-            "{what} takes {}ms, more than half the election timeout of {:?}: if that is normal, \
-             set --election-timeout to {}s on all members",
+            "{what} takes {}ms, more than half the election timeout of {:?}: {}",
             latency.as_millis(),
             self.election_timeout,
-            (3.0 * latency.as_secs_f64()).ceil(),
+            advice(latency),
         ))
+    }
+}
+
+/// Advises an election timeout of three times `latency`, as far as a member accepts one.
+fn advice(latency: Duration) -> String {
+    if latency > MAX_ELECTION_TIMEOUT / 2 {
+        return "that is too slow for any --election-timeout".to_owned();
+    }
+    let timeout = (3 * latency).min(MAX_ELECTION_TIMEOUT);
+    let seconds = timeout.as_secs_f64().ceil();
+    format!("if that is normal, set --election-timeout to {seconds}s on all members")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn warning(election_timeout_secs: u64, sync_millis: u64) -> Option<String> {
+        let timing = MemberTiming {
+            election_timeout: Duration::from_secs(election_timeout_secs),
+            sync_latency: Some(Duration::from_millis(sync_millis)),
+            disk_stalled: false,
+            peers: Vec::new(),
+        };
+        timing.warning()
+    }
+
+    #[test]
+    fn the_advised_election_timeout_is_one_that_a_member_accepts() {
+        assert_eq!(warning(1, 500), None);
+        for (timeout, sync, advice) in [
+            (1, 600, "set --election-timeout to 2s"),
+            (10, 25_000, "set --election-timeout to 60s"),
+            (60, 31_000, "too slow for any --election-timeout"),
+        ] {
+            let warning = warning(timeout, sync).expect("the sync is slow");
+            assert!(warning.contains(advice), "{warning}");
+        }
     }
 }
