@@ -5,26 +5,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
 use tokio::sync::{mpsc, watch};
 use tokio::task::coop::{consume_budget, has_budget_remaining};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 use tracing::Level;
 
+use super::super::log_store::LogStore;
+use super::super::types::entry_of;
 use super::super::{Consensus, RaftState};
 use super::network::link_config;
 use super::store::{drive, vote};
 use crate::engine::quorum::Storage;
 use crate::engine::quorum::disk::simulated::SimulatedDisk;
-use crate::engine::quorum::entry::Entry;
+use crate::engine::quorum::entry::{Entry, Membership};
+use crate::engine::quorum::metadata::tests::store_on;
 use crate::engine::quorum::protocol::{Append, Appended, Candidacy, Position};
 use crate::engine::quorum::tests::fixtures::Log;
 use crate::transport::MemoryNetwork;
 use crate::types::{MemberId, Term};
 
-/// Starts a member that has the first entry of member 2, the leader of term 1.
-async fn follower() -> (Consensus, watch::Receiver<RaftState>) {
-    let storage = Storage::simulated(&SimulatedDisk::new(1)).unwrap();
+/// Starts member 1 on `disk`. It reaches no other member.
+async fn start(disk: &SimulatedDisk) -> (Consensus, watch::Receiver<RaftState>) {
+    let storage = Storage::simulated(disk).unwrap();
     let (driver, entries) = mpsc::channel(1);
     tokio::spawn(drive(entries));
     let links = link_config(Arc::new(MemoryNetwork::new()));
@@ -34,6 +38,12 @@ async fn follower() -> (Consensus, watch::Receiver<RaftState>) {
     let (tell, state) = watch::channel(RaftState::default());
     let running = consensus.clone();
     tokio::spawn(async move { running.run(&tell).await });
+    (consensus, state)
+}
+
+/// Starts a member that has the first entry of member 2, the leader of term 1.
+async fn follower() -> (Consensus, watch::Receiver<RaftState>) {
+    let (consensus, state) = start(&SimulatedDisk::new(1)).await;
     append(&consensus, 0).await;
     (consensus, state)
 }
@@ -83,6 +93,34 @@ async fn a_candidate_that_disconnects_causes_no_error_in_the_log() {
     assert!(consensus.vote(candidacy()).now_or_never().is_none());
     consensus.vote(candidacy()).await.unwrap();
     assert_eq!(errors.text(), "");
+}
+
+/// Returns the disk of member 1 of three, which says that this member has won term 1.
+async fn disk_of_a_leader() -> SimulatedDisk {
+    let disk = SimulatedDisk::new(1);
+    let (recovered, writer) = Storage::simulated(&disk).unwrap().log;
+    let mut log = LogStore::new(recovered, writer, store_on(&disk)).unwrap();
+    log.save_vote(&vote(1, 1, true).into()).await.unwrap();
+    let ids = [1, 2, 3].map(MemberId);
+    let members = ids.map(|id| (id, format!("memory:{id}").parse().unwrap()));
+    let membership = Entry::Membership(Membership {
+        voters: vec![ids.into()],
+        members: members.into(),
+    });
+    let entry = entry_of(at(0), membership.encode()).unwrap();
+    log.blocking_append([entry]).await.unwrap();
+    disk
+}
+
+/// A higher term would depose its successor, as soon as the two meet.
+#[tokio::test(start_paused = true)]
+async fn a_restarted_leader_starts_no_election_without_pre_votes() {
+    let (_consensus, state) = start(&disk_of_a_leader().await).await;
+    sleep(Duration::from_secs(30)).await;
+    let state = state.borrow().clone();
+    assert!(state.membership.votes(MemberId(1)), "{state:?}");
+    assert_eq!(state.term, Term(1), "it has stood for election");
+    assert_eq!(state.leader, None);
 }
 
 /// A connection's task polls each handler in the order of arrival only the first time.

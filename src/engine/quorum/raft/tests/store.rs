@@ -14,12 +14,9 @@ use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use super::super::config::config;
 use super::super::log_store::LogStore;
 use super::super::state_machine::{FromLog, StateMachine};
 use super::super::types::{RaftEntry, RaftVote, Types, entry_of};
-use crate::config::Timing;
-use crate::engine::quorum::core::Timeouts;
 use crate::engine::quorum::disk::simulated::{SimulatedDisk, SimulatedWriter};
 use crate::engine::quorum::disk::{DataDir, SnapshotStore, Wal};
 use crate::engine::quorum::entry::Entry;
@@ -196,12 +193,6 @@ async fn a_member_confirms_no_leader_once_it_has_begun_to_write_a_later_vote() {
             .is_none()
     );
     assert!(!log.follows(leader));
-}
-
-#[test]
-fn openraft_does_not_restore_a_restarted_leader() {
-    let config = config(Timeouts::new(&Timing::default()), 1).expect("it is valid");
-    assert_eq!(config.enable_leader_restore, Some(false));
 }
 
 /// The disk does not say whether a candidate has won, so nothing after a restart may depend on it.
