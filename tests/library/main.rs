@@ -16,6 +16,7 @@ mod names;
 mod overload;
 mod partitions;
 mod recording;
+mod round_trips;
 mod slow_commits;
 mod tarpc_facts;
 mod threads;
