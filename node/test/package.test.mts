@@ -225,7 +225,7 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
       assert.equal(await run(t, "migrate.mjs").finish(), "migrated before");
     },
 
-    async "runs the Express handler of the manual, also broken and killed"(t) {
+    async "runs the Express handler of the manual, also broken, hung up on and killed"(t) {
       const socketPath = join(cwd, "express");
       const source = `${documented("../docs/node.md", "express")}
         async function book(account, { token, signal }) {
@@ -238,18 +238,18 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
         app.listen(${JSON.stringify(socketPath)}, () => console.log("listening"));`;
       const app = run(t, write("app.mjs", source));
       assert.equal(await app.line(), "listening");
-      const settle = (account: string) =>
+      const settle = (account: string, signal?: AbortSignal) =>
         new Promise((resolve) => {
           const options = { socketPath, method: "POST", path: `/accounts/${account}/settle` };
-          get(options, (response) => {
+          get({ ...options, signal }, (response) => {
             resolve(response.resume().statusCode);
           }).on("error", resolve);
         });
       // On a busy machine, any request can run into the handler's time limit, and is repeated.
-      const begin = async (account: string) => {
+      const begin = async (account: string, signal?: AbortSignal) => {
         const line = app.line();
         for (;;) {
-          const response = settle(account);
+          const response = settle(account, signal);
           if ((await Promise.race([line, response])) === account) return { response };
         }
       };
@@ -261,7 +261,10 @@ test("the packed package", { ...PATIENCE, concurrency: true }, async (t) => {
       await servers.break({ name: "account/slow", token: holder?.token ?? 0n });
       assert.equal(await broken.response, 500);
 
-      await begin("slow");
+      const caller = new AbortController();
+      await begin("slow", caller.signal);
+      caller.abort();
+      await until(async () => (await settle("slow")) === 409);
       app.child.kill("SIGKILL");
       await until(() => servers.isFree("account/slow"));
     },
