@@ -356,6 +356,25 @@ def test_the_ticket(rival: Client) -> None:
     assert not rival.lock("orders/7").locked()
 
 
+def test_a_chain_of_tasks_keeps_its_ticket_until_the_last_one_ends(rival: Client) -> None:
+    work = Mock()
+    tasks = run_example(
+        "renew_ticket", pack_parcel=work.pack_parcel, enqueue=work.enqueue, ship=work.ship
+    )
+    ticket = rival.acquire_ticket("orders/8", lease=PATIENCE)
+    tasks["pack"](ticket.secret)
+    assert rival.show("orders/8").locked
+    tasks["send"](ticket.secret)
+    assert not rival.show("orders/8").locked
+    with pytest.raises(LockLost):
+        tasks["pack"](ticket.secret)
+    assert work.mock_calls == [
+        call.pack_parcel(token=ticket.token),
+        call.enqueue(tasks["send"], ticket.secret),
+        call.ship(token=ticket.token),
+    ]
+
+
 def test_the_example_program_runs_against_lockd_dev() -> None:
     env = {"LOCK_SERVERS": ",".join(free_addresses(2)), "LOCK_TIMEOUT": str(PATIENCE)}
     with subprocess.Popen([LOCKD, "dev"], env=env) as lockd:
