@@ -17,8 +17,11 @@ Examples:
   lockc jobs --prefix reports/
   lockc jobs check reports/daily --once-per '0 3 * * *' --time-zone Europe/Berlin --grace 1h
   lockc jobs check reports/hourly --within 90m
-  lockc jobs export > records.new && mv records.new records.json
-  lockc jobs import records.json";
+  lockc jobs export > records.new && mv records.new \"records-$(date +%s).json\"
+  lockc jobs import records-1798761600.json
+
+Keep the earlier exports: after the servers have lost their records, an export
+succeeds too, and lists none. Import the last file from before the loss.";
 
 const JSON: &str = "\
 Print JSON
@@ -94,7 +97,10 @@ pub(super) struct CheckOptions {
     /// Time zone of the schedule, such as Europe/Berlin; default: this machine's
     #[arg(long, value_name = "ZONE", value_parser = zone::named, requires = "once_per")]
     pub(super) time_zone: Option<TimeZone>,
-    /// How long after its scheduled time the success of a run is due
+    /// How long after the start of its period the success of a run is due
+    ///
+    /// With a schedule, a period starts at the scheduled time, but with `--once-per 1d` at 00:00
+    /// UTC. If such a job starts at 03:00 UTC and takes less than an hour, it needs `--grace 4h`.
     #[arg(
         long,
         value_name = "DURATION",
