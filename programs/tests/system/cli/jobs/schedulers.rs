@@ -7,7 +7,7 @@ use futures::future::join_all;
 use lockservice::testkit::wait_until;
 use rustix::process::Signal;
 
-use super::{Ended, on_both_engines, recipe};
+use super::{Ended, block, on_both_engines, recipe};
 use crate::support::group::{Group, TIMEOUT};
 use crate::support::program::Program;
 
@@ -184,6 +184,57 @@ async fn two_jobs_under_a_common_lock_both_run_but_never_together() {
         group.has_waiters("backup/disk", 1).await;
         Ended::of(first).await.expect(0, "");
         assert_eq!(Ended::of(second).await.expect(0, ""), "--full\n");
+    })
+    .await;
+}
+
+/// The command of the job that starts often, in a period that cannot end during a test.
+fn frequent_job() -> String {
+    let command = recipe("Catch up on a missed run").strip_prefix("*/10 * * * *");
+    let command = command.expect("a line of a crontab");
+    command.replace("--once-per", "--at 2021-04-05 --once-per")
+}
+
+#[tokio::test]
+async fn frequent_starts_repeat_a_failed_run_and_are_otherwise_silent() {
+    on_both_engines(async |group| {
+        group.install("report", "echo ran; read verdict").await;
+        let job = frequent_job();
+        assert_eq!(group.script(&job).await.out, "ran\n");
+        let mut running = group.start_script(&job);
+        assert_eq!(running.line().await, "ran");
+        assert_eq!(group.script(&job).await.expect(0, ""), "");
+        running.tell("succeed").await;
+        Ended::of(running).await.expect(0, "");
+        assert_eq!(group.script(&job).await.expect(0, ""), "");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_paused_job_does_not_run_and_only_an_unowned_lock_outlasts_failed_maintenance() {
+    on_both_engines(async |group| {
+        group.install("report", "echo ran").await;
+        group
+            .install("maintenance", "echo begun; read verdict")
+            .await;
+        let run = async || group.script(&frequent_job()).await.expect(0, "");
+        let [owned, unowned] = [0, 1].map(|index| block("Pause a job", index));
+
+        let mut maintenance = group.start_script(owned);
+        assert_eq!(maintenance.line().await, "begun");
+        assert_eq!(run().await, "");
+        assert_eq!(group.script(unowned).await.expect(1, ""), "false\n");
+        Ended::of(maintenance).await.expect(1, "");
+
+        assert_eq!(group.script(unowned).await.expect(1, ""), "true\nbegun\n");
+        assert_eq!(run().await, "");
+        let resumed = group.script("lockc unlock reports/daily").await;
+        resumed.expect(0, "");
+        let mut maintenance = group.start_script(unowned);
+        maintenance.tell("succeed").await;
+        Ended::of(maintenance).await.expect(0, "");
+        assert_eq!(run().await, "ran\n");
     })
     .await;
 }
