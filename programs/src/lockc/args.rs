@@ -75,8 +75,8 @@ Examples:
   lockc run --permits 3 api/calls -- ./call  run at most three at a time
   lockc run a -- sh -c 'one; two'            several commands
   lockc run --once-per 1h a -- ./report      once an hour, on any one machine
-  lockc run --once-per '0 3 * * *' a -- ./b  once a day, from 03:00 local time
-  lockc run --once v7 --remember forever a -- ./migrate
+  lockc run --once-per '0 3 * * *' b -- ./b  once a day, from 03:00 local time
+  lockc run --once v7 --remember forever db -- ./migrate
   lockc run --any gpu/0 gpu/1 -- ./train     one of them: $LOCK_NAME says which
 
 Everything after `--` is the command and its arguments.";
@@ -88,6 +88,68 @@ Examples:
   lockc renew      restart the lease, in any process that has the ticket
   lockc release    release the lock
   lockc acquire --json --any gpu/0 gpu/1    one of them: \"name\" says which";
+
+const SHELL_HELP: &str = "\
+Examples:
+  printf 'acquire a --shared\\nshow a\\nrelease a\\n' | lockc shell
+
+Commands for owned locks:
+  acquire NAME              wait for the lock; answers with its token
+  try NAME                  do not wait; the token, or false if others hold it
+  permit N NAME             acquire one of N permits; a shell can hold several
+  try-permit N NAME         the same without waiting
+  elect NAME                wait to be elected; answers with the leader's token
+  update NAME --value=TEXT  replace the value
+  release NAME              release what this shell acquired last under NAME,
+                            or resign
+
+Other commands:
+  lock NAME, unlock NAME    like `lockc lock` and `lockc unlock`
+  break NAME TOKEN REASON   like `lockc break`; NAME must not contain spaces
+  ls [PREFIX]               the JSON of `lockc ls --json`
+  show NAME, why NAME       the JSON of `lockc show --json`, `lockc why --json`
+  watch [PREFIX]            the changes since the last `watch` of this prefix
+  help                      list the commands
+
+Options after the name:
+  --value TEXT              for each command that answers with a token
+  --shared                  for acquire and try
+  --weight N                for permit and try-permit
+
+  These are errors: --at-least, --conflict-exit-code, --every, --grace, --json,
+  --lease, --nonblock, --permits, --timeout and --wait.
+
+Names and input:
+  A name or prefix is the rest of its line up to those options, trimmed of white
+  space. Short options, blanks and quotes are part of a name or value.
+
+  If a name contains one of those options, put `--` first: lock -- curl --json
+  Otherwise a leading `--` is part of the name. `unlock` and `release` take such
+  a name without `--` too.
+
+  The input is UTF-8 or UTF-16, with or without a byte order mark. Lines end
+  with LF or CRLF, and empty lines are ignored.
+
+Waiting:
+  `acquire`, `permit` and `elect` wait for at most --timeout. If `elect` loses
+  its session, it queues again within that time.
+
+  `watch` answers with an array of the objects of `lockc watch --json`. The
+  first `watch` of a prefix answers at once, with the locks that are held. Later
+  ones wait for a change, and answer with an empty array after --timeout.
+  Without a PREFIX, it watches all locks. The shell watches at most 64 prefixes.
+
+Errors:
+  A lock is lost if it is broken, or if no server answers for 10s. Its `release`
+  then reports that. `release` of a lock that this shell does not hold, and
+  `unlock` of an owned lock, are errors that change nothing.
+
+Exit codes:
+  0      the input ended, or the output was closed, even if commands failed
+  69     no server answered any of its commands
+  70     the input could not be read
+  74     an answer could not be written; if a lock changed, stderr says how
+  128+N  signal N ended it: SIGINT, SIGTERM or SIGHUP";
 
 /// Command-line client for lockservice
 ///
@@ -268,39 +330,10 @@ pub(super) enum Command {
     Elect(ElectOptions),
     /// Execute commands from stdin, one per line; `help` lists them
     ///
-    /// acquire NAME: waits for the lock, for at most --timeout, and answers with its token; later
-    /// lines wait as well. lock NAME, unlock NAME: like `lockc lock` and `lockc unlock`. try NAME:
-    /// answers with the token, or false if others hold the lock. permit N NAME and try-permit N
-    /// NAME: the same for one of N permits; a shell can hold several. elect NAME: waits to be
-    /// elected, for at most --timeout, and answers with the leader's token. release NAME: releases
-    /// the lock that this shell acquired last under this name, or resigns. break NAME TOKEN REASON:
-    /// like `lockc break`; this NAME must not contain spaces.
-    ///
-    /// Options follow the name: `--value TEXT` for whatever answers with a token, `--shared` for
-    /// acquire and try, `--weight N` for permits. `update NAME --value=TEXT` replaces the value.
-    /// These are errors: `--at-least`, `--conflict-exit-code`, `--every`, `--grace`, `--json`,
-    /// `--lease`, `--nonblock`, `--permits`, `--timeout` and `--wait`. Any other word is part of
-    /// the name or value, as are short options, blanks and quotes. If a name contains a long
-    /// option, put `--` first: `lock -- curl --json`. Otherwise a leading `--` is part of the name.
-    /// `unlock` and `release` take such a name without `--` too.
-    ///
-    /// ls PREFIX, show NAME and why NAME: answer with the JSON of `lockc ls --json`, and so on.
-    /// watch PREFIX: answers with an array of the objects of `lockc watch --json`: the changes
-    /// since the last `watch` of this prefix. It waits for a change, and answers with an empty
-    /// array after --timeout. The first `watch` answers at once, with the locks that are held. The
-    /// shell watches at most 64 prefixes. Without a PREFIX, it watches all locks.
-    ///
     /// Each command is answered with one line, in order: `true`, `false`, a token, JSON, or `error:
-    /// WHY`. A name or a prefix is the rest of its line, trimmed of white space. Empty lines are
-    /// ignored. The shell exits at the end of its input, or when its output is closed. Exit code 0;
-    /// 69 if no server answered any of its commands; 70 if the input could not be read; 128 plus
-    /// the signal's number if SIGINT, SIGTERM or SIGHUP ended it. On exit it releases all locks
-    /// that it holds. If a lock was lost meanwhile (no server answered for 10s, or the lock was
-    /// broken), its `release` reports that.
-    ///
-    /// `release` of a lock that this shell does not hold, and `unlock` of an owned lock, are errors
-    /// that change nothing. If `elect` loses its session, it queues again within --timeout. The
-    /// input is UTF-8 or UTF-16, with or without a byte order mark, and lines end with LF or CRLF.
+    /// WHY`. While a command waits, later lines wait as well. The shell exits at the end of its
+    /// input, or when its output is closed, and then releases the locks that it has acquired.
+    #[command(after_long_help = SHELL_HELP)]
     Shell,
     /// Show the status of all servers
     ///

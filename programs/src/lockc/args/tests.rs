@@ -32,7 +32,13 @@ fn options_stand_before_or_after_the_command() {
 
 #[test]
 fn the_examples_of_the_help_are_indented_and_fit_80_columns() {
-    for text in [EXAMPLES, MORE_HELP, RUN_EXAMPLES, ACQUIRE_EXAMPLES] {
+    for text in [
+        EXAMPLES,
+        MORE_HELP,
+        RUN_EXAMPLES,
+        ACQUIRE_EXAMPLES,
+        SHELL_HELP,
+    ] {
         for line in text.lines() {
             assert!(line.chars().count() <= 80, "{line}");
         }
