@@ -229,6 +229,7 @@ async fn serve_client(
     let arrival = Arrival {
         last_heard: Some(Instant::now()),
         http_request: None,
+        is_remote: stream.is_remote,
     };
     let rpc = Dispatch(ClientHandler::new(shared.clone(), address, caller, arrival)).serve();
     let most = shared.limits.calls_per_connection;

@@ -50,6 +50,7 @@ pub struct GatewayConnection {
     runtime: Handle,
     shared: Arc<Shared>,
     who: String,
+    is_remote: bool,
     security: Option<Arc<OnceLock<Security>>>,
     budgets: Arc<HttpBudgets>,
     /// The sender of the last request, and its permit to keep the connection idle.
@@ -96,6 +97,7 @@ impl Gateway {
             runtime: runtime.clone(),
             shared,
             who,
+            is_remote: stream.is_remote,
             security: stream.shared_security(),
             budgets: self.0.http().clone(),
             last: Mutex::default(),
@@ -170,6 +172,7 @@ impl GatewayConnection {
         Arrival {
             last_heard: Some(previous),
             http_request: Some(now),
+            is_remote: self.is_remote,
         }
     }
 

@@ -30,6 +30,8 @@ pub struct Stream {
     io: Box<dyn Bytes>,
     /// How an accepted connection is secured, once it is known.
     security: Option<Arc<OnceLock<Security>>>,
+    /// Whether it is known to have been accepted from another host.
+    pub(crate) is_remote: bool,
 }
 
 /// How a connection that was accepted is secured.
@@ -79,6 +81,7 @@ impl Stream {
         Self {
             io: Box::new(io),
             security: None,
+            is_remote: false,
         }
     }
 
@@ -90,6 +93,7 @@ impl Stream {
         Self {
             io: Box::new(io),
             security: Some(security),
+            is_remote: false,
         }
     }
 

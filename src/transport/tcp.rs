@@ -296,10 +296,19 @@ fn unmapped(mut addr: SocketAddr) -> SocketAddr {
     addr
 }
 
+/// Whether a connection comes from another host. A host connects to an address of its own from that
+/// same address, or from a loopback address.
+fn is_remote(from: SocketAddr, to: SocketAddr) -> bool {
+    !from.ip().is_loopback() && from.ip() != unmapped(to).ip()
+}
+
 impl Accept for Incoming {
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Stream, String)>> {
         let (stream, from) = ready!(self.poll_stream(cx))?;
-        Poll::Ready(Ok((Stream::new(stream), from.to_string())))
+        let is_remote = stream.local_addr().is_ok_and(|to| is_remote(from, to));
+        let mut stream = Stream::new(stream);
+        stream.is_remote = is_remote;
+        Poll::Ready(Ok((stream, from.to_string())))
     }
 
     fn local_addr(&self) -> Addr {

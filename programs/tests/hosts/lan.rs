@@ -279,6 +279,9 @@ impl Lan {
     pub(crate) fn start(&mut self, host: Host, more: &[&str]) {
         let place = if host == Host::A { "primary" } else { "backup" };
         let peer_timeout = format!("{}s", PEER_TIMEOUT.as_secs());
+        // The clients have no certificates.
+        let has_certificate = more.iter().any(|it| it.starts_with("--tls-cert"));
+        let tls = if has_certificate { "allow" } else { "off" };
         let args = [
             place,
             "--servers",
@@ -286,7 +289,7 @@ impl Lan {
             "--peer-timeout",
             &peer_timeout,
             "--tls",
-            "off",
+            tls,
         ];
         let (ip, wrapper) = self.command(host, "env", &[]);
         let lockd = Launch::lockd(args).args(more).under([ip]).under(wrapper);

@@ -19,7 +19,7 @@ use libtest_mimic::{Arguments, Completion, Trial};
 /// The name of a test, and its function.
 type Scenario = (&'static str, fn());
 
-const SCENARIOS: [Scenario; 23] = [
+const SCENARIOS: [Scenario; 24] = [
     (
         "a_server_that_is_the_first_process_of_a_container_exits_on_sigterm",
         containers::first_process,
@@ -99,6 +99,10 @@ const SCENARIOS: [Scenario; 23] = [
     (
         "the_second_server_unplugged_as_primary_erases_nothing",
         unplugged::second_primary,
+    ),
+    (
+        "holders_on_an_unplugged_host_do_not_erase_the_work_of_other_hosts",
+        unplugged::local_holders,
     ),
     (
         "a_server_that_a_client_reaches_before_arp_finds_its_peer_grants_no_held_lock",

@@ -49,6 +49,35 @@ pub(crate) fn second_primary() {
     loses_nothing(&lan, Host::B, LONG_OUTAGE);
 }
 
+/// The holders on the unplugged host renew more often than the other clients ask for anything. The
+/// servers have certificates, so that a connection's origin must pass the listener for TLS too.
+pub(crate) fn local_holders() {
+    let mut lan = Lan::new();
+    let directory = tempfile::tempdir().expect("a directory");
+    let tls = directory.path().join("tls").display().to_string();
+    printed(lockc(&lan, &format!("cert init {tls}")));
+    for (host, name) in [(Host::A, "a"), (Host::B, "b")] {
+        let cert = format!("--tls-cert={tls}/{name}.pem");
+        let key = format!("--tls-key={tls}/{name}-key.pem");
+        lan.start(host, &[&cert, &key, &format!("--tls-ca={tls}/ca.pem")]);
+    }
+    lan.wait_whole();
+    let hold = |number| hold_on(&lan, Host::A, &format!("local/{number}"));
+    let holders: Vec<_> = (0..12).map(hold).collect();
+    let remote = hold_on(&lan, Host::C, "contended");
+    let job = "run --once key job -- echo ran";
+    while_unplugged(&lan, Host::A, LONG_OUTAGE, || {
+        assert_eq!(printed(lockc(&lan, job)), "ran\n");
+    });
+    lan.wait_whole();
+    assert_eq!(printed(lockc(&lan, job)), "");
+    release(remote);
+    for holder in holders {
+        let output = holder.wait_with_output().expect("it is our child");
+        assert_eq!(output.status.code(), Some(75), "it has expired at B");
+    }
+}
+
 fn loses_nothing(lan: &Lan, host: Host, outage: Duration) {
     let holder = hold(lan);
     let job = "run --once key job -- echo ran";
@@ -144,10 +173,14 @@ fn lockc(lan: &Lan, command: &str) -> Child {
 
 /// Holds the contended lock until [`release`].
 fn hold(lan: &Lan) -> Child {
+    hold_on(lan, Host::C, "contended")
+}
+
+fn hold_on(lan: &Lan, host: Host, name: &str) -> Child {
     let lease = format!("--lease={}", LEASE.as_secs());
-    let run = ["--servers=a:5100,b:5100", "run", &lease, "contended"];
+    let run = ["--servers=a:5100,b:5100", "run", &lease, name];
     let args = [run, ["--", "sh", "-c", "echo; exec cat"]].concat();
-    let mut holder = lan.spawn(Host::C, LOCKC, &args);
+    let mut holder = lan.spawn(host, LOCKC, &args);
     let output = BufReader::new(holder.stdout.as_mut().expect("a pipe"));
     assert!(output.lines().next().is_some(), "the lock is granted");
     holder

@@ -63,6 +63,7 @@ pub struct PeerInfo {
 
 /// What a server has served alone. It decides whose state survives a split brain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct Served {
     /// The last view that the server had with its peer.
     pub since: View,
@@ -74,6 +75,10 @@ pub struct Served {
     pub has_written: bool,
     /// Whether holders or waiters have expired, whose clients may have renewed at the peer.
     pub has_expired_locks: bool,
+    /// Whether the server has renewed a session that holds a lock or waits for one.
+    pub has_renewed_locks: bool,
+    /// Whether a client on another host has reached the server while the peer was out of reach.
+    pub is_reachable: bool,
 }
 
 impl From<Limits> for StateLimits {

@@ -157,3 +157,16 @@ fn an_interface_has_a_name_and_a_number() {
     let error = scope_of("[fe80::1%nowhere]:5100").expect_err("no interface");
     assert!(error.contains("no interface `nowhere`"), "{error}");
 }
+
+#[test]
+fn only_a_connection_from_another_host_is_remote() {
+    for (from, to, expected) in [
+        ("192.0.2.1:1", "192.0.2.2:2", true),
+        ("192.0.2.2:1", "192.0.2.2:2", false),
+        ("192.0.2.2:1", "[::ffff:192.0.2.2]:2", false),
+        ("127.0.0.1:1", "127.0.0.2:2", false),
+    ] {
+        let [from, to] = [from, to].map(|it| it.parse().expect("an address"));
+        assert_eq!(is_remote(from, to), expected, "{from} to {to}");
+    }
+}

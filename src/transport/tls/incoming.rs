@@ -98,6 +98,7 @@ impl Accept for Incoming {
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Stream, String)>> {
         ready!(self.handshakes.poll_ready(cx));
         let (stream, who) = ready!(self.listener.poll_accept(cx))?;
+        let is_remote = stream.is_remote;
         let security = Arc::new(OnceLock::new());
         let handshakes = self.handshakes.admit();
         let opening = open(stream, self.tls.clone(), handshakes, security.clone());
@@ -105,7 +106,9 @@ impl Accept for Incoming {
             opening: opening.boxed(),
             stream: None,
         };
-        Poll::Ready(Ok((Stream::secured(accepted, security), who)))
+        let mut stream = Stream::secured(accepted, security);
+        stream.is_remote = is_remote;
+        Poll::Ready(Ok((stream, who)))
     }
 
     fn local_addr(&self) -> Addr {

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use self::requests::{is_read, is_renewal, may_answer_late};
+use self::requests::{has_locks, is_read, is_renewal, may_answer_late};
 use super::failure_detector::Contact;
 use super::pending_answers::PendingAnswer;
 use super::split_brain::SoloRecord;
@@ -188,7 +188,7 @@ impl<T> Core<T> {
     }
 
     /// [M15] Returns the reply for an answer that waited for the backup until the failover.
-    pub(super) fn release_answer(&mut self, mut pending: PendingAnswer<T>) -> Effect<T> {
+    pub(super) fn release_answer(&mut self, now: Now, mut pending: PendingAnswer<T>) -> Effect<T> {
         let request = &mut pending.request.request;
         let reports_grant = match &pending.result {
             Ok(Answer::Notifications(it)) => !it.answer.changes.is_empty(),
@@ -199,7 +199,7 @@ impl<T> Core<T> {
             if self.is_unreached() {
                 return Effect::refusal(pending.request.to, Refusal::Interrupted);
             }
-            self.note_served(request.call_id(), Arrival::UNKNOWN, true);
+            self.note_served(now, request.call_id(), Arrival::UNKNOWN, true);
         }
         Effect::Reply(pending.into_reply())
     }
@@ -385,16 +385,23 @@ impl<T> Core<T> {
         let request = &mut pending.request;
         let is_heard = |it: &Isolation<T>| it.is_heard(request, arrival, primary.view);
         solo.served.is_heard |= self.isolation.as_ref().is_none_or(is_heard);
+        solo.served.has_renewed_locks |= has_locks(request, &primary.machine);
         self.end_isolation_if_heard(now, effects);
         let call = pending.request.call_id();
         let before = self.progress();
         self.execute(now, pending, effects);
-        self.note_served(call, arrival, self.progress() != before);
+        self.note_served(now, call, arrival, self.progress() != before);
     }
 
-    fn note_served(&mut self, call: Option<CallId>, arrival: Arrival<Now>, has_written: bool) {
+    fn note_served(
+        &mut self,
+        now: Now,
+        call: Option<CallId>,
+        arrival: Arrival<Now>,
+        has_written: bool,
+    ) {
         if let Some(solo) = &mut self.solo {
-            solo.count(arrival.http_request);
+            solo.count(now, arrival);
             solo.served.has_written |= has_written;
         }
         // Only known sessions are remembered, so that the limit of sessions bounds the table.

@@ -110,7 +110,7 @@ impl<T> Core<T> {
         let mut ended_polls = Vec::new();
         primary.end_polls(self.next_frame, &mut ended_polls);
         // The dead backup cannot take over, so the answers that waited for it are safe.
-        effects.extend(waiting.into_all().map(|it| self.release_answer(it)));
+        effects.extend(waiting.into_all().map(|it| self.release_answer(now, it)));
         effects.append(&mut ended_polls);
         self.detector.restart(now);
         self.detector.back_off(now);
@@ -161,8 +161,9 @@ impl<T> Core<T> {
         let (view, highest, waiting, leader) = match role {
             Role::Starting(_) | Role::Retired(_) => return,
             Role::Primary(primary) => {
-                let has_written = self.solo.take().is_none_or(|solo| solo.served.has_written);
-                self.dropped = primary.unreplicated().filter(|_| has_written);
+                let solo = self.solo.take();
+                let is_loss = solo.is_none_or(|it| it.has_something_to_lose(self.peer_served));
+                self.dropped = primary.unreplicated().filter(|_| is_loss);
                 let (queue, waiting) = match primary.mode {
                     ReplicationMode::Standalone { sync, .. } => (sync, None),
                     ReplicationMode::Replicated { queue, waiting } => (Some(queue), Some(waiting)),

@@ -7,9 +7,12 @@
 //! Counts may be stale, so they never make a server drop its state. Only a higher view does that,
 //! and two views cannot each be higher than the other.
 
+use std::time::Duration;
+
 #[cfg(test)]
 use super::tests::Names;
 use super::{Core, Effect, Event, Now, Role};
+use crate::engine::Arrival;
 use crate::engine::pair::protocol::{PeerInfo, Served};
 use crate::types::{ServerId, View};
 
@@ -19,6 +22,8 @@ pub(super) struct SoloRecord {
     pub(super) served: Served,
     /// When the newest HTTP request arrived that was counted.
     last_http_request: Option<Now>,
+    /// When the first request from another host was counted.
+    first_remote_request: Option<Now>,
     /// Whether this server has made a view above that of a peer which had served too. It does so
     /// only once, or two servers under equal loads could overtake each other for ever.
     has_overtaken: bool,
@@ -35,19 +40,41 @@ impl SoloRecord {
                 is_heard: false,
                 has_written: false,
                 has_expired_locks: false,
+                has_renewed_locks: false,
+                is_reachable: false,
             },
             last_http_request: None,
+            first_remote_request: None,
             has_overtaken: false,
             yields: false,
         }
     }
 
     /// Counts a session's request. All steps of one HTTP request count once.
-    pub(super) fn count(&mut self, http_request: Option<Now>) {
+    pub(super) fn count(&mut self, now: Now, arrival: Arrival<Now>) {
+        let http_request = arrival.http_request;
         if http_request.is_none() || http_request > self.last_http_request {
             self.served.requests += 1;
         }
         self.last_http_request = self.last_http_request.max(http_request);
+        if arrival.is_remote {
+            self.first_remote_request.get_or_insert(now);
+        }
+    }
+
+    /// Notes that the peer is still out of reach. An unplugged server gets requests from other hosts
+    /// too when it returns, but then meets its peer within `peer_timeout`.
+    pub(super) fn note_silence(&mut self, now: Now, peer_timeout: Duration) {
+        let first = self.first_remote_request;
+        self.served.is_reachable |= first.is_some_and(|at| now.since(at) >= peer_timeout);
+    }
+
+    /// Whether clients lose something with this server's state, if the peer has served `theirs`.
+    /// Without any write, a lock may have expired at one server while the other one renewed it.
+    pub(super) fn has_something_to_lose(&self, theirs: Option<Served>) -> bool {
+        let ours = self.served;
+        let any_expired = ours.has_expired_locks || theirs.is_some_and(|it| it.has_expired_locks);
+        ours.has_written || ours.has_renewed_locks && any_expired
     }
 
     #[cfg(test)]
@@ -55,6 +82,7 @@ impl SoloRecord {
         self.served.requests = self.served.requests.min(1);
         names.forget(&mut self.served.has_written);
         names.forget(&mut self.served.has_expired_locks);
+        names.forget(&mut self.served.has_renewed_locks);
         names.forget(&mut self.served.is_heard);
     }
 }
@@ -62,13 +90,16 @@ impl SoloRecord {
 /// Orders the claims of two servers that have left the same view.
 ///
 /// A server that can receive but not send gets requests too, so being heard comes before the count.
-/// In a tie, the former primary has every command that the former backup has.
+/// So does being reachable: the clients on an unplugged host go on renewing there. In a tie, the
+/// former primary has every command that the former backup has.
 fn rank(id: ServerId, served: Served, other: Served) -> impl Ord {
-    let has_everything = served.has_written && !other.has_written && !served.has_expired_locks;
+    let may_lack_locks = served.has_expired_locks && other.has_renewed_locks;
+    let has_everything = served.has_written && !other.has_written && !may_lack_locks;
     let was_primary = served.since.primary == id;
     (
         has_everything,
         served.is_heard,
+        served.is_reachable,
         served.requests,
         was_primary,
     )
@@ -111,7 +142,7 @@ impl<T> Core<T> {
             return;
         }
         // Holders rely on the renewals that the peer has confirmed.
-        if has_served_more {
+        if has_served_more && theirs.has_renewed_locks {
             primary.leader.renew_all(now);
         }
         solo.yields = is_outranked && theirs.requests > 0;

@@ -76,6 +76,7 @@ impl<T> Core<T> {
                 primary.wake(now, &self.settings, self.next_frame, effects);
                 if let Some(solo) = &mut self.solo {
                     solo.served.has_expired_locks |= primary.machine.queue_entries() < entries;
+                    solo.note_silence(now, self.settings.peer_timeout);
                 }
                 match &primary.mode {
                     ReplicationMode::Standalone {

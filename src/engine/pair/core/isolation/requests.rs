@@ -49,3 +49,20 @@ pub(super) fn is_renewal(request: &Request, machine: &Machine) -> bool {
     let info = machine.session(session);
     info.is_some_and(|it| it.client.is_same(client))
 }
+
+/// Whether the request's session holds a lock or waits for one.
+pub(super) fn has_locks(request: &mut Request, machine: &Machine) -> bool {
+    let session = match *request {
+        Request::KeepAlive { session, .. }
+        | Request::Poll { session, .. }
+        | Request::LongPoll { session, .. }
+        | Request::Holdings { session, .. }
+        | Request::Grants { session, .. }
+        | Request::FindEntry { session, .. }
+        | Request::HeldName { session, .. }
+        | Request::AcquireEntry { session, .. } => Some(session),
+        Request::ChangeEntry { id, .. } => Some(id.session),
+        _ => request.call_id().map(|id| id.session),
+    };
+    session.is_some_and(|it| machine.queue_entries_of(it) > 0)
+}

@@ -69,8 +69,14 @@ fn http_request(world: &World) -> Arrival<Now> {
     Arrival {
         last_heard: Some(Now(world.now)),
         http_request: Some(Now(world.now)),
+        is_remote: false,
     }
 }
+
+const REMOTE: Arrival<Now> = Arrival {
+    is_remote: true,
+    ..Arrival::UNKNOWN
+};
 
 fn grants(session: &TestSession) -> Request {
     Request::Grants {
@@ -137,6 +143,103 @@ fn m13_the_winner_honours_the_renewals_that_the_loser_has_confirmed() {
     world.run(LEASE.saturating_sub(SHORT_CHECK));
     world.assert_whole(A);
     assert!(world.is_held(A, "held"));
+}
+
+#[test]
+fn m13_an_idle_clerk_on_the_unplugged_host_saves_no_dead_holder() {
+    let mut world = World::new().whole();
+    let [mut dead, idle] = [1, 2].map(|id| TestSession::open(&mut world, A, id));
+    let mut writer = world.open_session(A, 3);
+    granted(world.answer(A, dead.acquire("held")));
+    world.cut();
+    assert_eq!(world.answer(A, writer.lock("x")), YES);
+    world.answer(B, idle.keep_alive()).expect("alive");
+    assert!(world.is_held(A, "held"));
+    world.mend();
+    world.run(LEASE.saturating_sub(SHORT_CHECK));
+    world.assert_whole(A);
+    assert!(!world.is_held(A, "held"));
+}
+
+#[test]
+fn m13_an_expiry_does_not_count_against_the_only_writer_beside_an_idle_clerk() {
+    let mut world = World::new().whole();
+    let [mut dead, idle] = [1, 2].map(|id| TestSession::open(&mut world, A, id));
+    let mut writer = world.open_session(A, 3);
+    granted(world.answer(A, dead.acquire("held")));
+    world.cut();
+    for _ in 0..8 {
+        world.answer(A, idle.keep_alive()).expect("alive");
+        world.run(LEASE / 4);
+    }
+    assert_eq!(world.answer(B, writer.lock("x")), YES);
+    world.heal();
+    world.assert_whole(B);
+    assert!(!reports_loss(&world));
+}
+
+/// A holder on one server's host renews there for two leases. A holder on another host renews less
+/// often at the `survivor`.
+fn renew_on_both_sides(survivor: ServerId) -> (World, TestSession) {
+    let mut world = World::new().whole();
+    let [mut local, mut remote] = [1, 2].map(|id| TestSession::open(&mut world, A, id));
+    granted(world.answer(A, local.acquire("local")));
+    granted(world.answer(A, remote.acquire("remote")));
+    world.cut();
+    for _ in 0..8 {
+        world.ask_with(survivor, remote.keep_alive(), REMOTE);
+        world.ask_with(survivor, grants(&remote), http_request(&world));
+        for _ in 0..4 {
+            world.ask_with(survivor.peer(), grants(&local), http_request(&world));
+            world.run(LEASE / 16);
+        }
+    }
+    (world, remote)
+}
+
+#[test]
+fn m13_the_server_that_other_hosts_reached_beats_a_busier_one_and_the_log_reports_the_loss() {
+    for survivor in [A, B] {
+        let (mut world, _) = renew_on_both_sides(survivor);
+        world.mend();
+        world.run(PEER_TIMEOUT);
+        world.assert_whole(survivor);
+        assert!(world.is_held(survivor, "remote"));
+        assert!(reports_loss(&world));
+    }
+}
+
+#[test]
+fn the_log_reports_a_lock_that_the_loser_has_renewed_and_the_winner_has_expired() {
+    for (renewals, is_lost) in [(1, false), (8, true)] {
+        let mut world = World::new().whole();
+        let mut local = TestSession::open(&mut world, A, 1);
+        let mut writer = world.open_session(A, 2);
+        granted(world.answer(A, local.acquire("local")));
+        world.cut();
+        for number in 0..renewals {
+            world.answer(A, local.keep_alive()).expect("alive");
+            world.ask_with(B, writer.lock(&number.to_string()), REMOTE);
+            world.run(LEASE / 4);
+        }
+        world.mend();
+        world.run(PEER_TIMEOUT);
+        world.assert_whole(B);
+        assert_eq!(world.is_held(B, "local"), !is_lost);
+        assert_eq!(reports_loss(&world), is_lost);
+    }
+}
+
+#[test]
+fn m13_a_request_from_another_host_at_its_return_does_not_make_a_server_reachable() {
+    for survivor in [A, B] {
+        let (mut world, remote) = renew_on_both_sides(survivor);
+        world.ask_with(survivor.peer(), remote.keep_alive(), REMOTE);
+        world.run(PEER_TIMEOUT.saturating_sub(INSTANT));
+        world.input(survivor.peer(), Input::Wake);
+        let served = world.core(survivor.peer()).peer_info().served;
+        assert!(!served.expect("it is alone").is_reachable);
+    }
 }
 
 #[test]
