@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use lockservice::Clerk;
-use lockservice::testkit::{Cluster, ClusterOptions};
+use lockservice::testkit::{Cluster, ClusterOptions, Faults, Pair, PairOptions, Uplink};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -145,5 +145,42 @@ async fn two_stalls_with_a_fast_grant_between_them_make_no_waiter_miss_its_lock(
         sleep(4_500 * MILLISECOND).await;
         drop(held);
         assert!(waiter.await.expect("no panic").is_ok());
+    }
+}
+
+/// Returns whether a waiter at a distance of 200 ms gets a lock that comes free 270 ms before its
+/// limit, after some of its earlier requests were delayed.
+async fn is_granted_after_stalls(kit: impl Faults, stalls: usize) -> bool {
+    const ROUND_TRIP: Duration = Duration::from_millis(200);
+    let near = Uplink::to(kit.servers()).await;
+    let far = Uplink::to(kit.servers()).await;
+    far.delay(ROUND_TRIP);
+    let other = near.builder().connect().await.expect("answered");
+    let clerk = far.builder().connect().await.expect("answered");
+    let _session = clerk.acquire("other").await.expect("free");
+    let held = other.acquire("x").await.expect("free");
+    sleep(4 * SECOND).await;
+    for _ in 0..stalls {
+        far.delay(3 * ROUND_TRIP);
+        let stalled = clerk.request("x").timeout(SECOND).acquire().await;
+        assert!(stalled.is_err());
+        far.delay(ROUND_TRIP);
+        sleep(SECOND).await;
+    }
+    let waiter = tokio::spawn(clerk.request("x").timeout(3 * SECOND).acquire());
+    sleep(SECOND).await;
+    let _successor = tokio::spawn(other.request("x").acquire());
+    sleep(2 * SECOND - 270 * MILLISECOND).await;
+    drop(held);
+    waiter.await.expect("no panic").is_ok()
+}
+
+#[tokio::test(start_paused = true)]
+async fn at_a_distance_one_usual_reply_ends_the_effect_of_stalls() {
+    for stalls in 0..=2 {
+        let pair = Pair::start(PairOptions::memory().seed(0)).await;
+        assert!(is_granted_after_stalls(pair, stalls).await, "{stalls}");
+        let cluster = cluster(0).await;
+        assert!(is_granted_after_stalls(cluster, stalls).await, "{stalls}");
     }
 }

@@ -15,8 +15,7 @@ use tokio::time::Instant;
 /// estimate. An early withdrawal could miss a lock.
 pub(super) const MAX_RISE: u32 = 2;
 
-/// A commit waits for up to this many syncs, its own included. So a sample that is shorter than
-/// the estimate by a larger factor shows that the servers have recovered.
+/// A commit waits for up to this many syncs, its own included.
 const MAX_SPREAD: u32 = 3;
 
 /// Each round closes this fraction of the gap between the estimate and a shorter sample.
@@ -44,8 +43,8 @@ impl CommitLatency {
         }
     }
 
-    /// Notes that a call which was `sent` then is answered `now`.
-    pub(super) fn record(&mut self, sent: Instant, now: Instant) {
+    /// Notes that a call which was `sent` then is answered `now`. The network takes `min_rtt`.
+    pub(super) fn record(&mut self, sent: Instant, now: Instant, min_rtt: Duration) {
         let sample = now - sent;
         if sent >= self.round_began {
             self.round_began = now;
@@ -54,18 +53,26 @@ impl CommitLatency {
             self.estimate -= self.estimate.saturating_sub(sample) / DECAY;
         }
         let confirmed = sample.min(MAX_RISE * self.previous);
-        self.estimate = self.estimate.clamp(confirmed, MAX_SPREAD * sample);
+        self.estimate = self.estimate.clamp(confirmed, ceiling(sample, min_rtt));
     }
 
     /// Notes the time of another call. It can only show that an earlier stall is over.
-    pub(super) fn limit_by(&mut self, sample: Duration) {
-        self.current = self.current.min(MAX_SPREAD * sample);
-        self.estimate = self.estimate.min(MAX_SPREAD * sample);
+    pub(super) fn limit_by(&mut self, sample: Duration, min_rtt: Duration) {
+        let ceiling = ceiling(sample, min_rtt);
+        self.current = self.current.min(ceiling);
+        self.estimate = self.estimate.min(ceiling);
     }
 
     pub(super) const fn estimate(&self) -> Duration {
         self.estimate
     }
+}
+
+/// The longest commit that fits a `sample`. A higher estimate is that of a stall which is over. Only
+/// the wait for the disks varies by [`MAX_SPREAD`], and the network's part does not.
+fn ceiling(sample: Duration, min_rtt: Duration) -> Duration {
+    let syncs = sample.saturating_sub(min_rtt);
+    sample + (MAX_SPREAD - 1) * syncs
 }
 
 #[cfg(test)]
@@ -79,7 +86,7 @@ mod tests {
         let at = |millis| start + Duration::from_millis(millis);
         let mut latency = CommitLatency::new(at(0), at(80));
         for (sent, answered) in calls {
-            latency.record(at(*sent), at(*answered));
+            latency.record(at(*sent), at(*answered), Duration::ZERO);
         }
         latency.estimate().as_millis()
     }

@@ -62,6 +62,17 @@ impl Schedule {
     }
 }
 
+impl LeasedSession {
+    /// The part of a call that is known to be the network's. Only a renewal measures it.
+    fn network_delay(&self) -> Duration {
+        if self.lease.was_renewed() {
+            self.lease.round_trips().min_rtt
+        } else {
+            Duration::ZERO
+        }
+    }
+}
+
 /// How the leader has ended a wait.
 enum Decision {
     Granted(Token),
@@ -121,7 +132,8 @@ impl Waiter {
 impl PendingAcquisition {
     /// Notes the reply to a request that was `sent` then, and that needs no withdrawal.
     pub(in crate::clerk) fn note_commit(&self, sent: Instant) {
-        locked(&self.session().commit_latency).limit_by(sent.elapsed());
+        let session = self.session();
+        locked(&session.commit_latency).limit_by(sent.elapsed(), session.network_delay());
     }
 
     /// Plans the withdrawal of a request that was `sent` then and has just been queued, and which
@@ -134,7 +146,7 @@ impl PendingAcquisition {
     ) -> Option<Schedule> {
         let session = self.session();
         let now = Instant::now();
-        locked(&session.commit_latency).record(sent, now);
+        locked(&session.commit_latency).record(sent, now, session.network_delay());
         let left = deadline - now;
         // A withdrawal protects the next grant as soon as it reaches the leader, before any sync.
         let round_trip = session.lease.round_trips().min_rtt.min(now - sent);
