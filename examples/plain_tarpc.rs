@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use lockservice::clerk::Refusal;
 use lockservice::protocol::{CallId, LockServiceClient, connect};
+use lockservice::tarpc::context;
 use lockservice::testkit::{Pair, PairOptions};
 use lockservice::types::{ClientId, Seq};
 use lockservice::{ServerId, SystemNetwork};
-use tarpc::context;
 use tokio::time::{sleep, timeout};
 
 const NAME: &str = "jobs/nightly";

@@ -112,6 +112,11 @@
     doc = "| [`testkit`] | a pair inside a test, with failures on command |"
 )]
 //!
+//! Modules that these pages do not show are internal, and new code should not use them.
+//!
+//! [`tarpc`] 0.38 is part of this API. Use it as `lockservice::tarpc`, so that the versions always
+//! match. `docs/compatibility.md` says what that means for upgrades.
+//!
 //! `docs/` has a page on each subject: leases and fencing, recipes, testing, the programs `lockd`
 //! and `lockc`, operations, the protocol. `ARCHITECTURE.md` maps the code.
 //!
@@ -212,6 +217,9 @@ pub use types::{
 pub use server::ServerConfig;
 #[doc(inline)]
 pub use service::LockService;
+/// The version of tarpc whose types are in the signatures of [`LockService`] and [`protocol`].
+#[doc(no_inline)]
+pub use tarpc;
 
 /// Compiles the examples of the README and of the pages in `docs/`.
 #[cfg(doctest)]

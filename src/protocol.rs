@@ -1,13 +1,13 @@
 //! The client protocol: what it takes to call [`LockService`] with tarpc's generated client.
 //!
 //! Most programs use a [`Clerk`](crate::Clerk), which does all of the following, and renews leases
-//! too. A program that uses this module depends on tarpc 0.38 for the context of each call.
+//! too. The context of each call comes from tarpc, which this crate re-exports.
 //! `examples/plain_tarpc.rs` is a whole one, with a retry at the backup.
 //!
 //! ```
 //! use lockservice::protocol::{CallId, connect};
+//! use lockservice::tarpc::context;
 //! use lockservice::types::{ClientId, Seq};
-//! use tarpc::context;
 //!
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
