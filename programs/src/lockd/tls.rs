@@ -25,13 +25,8 @@ pub(super) struct ServerTlsOptions {
     tls_peer_ca: Option<PathBuf>,
     /// Certificate revocation lists (PEM or DER)
     ///
-    /// The file may hold several complete version 2 CRLs, and all of them count. Revoking an
-    /// intermediate CA revokes everything below it, even if it is in the CA file.
-    ///
-    /// A certificate is identified by its issuer's name and its serial number. So the CRLs of a
-    /// re-keyed CA apply to all its keys, and it must not reuse serial numbers. If the issuer is in
-    /// a CA file, at least one of its CRLs must have a valid signature. `nextUpdate` is ignored,
-    /// and an issuer without a CRL has revoked nothing.
+    /// The file may hold several complete version 2 CRLs, and all of them count. The manual's page
+    /// "Security" has the rules.
     #[arg(long, value_name = "FILE", env = "LOCK_TLS_CRL")]
     tls_crl: Option<PathBuf>,
 }
