@@ -54,6 +54,7 @@ check_exhaustively() {
     cargo test --locked --test library -- --ignored ids_rise that_give_up callers_with_a_time
     cargo test --locked --test system -- --ignored --skip hostile::overload "${LOADS[@]/#/--skip=}"
     cargo test --locked --test system -- --ignored --test-threads=1 "${LOADS[@]}"
+    LONG_TESTS=1 cargo test --locked --test system -- locks::owned::queue
     PROPTEST_CASES=512 cargo test --locked --lib -- properties checker::
     SIM_SEEDS=1..12 cargo test --locked --test simulation -- --include-ignored of_a_pair
     SIM_SEEDS=1..3 cargo test --locked --test simulation -- --include-ignored with_pauses
@@ -278,10 +279,13 @@ check_clippy() {
     "${clippy[@]}" "${ROOT_TESTS[@]}" --test lint --test stress -- -D warnings
 }
 
-# Without `internals`, so that no page links to what users cannot see.
 check_doc() {
-    RUSTDOCFLAGS="-D warnings" \
-        cargo doc --locked --no-deps --package lockservice --features "$PUBLIC_FEATURES"
+    local -x RUSTDOCFLAGS="-D warnings"
+    # Without `internals`, so that no page links to what users cannot see.
+    cargo doc --locked --no-deps --package lockservice --features "$PUBLIC_FEATURES"
+    # As docs.rs does. It has a nightly rustdoc, for which the variable stands in.
+    RUSTC_BOOTSTRAP=1 cargo rustdoc --locked --package lockservice --lib --all-features -- \
+        --cfg docsrs
 }
 
 # Prints the public API of the library, an item a line. Builds `cargo-public-api` if needed, which

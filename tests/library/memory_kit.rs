@@ -283,7 +283,9 @@ fn a_seed_repeats_a_run_of_either_engine() {
             })
         };
         let first = run(1);
-        assert_eq!(run(1), first, "{is_pair}");
+        for _ in 0..2 {
+            assert_eq!(run(1), first, "{is_pair}");
+        }
         let is_overridden = env::vars_os().any(|(name, _)| name == "TESTKIT_SEED");
         assert!(
             is_overridden || run(2) != first,

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use crate::program::{A_WHILE, PATIENCE, Program, WORKERS};
 
 /// More calls than a clerk has in flight.
-const CALLS: usize = 600;
+const CALLS: usize = 1_000;
 
 crate::shapes! {
     a_stream_of_acquisitions_is_released_in_the_body_of_its_loop,

@@ -8,6 +8,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::fixture::{Engine, LONG, clerk, has_waiters};
+use crate::support::edition::{is_long, rounds};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -100,14 +101,13 @@ async fn waiters_leave_room_for_renewals_and_other_calls() {
 /// Clerks that took the locks in the order of their lists would deadlock.
 #[tokio::test(start_paused = true)]
 async fn clerks_that_acquire_the_same_locks_in_other_orders_never_deadlock() {
-    const ROUNDS: usize = 5;
     for engine in Engine::BOTH {
         let replicas = engine.simulate().await;
         let mut workers = JoinSet::new();
         for names in [["a", "b", "c"], ["c", "b", "a"], ["b", "c", "a"]] {
             let clerk = replicas.clerk(LONG).await;
             workers.spawn(async move {
-                for _ in 0..ROUNDS {
+                for _ in 0..rounds(5, 15) {
                     let request = clerk.request_all(names).timeout(TIMEOUT);
                     let guards = request.acquire().await.expect("their turn comes");
                     for guard in guards {
@@ -122,8 +122,8 @@ async fn clerks_that_acquire_the_same_locks_in_other_orders_never_deadlock() {
 
 #[tokio::test(start_paused = true)]
 async fn waiters_are_served_in_their_order_through_three_failovers() {
-    const WAITERS: u64 = 40;
-    const QUARTER: usize = 10;
+    let quarter = if is_long() { 50 } else { 10 };
+    let total = 4 * quarter as u64;
     for engine in Engine::BOTH {
         let mut replicas = engine.simulate().await;
         let owner = replicas.clerk(LONG).await;
@@ -131,9 +131,9 @@ async fn waiters_are_served_in_their_order_through_three_failovers() {
         let served = Arc::new(Mutex::new(Vec::new()));
         let may_release = Arc::new(Semaphore::new(0));
         let mut waiters = JoinSet::new();
-        let clerks = futures::future::join_all((0..4).map(|_| replicas.clerk(LONG))).await;
-        for number in 0..WAITERS {
-            let clerk = clerks[usize::try_from(number % 4).expect("few")].clone();
+        let clerks = (0..total / 10).map(|_| replicas.clerk(LONG));
+        let clerks = futures::future::join_all(clerks).await;
+        for (number, clerk) in (0..total).zip(clerks.into_iter().cycle()) {
             let served = served.clone();
             let may_release = may_release.clone();
             waiters.spawn(async move {
@@ -151,9 +151,9 @@ async fn waiters_are_served_in_their_order_through_three_failovers() {
         let count = || served.lock().expect("no panic").len();
         first.release().await.expect("it was held");
         for round in 1..=3 {
-            may_release.add_permits(QUARTER);
+            may_release.add_permits(quarter);
             wait_within("another quarter is served", TIMEOUT, async || {
-                count() > round * QUARTER
+                count() > round * quarter
             })
             .await;
             // The leader is killed while one client holds the lock and many wait.
@@ -161,11 +161,11 @@ async fn waiters_are_served_in_their_order_through_three_failovers() {
             may_release.add_permits(1);
             replicas.restore(killed).await;
         }
-        may_release.add_permits(QUARTER);
+        may_release.add_permits(quarter);
         waiters.join_all().await;
         let served = served.lock().expect("no panic").clone();
         let order: Vec<_> = served.iter().map(|(number, _)| *number).collect();
-        assert_eq!(order, (0..WAITERS).collect::<Vec<_>>());
+        assert_eq!(order, (0..total).collect::<Vec<_>>());
         assert!(served.is_sorted_by_key(|(_, token)| *token));
     }
 }
