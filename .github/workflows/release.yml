@@ -15,6 +15,25 @@ defaults:
     shell: bash # with pipefail
 
 jobs:
+  # The job `linux` runs the tests in Rust. These run as in `ci.yml`.
+  clients:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    strategy:
+      matrix:
+        step: [python, node]
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v3
+      - run: rustup toolchain install
+      - run: sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run tools "$STEP"
+        env:
+          FAIL_ON_SKIP: 1
+          STEP: ${{ matrix.step }}
+
   linux:
     runs-on: ubuntu-latest
     timeout-minutes: 120
@@ -79,7 +98,7 @@ jobs:
   # One job for each registry, so that one that fails can be run again alone.
   github:
     if: github.event_name == 'push'
-    needs: [linux, macos]
+    needs: [clients, linux, macos]
     runs-on: ubuntu-latest
     environment: release
     permissions:
@@ -99,7 +118,7 @@ jobs:
   # environment.
   pypi:
     if: github.event_name == 'push'
-    needs: [linux, macos]
+    needs: [clients, linux, macos]
     runs-on: ubuntu-latest
     strategy:
       fail-fast: false
@@ -124,7 +143,7 @@ jobs:
 
   crates:
     if: github.event_name == 'push'
-    needs: [linux, macos]
+    needs: [clients, linux, macos]
     runs-on: ubuntu-latest
     environment: release
     permissions:
@@ -147,7 +166,7 @@ jobs:
 
   npm:
     if: github.event_name == 'push'
-    needs: [linux, macos]
+    needs: [clients, linux, macos]
     runs-on: ubuntu-latest
     environment: release
     permissions:
@@ -165,7 +184,7 @@ jobs:
 
   image:
     if: github.event_name == 'push'
-    needs: [linux, macos]
+    needs: [clients, linux, macos]
     runs-on: ubuntu-latest
     environment: release
     permissions:
