@@ -1,7 +1,8 @@
 //! Shows that the history's memory stays flat through grants to distinct names, and measures what
 //! it adds to the time of a grant.
 //!
-//! `cargo bench --bench history`, or with another number of grants: `-- 300000`. Linux only.
+//! `cargo bench -p lockservice-benches --bench history`, or with another number of grants:
+//! `-- 300000`. Linux only.
 
 use std::fs;
 use std::time::{Duration, Instant};

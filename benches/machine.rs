@@ -1,6 +1,6 @@
 //! Measures a command, a snapshot and a digest, with an empty table and with a million locks held.
 //!
-//! `cargo bench --bench machine`
+//! `cargo bench -p lockservice-benches --bench machine`
 
 use std::collections::VecDeque;
 use std::hint::black_box;

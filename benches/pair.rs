@@ -7,7 +7,7 @@
 //! The groups named after a transport measure `lock` and `unlock`. `owned` measures a guard and a
 //! handover, and `failover` the first call after the death of the primary.
 //!
-//! `cargo bench --bench pair`
+//! `cargo bench -p lockservice-benches --bench pair`
 
 use std::sync::Arc;
 use std::thread;

@@ -98,6 +98,26 @@ fn the_demo_compiles_only_a_pair_and_the_tests_reuse_its_dependencies() {
     );
 }
 
+#[test]
+fn the_bench_of_the_readme_compiles_only_a_pair() {
+    let mut lines = include_str!("../README.md").lines();
+    let command = lines.find(|line| line.starts_with("cargo bench"));
+    let (_, rest) = command
+        .and_then(|it| it.split_once(" -p "))
+        .expect("a package");
+    let package = rest.split(' ').next().expect("its name");
+    let crates = tree(&[
+        "--edges=normal,build,dev",
+        "--format={lib}",
+        "--package",
+        package,
+    ]);
+    assert!(crates.contains("criterion"), "{crates:?}");
+    for unwanted in ["hyper", "openraft", "rustls"] {
+        assert!(!crates.contains(unwanted), "the bench builds {unwanted}");
+    }
+}
+
 /// Returns the crates that `package` is built from when no feature is enabled.
 fn crates_of(package: &str) -> BTreeSet<String> {
     let lines = tree(&["--edges", "normal", "--format", "{p}", "--package", package]);
