@@ -68,8 +68,8 @@ impl CommitLatency {
     }
 }
 
-/// The longest commit that fits a `sample`. A higher estimate is that of a stall which is over. Only
-/// the wait for the disks varies by [`MAX_SPREAD`], and the network's part does not.
+/// The longest commit that fits a `sample`. A higher estimate is that of a stall which is over.
+/// Only the wait for the disks varies by [`MAX_SPREAD`], and the network's part does not.
 fn ceiling(sample: Duration, min_rtt: Duration) -> Duration {
     let syncs = sample.saturating_sub(min_rtt);
     sample + (MAX_SPREAD - 1) * syncs

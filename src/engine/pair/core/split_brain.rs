@@ -62,8 +62,8 @@ impl SoloRecord {
         }
     }
 
-    /// Notes that the peer is still out of reach. An unplugged server gets requests from other hosts
-    /// too when it returns, but then meets its peer within `peer_timeout`.
+    /// Notes that the peer is still out of reach. An unplugged server gets requests from other
+    /// hosts too when it returns, but then meets its peer within `peer_timeout`.
     pub(super) fn note_silence(&mut self, now: Now, peer_timeout: Duration) {
         let first = self.first_remote_request;
         self.served.is_reachable |= first.is_some_and(|at| now.since(at) >= peer_timeout);
