@@ -170,7 +170,7 @@ async fn is_granted_after_stalls(kit: impl Faults, stalls: usize) -> bool {
     let waiter = tokio::spawn(clerk.request("x").timeout(3 * SECOND).acquire());
     sleep(SECOND).await;
     let _successor = tokio::spawn(other.request("x").acquire());
-    sleep(2 * SECOND - 270 * MILLISECOND).await;
+    sleep((2_000 - 270) * MILLISECOND).await;
     drop(held);
     waiter.await.expect("no panic").is_ok()
 }

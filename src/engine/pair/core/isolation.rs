@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use self::requests::{has_locks, is_read, is_renewal, may_answer_late};
+use self::requests::{has_locks, is_heard_since, is_read, is_renewal, may_answer_late};
 use super::failure_detector::Contact;
 use super::pending_answers::PendingAnswer;
 use super::split_brain::SoloRecord;
@@ -91,27 +91,13 @@ impl<T> Isolation<T> {
         arrival.http_request.is_none_or(|arrived| arrived > since)
     }
 
-    /// Whether the request says that its client has this server's answer to an earlier call.
-    fn follows_answer(&self, request: &mut Request) -> bool {
-        let Some(id) = request.call_id() else {
+    /// Whether a clerk's request says that it has this server's answer to an earlier call.
+    fn follows_answer(&self, request: &mut Request, arrival: Arrival<Now>) -> bool {
+        let Some(id) = request.call_id().filter(|_| arrival.http_request.is_none()) else {
             return false;
         };
         let answered = self.answered.get(&id.session);
         answered.is_some_and(|seq| id.first_incomplete > *seq)
-    }
-
-    /// Whether the request's client has heard from this server, which is in `view`, while the peer
-    /// was silent.
-    fn is_heard(&self, request: &mut Request, arrival: Arrival<Now>, view: View) -> bool {
-        let knows_view = match request {
-            Request::Poll { view: known, .. } | Request::LongPoll { view: known, .. } => {
-                *known == view
-            }
-            _ => false,
-        };
-        let is_from_clerk = arrival.http_request.is_none();
-        arrival.last_heard > Some(self.silent_since)
-            || is_from_clerk && (knows_view || self.follows_answer(request))
     }
 
     #[cfg(test)]
@@ -168,7 +154,7 @@ impl<T> Core<T> {
             return;
         }
         let contact = self.detector.contact();
-        self.solo = Some(SoloRecord::new(view));
+        self.solo = Some(SoloRecord::new(view, self.detector.silent_since()));
         self.isolation = Some(Isolation {
             silent_since: self.detector.silent_since(),
             failed_over: now,
@@ -188,7 +174,7 @@ impl<T> Core<T> {
     }
 
     /// [M15] Returns the reply for an answer that waited for the backup until the failover.
-    pub(super) fn release_answer(&mut self, now: Now, mut pending: PendingAnswer<T>) -> Effect<T> {
+    pub(super) fn release_answer(&mut self, mut pending: PendingAnswer<T>) -> Effect<T> {
         let request = &mut pending.request.request;
         let reports_grant = match &pending.result {
             Ok(Answer::Notifications(it)) => !it.answer.changes.is_empty(),
@@ -199,7 +185,7 @@ impl<T> Core<T> {
             if self.is_unreached() {
                 return Effect::refusal(pending.request.to, Refusal::Interrupted);
             }
-            self.note_served(now, request.call_id(), Arrival::UNKNOWN, true);
+            self.note_served(request.call_id(), Arrival::UNKNOWN, true);
         }
         Effect::Reply(pending.into_reply())
     }
@@ -256,7 +242,7 @@ impl<T> Core<T> {
         if isolation.contact.is_some() && is_recent(isolation.failed_over) {
             return Admission::Serve;
         }
-        if arrival.http_request.is_none() && isolation.follows_answer(request) {
+        if isolation.follows_answer(request, arrival) {
             return Admission::Serve;
         }
         if isolation.is_fresh(arrival) {
@@ -383,25 +369,24 @@ impl<T> Core<T> {
             return effects.push(Effect::refusal(pending.to, Refusal::NotReady));
         }
         let request = &mut pending.request;
-        let is_heard = |it: &Isolation<T>| it.is_heard(request, arrival, primary.view);
-        solo.served.is_heard |= self.isolation.as_ref().is_none_or(is_heard);
+        let isolation = self.isolation.as_ref();
+        let is_heard = is_heard_since(solo.silent_since, request, arrival, primary.view)
+            || isolation.is_some_and(|it| it.follows_answer(request, arrival));
+        solo.served.is_heard |= is_heard || isolation.is_none();
+        if is_heard && arrival.is_remote {
+            solo.note_remote_contact(now);
+        }
         solo.served.has_renewed_locks |= has_locks(request, &primary.machine);
         self.end_isolation_if_heard(now, effects);
         let call = pending.request.call_id();
         let before = self.progress();
         self.execute(now, pending, effects);
-        self.note_served(now, call, arrival, self.progress() != before);
+        self.note_served(call, arrival, self.progress() != before);
     }
 
-    fn note_served(
-        &mut self,
-        now: Now,
-        call: Option<CallId>,
-        arrival: Arrival<Now>,
-        has_written: bool,
-    ) {
+    fn note_served(&mut self, call: Option<CallId>, arrival: Arrival<Now>, has_written: bool) {
         if let Some(solo) = &mut self.solo {
-            solo.count(now, arrival);
+            solo.count(arrival.http_request);
             solo.served.has_written |= has_written;
         }
         // Only known sessions are remembered, so that the limit of sessions bounds the table.

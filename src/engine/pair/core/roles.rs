@@ -110,7 +110,7 @@ impl<T> Core<T> {
         let mut ended_polls = Vec::new();
         primary.end_polls(self.next_frame, &mut ended_polls);
         // The dead backup cannot take over, so the answers that waited for it are safe.
-        effects.extend(waiting.into_all().map(|it| self.release_answer(now, it)));
+        effects.extend(waiting.into_all().map(|it| self.release_answer(it)));
         effects.append(&mut ended_polls);
         self.detector.restart(now);
         self.detector.back_off(now);

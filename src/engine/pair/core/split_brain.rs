@@ -12,7 +12,6 @@ use std::time::Duration;
 #[cfg(test)]
 use super::tests::Names;
 use super::{Core, Effect, Event, Now, Role};
-use crate::engine::Arrival;
 use crate::engine::pair::protocol::{PeerInfo, Served};
 use crate::types::{ServerId, View};
 
@@ -20,10 +19,14 @@ use crate::types::{ServerId, View};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SoloRecord {
     pub(super) served: Served,
+    /// A request that arrived later was not merely in flight when the peer fell silent.
+    pub(super) silent_since: Now,
     /// When the newest HTTP request arrived that was counted.
     last_http_request: Option<Now>,
-    /// When the first request from another host was counted.
-    first_remote_request: Option<Now>,
+    /// When a client on another host first showed that it hears this server.
+    first_remote_contact: Option<Now>,
+    /// Whether an expiry has shortened a queue, and so may have granted a lock.
+    pub(super) may_have_granted: bool,
     /// Whether this server has made a view above that of a peer which had served too. It does so
     /// only once, or two servers under equal loads could overtake each other for ever.
     has_overtaken: bool,
@@ -32,7 +35,7 @@ pub(super) struct SoloRecord {
 }
 
 impl SoloRecord {
-    pub(super) const fn new(since: View) -> Self {
+    pub(super) const fn new(since: View, silent_since: Now) -> Self {
         Self {
             served: Served {
                 since,
@@ -43,43 +46,49 @@ impl SoloRecord {
                 has_renewed_locks: false,
                 is_reachable: false,
             },
+            silent_since,
             last_http_request: None,
-            first_remote_request: None,
+            first_remote_contact: None,
+            may_have_granted: false,
             has_overtaken: false,
             yields: false,
         }
     }
 
     /// Counts a session's request. All steps of one HTTP request count once.
-    pub(super) fn count(&mut self, now: Now, arrival: Arrival<Now>) {
-        let http_request = arrival.http_request;
+    pub(super) fn count(&mut self, http_request: Option<Now>) {
         if http_request.is_none() || http_request > self.last_http_request {
             self.served.requests += 1;
         }
         self.last_http_request = self.last_http_request.max(http_request);
-        if arrival.is_remote {
-            self.first_remote_request.get_or_insert(now);
-        }
     }
 
-    /// Notes that the peer is still out of reach. An unplugged server gets requests from other
-    /// hosts too when it returns, but then meets its peer within `peer_timeout`.
+    /// Notes that a client on another host has heard this server.
+    pub(super) fn note_remote_contact(&mut self, now: Now) {
+        self.first_remote_contact.get_or_insert(now);
+    }
+
+    /// Notes that the peer is still out of reach. An unplugged server is heard by other hosts too
+    /// when it returns, but then it meets its peer within `peer_timeout`.
     pub(super) fn note_silence(&mut self, now: Now, peer_timeout: Duration) {
-        let first = self.first_remote_request;
+        let first = self.first_remote_contact;
         self.served.is_reachable |= first.is_some_and(|at| now.since(at) >= peer_timeout);
     }
 
     /// Whether clients lose something with this server's state, if the peer has served `theirs`.
-    /// Without any write, a lock may have expired at one server while the other one renewed it.
+    /// Without any write, a session that was renewed here may have expired there, or may have been
+    /// granted a lock here.
     pub(super) fn has_something_to_lose(&self, theirs: Option<Served>) -> bool {
         let ours = self.served;
-        let any_expired = ours.has_expired_locks || theirs.is_some_and(|it| it.has_expired_locks);
-        ours.has_written || ours.has_renewed_locks && any_expired
+        let may_differ = self.may_have_granted || theirs.is_some_and(|it| it.has_expired_locks);
+        ours.has_written || ours.has_renewed_locks && may_differ
     }
 
     #[cfg(test)]
     pub(super) fn canonicalize(&mut self, names: &mut impl Names) {
         self.served.requests = self.served.requests.min(1);
+        names.forget(&mut self.silent_since);
+        names.forget(&mut self.may_have_granted);
         names.forget(&mut self.served.has_written);
         names.forget(&mut self.served.has_expired_locks);
         names.forget(&mut self.served.has_renewed_locks);
@@ -94,12 +103,14 @@ impl SoloRecord {
 /// former primary has every command that the former backup has.
 fn rank(id: ServerId, served: Served, other: Served) -> impl Ord {
     let may_lack_locks = served.has_expired_locks && other.has_renewed_locks;
-    let has_everything = served.has_written && !other.has_written && !may_lack_locks;
+    let is_only_writer = served.has_written && !other.has_written;
+    let has_everything = is_only_writer && !may_lack_locks;
     let was_primary = served.since.primary == id;
     (
         has_everything,
         served.is_heard,
         served.is_reachable,
+        is_only_writer,
         served.requests,
         was_primary,
     )

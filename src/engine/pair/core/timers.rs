@@ -73,9 +73,11 @@ impl<T> Core<T> {
             Role::Primary(primary) => {
                 primary.clock = self.clock;
                 let entries = primary.machine.queue_entries();
+                let waiters = primary.machine.waiters();
                 primary.wake(now, &self.settings, self.next_frame, effects);
                 if let Some(solo) = &mut self.solo {
                     solo.served.has_expired_locks |= primary.machine.queue_entries() < entries;
+                    solo.may_have_granted |= primary.machine.waiters() < waiters;
                     solo.note_silence(now, self.settings.peer_timeout);
                 }
                 match &primary.mode {

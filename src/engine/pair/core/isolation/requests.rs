@@ -1,7 +1,9 @@
-//! Sorts requests by the harm that an answer from an old state would do.
+//! Sorts requests by the harm that an answer from an old state would do, and by what they prove.
 
+use crate::engine::{Arrival, Now};
 use crate::machine::Machine;
 use crate::service::Request;
+use crate::types::View;
 
 /// Whether the request may come from a client that only reads. Each clerk has a session without a
 /// lease, which holds nothing, and which it replaces if the servers do not know it.
@@ -65,4 +67,20 @@ pub(super) fn has_locks(request: &mut Request, machine: &Machine) -> bool {
         _ => request.call_id().map(|id| id.session),
     };
     session.is_some_and(|it| machine.queue_entries_of(it) > 0)
+}
+
+/// Whether the request's connection, or the view that it names, shows that its client has heard
+/// from this server after `since`. The server has made its `view` after that time.
+pub(super) fn is_heard_since(
+    since: Now,
+    request: &Request,
+    arrival: Arrival<Now>,
+    view: View,
+) -> bool {
+    let knows_view = match request {
+        Request::Poll { view: known, .. } | Request::LongPoll { view: known, .. } => *known == view,
+        _ => false,
+    };
+    let is_from_clerk = arrival.http_request.is_none();
+    arrival.last_heard > Some(since) || is_from_clerk && knows_view
 }

@@ -73,10 +73,14 @@ fn http_request(world: &World) -> Arrival<Now> {
     }
 }
 
-const REMOTE: Arrival<Now> = Arrival {
-    is_remote: true,
-    ..Arrival::UNKNOWN
-};
+/// A clerk's request from another host, on a new connection.
+fn from_afar(world: &World) -> Arrival<Now> {
+    Arrival {
+        last_heard: Some(Now(world.now)),
+        http_request: None,
+        is_remote: true,
+    }
+}
 
 fn grants(session: &TestSession) -> Request {
     Request::Grants {
@@ -111,20 +115,31 @@ fn m13_the_server_that_served_keeps_its_state_beside_a_monitor_on_the_other() {
 }
 
 #[test]
-fn m13_the_only_server_that_wrote_wins_unless_it_has_expired_the_holders_of_a_busier_one() {
-    for (holds, renewals, winner) in [(true, 2, B), (false, 8, B), (true, 8, A)] {
+fn m13_the_only_server_that_wrote_wins_unless_it_has_expired_the_holders_of_other_hosts() {
+    for (holds, is_remote, renewals, winner) in [
+        (true, true, 1, B),
+        (false, true, 8, B),
+        (true, false, 8, B),
+        (true, true, 8, A),
+    ] {
         let mut world = World::new().whole();
-        let mut local = TestSession::open(&mut world, A, 1);
+        let mut holder = TestSession::open(&mut world, A, 1);
         let mut writer = world.open_session(A, 2);
         if holds {
-            granted(world.answer(A, local.acquire("held")));
+            granted(world.answer(A, holder.acquire("held")));
         }
         world.cut();
         for _ in 0..renewals {
-            world.answer(A, local.keep_alive()).expect("alive");
-            world.run(LEASE / 4);
+            let arrival = Arrival {
+                is_remote,
+                ..from_afar(&world)
+            };
+            world.ask_with(A, holder.keep_alive(), arrival);
+            world.run(LEASE / 3);
         }
-        assert_eq!(world.answer(B, writer.lock("x")), YES);
+        for lock in ["x", "y"] {
+            assert_eq!(world.answer(B, writer.lock(lock)), YES);
+        }
         world.heal();
         world.assert_whole(winner);
     }
@@ -169,7 +184,7 @@ fn m13_an_expiry_does_not_count_against_the_only_writer_beside_an_idle_clerk() {
     granted(world.answer(A, dead.acquire("held")));
     world.cut();
     for _ in 0..8 {
-        world.answer(A, idle.keep_alive()).expect("alive");
+        world.ask_with(A, idle.keep_alive(), from_afar(&world));
         world.run(LEASE / 4);
     }
     assert_eq!(world.answer(B, writer.lock("x")), YES);
@@ -187,7 +202,7 @@ fn renew_on_both_sides(survivor: ServerId) -> (World, TestSession) {
     granted(world.answer(A, remote.acquire("remote")));
     world.cut();
     for _ in 0..8 {
-        world.ask_with(survivor, remote.keep_alive(), REMOTE);
+        world.ask_with(survivor, remote.keep_alive(), from_afar(&world));
         world.ask_with(survivor, grants(&remote), http_request(&world));
         for _ in 0..4 {
             world.ask_with(survivor.peer(), grants(&local), http_request(&world));
@@ -219,7 +234,7 @@ fn the_log_reports_a_lock_that_the_loser_has_renewed_and_the_winner_has_expired(
         world.cut();
         for number in 0..renewals {
             world.answer(A, local.keep_alive()).expect("alive");
-            world.ask_with(B, writer.lock(&number.to_string()), REMOTE);
+            world.ask_with(B, writer.lock(&number.to_string()), from_afar(&world));
             world.run(LEASE / 4);
         }
         world.mend();
@@ -231,14 +246,45 @@ fn the_log_reports_a_lock_that_the_loser_has_renewed_and_the_winner_has_expired(
 }
 
 #[test]
-fn m13_a_request_from_another_host_at_its_return_does_not_make_a_server_reachable() {
-    for survivor in [A, B] {
-        let (mut world, remote) = renew_on_both_sides(survivor);
-        world.ask_with(survivor.peer(), remote.keep_alive(), REMOTE);
-        world.run(PEER_TIMEOUT.saturating_sub(INSTANT));
-        world.input(survivor.peer(), Input::Wake);
-        let served = world.core(survivor.peer()).peer_info().served;
-        assert!(!served.expect("it is alone").is_reachable);
+fn m13_a_server_is_not_reachable_by_a_request_at_its_return_or_by_one_that_it_cannot_answer() {
+    for (is_heard, silence, expected) in [
+        (true, PEER_TIMEOUT, true),
+        (true, PEER_TIMEOUT.saturating_sub(INSTANT), false),
+        (false, PEER_TIMEOUT * 2, false),
+    ] {
+        let (mut world, remote) = renew_on_both_sides(B);
+        let arrival = Arrival {
+            last_heard: is_heard.then_some(Now(world.now)),
+            ..from_afar(&world)
+        };
+        world.ask_with(A, remote.keep_alive(), arrival);
+        world.run(silence);
+        world.input(A, Input::Wake);
+        let served = world.core(A).peer_info().served.expect("it is alone");
+        assert_eq!(served.is_reachable, expected, "{is_heard}, {silence:?}");
+    }
+}
+
+#[test]
+fn the_log_reports_an_expiry_at_the_loser_only_if_it_may_have_granted_the_lock() {
+    for waits in [false, true] {
+        let mut world = World::new().whole();
+        let [mut local, mut remote] = [1, 2].map(|id| TestSession::open(&mut world, A, id));
+        granted(world.answer(A, remote.acquire("remote")));
+        let wanted = if waits { "remote" } else { "local" };
+        world.answer(A, local.acquire(wanted)).expect("an entry");
+        world.cut();
+        // The local session is renewed at A too, which stands for a lease that outlasts the outage.
+        for _ in 0..8 {
+            world.ask_with(A, remote.keep_alive(), from_afar(&world));
+            world.ask(A, local.keep_alive());
+            world.ask(B, local.keep_alive());
+            world.run(LEASE / 4);
+        }
+        world.mend();
+        world.run(PEER_TIMEOUT);
+        world.assert_whole(A);
+        assert_eq!(reports_loss(&world), waits);
     }
 }
 
